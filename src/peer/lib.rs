@@ -13,6 +13,7 @@ pub mod client;
 pub mod connection;
 pub mod endpoints;
 pub mod frame;
+pub mod ordered;
 mod pool;
 pub mod server;
 pub mod socket;
@@ -25,7 +26,7 @@ use frame::drill::DrillAsk;
 use frame::read::{ReadAnswer, ReadRequest};
 use frame::reconcile::{Answer, Question};
 use frame::roles::RoleNews;
-use isthmus_link::Why;
+use isthmus_link::{Reason, Why};
 use std::sync::Arc;
 use storage_model::version::Version;
 use storage_model::wire::Fields;
@@ -126,6 +127,16 @@ pub trait Receiver: Send + Sync + 'static {
     fn takes_pieces(&self) -> bool {
         false
     }
+    /// Whether this receiver implements [`Receiver::stage`], as announced in Hello.
+    #[doc(hidden)]
+    fn publishes(&self) -> bool {
+        false
+    }
+    /// Keeps a version out of sight until its batch is published.
+    #[doc(hidden)]
+    async fn stage(&self, _incoming: Incoming, _slot: ordered::Slot) -> Ack {
+        cannot_stage()
+    }
     /// Returns the highest epoch (fencing token) seen for a link from the peer `site`. It is reported in the Hello frame.
     async fn highest_epoch(&self, site: &str, link: &str) -> u64;
     /// Reads a local version for a peer that does not have it yet, if the peer is authorized. The default implementation refuses.
@@ -163,6 +174,10 @@ pub trait Receiver: Send + Sync + 'static {
     async fn drill(&self, _site: &str, _peer: &str, _ask: DrillAsk) -> Answer {
         Answer::Refused("this site does not support failover drills".into())
     }
+}
+
+fn cannot_stage() -> Ack {
+    Ack::Retry { after_ms: 0, why: Why::new(Reason::Unavailable, "the peer cannot stage versions") }
 }
 
 #[cfg(test)]

@@ -457,6 +457,9 @@ impl Server {
         if self.receiver.takes_pieces() {
             hello.features.push(PIECES.into());
         }
+        if self.receiver.publishes() {
+            hello.features.push(super::ordered::PUBLISHES.into());
+        }
         for link in links {
             hello.epochs.insert(link.clone(), self.receiver.highest_epoch(asking, link).await);
         }

@@ -246,6 +246,7 @@ impl Replicator {
             conflicts: 0.into(),
             refused: 0.into(),
         });
+        inbound::receive::ordered::serve(&receive, &channel);
         inbound::receive::history::serve(&receive, received.clone(), &channel);
         let restoring = operations::restore::Site {
             status: status.clone(),

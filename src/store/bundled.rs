@@ -23,6 +23,7 @@ use storage_object::copies::{ReplicaCopy, Restore, Restored};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::Locations;
 use storage_object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
+use storage_object::publication;
 use storage_object::recovery;
 use storage_object::site_roles;
 use storage_object::{Objects, Versioning};
@@ -181,6 +182,12 @@ impl Store for BundledStore {
     async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
     async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {
         self.0.0.copies.restore_version(restore, body).await
+    }
+    async fn stage_replica(&self, stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error> {
+        self.0.0.publisher.stage(stage, body).await
+    }
+    async fn poll_publication(&self, poll: publication::Poll) -> Result<Option<publication::Polled>, Error> {
+        self.0.0.publisher.poll(poll).await.map(Some)
     }
     async fn copy_replica(&self, copy: ReplicaCopy) -> Result<Applied, Error> {
         self.0.0.copies.copy_replica(copy).await

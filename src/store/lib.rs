@@ -39,6 +39,7 @@ use storage_object::copies::{ReplicaCopy, Restore, Restored};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::Locations;
 use storage_object::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus};
+use storage_object::publication;
 use storage_object::site_roles;
 pub use storage_object::{
     Applied, Body, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout,
@@ -257,6 +258,16 @@ pub trait Store: Send + Sync + 'static {
     async fn copy_replica(&self, _copy: ReplicaCopy) -> Result<Applied, Error> {
         Ok(Applied::NeedsBody)
     }
+    /// Keeps a replica out of sight until its batch is published.
+    #[doc(hidden)]
+    async fn stage_replica(&self, _stage: publication::Stage, _body: Option<Body>) -> Result<Applied, Error> {
+        Err(cannot_stage())
+    }
+    /// Waits briefly for the publication of staged replicas. Returns `None` if the store cannot stage any.
+    #[doc(hidden)]
+    async fn poll_publication(&self, _poll: publication::Poll) -> Result<Option<publication::Polled>, Error> {
+        Ok(None)
+    }
     /// Records an operation in the store's audit log. For a store that cannot have one, it goes to the log of the process.
     fn audit(&self, entry: AuditEntry) {
         audit::log(&entry);
@@ -274,6 +285,11 @@ pub trait Store: Send + Sync + 'static {
     fn session(&self) -> Option<u64> {
         Some(0)
     }
+}
+
+/// The error is temporary, because the link goes on without staging once a poll has told it so.
+fn cannot_stage() -> Error {
+    Error::Unavailable("it cannot stage replicas, because it is external or runs an earlier release".into())
 }
 
 /// Manages the users, groups, policies and access keys of the local store.

@@ -47,6 +47,8 @@ pub(super) struct Abilities {
     pub(super) decides: bool,
     /// Whether the peer accepts connection pools and compression.
     pub(super) pools: bool,
+    /// Whether the peer stages versions, and publishes them in order.
+    pub(super) publishes: bool,
 }
 
 impl Abilities {
@@ -82,6 +84,7 @@ impl Abilities {
             protects: says(PROTECTS),
             decides: says(DECIDES),
             pools: says(POOLS),
+            publishes: says(crate::ordered::PUBLISHES),
         }
     }
 }

@@ -41,6 +41,8 @@ pub(super) struct Flow {
     pub bulk_turn: Arc<Semaphore>,
     pub reads: Arc<Semaphore>,
     pub calls: Arc<Semaphore>,
+    /// Long polls take only some of the calls, so that the others never wait for them.
+    pub polls: Arc<Semaphore>,
     pub requests: [Arc<Semaphore>; 3],
 }
 
@@ -66,6 +68,7 @@ impl Flow {
             bulk_turn: permits(1),
             reads: permits(if is_pooled { POOLED_READS_MAX / 2 } else { READS_AT_ONCE }),
             calls: permits(CALLS_MAX),
+            polls: permits(CALLS_MAX * 3 / 4),
             requests: REQUESTS_AT_ONCE.map(permits),
         }
     }

@@ -7,13 +7,13 @@ use crate::frame::{
     FRAME_BYTES_MAX, Frame, Message, Put, PutBody, as_streamed, compress, credit_cost, on_stream, padding,
     with_room_for,
 };
+use crate::ordered::{self, Slot};
 use crate::{Ack, MaySend, Outgoing, Portion};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use isthmus_link::planted::{self, Planted};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_model::wire::Fields;
 use storage_object::Body;
 use storage_object::coordination::Terms;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -45,7 +45,22 @@ impl Connection {
     /// Sends one version like [`Connection::push`], with a priority.
     #[doc(hidden)]
     pub async fn push_with(&self, outgoing: Outgoing, priority: Priority) -> Result<Ack, Error> {
-        self.send_put(outgoing, None, priority).await
+        self.send_put(outgoing, None, None, priority).await
+    }
+
+    /// Whether the peer stages the versions that have a slot.
+    #[doc(hidden)]
+    pub fn publishes(&self) -> bool {
+        self.shared.abilities.publishes
+    }
+
+    /// Sends one version like [`Connection::push_with`]. With a slot, the acknowledgement only means that it is staged.
+    #[doc(hidden)]
+    pub async fn push_in(&self, outgoing: Outgoing, slot: Option<Slot>, priority: Priority) -> Result<Ack, Error> {
+        if slot.is_some() && !self.publishes() {
+            return Ok(crate::cannot_stage());
+        }
+        self.send_put(outgoing, None, slot, priority).await
     }
 
     /// Whether the peer accepts connection pools, and with them [`Connection::send_padding`].
@@ -76,10 +91,16 @@ impl Connection {
         if !self.decides() {
             return Err(Error::NoDecidingSite);
         }
-        self.send_put(outgoing, Some(terms), Priority::Urgent).await
+        self.send_put(outgoing, Some(terms), None, Priority::Urgent).await
     }
 
-    async fn send_put(&self, outgoing: Outgoing, terms: Option<Terms>, priority: Priority) -> Result<Ack, Error> {
+    async fn send_put(
+        &self,
+        outgoing: Outgoing,
+        terms: Option<Terms>,
+        slot: Option<Slot>,
+        priority: Priority,
+    ) -> Result<Ack, Error> {
         let may_compress = outgoing.version.birth.as_ref().is_none_or(|birth| birth.encryption.is_none());
         let size = match outgoing.portion {
             _ if outgoing.body.is_none() => 0,
@@ -97,7 +118,7 @@ impl Connection {
             body: if outgoing.body.is_some() { PutBody::Inline(Bytes::new()) } else { PutBody::None },
             portion: outgoing.portion,
             terms,
-            unknown: Fields::default(),
+            unknown: ordered::to_fields(slot),
         };
         let transfer = Transfer { may_send: outgoing.may_send, priority, may_compress };
         // The stream ID is set later, when the frame is sent.

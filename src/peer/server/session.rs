@@ -13,6 +13,7 @@ use crate::connection::{
 use crate::frame::read::{ReadAnswer, ReadRequest};
 use crate::frame::reconcile::Answer;
 use crate::frame::{Frame, Hello, Message, PADDING, Put, PutBody, Windows, compress};
+use crate::ordered::{Slot, take_slot};
 use crate::pool::Pool;
 use crate::{Ack, Incoming};
 use bytes::Bytes;
@@ -395,6 +396,7 @@ impl Session {
 
     fn on_put(self: &Arc<Self>, stream: u32, mut put: Put, cost: usize, leaving: bool) -> Result<(), Ended> {
         self.charge(cost)?;
+        let slot = take_slot(&mut put.unknown).map_err(|_| Ended::Protocol("invalid slot in a Put frame"))?;
         let is_streamed = matches!(put.body, PutBody::Streamed);
         // Taken out, so that the bytes are freed once the store has coded them.
         let (sender, body) = match std::mem::replace(&mut put.body, PutBody::None) {
@@ -424,12 +426,20 @@ impl Session {
         }
         self.server.counters.versions.fetch_add(1, Ordering::Relaxed);
         let session = self.clone();
-        self.tasks.spawn(async move { session.receive(stream, put, body, is_streamed, cost).await });
+        self.tasks.spawn(async move { session.receive(stream, put, slot, body, is_streamed, cost).await });
         Ok(())
     }
 
     /// Hands one version to the receiver. It runs to its end even if the connection ends: a complete version is kept.
-    async fn receive(&self, stream: u32, put: Put, body: Option<Body>, is_streamed: bool, cost: usize) {
+    async fn receive(
+        &self,
+        stream: u32,
+        put: Put,
+        slot: Option<Slot>,
+        body: Option<Body>,
+        is_streamed: bool,
+        cost: usize,
+    ) {
         // A forwarded write can wait for a replicated one, so it must not take the room that this one needs.
         let bytes = if cost < STORING_BYTES_MIN || put.terms.is_some() { 0 } else { cost.min(STORING_BYTES) as u32 };
         let Ok(_room) = self.storing.acquire_many(bytes).await else { return };
@@ -448,9 +458,10 @@ impl Session {
             traceparent: put.traceparent,
             relayed: put.relayed,
         };
-        let ack = match put.terms {
-            Some(terms) => self.server.receiver.decide(incoming, terms).await,
-            None => self.server.receiver.receive(incoming).await,
+        let ack = match (put.terms, slot) {
+            (Some(terms), _) => self.server.receiver.decide(incoming, terms).await,
+            (None, Some(slot)) => self.server.receiver.stage(incoming, slot).await,
+            (None, None) => self.server.receiver.receive(incoming).await,
         };
         self.send_ack(stream, ack, cost);
     }

@@ -7,6 +7,7 @@ mod changed_buckets;
 mod deciding;
 mod drill;
 pub(crate) mod history;
+pub(crate) mod ordered;
 mod references;
 mod shared_bucket;
 pub mod stale_pieces;
@@ -24,6 +25,7 @@ use isthmus_peer::frame::drill::DrillAsk;
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::frame::roles::RoleNews;
+use isthmus_peer::ordered::Slot;
 use isthmus_peer::{Ack, Incoming, Portion, Receiver};
 use isthmus_report::cause::{DestinationCause, JournalCause};
 use isthmus_rule::allow::{Permission, Refusal, may_apply};
@@ -42,6 +44,7 @@ use storage_model::wire::Fields;
 use storage_object::coordination::Terms;
 use storage_object::copies::References;
 use storage_object::migration::{MigrationPhase, MigrationRequest};
+use storage_object::publication::{Stage, Ticket};
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -79,15 +82,14 @@ pub struct SiteReceiver {
 #[async_trait]
 #[isthmus_macros::outline]
 impl Receiver for SiteReceiver {
-    async fn receive(&self, mut incoming: Incoming) -> Ack {
-        let traced = traced(&incoming);
-        if let Some(work) = &traced {
-            incoming.traceparent = Some(work.traceparent());
-        }
-        let Some(work) = traced else { return self.receive_version(incoming).await };
-        let ack = self.receive_version(incoming).instrument(work.in_log()).await;
-        work.answered(&ack);
-        ack
+    async fn receive(&self, incoming: Incoming) -> Ack {
+        self.receive_traced(incoming, None).await
+    }
+    async fn stage(&self, incoming: Incoming, slot: Slot) -> Ack {
+        self.receive_traced(incoming, Some(slot)).await
+    }
+    fn publishes(&self) -> bool {
+        self.takes_pieces() && self.drills.grants.channel.get().is_some()
     }
     fn takes_pieces(&self) -> bool {
         self.store.pieces().is_some()
@@ -206,8 +208,19 @@ impl SiteReceiver {
         Ok(PeerReader::of(&self.site_id, &subset, peer))
     }
 
-    /// Checks a version and applies it.
-    async fn receive_version(&self, incoming: Incoming) -> Ack {
+    async fn receive_traced(&self, mut incoming: Incoming, slot: Option<Slot>) -> Ack {
+        let traced = traced(&incoming);
+        if let Some(work) = &traced {
+            incoming.traceparent = Some(work.traceparent());
+        }
+        let Some(work) = traced else { return self.receive_version(incoming, slot).await };
+        let ack = self.receive_version(incoming, slot).instrument(work.in_log()).await;
+        work.answered(&ack);
+        ack
+    }
+
+    /// Checks a version and applies it, or stages it if it has a slot.
+    async fn receive_version(&self, incoming: Incoming, slot: Option<Slot>) -> Ack {
         let Incoming { site, peer, link, epoch, bucket, version, body, portion, traceparent, relayed } = incoming;
         let mut exact_name = None;
         if self.may_be_shared(&peer, &link, &bucket) {
@@ -251,18 +264,26 @@ impl SiteReceiver {
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
         }
+        let ticket = slot.map(|slot| Ticket { link: format!("{site}/{link}"), epoch, slot });
         if body.is_none() && References::of(&version).sources().next().is_some() {
-            let taking = self.take_referenced(&peer, (&bucket, target), &version, portion, traceparent.clone());
+            let taking =
+                self.take_referenced(&peer, (&bucket, target), &version, portion, traceparent.clone(), ticket.clone());
             if let Some(ack) = Box::pin(taking).await {
                 return ack;
             }
         }
-        let applied = match portion {
-            Portion::Whole => self.take_whole(&bucket, target, version, body, traceparent).await,
-            Portion::Piece { piece_bytes, number, crc64nvme } => {
+        let applied = match (portion, ticket) {
+            (Portion::Whole, None) => self.take_whole(&bucket, target, version, body, traceparent).await,
+            (Portion::Piece { piece_bytes, number, crc64nvme }, _) => {
                 self.take_chunk(target, &version, piece_bytes, (number, crc64nvme), body).await
             }
-            Portion::Assemble { piece_bytes } => {
+            (_, Some(ticket)) => {
+                let piece_bytes =
+                    if let Portion::Assemble { piece_bytes } = portion { Some(piece_bytes) } else { None };
+                let (bucket, version) = (target.to_owned(), Box::new(version));
+                self.take_staged(Stage { ticket, bucket, version, piece_bytes, traceparent }, body).await
+            }
+            (Portion::Assemble { piece_bytes }, None) => {
                 self.assemble(&bucket, target, version, piece_bytes, traceparent).await
             }
         };

@@ -61,6 +61,7 @@ use storage_object::locations::{self, Locations};
 use storage_object::migration::{
     FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
 };
+use storage_object::publication;
 use storage_object::recovery;
 use storage_object::site_roles;
 use storage_s3::provision::endpoint::{self, EndpointSettings};
@@ -158,6 +159,19 @@ impl NetworkStore {
             answered => answered?,
         };
         serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map(Some).map_err(invalid)
+    }
+
+    /// Sends a JSON request that object data may follow, without repeating it.
+    async fn ask_json_once<T: DeserializeOwned>(
+        &self,
+        operation: &str,
+        request: impl Serialize,
+        body: Option<Body>,
+    ) -> Result<T, Error> {
+        let invalid = |error: serde_json::Error| Error::Invalid(format!("{operation}: {error}"));
+        let head = framed(&serde_json::to_vec(&request).map_err(invalid)?);
+        let (_, mut reader) = self.ask_once(operation, head, stream::iter(body).flatten().boxed()).await?;
+        serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map_err(invalid)
     }
 
     /// Sends a request with a body. It is sent once, because the body cannot be read twice.
@@ -574,11 +588,18 @@ impl Store for NetworkStore {
     }
 
     async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {
-        let invalid = |error: serde_json::Error| Error::Invalid(format!("{}: {error}", copies::RESTORE_OPERATION));
-        let head = framed(&serde_json::to_vec(&restore).map_err(invalid)?);
-        let (_, mut reader) =
-            self.ask_once(copies::RESTORE_OPERATION, head, stream::iter(body).flatten().boxed()).await?;
-        serde_json::from_slice(&reader.message().await?.unwrap_or_default()).map_err(invalid)
+        self.ask_json_once(copies::RESTORE_OPERATION, restore, body).await
+    }
+
+    async fn stage_replica(&self, stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error> {
+        match self.ask_json_once(publication::STAGE_OPERATION, (stage, body.is_some()), body).await {
+            Err(error) if lacks(publication::STAGE_OPERATION, &error) => Err(crate::cannot_stage()),
+            staged => staged,
+        }
+    }
+
+    async fn poll_publication(&self, poll: publication::Poll) -> Result<Option<publication::Polled>, Error> {
+        self.ask_json(publication::POLL_OPERATION, poll, CONNECT_TIMEOUT).await
     }
 
     async fn copy_replica(&self, copy: ReplicaCopy) -> Result<Applied, Error> {

@@ -448,6 +448,7 @@ impl StoreNode {
             tokio::join!(
                 supervisor,
                 collector.run(stop),
+                self.objects.0.publisher.run(stop),
                 expirer.run(stop),
                 tiers.run(stop),
                 inventories.run(stop),

@@ -74,7 +74,7 @@ pub use request::read::neighbour::{Neighbour, RemoteVersion};
 pub use request::replica::apply::Applied;
 pub use request::replica::pieces::PieceLayout;
 pub use request::{coordination, copies, direct, migration};
-pub use request::{long_poll, operation};
+pub use request::{long_poll, operation, publication};
 pub use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 pub use storage_core::feed::delivery::{Destination, ObjectFilter};
 

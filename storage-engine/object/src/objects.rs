@@ -71,6 +71,7 @@ use super::request::copies::Copies;
 use super::request::direct::DirectTransfers;
 use super::request::migration::Migrations;
 use super::request::operation::Operations;
+use super::request::publication::Publisher;
 use super::request::read::Reader;
 use super::request::replica::Replicas;
 use super::request::writer::VersionWriter;
@@ -114,6 +115,7 @@ pub struct Store {
     pub(super) replicas: Arc<Replicas>,
     pub(super) coordinator: Arc<Coordinator>,
     pub operations: Arc<Operations>,
+    pub publisher: Arc<Publisher>,
     pub copies: Arc<Copies>,
     pub(super) migrations: Arc<Migrations>,
     pub(super) lifecycles: Arc<Lifecycles>,
@@ -192,7 +194,8 @@ impl Objects {
         let coordinator = shared! { Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas) };
         let operations =
             shared! { Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator } };
-        let copies = shared! { Copies::new(replicas, operations) };
+        let publisher = shared! { Publisher::new(replicas) };
+        let copies = shared! { Copies::new(replicas, operations, publisher) };
         let migrations = shared! { Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, operations } };
         let windows = shared! { Windows::new(sets, buckets, writer) };
@@ -226,6 +229,7 @@ impl Objects {
             replicas,
             coordinator,
             operations,
+            publisher,
             copies,
             migrations,
             lifecycles,

@@ -6,6 +6,7 @@ pub mod direct;
 pub mod long_poll;
 pub mod migration;
 pub mod operation;
+pub mod publication;
 pub(crate) mod read;
 pub(crate) mod replica;
 pub(crate) mod writer;

@@ -10,6 +10,7 @@ use isthmus_store::{Applied, Body, Error};
 use std::ops::Range;
 use storage_model::version::Version;
 use storage_object::copies::{Chunk, References, ReplicaCopy, Source};
+use storage_object::publication::Ticket;
 
 impl SiteReceiver {
     /// Stores a version or a chunk that came without data. Returns `None` if its references do not supply the data.
@@ -20,17 +21,20 @@ impl SiteReceiver {
         version: &Version,
         portion: Portion,
         traceparent: Option<String>,
+        ticket: Option<Ticket>,
     ) -> Option<Ack> {
         let chunk = match portion {
             Portion::Whole => None,
             Portion::Piece { piece_bytes, number, crc64nvme } => Some(Chunk { piece_bytes, number, crc64nvme }),
             Portion::Assemble { .. } => return None,
         };
-        let copy = ReplicaCopy { bucket: target.into(), version: Box::new(version.clone()), chunk, traceparent };
+        let is_hidden = chunk.is_some() || ticket.is_some();
+        let copy =
+            ReplicaCopy { bucket: target.into(), version: Box::new(version.clone()), chunk, traceparent, ticket };
         self.check_readable(peer, bucket, &copy.sources()?).await?;
         match logged(self.store.copy_replica(copy).await)? {
             Applied::NeedsBody => None,
-            _ if chunk.is_some() => Some(Ack::Applied),
+            _ if is_hidden => Some(Ack::Applied),
             applied => Some(self.ack_applied(bucket, version, applied).await),
         }
     }

@@ -11,7 +11,7 @@ use storage_core::team_buckets;
 use storage_object::copies;
 use storage_object::holds;
 use storage_object::migration::FORWARDING_OPERATION;
-use storage_object::{Error, journal, locations, recovery, site_roles};
+use storage_object::{Error, journal, locations, publication, recovery, site_roles};
 use storage_s3::admin::relay::SEND_OPERATION;
 use storage_s3::provision::endpoint;
 use storage_s3::remote_upload;
@@ -23,6 +23,8 @@ pub(super) const OPERATIONS: &[&str] = &[
     activity::OPERATION,
     copies::RESTORE_OPERATION,
     copies::REPLICA_OPERATION,
+    publication::STAGE_OPERATION,
+    publication::POLL_OPERATION,
     shared_buckets::OPERATION,
     team_buckets::OPERATION,
     endpoint::OPERATION,
@@ -76,6 +78,14 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
         (copies::REPLICA_OPERATION, _) => {
             let copy = serde_json::from_slice(&message).map_err(invalid)?;
             serde_json::to_vec(&server.objects.0.copies.copy_replica(copy).await?)
+        }
+        (publication::STAGE_OPERATION, _) => {
+            let (stage, has_body): (_, bool) = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&server.objects.0.publisher.stage(stage, has_body.then(|| reader.rest())).await?)
+        }
+        (publication::POLL_OPERATION, _) => {
+            let poll = serde_json::from_slice(&message).map_err(invalid)?;
+            serde_json::to_vec(&server.objects.0.publisher.poll(poll).await?)
         }
         (journal::OPERATION, _) => {
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)

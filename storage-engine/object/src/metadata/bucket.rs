@@ -9,6 +9,7 @@
 mod cache;
 mod configured;
 pub mod document;
+pub(crate) mod gate;
 pub(crate) mod kept;
 mod lifecycles;
 pub mod lock;
@@ -46,6 +47,7 @@ use uuid::Uuid;
 /// The buckets of a store: their system objects, and a cache of them.
 pub struct Buckets {
     pub(crate) fences: Arc<Fences>,
+    pub(crate) batches: gate::BatchGate,
     system: Arc<SystemObjects>,
     cache: BucketCache,
     unconfigured: Unconfigured,
@@ -56,7 +58,8 @@ pub struct Buckets {
 impl Buckets {
     pub(crate) fn new(system: Arc<SystemObjects>) -> Self {
         let (cache, unconfigured, lifecycles, shadows) = Default::default();
-        Buckets { fences: Arc::default(), system, cache, unconfigured, lifecycles, shadows }
+        let batches = gate::BatchGate::new(system.clone());
+        Buckets { fences: Arc::default(), batches, system, cache, unconfigured, lifecycles, shadows }
     }
 
     /// Creates a bucket.

@@ -9,6 +9,7 @@ pub use restore::{Restore, RestoreSource, Restored};
 
 use super::coordination::encoded;
 use super::operation::Operations;
+use super::publication::{Publisher, Stage, Ticket};
 use super::read::Reader;
 use super::replica::Replicas;
 use super::replica::apply::BytesSource;
@@ -40,6 +41,8 @@ pub struct ReplicaCopy {
     /// The transfer chunk to store. Without it, the whole version is applied.
     pub chunk: Option<Chunk>,
     pub traceparent: Option<String>,
+    /// Set if the whole version is staged instead of applied.
+    pub ticket: Option<Ticket>,
 }
 
 /// One transfer chunk of a version.
@@ -66,13 +69,14 @@ pub struct Copies {
     reader: Arc<Reader>,
     replicas: Arc<Replicas>,
     operations: Arc<Operations>,
+    publisher: Arc<Publisher>,
     copying_bytes: Semaphore,
 }
 
 impl Copies {
-    pub(crate) fn new(replicas: Arc<Replicas>, operations: Arc<Operations>) -> Self {
+    pub(crate) fn new(replicas: Arc<Replicas>, operations: Arc<Operations>, publisher: Arc<Publisher>) -> Self {
         let (buckets, reader) = (replicas.buckets.clone(), replicas.reader.clone());
-        Copies { buckets, reader, replicas, operations, copying_bytes: Semaphore::new(COPYING_BYTES_MAX) }
+        Copies { buckets, reader, replicas, operations, publisher, copying_bytes: Semaphore::new(COPYING_BYTES_MAX) }
     }
 
     /// Returns the references for a client's copy from the bucket `from` to the bucket `into`. There are none for SSE-C, whose
@@ -88,15 +92,15 @@ impl Copies {
     /// Stores a replica, or one of its chunks, from local data, and verifies it against the sender's checksum.
     pub async fn copy_replica(&self, copy: ReplicaCopy) -> Result<Applied, Error> {
         let Some(sources) = copy.sources() else { return Ok(Applied::NeedsBody) };
-        let ReplicaCopy { bucket: target, version, chunk, traceparent } = copy;
-        let bucket = self.buckets.bucket_of_replica(&target).await?;
+        let (target, version, chunk) = (&copy.bucket, &*copy.version, copy.chunk);
+        let bucket = self.buckets.bucket_of_replica(target).await?;
         if let (None, [(Source { bucket: None, key, id }, _)]) = (chunk, &sources[..])
             && *key == version.key
             && !version.id.is_null()
         {
             let source = self.reader.open_recoverable(&bucket.name, key, *id).await?;
-            if let Some((data, _pin)) = self.share(&bucket, &source, &version).await {
-                return self.replicas.apply_from(&target, *version, BytesSource::Stored(data), traceparent).await;
+            if let Some((data, _pin)) = self.share(&bucket, &source, version).await {
+                return self.deliver(copy, BytesSource::Stored(data)).await;
             }
         }
         let size_bytes: u64 = sources.iter().map(|(_, range)| range.end - range.start).sum();
@@ -106,13 +110,21 @@ impl Copies {
         }
         let _turn = self.copying_bytes.acquire_many(size_bytes.min(WHOLE_BYTES_MAX) as u32).await;
         let body = self.read(&bucket.name, sources).await?;
-        match chunk.and_then(|chunk| Some((chunk, PieceLayout::of_version(&version, chunk.piece_bytes)?))) {
+        match chunk.and_then(|chunk| Some((chunk, PieceLayout::of_version(version, chunk.piece_bytes)?))) {
             Some((Chunk { number, crc64nvme, .. }, layout)) => {
-                self.replicas.put_piece(&target, version.id, layout, number, crc64nvme, body).await?;
+                self.replicas.put_piece(target, version.id, layout, number, crc64nvme, body).await?;
                 Ok(Applied::Applied)
             }
-            None => self.replicas.apply(&target, *version, Some(body), traceparent).await,
+            None => self.deliver(copy, BytesSource::Stream(body)).await,
         }
+    }
+
+    async fn deliver(&self, copy: ReplicaCopy, source: BytesSource) -> Result<Applied, Error> {
+        let ReplicaCopy { bucket, version, traceparent, ticket, .. } = copy;
+        let Some(ticket) = ticket else {
+            return self.replicas.apply_from(&bucket, *version, source, traceparent).await;
+        };
+        self.publisher.stage_from(Stage { ticket, bucket, version, piece_bytes: None, traceparent }, source).await
     }
 
     async fn read(&self, own_bucket: &str, sources: Vec<(Source, Range<u64>)>) -> Result<Body, Error> {

@@ -76,6 +76,9 @@ impl Reader {
         version: Option<VersionId>,
     ) -> Result<OpenedVersion, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?;
+        if self.buckets.batches.may_hold(&bucket, key) {
+            self.buckets.batches.pass(&bucket, key).await?;
+        }
         let (record, is_latest) = match version {
             None => {
                 (self.sets.read_latest_with(bucket.id, key, InDoubt::ReadObject).await?.ok_or(Error::NoSuchKey)?, true)

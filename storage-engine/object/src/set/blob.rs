@@ -138,6 +138,11 @@ impl BlobSet {
     }
 }
 
+/// Returns why a stream of stored data failed.
+pub(crate) fn read_error(error: std::io::Error) -> Error {
+    error.downcast().unwrap_or_else(|error| Error::Unavailable(error.to_string()))
+}
+
 /// These tasks only end early when they panic, which continues here, or when the runtime shuts down.
 pub(crate) fn task_error(err: JoinError) -> Error {
     match err.try_into_panic() {

@@ -95,6 +95,10 @@ impl ErasureSet {
         drives
     }
 
+    pub(crate) fn is_read_only_node(&self) -> bool {
+        self.nodes.as_ref().is_some_and(|nodes| nodes.is_read_only)
+    }
+
     pub(crate) fn spans_nodes(&self) -> bool {
         self.nodes.is_some()
     }

@@ -64,7 +64,13 @@ async fn collect(objects: &Objects) {
 
 async fn refer(peer: &Objects, version: &Version, chunk: Option<Chunk>) -> Result<Applied, Error> {
     peer.settle().await;
-    let copy = ReplicaCopy { bucket: "bucket".into(), version: Box::new(version.clone()), chunk, traceparent: None };
+    let copy = ReplicaCopy {
+        bucket: "bucket".into(),
+        version: Box::new(version.clone()),
+        chunk,
+        traceparent: None,
+        ticket: None,
+    };
     peer.0.copies.copy_replica(copy).await
 }
 

@@ -107,6 +107,7 @@ impl Coordinator {
             return Ok(self.not_deciding());
         }
         let bucket = self.buckets.bucket_by_name(bucket).await?;
+        self.buckets.batches.pass(&bucket, &version.key).await?;
         let is_new = version.purges.is_empty() && !version.id.is_null() && bucket.versioning == Versioning::Enabled;
         let Some(birth) = version.birth.as_ref().filter(|_| is_new) else {
             return Err(Error::Invalid("a forwarded write must create a version in a versioned bucket".into()));

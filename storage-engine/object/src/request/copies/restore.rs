@@ -66,6 +66,7 @@ impl Copies {
 
     async fn write_restored(&self, restore: &Restore, body: Option<Body>) -> Result<(), Error> {
         let (bucket, key) = (self.buckets.bucket_by_name(&restore.bucket).await?, restore.key.as_str());
+        self.buckets.batches.pass(&bucket, key).await?;
         bucket.check_not_migrating()?;
         let opened;
         let (from, old, stored) = match &restore.source {

@@ -64,6 +64,7 @@ impl Operations {
         options: DeleteOptions,
     ) -> Result<Deleted, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
+        self.buckets.batches.pass(&bucket, key).await?;
         let admitted = match version {
             Some(id) => Box::pin(self.admit_purge(&bucket, key, id)).await?,
             None => None,

@@ -228,6 +228,7 @@ impl Operations {
         conditions: Conditions,
     ) -> Result<WrittenVersion, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
+        self.buckets.batches.pass(&bucket, key).await?;
         let policy = self.coordinator.policy(&bucket.name).await?;
         for _ in 0..RACES_MAX {
             // The upload is read afterwards, so that a repeated request is not refused for the object that it created.

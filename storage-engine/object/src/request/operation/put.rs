@@ -86,6 +86,9 @@ impl Operations {
         (body, copied): (Body, References),
     ) -> Result<WrittenVersion, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
+        if self.buckets.batches.may_hold(&bucket, key) {
+            self.buckets.batches.pass(&bucket, key).await?;
+        }
         bucket.check_not_migrating()?;
         let NewObject {
             headers,

@@ -90,7 +90,9 @@ impl Reader {
     }
 
     async fn list_with(&self, bucket: &Bucket, list: ListQuery, in_doubt: InDoubt) -> Result<ListPage, Error> {
+        let between_batches = self.buckets.batches.listing(bucket, &list.prefix).await?;
         let mut page = list_page(&self.sets, bucket.id, list, in_doubt).await?;
+        drop(between_batches);
         if bucket.uses_tiers {
             for entry in &mut page.entries {
                 entry.cold = self.tiers.cold_copy_to_read(entry.cold_id).await?.map(Box::new);

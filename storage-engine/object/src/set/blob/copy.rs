@@ -1,5 +1,5 @@
 //! Encodes stored data again as new blobs of a set. Encrypted data stays encrypted, so no key is needed.
-use super::{BlobSet, INLINE_SHARD_BYTES};
+use super::{BlobSet, INLINE_SHARD_BYTES, read_error};
 use crate::set::ErasureSet;
 use crate::{Body, BodyClaims, Error};
 use bytes::Bytes;
@@ -108,7 +108,7 @@ async fn write_files(drive: &dyn StoreDrive, shards: Vec<(Uuid, Bytes)>) -> Resu
 /// Returns why the source could not be read, instead of blaming a request body.
 fn cause(error: Error) -> Error {
     match error {
-        Error::Body(error) => error.downcast().unwrap_or_else(|error| Error::Unavailable(error.to_string())),
+        Error::Body(error) => read_error(error),
         error => error,
     }
 }

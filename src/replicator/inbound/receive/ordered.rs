@@ -1,0 +1,48 @@
+//! Passes the changes and polls of ordered links to the store, which stages and publishes them.
+use super::SiteReceiver;
+use futures::FutureExt;
+use isthmus_peer::Ack;
+use isthmus_peer::channel::{CallError, Caller, SiteChannel};
+use isthmus_peer::ordered::{POLL_TOPIC, Poll, Progress};
+use isthmus_store::{Applied, Body, Error};
+use std::sync::Arc;
+use storage_object::publication::{Conflicting, Stage};
+
+pub(crate) fn serve(receiver: &Arc<SiteReceiver>, channel: &SiteChannel) {
+    let receiver = receiver.clone();
+    channel.serve(POLL_TOPIC, move |caller: Caller, poll: Poll| receiver.clone().answer_poll(caller, poll).boxed());
+}
+
+impl SiteReceiver {
+    /// Stages a version that has passed all checks.
+    pub(super) async fn take_staged(&self, stage: Stage, body: Option<Body>) -> Result<Ack, Error> {
+        let chunked = stage.piece_bytes.map(|bytes| self.layout(&stage.version, bytes)).transpose()?;
+        let (bucket, id) = (stage.bucket.clone(), stage.version.id);
+        Ok(match (self.store.stage_replica(stage, body).await?, chunked) {
+            (Applied::NeedsBody, Some((chunks, layout))) => {
+                Ack::NeedsPieces { held: chunks.held_pieces(&bucket, id, layout).await? }
+            }
+            (Applied::NeedsBody, None) => Ack::NeedsBody,
+            (Applied::Applied, _) => Ack::Applied,
+            (Applied::AlreadyPresent | Applied::Superseded, _) => Ack::AlreadyPresent,
+        })
+    }
+
+    async fn answer_poll(self: Arc<Self>, caller: Caller, poll: Poll) -> Result<Progress, CallError> {
+        let unavailable = |error: Error| CallError::Unavailable(error.to_string());
+        let (link, bucket) = (format!("{}/{}", caller.site, poll.link), poll.bucket.clone());
+        let peer = self.peer_for(&caller.peer, &bucket).await.map_err(unavailable)?;
+        if peer.is_none_or(|peer| peer.inbound.is_empty()) {
+            return Err(CallError::Unavailable(format!("the peer has no grant for bucket {bucket}")));
+        }
+        if self.check_epoch(link.clone(), poll.epoch).await.is_err() {
+            return Err(CallError::Unavailable("the peer cannot confirm that this process owns the link".into()));
+        }
+        let polled = self.store.poll_publication(Poll { link, ..poll }).await.map_err(unavailable)?;
+        let (progress, conflicts) = polled.ok_or(CallError::TooOld)?;
+        for Conflicting(version) in conflicts {
+            self.note_conflicts(&bucket, &version).await;
+        }
+        Ok(progress)
+    }
+}

@@ -1,0 +1,193 @@
+//! Applies a batch of prepared changes, all or nothing.
+//!
+//! Writing its redo log decides a batch. Its keys are then closed until every change is applied, by this process or the next.
+//! Applying a replica twice changes nothing, so the log needs no record of the progress.
+use super::change::{Change, Holder};
+use super::log::{self, Entry};
+use super::message::Conflicting;
+use crate::metadata::bucket::gate::{BatchGate, BucketLocks, log_key};
+use crate::metadata::leftovers::Leftover;
+use crate::metadata::system::document::DocumentContent;
+use crate::request::replica::Replicas;
+use crate::request::replica::apply::BytesSource;
+use crate::set::ErasureSet;
+use crate::set::blob::{BlobSet, read_error};
+use crate::{Applied, BodyClaims, Error};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Ballot, Version, VersionId, merge};
+
+/// The keys that are written at once, so that they share the drives' syncs.
+const KEYS_AT_ONCE: usize = 256;
+/// A batch is only decided if this multiple of its log is free, because its keys would stay closed on full drives.
+const SPACE_FACTOR: u64 = 4;
+/// The field of the log that has the bucket's name.
+const BUCKET: &str = "bucket";
+
+/// The bucket that a batch changes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    pub(super) id: BucketId,
+    pub(super) name: String,
+}
+
+pub(super) struct Batches {
+    replicas: Arc<Replicas>,
+    /// A bucket has one log, so its batches take turns.
+    turns: BucketLocks,
+}
+
+impl Batches {
+    pub(super) fn new(replicas: Arc<Replicas>) -> Self {
+        Batches { replicas, turns: BucketLocks::default() }
+    }
+
+    fn gate(&self) -> &BatchGate {
+        &self.replicas.buckets.batches
+    }
+
+    /// Makes the changes visible together. After an error, [`Batches::finish`] either completes them or finds none applied.
+    pub(super) async fn publish(&self, target: &Target, changes: &[Arc<Change>]) -> Result<Vec<Conflicting>, Error> {
+        let _turn = self.turns.of(target.id).write_owned().await;
+        Box::pin(self.redo(target.id)).await?;
+        // A single change is atomic by itself.
+        let has_log = changes.len() > 1;
+        if has_log {
+            Box::pin(self.write_log(target, changes)).await?;
+        }
+        let conflicts = self.apply(target, changes).await?;
+        if has_log {
+            Box::pin(self.delete_log(target.id)).await?;
+        }
+        Ok(conflicts)
+    }
+
+    /// Completes the batch that a crash or an error has interrupted, if there is one.
+    pub(super) async fn finish(&self, bucket: BucketId) -> Result<(), Error> {
+        let _turn = self.turns.of(bucket).write_owned().await;
+        Box::pin(self.redo(bucket)).await
+    }
+
+    async fn write_log(&self, target: &Target, changes: &[Arc<Change>]) -> Result<(), Error> {
+        let (key, log) = (log_key(target.id), log::encode(target.id, changes));
+        let size_bytes = log.len() as u64;
+        let set = self.replicas.sets.place(BucketId::SYSTEM, &key, Some(size_bytes)).await?;
+        let capacity = set.recent_capacity();
+        if capacity.free_bytes < capacity.usable_bytes.min(SPACE_FACTOR * size_bytes) {
+            return Err(Error::Full);
+        }
+        let (fields, data) = (BTreeMap::from([(BUCKET.to_owned(), target.name.clone())]), store(&set, log).await?);
+        let content = DocumentContent { fields, size_bytes, data, ..DocumentContent::default() };
+        // Even a write that fails may leave a log.
+        self.gate().open(target.id);
+        self.replicas.system.put_document(&key, &content).await.map(drop)
+    }
+
+    async fn delete_log(&self, bucket: BucketId) -> Result<(), Error> {
+        self.gate().open(bucket);
+        self.replicas.system.delete_key(&log_key(bucket)).await?;
+        self.gate().forget(bucket);
+        Ok(())
+    }
+
+    async fn redo(&self, id: BucketId) -> Result<(), Error> {
+        self.gate().load().await?;
+        if !self.gate().unfinished().contains(&id) {
+            return Ok(());
+        }
+        if let Some(log) = self.replicas.system.document(&log_key(id)).await? {
+            let target = Target { id, name: log.content.fields.get(BUCKET).cloned().unwrap_or_default() };
+            let replay = async { self.apply(&target, &self.read_log(log.content).await?).await };
+            match Box::pin(replay).await {
+                Ok(_) | Err(Error::NoSuchBucket(_)) => {}
+                // Waiting would not bring the data back, and the link has not been told that the batch is published.
+                Err(error @ Error::Corrupt(_)) => {
+                    storage_core::error!(bucket = target.name, %error, "Cannot complete a batch of replicated changes.");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.delete_log(id).await
+    }
+
+    async fn read_log(&self, log: DocumentContent) -> Result<Vec<Arc<Change>>, Error> {
+        let sets = &self.replicas.sets;
+        let blank = Record::new(BucketId::SYSTEM, Version::blank("", VersionId::NULL), Ballot::ZERO);
+        let stored = Record { blobs: log.data.blobs, missing: log.data.missing, ..blank };
+        let chunks: Vec<Bytes> = sets.read_blobs(&stored, 0..log.size_bytes).try_collect().await.map_err(read_error)?;
+        let mut changes = Vec::new();
+        for Entry { record, holder, data } in log::decode(chunks.concat().into())? {
+            let mut change = Change::new(record.version, record.traceparent);
+            let default_encryption = record.default_encryption;
+            if !holder.is_empty() {
+                change.holder = Some(Holder { key: holder, owner: None });
+                change.data = Some(BlobSet { default_encryption, ..BlobSet::default() });
+            } else if let Some(logged) = record.blobs.first() {
+                let set = sets.place(record.bucket, &change.version.key, Some(logged.size_bytes)).await?;
+                let mut data = store(&set, data).await?;
+                data.blobs.iter_mut().for_each(|blob| blob.seal = logged.seal.clone());
+                change.data = Some(BlobSet { default_encryption, ..data });
+            }
+            changes.push(Arc::new(change));
+        }
+        Ok(changes)
+    }
+
+    /// Closes the keys of a batch and applies its changes. Those of one key keep their order.
+    async fn apply(&self, target: &Target, changes: &[Arc<Change>]) -> Result<Vec<Conflicting>, Error> {
+        let mut by_key = BTreeMap::<String, Vec<Arc<Change>>>::new();
+        for change in changes {
+            by_key.entry(change.version.key.clone()).or_default().push(change.clone());
+        }
+        // A listing that has passed the key of one batch must not show the next one either.
+        self.gate().close(target.id, (changes.len() > 1).then(|| by_key.keys().cloned().collect())).await;
+        let writes = Vec::from_iter(by_key.into_values().map(|of_key| self.apply_to_key(target, of_key)));
+        let results: Vec<_> = stream::iter(writes).buffer_unordered(KEYS_AT_ONCE).collect().await;
+        Ok(results.into_iter().collect::<Result<Vec<_>, Error>>()?.concat())
+    }
+
+    async fn apply_to_key(&self, target: &Target, changes: Vec<Arc<Change>>) -> Result<Vec<Conflicting>, Error> {
+        let (exact_name, mut conflicts) = (format!("{}@{}", target.name, target.id.0), Vec::new());
+        for change in changes {
+            let (version, source) = (&change.version, self.source_of(&change).await?);
+            let applying = self.replicas.apply_from(&exact_name, version.clone(), source, change.traceparent.clone());
+            let applied = Box::pin(applying).await?;
+            if applied == Applied::NeedsBody {
+                return Err(Error::Corrupt(format!("the staged data of version {} is missing", version.id)));
+            }
+            if applied == Applied::Applied && Box::pin(self.has_conflict(&target.name, version)).await {
+                conflicts.push(Conflicting(Box::new(version.clone())));
+            }
+            if change.has_pieces {
+                self.replicas.leftovers.push(Leftover::Pieces(target.id, version.id));
+            }
+        }
+        Ok(conflicts)
+    }
+
+    async fn source_of(&self, change: &Change) -> Result<BytesSource, Error> {
+        let Some(data) = change.data.clone() else { return Ok(BytesSource::Nowhere) };
+        let Some(holder) = &change.holder else { return Ok(BytesSource::Stored(data)) };
+        // A drain may have moved the blobs since they were staged.
+        let held = Box::pin(self.replicas.system.document(&holder.key)).await?;
+        let held = held.map(|held| BlobSet { default_encryption: data.default_encryption, ..held.content.data });
+        Ok(held.map_or(BytesSource::Nowhere, BytesSource::Stored))
+    }
+
+    async fn has_conflict(&self, bucket: &str, version: &Version) -> bool {
+        let Some(birth) = &version.birth else { return false };
+        let base = birth.base.as_ref().filter(|_| !version.id.is_null() && !version.is_displaced());
+        let known = base.map(|base| base.hlc);
+        let siblings = self.replicas.reader.versions_since(bucket, &version.key, known).await.unwrap_or_default();
+        !merge::conflicts(version, &Vec::from_iter(&siblings)).is_empty()
+    }
+}
+
+async fn store(set: &ErasureSet, bytes: Bytes) -> Result<BlobSet, Error> {
+    let claims = BodyClaims { size_bytes: Some(bytes.len() as u64), is_replica: true, ..BodyClaims::default() };
+    let body = stream::iter([Ok(bytes)]).boxed();
+    Ok(Box::pin(set.store_body(body, claims, None)).await?.data)
+}

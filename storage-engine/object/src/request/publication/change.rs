@@ -1,0 +1,161 @@
+//! Prepares a replica for its batch: verifies, encrypts and stores its data, so that only the record remains to be written.
+//!
+//! Small data stays in memory. Other data is written once, and a system object, its holder, references the blobs until the version
+//! does. Like a transfer chunk, a holder is healed and moves between pools.
+use crate::metadata::system::document::DocumentContent;
+use crate::pool::KeyHash;
+use crate::request::replica::Replicas;
+use crate::request::replica::apply::BytesSource;
+use crate::set::blob::BlobSet;
+use crate::{Bucket, Error};
+use futures::{StreamExt, stream};
+use std::sync::Arc;
+use storage_drive::entropy;
+use storage_drive::sync::Mutex;
+use storage_model::record::BucketId;
+use storage_model::version::null::{Arrival, arrival};
+use storage_model::version::{Version, VersionKind, merge};
+use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit};
+use uuid::Uuid;
+
+const HOLDERS: &str = "piece/staged/";
+const DELETES_AT_ONCE: usize = 64;
+
+/// A replica that is ready to be applied.
+pub(super) struct Change {
+    pub(super) version: Version,
+    pub(super) traceparent: Option<String>,
+    /// `None` if the store needs no data. With a holder, the blobs are read from that.
+    pub(super) data: Option<BlobSet>,
+    pub(super) holder: Option<Holder>,
+    /// Whether the version's transfer chunks must be deleted once it is published.
+    pub(super) has_pieces: bool,
+    /// The shares of memory budgets that are returned with the change.
+    pub(super) permits: Vec<OwnedSemaphorePermit>,
+}
+
+impl Change {
+    pub(super) fn new(version: Version, traceparent: Option<String>) -> Change {
+        Change { version, traceparent, data: None, holder: None, has_pieces: false, permits: Vec::new() }
+    }
+}
+
+/// The key of a holder. If it has an owner, dropping it queues the holder for deletion.
+pub(super) struct Holder {
+    pub(super) key: String,
+    pub(super) owner: Option<Arc<Holders>>,
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        if let Some(owner) = &self.owner {
+            owner.released.lock().push(std::mem::take(&mut self.key));
+            owner.has_work.notify_one();
+        }
+    }
+}
+
+/// Creates and deletes holders.
+pub(super) struct Holders {
+    replicas: Arc<Replicas>,
+    /// Set once the holders of earlier processes are in `released`.
+    inherited: OnceCell<()>,
+    released: Mutex<Vec<String>>,
+    /// Wakes the background worker.
+    pub(super) has_work: Notify,
+}
+
+impl Holders {
+    pub(super) fn new(replicas: Arc<Replicas>) -> Self {
+        let (inherited, released, has_work) = Default::default();
+        Holders { replicas, inherited, released, has_work }
+    }
+
+    /// Gives a change its data, which may stay in memory if `may_buffer` is set. Returns `false` if the data must still be sent.
+    pub(super) async fn prepare(
+        self: &Arc<Self>,
+        bucket: &Bucket,
+        change: &mut Change,
+        source: BytesSource,
+        may_buffer: bool,
+    ) -> Result<bool, Error> {
+        let version = &change.version;
+        if version.is_stub() {
+            return Err(Error::Invalid("the version has a kind that is reserved for the store itself".into()));
+        }
+        let birth = version.birth.as_ref().filter(|birth| birth.kind == VersionKind::Object && birth.size_bytes > 0);
+        let Some(birth) = birth else { return Ok(true) };
+        // Encoding a small body costs less than asking the drives whether it is needed.
+        let is_cheap = may_buffer && matches!(source, BytesSource::Stream(_));
+        if !is_cheap && !Box::pin(self.needs_data(bucket, version)).await? {
+            return Ok(true);
+        }
+        change.has_pieces = matches!(source, BytesSource::Pieces(_));
+        let Some(mut data) = self.replicas.take_bytes(bucket, version, birth, source).await? else { return Ok(false) };
+        if !is_cheap || data.files_written_at.is_some() {
+            let default_encryption = data.default_encryption.take();
+            change.holder = Some(Box::pin(self.hold(bucket.id, &version.key, data)).await?);
+            data = BlobSet { default_encryption, ..BlobSet::default() };
+        }
+        change.data = Some(data);
+        Ok(true)
+    }
+
+    /// Whether the version is new here, and not deleted.
+    async fn needs_data(&self, bucket: &Bucket, version: &Version) -> Result<bool, Error> {
+        let mut version = version.clone();
+        if version.id.is_null() {
+            let held = self.replicas.writer.null_record(bucket, &version.key).await?;
+            version = match arrival(held.as_ref().map(|held| &held.version), &version) {
+                Arrival::Drop | Arrival::Join => return Ok(false),
+                Arrival::Replace { .. } => return Ok(version.purged().is_none()),
+                Arrival::Displace(displaced) => displaced,
+            };
+        }
+        let held = self.replicas.reader.stat(&bucket.name, &version.key, version.id).await?;
+        if let Some(held) = &held {
+            merge::join(&mut version, held);
+        }
+        Ok(version.purged().is_none() && !held.is_some_and(|held| held.is_live()))
+    }
+
+    async fn hold(self: &Arc<Self>, bucket: BucketId, key: &str, data: BlobSet) -> Result<Holder, Error> {
+        self.inherit().await?;
+        let id = entropy::id_at(self.replicas.sets.clock.now_millis());
+        let holder = Holder { key: format!("{HOLDERS}{}/{id}", bucket.0.as_simple()), owner: Some(self.clone()) };
+        let (fields, size_bytes) = (KeyHash::of(key).to_fields(), data.bytes());
+        let content = DocumentContent { fields, size_bytes, data, ..DocumentContent::default() };
+        self.replicas.system.put_document(&holder.key, &content).await?;
+        Ok(holder)
+    }
+
+    async fn inherit(&self) -> Result<(), Error> {
+        let read = || async {
+            let found = self.replicas.system.documents(HOLDERS).await?;
+            self.released.lock().extend(found.into_iter().map(|holder| holder.key));
+            Ok::<(), Error>(())
+        };
+        self.inherited.get_or_try_init(read).await.copied()
+    }
+
+    /// Takes the holders that no staged change uses. A redo log may still name them.
+    pub(super) async fn take_released(&self) -> Result<Vec<String>, Error> {
+        self.inherit().await?;
+        Ok(std::mem::take(&mut *self.released.lock()))
+    }
+
+    /// Deletes released holders, except in the buckets that are `spared`. What remains is queued again.
+    pub(super) async fn delete(&self, keys: Vec<String>, spared: &[BucketId]) -> Result<(), Error> {
+        let deletes = Vec::from_iter(keys.into_iter().map(|key| async move {
+            let bucket = key[HOLDERS.len()..].split('/').next().and_then(|id| Uuid::try_parse(id).ok());
+            let is_spared = bucket.is_some_and(|id| spared.contains(&BucketId(id)));
+            let result = if is_spared { Ok(()) } else { Box::pin(self.replicas.system.delete_key(&key)).await };
+            if is_spared || result.is_err() {
+                self.released.lock().push(key);
+            }
+            result
+        }));
+        let results: Vec<_> = stream::iter(deletes).buffer_unordered(DELETES_AT_ONCE).collect().await;
+        results.into_iter().collect()
+    }
+}

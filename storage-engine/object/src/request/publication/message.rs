@@ -1,0 +1,78 @@
+//! The requests with which a link stages its changes, and learns which of them are published.
+use crate::request::coordination::encoded;
+use serde::{Deserialize, Serialize};
+use storage_model::version::Version;
+
+/// The operation of the private API that takes a [`Stage`], followed by the version's data.
+pub const STAGE_OPERATION: &str = "StageReplica";
+/// The operation of the private API that takes a [`Poll`].
+pub const POLL_OPERATION: &str = "PollPublication";
+/// The end of the error for a change that must wait until earlier ones are published. It is part of the peer protocol.
+pub const STAGING_FULL: &str = "no more changes can be staged until earlier ones are published";
+
+/// The place of a change in its link's order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Slot {
+    /// Identifies the numbering. A higher epoch or run discards what a lower one has staged.
+    pub run: u64,
+    pub number: u64,
+    /// The number of the first change of the batch.
+    pub batch_start: u64,
+    pub ends_batch: bool,
+    /// The sender knows that all lower numbers are published, so a store that has restarted can continue from here.
+    pub published: u64,
+}
+
+/// A slot with the link that it belongs to.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Ticket {
+    /// The name of the link, which includes its site.
+    pub link: String,
+    pub epoch: u64,
+    pub slot: Slot,
+}
+
+/// A request to keep a replica out of sight until its batch is published.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stage {
+    pub ticket: Ticket,
+    pub bucket: String,
+    #[serde(with = "encoded::version")]
+    pub version: Box<Version>,
+    /// Set if the data is in transfer chunks of this size.
+    pub piece_bytes: Option<u64>,
+    pub traceparent: Option<String>,
+}
+
+/// A long poll for the publication of more than `published` changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Poll {
+    pub link: String,
+    pub epoch: u64,
+    pub bucket: String,
+    pub run: u64,
+    pub published: u64,
+    /// All lower numbers were acknowledged as staged, or skipped.
+    pub staged: u64,
+    /// The slots for which no change will come.
+    pub skipped: Vec<Slot>,
+}
+
+/// The answer to a [`Poll`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// All changes with a lower number are visible and durable.
+    pub published: u64,
+    /// Whether staged changes are gone, so that the sender must repeat all that are not published.
+    pub is_lost: bool,
+    pub staged_bytes: u64,
+    /// Why a complete batch is not published yet.
+    pub error: Option<String>,
+}
+
+/// A published version that conflicts with another version of its key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Conflicting(#[serde(with = "encoded::version")] pub Box<Version>);
+
+/// What the store answers to a [`Poll`]. Each conflict is reported once.
+pub type Polled = (Progress, Vec<Conflicting>);

@@ -1,0 +1,168 @@
+//! [`Queue`]: decides which changes of a run may be staged, and which are published next. It does no I/O.
+use super::message::Slot;
+use std::collections::BTreeMap;
+
+/// How far a change may be ahead of publication, unless it belongs to the first unpublished batch.
+pub const STAGED_CHANGES_MAX: u64 = 16_384;
+/// The most changes in one batch. Their records stay in memory.
+const BATCH_CHANGES_MAX: u64 = 100_000;
+/// Waiting batches are joined until they have this many changes.
+pub(super) const JOINED_CHANGES: u64 = 1_000;
+/// The same for the changes of one key, which are applied one after another while readers wait.
+const JOINED_PER_KEY: usize = 32;
+
+/// What to do with an arriving change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Take,
+    Staged,
+    Published,
+    Full,
+}
+
+enum Content<C> {
+    Awaited,
+    Staged(C),
+    Skipped,
+}
+
+struct Place<C> {
+    bytes: u64,
+    ends_batch: bool,
+    content: Content<C>,
+}
+
+/// The unpublished changes of a run, by number.
+pub(super) struct Queue<C> {
+    places: BTreeMap<u64, Place<C>>,
+    /// All lower numbers are published.
+    pub(super) published: u64,
+    /// The end of the last batch that has no gap in or before it.
+    pub(super) complete: u64,
+    /// The lowest number that is neither staged nor skipped.
+    pub(super) first_gap: u64,
+    /// The size of all admitted changes, including those that are still being transferred.
+    pub(super) bytes: u64,
+}
+
+impl<C: Clone> Queue<C> {
+    pub(super) fn new() -> Self {
+        Queue { places: BTreeMap::new(), published: 0, complete: 0, first_gap: 0, bytes: 0 }
+    }
+
+    /// Reserves room for a change. The first unpublished batch ignores the budget, because nothing else can free it.
+    pub(super) fn admit(&mut self, slot: Slot, bytes: u64, budget_bytes: u64) -> Admission {
+        let Some(ahead) = slot.number.checked_sub(self.published) else { return Admission::Published };
+        if let Some(place) = self.places.get(&slot.number) {
+            return if matches!(place.content, Content::Staged(_)) { Admission::Staged } else { Admission::Take };
+        }
+        let Some(total) = self.bytes.checked_add(bytes).filter(|_| slot.number < u64::MAX) else {
+            return Admission::Full;
+        };
+        let is_first = slot.batch_start <= self.published && ahead < BATCH_CHANGES_MAX;
+        if !is_first && (ahead >= STAGED_CHANGES_MAX || total > budget_bytes) {
+            return Admission::Full;
+        }
+        self.bytes = total;
+        self.places.insert(slot.number, Place { bytes, ends_batch: slot.ends_batch, content: Content::Awaited });
+        Admission::Take
+    }
+
+    /// Records that an admitted change is staged.
+    pub(super) fn stage(&mut self, number: u64, change: C) {
+        self.fill(number, Content::Staged(change));
+    }
+
+    /// Lets a batch be published without this change, unless it is staged.
+    pub(super) fn skip(&mut self, slot: Slot) {
+        if self.admit(Slot { batch_start: 0, ..slot }, 0, u64::MAX) == Admission::Take {
+            self.fill(slot.number, Content::Skipped);
+        }
+    }
+
+    fn fill(&mut self, number: u64, content: Content<C>) {
+        if let Some(place) = self.places.get_mut(&number) {
+            place.content = content;
+        }
+        self.find_gap();
+    }
+
+    fn find_gap(&mut self) {
+        while let Some(place) = self.places.get(&self.first_gap).filter(|it| !matches!(it.content, Content::Awaited)) {
+            self.first_gap += 1;
+            if place.ends_batch {
+                self.complete = self.first_gap;
+            }
+        }
+    }
+
+    /// Returns the changes to publish next, which are whole batches, and the number that follows them.
+    pub(super) fn next_batch(&self, key_of: fn(&C) -> &str) -> Option<(Vec<C>, u64)> {
+        let (mut changes, mut by_key, mut is_enough) = (Vec::new(), BTreeMap::<&str, usize>::new(), false);
+        for (number, place) in self.places.range(..self.complete) {
+            if let Content::Staged(change) = &place.content {
+                changes.push(change.clone());
+                let of_key = by_key.entry(key_of(change)).or_default();
+                *of_key += 1;
+                is_enough |= *of_key >= JOINED_PER_KEY || changes.len() as u64 >= JOINED_CHANGES;
+            }
+            if place.ends_batch && (is_enough || number + 1 == self.complete) {
+                return Some((changes, number + 1));
+            }
+        }
+        None
+    }
+
+    /// Discards everything that is not published.
+    pub(super) fn clear(&mut self) {
+        let before = std::mem::replace(self, Queue::new());
+        self.advance(before.published);
+    }
+
+    /// Records that all lower numbers are published.
+    pub(super) fn advance(&mut self, published: u64) {
+        while let Some(first) = self.places.first_entry().filter(|first| *first.key() < published) {
+            self.bytes -= first.remove().bytes;
+        }
+        self.published = self.published.max(published);
+        self.complete = self.complete.max(published);
+        self.first_gap = self.first_gap.max(published);
+        self.find_gap();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a slot of a run whose batches have three changes.
+    fn slot(number: u64) -> Slot {
+        Slot { number, batch_start: number - number % 3, ends_batch: number % 3 == 2, ..Slot::default() }
+    }
+
+    #[test]
+    fn a_full_budget_behind_a_huge_change_never_stops_the_run() {
+        let (mut queue, mut published) = (Queue::<String>::new(), Vec::new());
+        let key = |number: u64| if number < 50_000 { number.to_string() } else { "one key".to_owned() };
+        assert_eq!(queue.admit(slot(STAGED_CHANGES_MAX), 0, 1_000), Admission::Full);
+        let mut next = 1;
+        while published.len() < 99_999 {
+            while next < 99_999 && queue.admit(slot(next), 1, 5_000) == Admission::Take {
+                queue.stage(next, key(next));
+                next += 1;
+            }
+            if published.is_empty() {
+                assert_eq!((next, queue.next_batch(String::as_str)), (5_001, None));
+                assert_eq!(queue.admit(slot(0), 1 << 40, 5_000), Admission::Take);
+                queue.stage(0, key(0));
+            }
+            let (changes, end) = queue.next_batch(String::as_str).expect("a complete batch");
+            assert_eq!(end % 3, 0);
+            assert!(changes.len() <= if queue.published < 50_000 { 1_002 } else { 33 });
+            published.extend(changes);
+            queue.advance(end);
+        }
+        assert!(published.into_iter().eq((0..99_999).map(key)));
+        assert_eq!((queue.bytes, queue.admit(slot(7), 1, 0)), (0, Admission::Published));
+    }
+}
