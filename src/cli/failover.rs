@@ -6,6 +6,7 @@
 mod deciding;
 mod findings;
 mod roles;
+mod surprises;
 
 use super::RequestArgs;
 use super::client::measured_status;
@@ -176,9 +177,7 @@ async fn print_plan(request: &RequestArgs, peer: &str, is_strict: bool) -> u8 {
     let (readiness, view) = tokio::join!(gaps::ask(request, peer), status::sites::ask(&request.socket, &query));
     let sent = cost.links.iter().map(|link| link.bucket.clone()).collect();
     let mut cost = cost.with(Findings::new(peer, sent, readiness, view));
-    if let Some(step) = roles::standby_step(request).await {
-        cost.steps.insert(0, step);
-    }
+    cost.steps = [roles::first_steps(request).await, cost.steps].concat();
     match request.output {
         format @ (Format::Json | Format::Yaml) => output::data(format, &cost),
         format => say_all!(text(&cost, format)),
@@ -314,7 +313,7 @@ fn repairs(links: &[Link], peer: &str, is_up: bool, format: Format) -> Vec<Strin
 
 fn switch_steps(site: &str, peer: &str) -> [String; 4] {
     [
-        "once, at each site: isthmus failover allow".into(),
+        "once, at each site: isthmus failover allow --confirm-start".into(),
         format!(
             "isthmus failover switch {peer}; if this site is already lost, at {peer}: isthmus failover force --lost {site}"
         ),

@@ -23,6 +23,9 @@ pub struct SwitchRequest {
     pub without: BTreeSet<String>,
     pub is_for_maintenance: bool,
     pub from_term: Option<u64>,
+    /// The names and patterns of the buckets that the switch does not wait for.
+    #[serde(default)]
+    pub skipped: BTreeSet<String>,
 }
 
 impl SwitchRequest {
@@ -34,6 +37,7 @@ impl SwitchRequest {
             without: BTreeSet::new(),
             is_for_maintenance: false,
             from_term: None,
+            skipped: BTreeSet::new(),
         }
     }
 
@@ -65,6 +69,8 @@ pub struct GroupReport {
     pub term: u64,
     /// Whether every active site is known to have taken up its role, including the conditional writes.
     pub is_settled: bool,
+    /// Whether this site waits after a start until its role is confirmed.
+    pub confirms_start: bool,
     /// The IDs of the other members.
     pub peers: Vec<String>,
     /// The names and patterns of the group's buckets, and of those that it leaves out.
@@ -181,7 +187,9 @@ impl GroupReport {
                     .into(),
             );
         } else if *own.buckets() != own.consent.buckets {
-            self.problems.push("spec.buckets can change only while all sites are active; undo the edit, or run `isthmus failover active-active`".into());
+            self.problems.push(
+                "spec.buckets can change only while all sites are active; undo the edit, and switch with --skip".into(),
+            );
         }
         for OutageReport { site, missing_since, returned_at, .. } in &self.outages {
             let since = missing_since.map_or("an unknown time".into(), utc);

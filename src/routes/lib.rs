@@ -153,6 +153,7 @@ operations! {
     ALLOW_FAILOVER: POST "/failover/group" => String;
     DENY_FAILOVER: DELETE "/failover/group" => String;
     START_SWITCH: POST "/failover/switch" => u64;
+    CONFIRM_ROLE: POST "/failover/confirm" => GroupReport;
     FORCE_FAILOVER: POST "/failover/force" => GroupReport;
     LIST_LATE_WRITES: GET "/failover/late-writes" => LateWrites;
     LIST_DRILLS: GET "/drills" => Vec<Report>;

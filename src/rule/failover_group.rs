@@ -1,6 +1,6 @@
 //! FailoverGroup resources as plain values. Pure.
 use super::RuleSet;
-use super::accept::{UnusableField, parse_duration};
+use super::accept::{UnusableField, is_on, parse_duration};
 use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
 use super::validate::Objection;
 use isthmus_drill as drill;
@@ -62,6 +62,11 @@ impl DeclaredGroup {
                 exclude: buckets.exclude.into_iter().collect(),
             },
         }
+    }
+
+    /// Whether the site's role needs a confirmation after each start.
+    pub fn confirms_start(&self) -> bool {
+        is_on(&self.spec.confirm_start)
     }
 
     /// Returns the switch that the resource asks for in this term.

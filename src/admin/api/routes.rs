@@ -396,7 +396,11 @@ fn failover() -> Vec<Route> {
             .optional::<String>("group", GROUP)
             .optional::<String>("peers", "The other members. Default: the peers that replicate in both directions.")
             .optional::<String>("include", "The names and patterns of the buckets.")
-            .optional::<String>("exclude", "The names and patterns to leave out."),
+            .optional::<String>("exclude", "The names and patterns to leave out.")
+            .optional::<bool>(
+                "confirm_start",
+                "Wait after each start until the role is confirmed. Default: unchanged.",
+            ),
         Route::new(api::DENY_FAILOVER, "DenyFailover", CONSENT)
             .about("Remove a FailoverGroup whose sites are all active.")
             .optional::<String>("group", GROUP),
@@ -407,7 +411,11 @@ fn failover() -> Vec<Route> {
             .optional::<u64>("timeout_millis", "The time after which it is undone. Default: 30000.")
             .optional::<String>("without", "The standbys not to wait for, separated by commas.")
             .optional::<bool>("maintenance", "Let synchronous rules continue without the old active site.")
+            .optional::<String>("skip", "The buckets not to wait for, separated by commas.")
             .optional::<u64>("from_term", "Refuse the request in any other term."),
+        Route::new(api::CONFIRM_ROLE, "ConfirmRole", &["admin:Failover"])
+            .about("Let this site serve clients with the role and the data that it has.")
+            .optional::<String>("group", GROUP),
         Route::new(api::FORCE_FAILOVER, "ForceFailover", &["admin:Failover"])
             .about("Make this site active without the lost sites, whose last writes may be missing.")
             .required::<String>("lost", "All unreachable members, separated by commas.")

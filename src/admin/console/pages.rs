@@ -86,6 +86,7 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/sites/window" => sites::set_window(visit).boxed(),
         "/sites/join" => rules::join(visit).boxed(),
         "/failover/allow" => failover::allow(visit).boxed(),
+        "/failover/confirm" => failover::confirm(visit).boxed(),
         "/failover/switch" => failover::switch(visit).boxed(),
         "/failover/force" => failover::force(visit).boxed(),
         "/drills/run" => drills::run(visit).boxed(),

@@ -14,11 +14,12 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage_object::site_roles::Request;
+use storage_object::site_roles::{Group, Request};
 
 const KIND: &str = Kind::FailoverGroup.word();
 
-/// The parameters of a request. Lists are separated by commas, and an empty one keeps what the resource has.
+/// The parameters of a request. Lists are separated by commas, and an empty one keeps what the resource has. If all are
+/// empty, the peers that have come to replicate in both directions are added.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct GroupQuery {
@@ -26,6 +27,7 @@ pub(super) struct GroupQuery {
     peers: String,
     include: String,
     exclude: String,
+    confirm_start: Option<bool>,
 }
 
 pub(super) async fn allow(State(joining): State<Arc<Joining>>, Query(query): Query<GroupQuery>) -> Response {
@@ -64,12 +66,28 @@ async fn write(joining: &Joining, query: &GroupQuery) -> Result<String, Error> {
     let _turn = joining.turn.lock().await;
     let name = query.group.as_deref().unwrap_or(DEFAULT_GROUP);
     let list = |text: &str| Json::from_iter(text.split(',').map(str::trim).filter(|item| !item.is_empty()));
-    let new = || json!({"siteRef": {"name": joining.site}, "peers": two_way_peers(joining)});
+    let groups = joining.store.failover(Request::List).await?.unwrap_or_default();
+    let agreed = groups.get(name).map(|(group, _)| group).filter(|group| group.has_roles()).map(Group::buckets);
+    let new = || {
+        let mut spec = json!({"siteRef": {"name": joining.site}, "peers": two_way_peers(joining)});
+        if let Some(buckets) = agreed {
+            spec["buckets"] = json!(buckets);
+        }
+        spec
+    };
     let mut spec = stored(joining, name).await?.unwrap_or_else(new);
+    let sets_buckets = !query.include.is_empty() || !query.exclude.is_empty();
     if !query.peers.is_empty() {
         spec["peers"] = list(&query.peers);
+    } else if !sets_buckets {
+        let listed = spec["peers"].as_array().into_iter().flatten().filter_map(Json::as_str).map(String::from);
+        let peers = BTreeSet::from_iter(listed.chain(two_way_peers(joining)));
+        spec["peers"] = json!(peers);
     }
-    if !query.include.is_empty() || !query.exclude.is_empty() {
+    if let Some(is_on) = query.confirm_start {
+        spec["confirmStart"] = json!(if is_on { "Enabled" } else { "Disabled" });
+    }
+    if sets_buckets {
         let include = if query.include.is_empty() { "*" } else { query.include.as_str() };
         spec["buckets"] = json!({"include": list(include), "exclude": list(&query.exclude)});
     }
@@ -84,6 +102,13 @@ async fn write(joining: &Joining, query: &GroupQuery) -> Result<String, Error> {
     let objection = group.objections(&joining.rules.borrow().rules).pop();
     if let Some(objection) = objection {
         return Err(Error::Unsupported(objection.message));
+    }
+    let asked = group.consent(&joining.rules.borrow().rules).buckets;
+    if sets_buckets && agreed.is_some_and(|agreed| *agreed != asked) {
+        return Err(Error::Conflict(format!(
+            "the buckets of group {name} can change only while all sites are active; to switch without waiting for a bucket, \
+             add --skip and its name to the switch"
+        )));
     }
     let place = joining.documents.put_resource(KIND, name, &spec).await.map_err(unwritable)?;
     joining.in_force(|now| accepted::failover_groups(now, &joining.site).contains(&group)).await?;

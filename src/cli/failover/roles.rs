@@ -1,4 +1,5 @@
 //! The `isthmus failover` commands that show and move the active role.
+use super::surprises;
 use crate::client::{api, call};
 use crate::drill::millis;
 use crate::resource::OnePeer;
@@ -36,6 +37,20 @@ pub(crate) enum RoleCommand {
         /// Leave out these buckets or patterns.
         #[arg(long, value_name = "PATTERN")]
         exclude: Vec<String>,
+        /// Take no clients after a start until a member answers, or `failover confirm` is run. A site that was replaced then
+        /// cannot become active again, but a lone survivor needs that command after each restart.
+        #[arg(long)]
+        confirm_start: bool,
+        /// Resume the saved role 4 s after a start, even if no member answers.
+        #[arg(long, conflicts_with = "confirm_start")]
+        no_confirm_start: bool,
+        #[command(flatten)]
+        group: GroupName,
+        #[command(flatten)]
+        request: RequestArgs,
+    },
+    /// Let this site serve clients with the role and the data that it has, without waiting for its peers.
+    Confirm {
         #[command(flatten)]
         group: GroupName,
         #[command(flatten)]
@@ -61,6 +76,12 @@ pub(crate) enum RoleCommand {
         /// Do not wait for this standby, because it is down.
         #[arg(long, value_name = "SITE")]
         without: Vec<String>,
+        /// Do not wait for these buckets, or patterns that end in `*`. What they have not replicated is missing afterwards.
+        #[arg(long, value_name = "BUCKET", value_delimiter = ',')]
+        skip: Vec<String>,
+        /// Refuse the switch if deleted objects would reappear, or the new site lacks a setting such as a notification.
+        #[arg(long)]
+        strict: bool,
         #[command(flatten)]
         group: GroupName,
     },
@@ -76,6 +97,9 @@ pub(crate) enum RoleCommand {
     },
     /// Let every site accept writes again.
     ActiveActive {
+        /// Do not wait for these buckets, or patterns that end in `*`. What they have not replicated is missing afterwards.
+        #[arg(long, value_name = "BUCKET", value_delimiter = ',', conflicts_with = "lost")]
+        skip: Vec<String>,
         /// Go on without this unreachable site, as `force` does.
         #[arg(long, value_name = "SITE")]
         lost: Vec<String>,
@@ -108,28 +132,61 @@ impl RoleCommand {
     async fn try_run(self) -> Result<u8, Error> {
         match self {
             Self::Status { group, request } => status(&request, group.as_deref()).await,
-            Self::Allow { peers, include, exclude, group: GroupName { group }, request } => {
+            Self::Allow {
+                peers,
+                include,
+                exclude,
+                confirm_start,
+                no_confirm_start,
+                group: GroupName { group },
+                request,
+            } => {
                 let [peers, include, exclude] = [peers, include, exclude].map(|list| list.join(","));
-                let query = [("group", &*group), ("peers", &*peers), ("include", &*include), ("exclude", &*exclude)];
+                let mut query =
+                    vec![("group", &*group), ("peers", &*peers), ("include", &*include), ("exclude", &*exclude)];
+                query.extend((confirm_start || no_confirm_start).then_some(("confirm_start", word(confirm_start))));
                 let place =
                     call(&request.socket, api::ALLOW_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
                 let peers = find(&request, &group).await?.unwrap_or_default().peers.join(", ");
                 Ok(output::done(request.output, &format!("{peers} may switch the roles of group {group} ({place})")))
             }
+            Self::Confirm { group: GroupName { group }, request } => {
+                let confirm = call(&request.socket, api::CONFIRM_ROLE).query(&[("group", &*group)]);
+                let report = confirm.within(START_TIMEOUT).send().await?;
+                let (verdict, code) = if report.role == Role::Unconfirmed {
+                    ("UNCONFIRMED", exit::DEGRADED)
+                } else {
+                    ("CONFIRMED", exit::OK)
+                };
+                show(&request, verdict, &report);
+                Ok(code)
+            }
             Self::Deny { group: GroupName { group }, request } => {
                 let remove = call(&request.socket, api::DENY_FAILOVER).query(&[("group", &*group)]);
                 Ok(output::done(request.output, &format!("removed {}", remove.within(START_TIMEOUT).send().await?)))
             }
-            Self::Switch { peer, timeout, maintenance, without, group: GroupName { group } } => {
-                let without = without.join(",");
-                let query = vec![("to", peer.name()), ("without", &*without), ("maintenance", word(maintenance))];
+            Self::Switch { peer, timeout, maintenance, without, skip, strict, group: GroupName { group } } => {
+                consent(&peer.request, &group).await?;
+                if strict || !peer.request.output.is_data() {
+                    surprises::check(&peer.request, &group, peer.name(), strict).await?;
+                }
+                surprises::warn_of_options(&skip, maintenance);
+                let [without, skip] = [without, skip].map(|list| list.join(","));
+                let mut query = vec![("to", peer.name()), ("without", &*without), ("maintenance", word(maintenance))];
+                query.extend(skipping(&skip));
                 switch(&peer.request, &group, query, timeout).await
             }
-            Self::ActiveActive { lost, group, request } if lost.is_empty() => {
-                switch(&request, &group.group, vec![("to", "*")], isthmus_report::failover::DEFAULT_TIMEOUT_MILLIS)
-                    .await
+            Self::ActiveActive { skip, lost, group, request } if lost.is_empty() => {
+                consent(&request, &group.group).await?;
+                surprises::warn_of_options(&skip, false);
+                let skip = skip.join(",");
+                let mut query = vec![("to", "*")];
+                query.extend(skipping(&skip));
+                switch(&request, &group.group, query, isthmus_report::failover::DEFAULT_TIMEOUT_MILLIS).await
             }
-            Self::ActiveActive { lost, group, request } => force(&request, &group.group, &lost.join(","), true).await,
+            Self::ActiveActive { lost, group, request, .. } => {
+                force(&request, &group.group, &lost.join(","), true).await
+            }
             Self::Force { lost, group, request } => force(&request, &group.group, &lost.join(","), false).await,
             Self::LateWrites { group, request } => late_writes(&request, &group.group).await,
         }
@@ -140,6 +197,11 @@ fn word(is_on: bool) -> &'static str {
     if is_on { "true" } else { "false" }
 }
 
+/// Returns the parameter for skipped buckets, if there are any. Earlier releases do not know it.
+fn skipping(buckets: &str) -> Option<(&str, &str)> {
+    (!buckets.is_empty()).then_some(("skip", buckets))
+}
+
 async fn find(request: &RequestArgs, group: &str) -> Result<Option<GroupReport>, Error> {
     Ok(call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?.into_iter().find(|report| report.group == group))
 }
@@ -148,13 +210,25 @@ async fn existing(request: &RequestArgs, group: &str) -> Result<GroupReport, Err
     find(request, group).await?.ok_or_else(|| Error::refused(format!("failover group {group:?} not found")))
 }
 
-/// Returns the step that a plan needs first if this site is a standby, because it sees only what this site has to send.
-pub(super) async fn standby_step(request: &RequestArgs) -> Option<String> {
-    let report = find(request, DEFAULT_GROUP).await.ok()??;
-    let active = report.active_site.filter(|active| *active != report.site)?;
-    Some(format!(
-        "this site is a standby: run this command at {active} to see what the loss of the active site would cost"
-    ))
+/// Returns the steps that a plan needs first because of this site's roles. A standby sees only what it has to send itself.
+pub(super) async fn first_steps(request: &RequestArgs) -> Vec<String> {
+    let mut steps = Vec::new();
+    for report in call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await.unwrap_or_default() {
+        let GroupReport { group, site, .. } = &report;
+        if let Some(active) = report.active_site.as_ref().filter(|active| *active != site && group == DEFAULT_GROUP) {
+            steps.push(format!(
+                "this site is a standby: run this command at {active} to see what the loss of the active site would cost"
+            ));
+        }
+        if !report.confirms_start {
+            steps.push(format!(
+                "if this site is replaced by force and restarts while it is cut off, both sites are active; to prevent that: \
+                 isthmus failover allow {} --confirm-start --group {group}",
+                report.peers.join(" ")
+            ));
+        }
+    }
+    steps
 }
 
 /// Creates the default group if it is missing. Whoever starts a failover consents to it.
@@ -227,7 +301,6 @@ async fn switch(
     options: Vec<(&str, &str)>,
     timeout_millis: u64,
 ) -> Result<u8, Error> {
-    consent(request, group).await?;
     let timeout = timeout_millis.to_string();
     let query = [vec![("group", group), ("timeout_millis", &*timeout)], options].concat();
     let id = call(&request.socket, api::START_SWITCH).query(&query).within(START_TIMEOUT).send().await?;

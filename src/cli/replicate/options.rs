@@ -50,6 +50,12 @@ pub(crate) struct SiteOptions {
     /// Do not let the peers introduce further sites.
     #[arg(long, conflicts_with = "introductions", help_heading = HEADING)]
     no_introductions: bool,
+    /// Ask the peers for an object that has not arrived yet, so that a client can read its new object at any site.
+    #[arg(long, help_heading = HEADING)]
+    read_from_peers: bool,
+    /// Answer 404 for an object that has not arrived yet.
+    #[arg(long, conflicts_with = "read_from_peers", help_heading = HEADING)]
+    no_read_from_peers: bool,
     /// Set each bucket's recovery point objective, such as 5m, or `none`.
     #[arg(long, value_name = "DURATION", help_heading = HEADING)]
     rpo: Option<String>,
@@ -96,6 +102,7 @@ impl SiteOptions {
             ("historyWindow", self.history_window.map(window)),
             ("recoveryWindow", self.recovery_window.map(window)),
             ("template.replicate.versionDeletes", switch(self.version_deletes, self.no_version_deletes)),
+            ("template.readFromPeers", switch(self.read_from_peers, self.no_read_from_peers)),
             ("template.recoveryPointObjective", self.rpo.as_ref().map(text)),
             ("template.bandwidthLimit", self.bandwidth_limit.as_ref().map(text)),
         ];

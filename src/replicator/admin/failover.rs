@@ -18,6 +18,7 @@ struct FailoverQuery {
     to: String,
     timeout_millis: Option<u64>,
     without: String,
+    skip: String,
     maintenance: bool,
     from_term: Option<u64>,
     lost: String,
@@ -40,6 +41,7 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
     Router::new()
         .serve(api::LIST_FAILOVER_GROUPS, list)
         .serve(api::START_SWITCH, switch)
+        .serve(api::CONFIRM_ROLE, confirm)
         .serve(api::FORCE_FAILOVER, force)
         .serve(api::LIST_LATE_WRITES, late_writes)
 }
@@ -53,10 +55,15 @@ async fn switch(State(replicator): State<Arc<Replicator>>, Query(query): Query<F
         timeout_millis: query.timeout_millis.unwrap_or(DEFAULT_TIMEOUT_MILLIS),
         without: sites(&query.without),
         is_for_maintenance: query.maintenance,
+        skipped: sites(&query.skip),
         from_term: query.from_term,
         ..SwitchRequest::new(query.group(), (query.to != "*").then_some(query.to.as_str()))
     };
     RouteGroup::Store.respond(replicator.failover.switch(request).await)
+}
+
+async fn confirm(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
+    RouteGroup::Store.respond(replicator.failover.confirm(query.group()).await)
 }
 
 async fn force(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {

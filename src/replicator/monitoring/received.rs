@@ -26,8 +26,10 @@ use parking_lot::Mutex;
 use sender::{Request, Sender};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
+use storage_object::site_roles::Amendment;
 use storage_s3::serving::{Freshness, Obstacle, Serving, Verdict};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -38,6 +40,8 @@ const TOPIC: &str = "received";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long sites that start together wait to learn which of them lacks the least.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a standby waits before it offers reads. After a switch, it takes a moment to hear that the new site serves.
+const VACANCY_MIN: Duration = Duration::from_secs(4);
 /// How long a status report waits for the store.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -53,6 +57,9 @@ pub struct Receipts {
     /// The verdict that the store last had.
     verdict: Mutex<Option<Verdict>>,
     answered: Notify,
+    is_sick: AtomicBool,
+    /// Since when this site has been a standby without a member that serves clients.
+    vacant_since: Mutex<Option<Instant>>,
 }
 
 impl Receipts {
@@ -65,8 +72,19 @@ impl Receipts {
             async move { Ok::<_, CallError>(sender.answer(caller, request).await) }
         });
         let figures = Figures::new(shared.journal.clone(), sender.refill.clone());
-        let (contacts, verdict, answered) = Default::default();
-        Arc::new(Receipts { store: shared.store.clone(), channel, tasks, sender, figures, contacts, verdict, answered })
+        let (contacts, verdict, answered, is_sick, vacant_since) = Default::default();
+        Arc::new(Receipts {
+            store: shared.store.clone(),
+            channel,
+            tasks,
+            sender,
+            figures,
+            contacts,
+            verdict,
+            answered,
+            is_sick,
+            vacant_since,
+        })
     }
 
     /// Returns until when this site has what the peer with this name or site ID wrote to the selected buckets, in Unix
@@ -160,6 +178,11 @@ impl Receipts {
         self.verdict.lock().map(|verdict| verdict.freshness != Freshness::Current)
     }
 
+    /// Whether the store was full or took no writes when it was last asked.
+    pub(crate) fn is_sick(&self) -> bool {
+        self.is_sick.load(Ordering::Relaxed)
+    }
+
     /// Runs until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         self.sender.refill.judged().await;
@@ -183,12 +206,17 @@ impl Receipts {
             self.follow_peers();
             return Ok(Offer::Refuses);
         }
-        let Some(Serving { verdict: found, mut reads, .. }) = self.store.serving(None).await? else {
+        let Some(Serving { verdict: found, mut reads, writes, is_standby, owing, .. }) =
+            self.store.serving(None).await?
+        else {
             worker::postpone("until the store is upgraded");
             return Ok(Offer::Refuses);
         };
+        self.is_sick.store(matches!(writes, Some(Obstacle::Full | Obstacle::Unavailable)), Ordering::Relaxed);
         // The store has restarted, or another replicator has found the site to be behind.
-        let is_news = |last: Verdict| last != found && found.freshness != Freshness::Current;
+        let is_news = |last: Verdict| {
+            (last.session, last.freshness) != (found.session, found.freshness) && found.freshness != Freshness::Current
+        };
         if self.verdict.lock().replace(found).is_none_or(is_news) {
             *since = None;
         }
@@ -209,18 +237,55 @@ impl Receipts {
             _ if is_awaiting || catch_up::keeps_waiting(&sources, is_patient) => Freshness::CatchingUp,
             _ => Freshness::Current,
         };
+        verdict.stands_in = self.stands_in(&owing, is_standby);
+        // The store must know what it lacks before it asks for clients.
+        let changes = self.changed_debts(&owing, found.freshness == Freshness::Current);
+        if !changes.is_empty()
+            && let Err(error) = self.store.amend_roles(Amendment::Owing(changes)).await
+        {
+            worker::fail("Cannot save which peers' writes this site lacks.", error);
+        }
         if verdict != found {
             reads = self.store.serving(Some(verdict)).await?.and_then(|serving| serving.reads);
             *self.verdict.lock() = Some(verdict);
-            if !self.contacts.lock().is_empty() {
+            if verdict.freshness != found.freshness && !self.contacts.lock().is_empty() {
                 storage_core::info!(state = ?verdict.freshness, "Updated the health URLs for load balancers.");
             }
         }
         Ok(match reads {
+            _ if is_standby => Offer::Refuses,
             None => Offer::Serves,
             Some(Obstacle::CatchingUp) => Offer::CatchesUp(catch_up::lacking(&sources).filter(|_| !is_awaiting)),
             Some(_) => Offer::Refuses,
         })
+    }
+
+    /// Returns the last answer of the peer with this site ID.
+    fn heard(&self, site: &str) -> Heard {
+        let contacts = self.contacts.lock();
+        contacts.values().find(|(it, _)| it.site == site).map(|(it, _)| it.heard.lock().clone()).unwrap_or_default()
+    }
+
+    /// Returns the members of failover groups that have begun or ceased to owe this site a backlog. For a site that has
+    /// clients, a new backlog is only lag.
+    fn changed_debts(&self, owing: &BTreeMap<String, bool>, has_clients: bool) -> BTreeMap<String, bool> {
+        let change = |(site, before): (&String, &bool)| {
+            let Heard { answer: Answer::Sends(flow, _), gap, .. } = self.heard(site) else { return None };
+            let owes = gap.is_owed(&flow)? && (*before || !has_clients);
+            (owes != *before).then(|| (site.clone(), owes))
+        };
+        owing.iter().filter_map(change).collect()
+    }
+
+    /// Whether this site has the writes of all members of its failover groups, and none of them serves clients.
+    fn stands_in(&self, members: &BTreeMap<String, bool>, is_standby: bool) -> bool {
+        let heard = Vec::from_iter(members.keys().map(|site| self.heard(site)));
+        let is_served = heard.iter().any(|it| matches!(it.answer, Answer::Sends(_, Offer::Serves)));
+        let mut since = self.vacant_since.lock();
+        *since = (is_standby && !is_served).then(|| since.unwrap_or_else(Instant::now));
+        let is_alone = heard.iter().all(|it| matches!(it.answer, Answer::Silent));
+        let is_vacant = is_alone || since.is_some_and(|since| since.elapsed() >= VACANCY_MIN);
+        is_vacant && !heard.is_empty() && heard.iter().all(|it| it.is_complete)
     }
 
     /// Starts and stops one task for each peer.

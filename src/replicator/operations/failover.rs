@@ -6,6 +6,7 @@
 mod driver;
 mod groups;
 mod late;
+mod membership;
 mod obstacles;
 mod peers;
 mod votes;
@@ -26,7 +27,7 @@ use peers::{Ask, Message, Peers, Reply, TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use storage_object::site_roles::{Event, Group};
+use storage_object::site_roles::{Amendment, Event, Group};
 
 /// The limits of a switch's timeout.
 const TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=3_600_000;
@@ -106,11 +107,23 @@ impl Failover {
         }
     }
 
+    /// Lets this site serve clients with the role and the data that it has. The members that answer are heard first.
+    pub(crate) async fn confirm(&self, name: &str) -> Result<GroupReport, AdminError> {
+        let members = self.groups.current(name).await?.consent.peers;
+        let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
+        join_all(asking).await;
+        storage_core::warn!(group = name, "An operator has confirmed this site's role and data.");
+        self.groups.amend(Amendment::Confirm { group: name.into() }).await?;
+        self.groups.configure().await?;
+        self.report(name)
+    }
+
     fn report(&self, name: &str) -> Result<GroupReport, AdminError> {
         self.groups.reports().into_iter().find(|report| report.group == name).ok_or_else(|| groups::not_found(name))
     }
 
-    /// Activates this site, or with `is_shared` every site, without the `lost` ones. Exactly those must be unreachable.
+    /// Activates this site, or with `is_shared` every site, without the `lost` ones. Exactly those must be unreachable,
+    /// but one that can store nothing may be named too.
     pub(crate) async fn force(
         &self,
         name: &str,
@@ -121,7 +134,11 @@ impl Failover {
         let members = self.groups.current(name).await?.consent.peers;
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
         let replies = join_all(asking).await;
-        let answering = members.iter().zip(replies).filter(|(_, reply)| reply.is_ok()).map(|(site, _)| site.clone());
+        let answering = members
+            .iter()
+            .zip(replies)
+            .filter(|(site, reply)| reply.as_ref().is_ok_and(|it| !(it.is_sick && lost.contains(*site))))
+            .map(|(site, _)| site.clone());
         let answering = BTreeSet::from_iter(answering);
         let group = self.groups.current(name).await?;
         if let Some(why) = obstacles::against_force(&group, &lost, &answering) {
@@ -148,17 +165,23 @@ impl Failover {
         late::page(&*self.groups.store, &group, &self.groups.site_id(site), &buckets, after).await
     }
 
-    async fn answer(&self, site: &str, Message { group: name, state, ask }: Message) -> Result<Reply, AdminError> {
+    async fn answer(
+        &self,
+        site: &str,
+        Message { group: name, state, ask, skipped }: Message,
+    ) -> Result<Reply, AdminError> {
         if state.site != site {
             return Err(AdminError::Denied("the message carries the state of another site".into()));
         }
         let is_member = self.groups.get(&name).is_some_and(|own| own.consent.peers.contains(site));
-        if !is_member {
+        if !is_member && !self.groups.inherit(&name, &state).await? {
             match self.groups.current(&name).await {
                 Ok(own) if own.consent.peers.contains(site) => {}
-                // A removed member learns only the term. Otherwise it would stay active, or take this site for lost.
+                // A site outside the group learns only the term. Otherwise it would keep its role, or take this site for lost.
                 Ok(Group { site, term, switch: None, unheard, .. })
-                    if ask == Ask::Nothing && term.active.is_some() && unheard.is_empty() =>
+                    if ask == Ask::Nothing
+                        && (term.active.is_some() || state.has_roles() && term > state.term)
+                        && unheard.is_empty() =>
                 {
                     return Ok(Reply { state: Some(Group { site, term, ..Group::default() }), ..Reply::default() });
                 }
@@ -173,15 +196,16 @@ impl Failover {
         let mut own = self.groups.hear(&name, site, Some(state)).await?;
         let obstacle = match ask {
             Ask::Nothing => None,
-            Ask::Vote => self.votes.obstacle(&name, &own).await,
+            Ask::Vote => self.votes.obstacle(&name, &own, &skipped).await,
             Ask::Delivered => self.votes.undelivered(&name, &own, site).await,
             Ask::Start(plan) => {
                 check_timeout(plan.timeout_millis)?;
-                own = self.peers.start(&name, plan).await?;
+                own = self.peers.start(&name, plan, skipped).await?;
                 None
             }
         };
-        Ok(Reply { state: Some(own), obstacle, now: self.groups.clock.now_millis() })
+        let is_sick = self.received.is_sick();
+        Ok(Reply { state: Some(own), obstacle, is_sick, now: self.groups.clock.now_millis() })
     }
 }
 

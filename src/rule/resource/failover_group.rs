@@ -1,5 +1,5 @@
 //! The FailoverGroup resource, with which a site agrees to be the active site or a standby for some buckets.
-use super::shared::{Duration, NameRef, conditions};
+use super::shared::{Duration, NameRef, Switch, conditions, off};
 use super::site_replication::Buckets;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
@@ -52,6 +52,10 @@ pub struct FailoverGroupSpec {
     /// The buckets that switch together. A change takes effect only while all sites are active.
     #[serde(default)]
     pub buckets: Buckets,
+    /// Makes the site wait after each start until a member or `isthmus failover confirm` has confirmed its role. Otherwise it
+    /// waits for 4 s, and can become active although a forced failover has replaced it.
+    #[serde(default = "off")]
+    pub confirm_start: Switch,
     /// Starts a planned switch, which loses no write. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<PlannedSwitch>,

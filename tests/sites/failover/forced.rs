@@ -87,7 +87,11 @@ async fn a_removed_member_steps_down_when_it_returns_and_refusals_name_their_cau
         site.run("failover allow", 0).await;
     }
     fra.until_succeeds("failover switch fra").await;
-    ams.until_prints("failover plan waw", &["run this command at fra", "each site: isthmus failover allow\n"]).await;
+    ams.until_prints(
+        "failover plan waw",
+        &["run this command at fra", "each site: isthmus failover allow --confirm-start\n"],
+    )
+    .await;
 
     fra.kill().await;
     ams.until_prints("failover switch ams", &["run at ams: isthmus failover force --lost fra"]).await;

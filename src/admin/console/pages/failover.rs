@@ -10,8 +10,13 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 pub async fn allow(visit: &Visit<'_>) -> Result<Reply> {
-    visit.client.call(api::ALLOW_FAILOVER, &[]).await?;
+    visit.client.call(api::ALLOW_FAILOVER, &[("confirm_start", "true")]).await?;
     Ok(Reply::done("/failover", "Failovers are allowed here. Allow them at the other sites too."))
+}
+
+pub async fn confirm(visit: &Visit<'_>) -> Result<Reply> {
+    visit.client.call(api::CONFIRM_ROLE, &[("group", visit.params.required("group")?)]).await?;
+    Ok(Reply::done("/failover", "Your confirmation was recorded."))
 }
 
 pub async fn switch(visit: &Visit<'_>) -> Result<Reply> {

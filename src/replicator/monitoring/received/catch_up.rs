@@ -64,6 +64,21 @@ impl Gap {
             gap => gap,
         }
     }
+
+    /// Whether the peer still has changes that the site has missed, or `None` if the peer cannot tell.
+    pub fn is_owed(self, flow: &Flow) -> Option<bool> {
+        match flow.versions {
+            _ if self == Gap::Closed => Some(false),
+            Some(0) => flow.until.map(|_| false),
+            versions => versions.map(|_| true),
+        }
+    }
+
+    /// Whether the site lacks no more than ordinary lag explains. `before` stays true while a failing peer can tell nothing.
+    pub fn is_complete(self, flow: &Flow, before: bool) -> bool {
+        let is_stale = flow.versions > Some(0) && flow.lag_millis >= STALE_MILLIS;
+        !is_stale && (before || self == Gap::Closed && flow.until.is_some())
+    }
 }
 
 /// A peer that answers and replicates to this site.

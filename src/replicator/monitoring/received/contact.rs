@@ -41,6 +41,8 @@ pub(super) enum Answer {
 pub(super) struct Heard {
     pub answer: Answer,
     pub gap: Gap,
+    /// Whether this site had the peer's writes when the peer could last tell.
+    pub is_complete: bool,
     pub note: Option<String>,
     /// Why the peer's writes do not arrive, and since when.
     pub stall: Option<(Stall, Instant)>,
@@ -132,6 +134,7 @@ impl Contact {
             }
             progress.limited_by = progress.limited_by.map(|why| why.chars().take(NOTE_CHARS_MAX).collect());
             self.note(Answer::Sends(progress.flow, response.offer), progress.limited_by.clone(), Stall::of(&progress));
+            self.heard.lock().is_complete &= !progress.table.is_held_up();
             if !self.mark_store(receipts, exchanged).await {
                 return Ok(());
             }
@@ -166,7 +169,12 @@ impl Contact {
         let gap = if let Answer::Sends(flow, _) = &answer { last.gap.after(flow) } else { Gap::Open };
         let is_alike = std::mem::discriminant(&last.answer) == std::mem::discriminant(&answer);
         let since = last.stall.as_ref().filter(|_| is_alike).map_or_else(Instant::now, |(_, since)| *since);
-        *last = Heard { answer, gap, note, stall: stall.map(|stall| (stall, since)) };
+        let is_complete = if let Answer::Sends(flow, _) = &answer {
+            gap.is_complete(flow, last.is_complete)
+        } else {
+            last.is_complete
+        };
+        *last = Heard { answer, gap, is_complete, note, stall: stall.map(|stall| (stall, since)) };
     }
 
     fn note_failure(&self, error: &CallError, silence: Duration) {

@@ -100,6 +100,11 @@ impl Table {
         self.has_all_buckets && self.buckets.values().all(|entry| entry.only.is_none())
     }
 
+    /// Whether changes to a bucket are known to wait for an operator.
+    pub fn is_held_up(&self) -> bool {
+        self.buckets.values().any(|entry| matches!(entry.behind, Some((Some(_), Cause::Parked | Cause::Stopped))))
+    }
+
     /// Withdraws every time.
     pub fn forget_times(&mut self) {
         (self.usual, self.listed_at) = (None, None);

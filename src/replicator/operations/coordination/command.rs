@@ -77,9 +77,9 @@ impl Coordination {
         Ok(moved)
     }
 
-    /// Moves the roles for the buckets of a failover group to this site, by force if the failover was forced. Returns whether it
-    /// decides for all of them. It can be repeated.
-    pub async fn take_roles(&self, failover: &Term) -> Result<bool, AdminError> {
+    /// Moves the roles for the buckets of a failover group to this site, by force if a site that the failover has excused is
+    /// gone. Returns whether it decides for all of them. It can be repeated. With `is_resuming`, it takes no role from another site.
+    pub async fn take_roles(&self, failover: &Term, is_resuming: bool) -> Result<bool, AdminError> {
         let links = self.option_links.borrow().clone();
         let mut result = Ok(true);
         for link in links.iter() {
@@ -94,9 +94,16 @@ impl Coordination {
             result = result.map(|_| false);
             let other = link.view.peer.site_id();
             let is_there = view.term.as_ref().is_none_or(|term| term.site == other);
-            let is_gone =
-                |it: &OptionLink| failover.lost.contains_key(&it.view.peer.site_id()) && self.connection(it).is_none();
+            // Force goes on without every silent site, so each of them must be excused.
+            let role = self.roles().into_iter().find(|it| it.bucket == rule.bucket && it.prefix == rule.filter.prefix);
+            let silent = role.map(|role| role.silent).filter(|all| all.iter().all(|it| failover.excused.contains(it)));
+            let is_gone = |it: &OptionLink| {
+                let site = it.view.peer.site_id();
+                let is_lost = !is_resuming && failover.lost.contains_key(&site) && self.connection(it).is_none();
+                is_lost || silent.as_ref().is_some_and(|silent| silent.contains(&site))
+            };
             let how = match (is_there, view.waits_for.contains(&other)) {
+                (true, _) if is_resuming => continue,
                 (true, _) if links.iter().any(|it| it.view.rule.bucket == rule.bucket && is_gone(it)) => {
                     RoleMove::Force
                 }

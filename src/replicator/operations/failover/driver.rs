@@ -1,13 +1,16 @@
 //! The background work of failover groups. Every step starts from the store's state, so it can be repeated after a kill, or by
 //! two replicators at once.
 use super::groups::Groups;
+use super::membership;
 use super::peers::{Ask, Peers};
 use super::votes::Votes;
 use crate::operations::coordination::Coordination;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use isthmus_drill::is_canary;
 use isthmus_routes::error::AdminError;
+use isthmus_rule::site_replication::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_core::worker::Worker;
@@ -81,7 +84,7 @@ impl Driver<'_> {
         match &site {
             Some(site) => self.gossip(&name, site).await,
             // With the buckets listed now, a switch needs only their changes.
-            None => _ = tokio::join!(self.votes.bucket_names(false), self.drive(&name)),
+            None => _ = tokio::join!(self.votes.bucket_names(false), self.drive(&name), self.tell_outsiders(&name)),
         }
         (name, site)
     }
@@ -90,6 +93,19 @@ impl Driver<'_> {
         while let Some(own) = self.groups.get(name).filter(|own| own.consent.peers.contains(site)) {
             let pause = if self.exchange(name, &own, site).await.is_ok() { INTERVAL } else { HURRIED };
             self.groups.changed(name, &own, pause).await;
+        }
+    }
+
+    /// Offers the roles to the peers that share the group's buckets without being members, and notes who does not take them.
+    async fn tell_outsiders(&self, name: &str) {
+        while let Some(own) = self.groups.get(name).filter(|_| !is_canary(name)) {
+            let outsiders = membership::outsiders(&own, self.groups.sharing());
+            let asking = Vec::from_iter(outsiders.iter().map(|it| self.peers.keeps_writing(name, &own, &it.peer)));
+            let answers = join_all(asking).await;
+            let is_writer = |(it, writes): &(Member, bool)| *writes && self.votes.receives_from(&it.peer);
+            let writers = outsiders.into_iter().zip(answers).filter(is_writer).map(|(it, _)| it.peer).collect();
+            self.groups.note_second_writers(name, writers);
+            self.groups.changed(name, &own, INTERVAL).await;
         }
     }
 
@@ -108,7 +124,7 @@ impl Driver<'_> {
             let result = match own.own_switch() {
                 Some(switch) => self.collect_votes(name, &own, switch).await,
                 None if must_settle => self.settle(name, &own).await.and(self.follow_resource(name, &own).await),
-                None => self.follow_resource(name, &own).await,
+                None => self.resume_deciding(name, &own).await.and(self.follow_resource(name, &own).await),
             };
             self.groups.note_trouble(name, result.err().map(|error| error.to_string()));
             self.groups.changed(name, &own, if must_settle || own.switch.is_some() { HURRIED } else { INTERVAL }).await;
@@ -133,7 +149,7 @@ impl Driver<'_> {
     /// Returns the switch, with its step, for which a site is ready.
     async fn vote(&self, name: &str, own: &Group, site: &str) -> anyhow::Result<Switch> {
         let (voted, obstacle) = if site == own.site {
-            (own.switch.clone(), self.votes.obstacle(name, own).await)
+            (own.switch.clone(), self.votes.obstacle(name, own, &self.groups.skipped(name)).await)
         } else {
             let reply = self.peers.exchange(name, site, Ask::Vote).await?;
             (reply.state.and_then(|theirs| theirs.switch), reply.obstacle)
@@ -148,8 +164,16 @@ impl Driver<'_> {
     /// Makes the new active site decide the group's conditional writes. Until then they are forwarded, or wait.
     async fn settle(&self, name: &str, own: &Group) -> Result<(), AdminError> {
         // The links of the first rule set tell which rules have a deciding site.
-        if self.votes.has_rules() && self.coordination.take_roles(&own.term).await? {
+        if self.votes.has_rules() && self.coordination.take_roles(&own.term, false).await? {
             self.groups.step(name, Event::Settled(own.term.clone())).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets an active site that has restarted decide conditional writes again, although an excused site is down.
+    async fn resume_deciding(&self, name: &str, own: &Group) -> Result<(), AdminError> {
+        if !own.term.excused.is_empty() && own.term.active.is_some() && self.groups.is_active(name) {
+            self.coordination.take_roles(&own.term, true).await?;
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
 //! Applies the FailoverGroup resources to the store, and remembers what the store and the peers have said last.
-use super::obstacles;
+use super::{membership, obstacles};
 use crate::monitoring::link_status::LinkStatus;
 use crate::outbound::links::Links;
 use crate::outbound::refill::Refill;
@@ -8,13 +8,14 @@ use isthmus_report::failover::{GroupReport, Role};
 use isthmus_routes::error::AdminError;
 use isthmus_rule::accepted;
 use isthmus_rule::failover_group::DeclaredGroup;
+use isthmus_rule::site_replication::{self, Member};
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::{self as store, Store};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
-use storage_object::site_roles::{self, Consent, Event, Group, Patterns, Request};
+use storage_object::site_roles::{self, Amendment, Consent, Event, Group, Locals, Patterns, Request};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
@@ -39,10 +40,22 @@ pub(super) fn not_found(name: &str) -> AdminError {
     AdminError::NotFound(format!("failover group {name:?} not found; create it with `isthmus failover allow`"))
 }
 
+fn old_store() -> AdminError {
+    AdminError::Conflict("failover groups need the bundled store of this release; upgrade it".into())
+}
+
+async fn in_time<T>(request: impl Future<Output = Result<T, store::Error>>) -> Result<T, AdminError> {
+    let answer = timeout(STORE_TIMEOUT, request).await;
+    Ok(answer.map_err(|_| AdminError::Unavailable("the local store does not answer".into()))??)
+}
+
 /// What this process knows about the groups.
 #[derive(Default)]
 pub(super) struct Known {
     own: site_roles::Groups,
+    locals: Locals,
+    /// The peers outside each group that accept writes to its buckets.
+    second_writers: BTreeMap<String, Vec<String>>,
     /// The state at each peer that answers, by group and site ID. It is `None` if the peer has not consented.
     peers: BTreeMap<(String, String), Option<Group>>,
     /// What has failed in the last pass over a group.
@@ -76,6 +89,31 @@ impl Groups {
         accepted::failover_groups(&self.rules.borrow(), &self.site)
     }
 
+    /// Returns the peers of site replication.
+    pub(super) fn sharing(&self) -> Vec<Member> {
+        site_replication::members(&self.rules.borrow(), &self.site)
+    }
+
+    /// Joins a peer's group that has an active site, unless a resource declares it here. Returns whether this site has joined.
+    pub(super) async fn inherit(&self, name: &str, theirs: &Group) -> Result<bool, AdminError> {
+        let is_outdated = self.known.borrow().own.get(name).is_some_and(|(own, _)| own.term > theirs.term);
+        let is_own = is_canary(name) || self.declared().iter().any(|group| group.name == name);
+        let consent = membership::inherited(theirs.buckets(), &self.sharing());
+        let joins = theirs.term.active.is_some() && !is_outdated && !is_own && consent.peers.contains(&theirs.site);
+        if joins {
+            let loss = self.refill.open_loss().unwrap_or(0);
+            self.step(name, Event::Configure { consent, is_new: false, loss }).await?;
+        }
+        Ok(joins)
+    }
+
+    /// Returns the buckets that this site's switch does not wait for.
+    pub(super) fn skipped(&self, name: &str) -> BTreeSet<String> {
+        let running = self.get(name).and_then(|own| own.own_switch().map(|switch| switch.id));
+        let (id, buckets) = self.known.borrow().locals.get(name).map(|it| it.skipped.clone()).unwrap_or_default();
+        if running == Some(id) { buckets } else { BTreeSet::new() }
+    }
+
     /// Returns the ID of the site that an operator has named by its Peer or its ID.
     pub(super) fn site_id(&self, name: &str) -> String {
         self.rules.borrow().rules.peers.get(name).map_or_else(|| name.into(), |peer| peer.site_id.clone())
@@ -92,6 +130,10 @@ impl Groups {
     /// Returns the last known state of a group that is in use.
     pub(super) fn get(&self, name: &str) -> Option<Group> {
         self.known.borrow().own.get(name).map(|(group, _)| group.clone()).filter(Group::is_in_use)
+    }
+
+    pub(super) fn is_active(&self, name: &str) -> bool {
+        self.known.borrow().own.get(name).is_some_and(|(_, role)| *role == Role::Active)
     }
 
     pub(super) fn in_use(&self) -> Vec<(String, Group)> {
@@ -112,11 +154,17 @@ impl Groups {
     }
 
     pub(super) async fn ask(&self, request: Request) -> Result<site_roles::Groups, AdminError> {
-        let answer = timeout(STORE_TIMEOUT, self.store.failover(request)).await;
-        let answer = answer.map_err(|_| AdminError::Unavailable("the local store does not answer".into()))??;
-        answer.ok_or_else(|| {
-            AdminError::Conflict("failover groups need the bundled store of this release; upgrade it".into())
-        })
+        in_time(self.store.failover(request)).await?.ok_or_else(old_store)
+    }
+
+    /// Changes what only this site knows about its groups.
+    pub(super) async fn amend(&self, amendment: Amendment) -> Result<(), AdminError> {
+        let is_default = matches!(&amendment, Amendment::ConfirmStart(groups) if groups.is_empty());
+        let _in_order = self.expected.lock().await;
+        let locals = in_time(self.store.amend_roles(amendment)).await?;
+        let locals = locals.or_else(|| is_default.then(Locals::new)).ok_or_else(old_store)?;
+        self.known.send_modify(|known| known.locals = locals);
+        Ok(())
     }
 
     /// Applies an event in the store, and returns the state afterwards.
@@ -139,6 +187,10 @@ impl Groups {
 
     pub(super) fn note_silence(&self, name: &str, site: &str) {
         self.known.send_if_modified(|known| known.peers.remove(&(name.to_owned(), site.to_owned())).is_some());
+    }
+
+    pub(super) fn note_second_writers(&self, name: &str, peers: Vec<String>) {
+        self.known.send_modify(|known| drop(known.second_writers.insert(name.into(), peers)));
     }
 
     pub(super) fn note_trouble(&self, name: &str, trouble: Option<String>) {
@@ -182,13 +234,17 @@ impl Groups {
         let earlier = expected.clone();
         drop(expected);
         let mut wanted = consents(&self.rules.borrow(), &self.site);
-        for name in stored.keys() {
+        for (name, (group, _)) in &stored {
             if !is_canary(name) {
-                wanted.entry(name.clone()).or_default();
+                let sharing = || if group.term.active.is_some() { self.sharing() } else { Vec::new() };
+                wanted.entry(name.clone()).or_insert_with(|| membership::inherited(group.buckets(), &sharing()));
             } else if matches!(self.store.bucket(name).await, Err(store::Error::NoSuchBucket(_))) {
                 self.ask(Request::Remove { group: name.clone() }).await?;
                 self.expected.lock().await.remove(name);
             }
+        }
+        if wanted.is_empty() {
+            return Ok(());
         }
         let loss = self.refill.open_loss().unwrap_or(0);
         for (name, consent) in wanted {
@@ -196,18 +252,33 @@ impl Groups {
                 self.step(&name, Event::Configure { consent, is_new: !earlier.contains(&name), loss }).await?;
             }
         }
-        Ok(())
+        let confirming = self.declared().into_iter().filter(DeclaredGroup::confirms_start).map(|it| it.name).collect();
+        self.amend(Amendment::ConfirmStart(confirming)).await
     }
 
     pub(super) fn reports(&self) -> Vec<GroupReport> {
         let declared = self.declared();
+        let is_resyncing = self.refill.open_loss().is_some();
         let known = self.known.borrow();
         let mut reports = Vec::new();
         for (name, (own, role)) in known.own.iter().filter(|(_, it)| it.0.is_in_use()) {
             let heard = || known.peers.iter().filter(|((group, _), _)| group == name);
             let others = Vec::from_iter(heard().flat_map(|(_, state)| state));
             let mut report = GroupReport::new(name, own, *role, &others, self.clock.now_millis());
-            for ((_, site), state) in heard() {
+            let allow = format!("run `isthmus failover allow{}` at every site", obstacles::group_option(name));
+            let is_inherited =
+                !own.consent.peers.is_empty() && !is_canary(name) && declared.iter().all(|it| it.name != *name);
+            if is_inherited {
+                report.notes.push(format!("this site has inherited its role; to make it a full member, {allow}"));
+            }
+            for peer in known.second_writers.get(name).into_iter().flatten().filter(|_| own.term.active.is_some()) {
+                report.problems.push(format!("{peer} is a second writer, because it is outside the group; {allow}"));
+            }
+            if let Some(local) = known.locals.get(name) {
+                report.confirms_start = local.confirms_start;
+                report.problems.extend(obstacles::confirmable(name, own, *role, local, is_resyncing));
+            }
+            for ((_, site), state) in heard().filter(|(_, state)| !is_inherited || state.is_none()) {
                 let has_roles = own.has_roles() || state.as_ref().is_some_and(Group::has_roles);
                 let list = if has_roles { &mut report.problems } else { &mut report.notes };
                 list.extend(obstacles::disagreement(name, own, site, state.as_ref()));

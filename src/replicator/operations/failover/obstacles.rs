@@ -6,10 +6,12 @@ use isthmus_report::{Code, LinkReport};
 use isthmus_rule::{Destination, Rule, RuleSet};
 use isthmus_support::words::some_of;
 use std::collections::{BTreeSet, HashMap};
-use storage_object::site_roles::{Group, Patterns};
+use storage_object::site_roles::{Group, Local, Patterns, Role};
 
 /// Writes are held only once every link is within this lag, which keeps the pause short.
 const LAG_MAX_SECONDS: f64 = 2.0;
+/// The most buckets that a remedy names.
+const SKIPS_MAX: usize = 10;
 
 /// Returns why a peer's consent does not match this site's, and the command that fixes it.
 pub(super) fn disagreement(name: &str, own: &Group, site: &str, theirs: Option<&Group>) -> Option<String> {
@@ -28,10 +30,30 @@ pub(super) fn disagreement(name: &str, own: &Group, site: &str, theirs: Option<&
     if !exclude.is_empty() {
         command += &format!(" --exclude '{}'", list(exclude, ","));
     }
-    if name != DEFAULT_GROUP {
-        command += &format!(" --group {name}");
-    }
+    command += &group_option(name);
     Some(format!("{site} {what}; to match {}, run there: {command}", own.site))
+}
+
+/// Returns the option with which a command selects a group.
+pub(super) fn group_option(name: &str) -> String {
+    if name == DEFAULT_GROUP { String::new() } else { format!(" --group {name}") }
+}
+
+/// Says what this site waits for that an operator can do without.
+pub(super) fn confirmable(name: &str, own: &Group, role: Role, local: &Local, is_resyncing: bool) -> Option<String> {
+    let awaited = local.awaited(own).join(", ");
+    let what = if role == Role::Unconfirmed && local.confirms_start && own.role(0) == Role::Active {
+        "has restarted, and takes no clients until a member answers; if no failover was forced elsewhere".to_owned()
+    } else if !awaited.is_empty() {
+        format!(
+            "lacks writes of {awaited}, so listings and reads of missing keys get 503; to serve without those writes"
+        )
+    } else if is_resyncing && local.accepted_loss != Some(own.loss) {
+        "is resyncing, so listings get 503; to allow incomplete ones".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("this site {what}, run `isthmus failover confirm{}`", group_option(name)))
 }
 
 /// Says how a switch to `to` can go on although `site` is unreachable.
@@ -79,9 +101,17 @@ pub(super) fn unreplicated(set: &RuleSet, site: &str, peer: &str, buckets: &[&St
         })
     };
     let lacking = Vec::from_iter(buckets.iter().filter(|bucket| !is_whole(bucket.as_str())));
-    let advice = "replicate them, or exclude them with `isthmus failover allow --exclude` at every site";
-    (!lacking.is_empty())
-        .then(|| format!("these buckets are not replicated to {peer} in full: {}; {advice}", some_of(&lacking, ", ")))
+    let advice = or_skip(&Vec::from_iter(lacking.iter().take(SKIPS_MAX).map(|bucket| bucket.as_str())).join(","));
+    (!lacking.is_empty()).then(|| {
+        format!(
+            "these buckets are not replicated to {peer} in full: {}; replicate them{advice}",
+            some_of(&lacking, ", ")
+        )
+    })
+}
+
+fn or_skip(buckets: &str) -> String {
+    format!("; to switch anyway, add --skip {buckets}")
 }
 
 /// Returns why the links to `peer` are not nearly caught up or, with `must_be_empty`, have not delivered everything.
@@ -91,10 +121,16 @@ pub(super) fn backlog(links: &[LinkReport], buckets: &Patterns, peer: &str, must
         |link: &&LinkReport| !is_canary(&link.bucket) || link.is_running() || buckets.include.contains(&link.bucket);
     let selected = links.iter().filter(|link| link.peer == peer && !link.is_import && buckets.contains(&link.bucket));
     selected.filter(matters).find_map(|link| {
+        let advice = || or_skip(&link.bucket);
         let what = if Code::VersionsParked.affects(link) {
             "has parked versions"
         } else if let Some(condition) = link.conditions.first() {
-            return Some(format!("the link of rule {} to {peer} is not ready: {}", link.rule, condition.message));
+            return Some(format!(
+                "the link of rule {} to {peer} is not ready: {}{}",
+                link.rule,
+                condition.message,
+                advice()
+            ));
         } else if Code::Suspended.affects(link) || Code::MassDelete.affects(link) {
             "is suspended, or holds deletes"
         } else if link.lag_seconds.is_none() || link.compares {
@@ -104,7 +140,7 @@ pub(super) fn backlog(links: &[LinkReport], buckets: &Patterns, peer: &str, must
         } else {
             return None;
         };
-        Some(format!("the link of rule {} to {peer} {what}; see `isthmus rule backlog`", link.rule))
+        Some(format!("the link of rule {} to {peer} {what}; see `isthmus rule backlog`{}", link.rule, advice()))
     })
 }
 
@@ -115,7 +151,7 @@ pub(super) fn settings(member: &MemberReport, buckets: &Patterns) -> Option<Stri
         return Some(format!("site replication with {peer} is not ready; see `isthmus status`"));
     }
     if let Some(note) = member.all_conflicts().chain(&member.pending).find(|note| buckets.contains(&note.bucket)) {
-        return Some(format!("bucket {} differs at {peer}: {}", note.bucket, note.message));
+        return Some(format!("bucket {} differs at {peer}: {}{}", note.bucket, note.message, or_skip(&note.bucket)));
     }
     let is_late = member.accounts_lag_seconds.is_none_or(|lag| lag > LAG_MAX_SECONDS);
     (member.agreed().accounts && is_late).then(|| format!("the accounts may differ at {peer}; see `isthmus status`"))

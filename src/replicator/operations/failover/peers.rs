@@ -6,9 +6,10 @@ use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::failover::SwitchRequest;
 use isthmus_routes::error::AdminError;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::site_roles::{Event, Group, Plan};
+use storage_object::site_roles::{Amendment, Event, Group, Plan, Role};
 
 pub(super) const TOPIC: &str = "failover";
 /// How long a peer may take to answer from its store, and how long if it must ask its links or other sites.
@@ -16,12 +17,17 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(4);
 const WORK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most characters of a peer's obstacle that are kept.
 const OBSTACLE_CHARS_MAX: usize = 1_000;
+/// The most bytes of the names that a switch skips. The store saves them with the group.
+const SKIPPED_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Message {
     pub group: String,
     pub state: Group,
     pub ask: Ask,
+    /// The buckets that the switch does not wait for. An earlier release ignores them, and so only waits longer.
+    #[serde(default)]
+    pub skipped: BTreeSet<String>,
 }
 
 /// What the sender wants besides the receiver's state.
@@ -42,6 +48,9 @@ pub(super) struct Reply {
     pub state: Option<Group>,
     /// Why the answer is no.
     pub obstacle: Option<String>,
+    /// Whether the site's store is full or read-only.
+    #[serde(default)]
+    pub is_sick: bool,
     /// The site's clock, in Unix milliseconds.
     pub now: u64,
 }
@@ -55,13 +64,26 @@ pub(super) struct Peers {
 impl Peers {
     /// Exchanges states with a site, in one round trip.
     pub async fn exchange(&self, name: &str, site: &str, ask: Ask) -> Result<Reply, AdminError> {
+        self.send(name, site, ask, self.groups.skipped(name)).await
+    }
+
+    /// Tells a peer outside the group about the roles. Returns whether it answers, and is not a standby afterwards.
+    pub async fn keeps_writing(&self, name: &str, own: &Group, peer: &str) -> bool {
+        let message = Message { group: name.into(), state: own.clone(), ask: Ask::Nothing, skipped: BTreeSet::new() };
+        match self.channel.call::<Message, Reply>(peer, TOPIC, &message, STATE_TIMEOUT).await {
+            Ok(reply) => reply.state.is_none_or(|theirs| theirs.role(0) == Role::Active),
+            Err(error) => matches!(error, CallError::TooOld),
+        }
+    }
+
+    async fn send(&self, name: &str, site: &str, ask: Ask, skipped: BTreeSet<String>) -> Result<Reply, AdminError> {
         let state = self.groups.get(name).ok_or_else(|| not_found(name))?;
         let peer = self.groups.peer_name(site).filter(|_| state.consent.peers.contains(site));
         let peer = peer.ok_or_else(|| {
             AdminError::NotFound(format!("{site} is no longer a member; go on without it with --lost {site}"))
         })?;
         let limit = if ask == Ask::Nothing { STATE_TIMEOUT } else { WORK_TIMEOUT };
-        let message = Message { group: name.into(), state, ask };
+        let message = Message { group: name.into(), state, ask, skipped };
         let answer: Result<Reply, CallError> = self.channel.call(&peer, TOPIC, &message, limit).await;
         let mut reply = match answer {
             Ok(reply) if reply.state.as_ref().is_none_or(|state| state.site == site) => reply,
@@ -88,14 +110,14 @@ impl Peers {
         let started = match own.term.active.as_ref().filter(|site| **site != own.site) {
             Some(active) => {
                 let advice = obstacles::way_around(&own, plan.to.as_deref(), active);
-                match self.exchange(name, active, Ask::Start(plan)).await {
+                match self.send(name, active, Ask::Start(plan), request.skipped.clone()).await {
                     Err(AdminError::Unavailable(why)) => {
                         return Err(AdminError::Unavailable(format!("{why}. {advice}")));
                     }
                     reply => reply?.state,
                 }
             }
-            None => Some(self.start(name, plan).await?),
+            None => Some(self.start(name, plan, request.skipped.clone()).await?),
         };
         let id = started.and_then(|group| group.switch).map(|switch| switch.id);
         id.ok_or_else(|| {
@@ -104,7 +126,12 @@ impl Peers {
     }
 
     /// Starts a switch at this site, if all its voters answer and have consented.
-    pub async fn start(&self, name: &str, plan: Plan) -> Result<Group, AdminError> {
+    pub async fn start(&self, name: &str, plan: Plan, skipped: BTreeSet<String>) -> Result<Group, AdminError> {
+        if skipped.iter().map(String::len).sum::<usize>() > SKIPPED_BYTES_MAX {
+            return Err(AdminError::Invalid(format!(
+                "the skipped names exceed {SKIPPED_BYTES_MAX} bytes; use patterns"
+            )));
+        }
         let own = self.groups.get(name).ok_or_else(|| not_found(name))?;
         let voters = Vec::from_iter(own.consent.peers.difference(&plan.without).cloned());
         let asking = Vec::from_iter(voters.iter().map(|site| self.exchange(name, site, Ask::Nothing)));
@@ -116,7 +143,14 @@ impl Peers {
             if let Some(why) = obstacles::disagreement(name, &own, site, reply.state.as_ref()) {
                 return Err(AdminError::Conflict(why));
             }
+            if reply.is_sick && plan.to.as_ref() == Some(site) {
+                return Err(AdminError::Conflict(format!("{site} is full or read-only; run `isthmus status` there")));
+            }
         }
-        self.groups.step(name, Event::Start(plan)).await
+        let started = self.groups.step(name, Event::Start(plan)).await?;
+        if let Some(switch) = started.own_switch().filter(|_| !skipped.is_empty()) {
+            self.groups.amend(Amendment::Skip { group: name.into(), switch: switch.id, buckets: skipped }).await?;
+        }
+        Ok(started)
     }
 }

@@ -55,9 +55,14 @@ impl Votes {
         !self.members.is_loading() && !self.status.links.applied().sites.is_empty()
     }
 
+    /// Whether site replication brings a peer's writes here.
+    pub(super) fn receives_from(&self, peer: &str) -> bool {
+        self.members.report().member(peer).is_some_and(|member| member.agreed().receives)
+    }
+
     /// Returns why this site is not ready for the next step of the group's switch.
-    pub(super) async fn obstacle(&self, name: &str, own: &Group) -> Option<String> {
-        match timeout(VOTE_TIMEOUT, self.check(name, own)).await {
+    pub(super) async fn obstacle(&self, name: &str, own: &Group, skipped: &BTreeSet<String>) -> Option<String> {
+        match timeout(VOTE_TIMEOUT, self.check(name, own, skipped)).await {
             Ok(checked) => checked.err().map(|why| why.to_string()),
             Err(_) => Some("the checks take too long".into()),
         }
@@ -75,8 +80,9 @@ impl Votes {
         check.await.err().map(|why| why.to_string())
     }
 
-    async fn check(&self, name: &str, own: &Group) -> anyhow::Result<()> {
+    async fn check(&self, name: &str, own: &Group, skipped: &BTreeSet<String>) -> anyhow::Result<()> {
         let switch = own.switch.as_ref().context("it has not joined the switch")?;
+        let buckets = Patterns { include: switch.buckets.include.clone(), exclude: &switch.buckets.exclude | skipped };
         let is_target = switch.to.as_ref().is_none_or(|to| *to == own.site);
         ensure!(own.unheard.is_empty(), "it has not heard from all members since it lost its state");
         ensure!(!is_target || self.groups.refill.open_loss().is_none(), "it is resyncing after a data loss");
@@ -88,18 +94,18 @@ impl Votes {
             peers.push(self.groups.peer_name(site).with_context(|| format!("{site} is not its peer"))?);
         }
         if switch.to.is_none() {
-            return self.check_links(&switch.buckets, &peers, false).await;
+            return self.check_links(&buckets, &peers, false).await;
         }
         if is_target {
-            return if switch.is_fenced { Ok(()) } else { self.check_rules(name, &switch.buckets, &peers).await };
+            return if switch.is_fenced { Ok(()) } else { self.check_rules(name, &buckets, &peers).await };
         }
         self.groups.ask(Request::Drain { group: name.into() }).await?;
         let objects = async {
             // The rules come first, so that the measurements include the link of a bucket that has just been created.
-            self.check_rules(name, &switch.buckets, &peers).await?;
-            self.check_links(&switch.buckets, &peers, switch.is_fenced).await
+            self.check_rules(name, &buckets, &peers).await?;
+            self.check_links(&buckets, &peers, switch.is_fenced).await
         };
-        tokio::try_join!(self.check_settings(&switch.buckets, &peers), objects).map(drop)
+        tokio::try_join!(self.check_settings(&buckets, &peers), objects).map(drop)
     }
 
     async fn check_settings(&self, buckets: &Patterns, peers: &[String]) -> anyhow::Result<()> {
