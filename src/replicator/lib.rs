@@ -441,6 +441,7 @@ impl Replicator {
             };
             let unmet = isthmus_rule::requested::take_unmet(&mut accepted, &set, &self.site);
             self.links.options.send_replace(isthmus_rule::accepted::rule_options(&accepted));
+            let limits = isthmus_rule::accepted::connection_limits(&accepted);
             self.migrations.lay_over(&mut set);
             let has_all_suspensions = self.suspensions.is_restored();
             self.suspensions.current().lay_over(&mut set);
@@ -468,7 +469,7 @@ impl Replicator {
             });
             self.coordination.apply(&set, unmet);
             let apply = async {
-                self.connections.apply(&set, &self.dial).await;
+                self.connections.apply(&set, &limits, &self.dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
                 self.links.may_start.send_replace(has_all_suspensions);
                 documents.keep(&*self.shared.journal, &accepted).await

@@ -8,12 +8,13 @@ use super::bucket_class::Class;
 use super::failover_group::DeclaredGroup;
 use super::migration::MigrationDoc;
 use super::resource::peer::{Inbound, PeerSpec, ReplicatorPeer, S3Peer};
+use super::resource::peer_options::PeerResource;
 use super::resource::replication_rule::{Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
 use super::resource::rule_options::{RuleOptions, RuleResource};
 use super::resource::shared::{Bytes, CaKind, Duration, Switch};
 use super::resource::site::{SiteSpec, StoreS3};
 use super::resource::store_user::StoreUserSpec;
-use super::resource::{Peer, Site, StoreUser};
+use super::resource::{Site, StoreUser};
 use super::site_replication::SiteGroup;
 use super::{
     Brake, Destination, Direction, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc, StoreUserDoc,
@@ -128,12 +129,16 @@ fn accept_external_store(store: &StoreS3) -> Result<ForeignDoc, UnusableField> {
     accept_s3_target(String::new(), &s3, None, false).map_err(|error| UnusableField { field: "spec.store.s3", ..error })
 }
 
-pub(super) fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
-    let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend } = &peer.spec;
+pub(super) fn accept_peer(peer: &PeerResource) -> Result<Doc, UnusableField> {
+    let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend } = &peer.spec.released;
     let name = peer.metadata.name.clone().unwrap_or_default();
     let bandwidth = parse_rate("spec.bandwidthLimit", bandwidth_limit)?;
     let Some(ReplicatorPeer { site_id, endpoint, tls, inbound, drills, offers, give_users, take_users }) = replicator
     else {
+        if peer.spec.max_connections.is_some() {
+            let message = "it applies only to a Peer of type Replicator; remove it".into();
+            return Err(UnusableField { field: "spec.maxConnections", message });
+        }
         let missing = || UnusableField { field: "spec.s3", message: "a Peer of type S3 requires spec.s3".into() };
         let s3 = s3.as_ref().ok_or_else(missing)?;
         return accept_s3_target(name, s3, bandwidth, *suspend).map(Doc::Foreign);

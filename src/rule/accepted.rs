@@ -6,6 +6,7 @@ use super::accept::Doc;
 use super::bucket_class::Class;
 use super::failover_group::DeclaredGroup;
 use super::judge::StoredDocument;
+use super::resource::peer_options::PeerResource;
 use super::resource::rule_options::RuleOptions;
 use super::site_replication::SiteGroup;
 use super::watch_directory::{AcceptedSpec, Snapshot};
@@ -37,6 +38,16 @@ pub fn rule_options(accepted: &BTreeMap<String, AcceptedSpec>) -> OptionsByRule 
     let all = of_kind(accepted, Kind::Rule).filter(|it| fields.keys().any(|field| it.spec.contains(field)));
     let named = |value| if let Doc::Rule(rule, options) = value { Some((rule.name, options)) } else { None };
     all.filter_map(value).filter_map(named).collect()
+}
+
+/// Returns `maxConnections` of the Peers that set it, by their names.
+pub fn connection_limits(accepted: &BTreeMap<String, AcceptedSpec>) -> BTreeMap<String, usize> {
+    let limit = |stored: &AcceptedSpec| {
+        let stored: StoredDocument = serde_json::from_str(&stored.spec).ok()?;
+        let peer: PeerResource = serde_json::from_value(stored.document).ok()?;
+        Some((peer.metadata.name?, usize::try_from(peer.spec.max_connections?).ok()?))
+    };
+    of_kind(accepted, Kind::Peer).filter_map(limit).collect()
 }
 
 fn of_site(snapshot: &Snapshot, kind: Kind, site: &str) -> impl Iterator<Item = Doc> {

@@ -7,9 +7,10 @@ use super::bucket_class::Class;
 use super::failover_group::DeclaredGroup;
 use super::resource::bucket_class::BucketClass;
 use super::resource::failover_group::FailoverGroup;
+use super::resource::peer_options::PeerResource;
 use super::resource::rule_options::RuleResource;
 use super::resource::site_replication::SiteReplication;
-use super::resource::{Migration, Peer, Site, StoreUser};
+use super::resource::{Migration, Site, StoreUser};
 use super::site_replication::SiteGroup;
 use isthmus_report::Kind;
 use serde::Serialize;
@@ -23,7 +24,7 @@ type Accept = fn(&Json, u64) -> Result<Doc, UnusableField>;
 
 const KINDS: &[(Kind, Complete, Accept)] = &[
     (Kind::Site, complete::<Site>, |it, _| accept::accept_site(&parse(it)?).map(Doc::Site)),
-    (Kind::Peer, complete::<Peer>, |it, _| accept::accept_peer(&parse(it)?)),
+    (Kind::Peer, complete::<PeerResource>, |it, _| accept::accept_peer(&parse(it)?)),
     (Kind::Rule, complete_rule, |it, generation| accept::accept_rule(parse(it)?, generation)),
     (Kind::User, complete::<StoreUser>, |it, _| accept::accept_user(&parse(it)?).map(Doc::User)),
     (Kind::Migration, complete::<Migration>, |it, _| accept::migration::accept(&parse(it)?).map(Doc::Migration)),

@@ -23,6 +23,7 @@ pub mod failover_group;
 pub mod job;
 pub mod migration;
 pub mod peer;
+pub mod peer_options;
 pub mod replication_rule;
 pub mod rule_options;
 pub mod shared;

@@ -22,6 +22,10 @@ const MEMBERS_PER_HANDSHAKE: usize = 6;
 /// The pause after a failed attempt, which doubles while attempts keep failing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
+/// A pool of this size that cannot grow twice in a row may have used up the ports of a NAT, which the main connection needs to
+/// reconnect. It then keeps only half of its members for [`SPARING`].
+const SPARING_FROM_MEMBERS: usize = 16;
+const SPARING: Duration = Duration::from_secs(3600);
 
 /// Maintains the members of the pool `id` under the session `pooled`, until the future is dropped.
 pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer: Arc<Dialer>, id: String) {
@@ -33,6 +37,7 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
     let mut strays: Vec<(Instant, Greeted<Box<dyn Stream>>)> = Vec::new();
     let mut pause = PAUSE_MIN;
     let mut dial_at = Instant::now();
+    let mut spared: Option<(Instant, usize)> = None;
     let mut tick_at = Instant::now();
     loop {
         tokio::select! {
@@ -47,6 +52,11 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
                     Ok(stray) => strays.push((Instant::now(), stray)),
                     Err(failed) if Instant::now() >= dial_at => {
                         storage_core::debug!(error = %failed.error, "Cannot add a connection to a pool.");
+                        let members = pool.snapshot().members;
+                        if pause > PAUSE_MIN && members >= SPARING_FROM_MEMBERS && spared.is_none() {
+                            storage_core::warn!(members, error = %failed.error, "A connection pool cannot grow, and is halved; if a NAT or firewall limits connections, set the Peer's maxConnections.");
+                            spared = Some((Instant::now(), members / 2));
+                        }
                         dial_at = Instant::now() + pause;
                         pause = (pause * 2).min(PAUSE_MAX);
                     }
@@ -56,20 +66,24 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
             }
         }
         let now = Instant::now();
-        let snapshot = pool.snapshot();
+        spared.take_if(|(since, _)| now - *since >= SPARING);
+        let limit = spared.map_or(dialer.members_max, |(_, members)| members);
+        let mut snapshot = pool.snapshot();
+        snapshot.members_max = snapshot.members_max.min(limit);
         let round_trip = main.pulse.round_trip();
         if snapshot.is_busy {
             main.ping_after((round_trip.base / 2).max(TICK));
         }
         pool.set_target_delay(round_trip.target_delay());
         pooled.flow.limit_window(snapshot.window_bytes);
-        let wanted = controller.wanted(now, snapshot, round_trip, main.meter.totals());
+        let wanted = controller.wanted(now, snapshot, round_trip, main.meter.totals()).min(limit);
         if snapshot.members > wanted {
             pool.shrink_to(wanted);
         }
         let missing = wanted.saturating_sub(snapshot.members);
         strays.retain(|(at, _)| missing > 0 && now - *at < HANDSHAKE_MAX);
         let handshakes = missing.min(snapshot.members_max.div_ceil(MEMBERS_PER_HANDSHAKE));
+        let handshakes = handshakes.min(limit.saturating_sub(snapshot.members + strays.len()));
         while now >= dial_at && dialing.len() < handshakes && strays.len() < snapshot.members_max {
             dialing.push(dialer.dial(role.clone()));
         }

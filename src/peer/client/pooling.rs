@@ -7,7 +7,7 @@ use super::members::keep_members;
 use super::{Connection, DialError, Shared, Target};
 use crate::connection::{Ended, HANDSHAKE_MAX};
 use crate::frame::PoolRole;
-use crate::pool::budget::Budget;
+use crate::pool::budget::{Budget, MEMBERS_MAX};
 use crate::pool::sizing::RoundTrip;
 use crate::pool::{Pool, Snapshot};
 use futures::FutureExt;
@@ -51,6 +51,7 @@ pub(super) struct Dialer {
     target: Target,
     identity: Arc<Identity>,
     pub tasks: TaskTracker,
+    pub members_max: usize,
 }
 
 impl Dialer {
@@ -94,10 +95,24 @@ impl Connection {
 
     /// Lets the connection open a pool of further connections when it needs one, if the peer and the transport support that.
     #[must_use]
-    pub fn with_pool(mut self, target: Target, identity: Arc<Identity>, tasks: TaskTracker) -> Self {
+    pub fn with_pool(self, target: Target, identity: Arc<Identity>, tasks: TaskTracker) -> Self {
+        self.with_limited_pool(None, target, identity, tasks)
+    }
+
+    /// Works like [`Self::with_pool`], with at most `limit` connections, including this one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_limited_pool(
+        mut self,
+        limit: Option<usize>,
+        target: Target,
+        identity: Arc<Identity>,
+        tasks: TaskTracker,
+    ) -> Self {
+        let members_max = limit.map_or(MEMBERS_MAX, |limit| limit.saturating_sub(1).max(1));
         if let Some(opener) = self.opener.take().filter(|_| self.shared.abilities.pools) {
             let _ = self.shared.pooling.set(Pooling {
-                dialer: Arc::new(Dialer { opener, target, identity, tasks }),
+                dialer: Arc::new(Dialer { opener, target, identity, tasks, members_max }),
                 main_bytes: Arc::new(Semaphore::new(MAIN_BYTES_MAX)),
                 state: Mutex::new(State::Closed { failed_at: None }),
             });

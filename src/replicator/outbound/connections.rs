@@ -26,6 +26,8 @@ use tokio_util::task::TaskTracker;
 #[derive(Clone)]
 pub(crate) struct PeerHandle {
     pub doc: PeerDoc,
+    /// The Peer's `maxConnections`.
+    limit: Option<usize>,
     state: Arc<ConnectionState>,
     /// The error that explains why the peer is not connected, if there is one.
     pub failure: watch::Receiver<Option<Failure<PeerCause>>>,
@@ -119,9 +121,11 @@ impl Connections {
     }
 
     /// Starts, replaces and stops peer connections to match the Peer resources in `set`. Calls must not overlap.
-    pub async fn apply(&self, set: &RuleSet, dial: &Arc<dyn Dial>) {
+    pub async fn apply(&self, set: &RuleSet, limits: &BTreeMap<String, usize>, dial: &Arc<dyn Dial>) {
         for (name, peer) in &set.peers {
+            let limit = limits.get(name).copied();
             let state = match self.get(name) {
+                Some(current) if current.limit != limit => current.state.clone(),
                 Some(current) if current.doc == *peer => continue,
                 // Grants do not concern the outgoing connection, and replacing it would interrupt every link.
                 Some(current) if current.doc.without_grants() == peer.without_grants() => {
@@ -133,7 +137,7 @@ impl Connections {
                 Some(current) => current.state.clone(),
                 None => Arc::new(watch::channel(None).0),
             };
-            let started = Arc::new(self.start(set, peer, state, dial.clone()));
+            let started = Arc::new(self.start(set, peer, limit, state, dial.clone()));
             if let Some(old) = self.peers.lock().insert(name.clone(), started) {
                 old.stop();
             }
@@ -164,12 +168,20 @@ impl Connections {
         self.peers.lock().values().cloned().collect()
     }
 
-    fn start(&self, set: &RuleSet, peer: &PeerDoc, state: Arc<ConnectionState>, dial: Arc<dyn Dial>) -> PeerHandle {
+    fn start(
+        &self,
+        set: &RuleSet,
+        peer: &PeerDoc,
+        limit: Option<usize>,
+        state: Arc<ConnectionState>,
+        dial: Arc<dyn Dial>,
+    ) -> PeerHandle {
         let (failure, error_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let stop = CancellationToken::new();
         let handle = PeerHandle {
             doc: peer.clone(),
+            limit,
             state: state.clone(),
             failure: error_watch,
             ended: end_watch,
@@ -195,7 +207,7 @@ impl Connections {
         tasks.spawn(stop.clone().run_until_cancelled_owned(following));
         let connection =
             Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble: failure, ended };
-        self.tasks.spawn(worker::inherit(line::maintain(connection, stop)));
+        self.tasks.spawn(worker::inherit(line::maintain(connection, limit, stop)));
         handle
     }
 

@@ -4,6 +4,7 @@ use super::bucket::Bucket;
 use super::bucket_access::BucketAccess;
 use super::bucket_class::BucketClass;
 use super::failover_group::FailoverGroup;
+use super::peer_options::PeerResource;
 use super::rule_options::RuleResource;
 use super::site_replication::SiteReplication;
 use super::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
@@ -14,8 +15,8 @@ use serde_json::Value as Json;
 pub fn crds() -> Vec<(String, Json)> {
     vec![
         definition::<Site>(),
-        definition::<Peer>(),
-        rule_definition(),
+        extended::<Peer, PeerResource>(),
+        extended::<ReplicationRule, RuleResource>(),
         definition::<ReplicationJob>(),
         definition::<FailoverDrill>(),
         definition::<StoreUser>(),
@@ -29,9 +30,9 @@ pub fn crds() -> Vec<(String, Json)> {
 }
 
 /// Combines the names and columns that the released type declares with the schema of the whole spec.
-fn rule_definition() -> (String, Json) {
+fn extended<Released: CustomResourceExt, Whole: CustomResourceExt>() -> (String, Json) {
     const SPEC: &str = "/spec/versions/0/schema/openAPIV3Schema/properties/spec";
-    let ((file, mut crd), (_, whole)) = (definition::<ReplicationRule>(), definition::<RuleResource>());
+    let ((file, mut crd), (_, whole)) = (definition::<Released>(), definition::<Whole>());
     let (spec, whole) = crd.pointer_mut(SPEC).zip(whole.pointer(SPEC)).expect("every kind has a spec");
     spec.clone_from(whole);
     (file, crd)

@@ -44,16 +44,20 @@ pub struct Line<E = String> {
 
 /// Keeps the connection open until `stop`. Dropping the future closes it.
 pub async fn keep(connection: Line, stop: CancellationToken) {
-    maintain(connection, stop).await;
+    maintain(connection, None, stop).await;
 }
 
-/// Keeps the connection open like [`keep`], and publishes errors with or without their cause.
-pub(crate) async fn maintain<E: From<Failure<PeerCause>> + PartialEq>(connection: Line<E>, stop: CancellationToken) {
+/// Keeps the connection open like [`keep`], and publishes errors with or without their cause. `limit` counts its pool too.
+pub(crate) async fn maintain<E: From<Failure<PeerCause>> + PartialEq>(
+    connection: Line<E>,
+    limit: Option<usize>,
+    stop: CancellationToken,
+) {
     if let Some(identity) = stop.run_until_cancelled(load(&connection)).await {
         let identity = Arc::new(identity);
         let worker = Worker::start_temporary(format!("certificate/peer/{}", connection.peer));
         tokio::select! {
-            () = dial(&connection, &identity, &stop) => {}
+            () = dial(&connection, &identity, limit, &stop) => {}
             () = identity.clone().keep_fresh_as(worker, stop.clone()) => {}
         }
     }
@@ -80,6 +84,7 @@ async fn load<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>) -> Identi
 async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
     line: &Line<E>,
     identity: &Arc<Identity>,
+    limit: Option<usize>,
     stop: &CancellationToken,
 ) {
     let Line { peer, target, tasks, standing, trouble, ended: ended_at, .. } = line;
@@ -98,7 +103,8 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
         match dialled {
             Ok(connection) => {
                 pauses = backoff();
-                let connection = Arc::new(connection.with_pool(target.clone(), identity.clone(), tasks.clone()));
+                let connection =
+                    Arc::new(connection.with_limited_pool(limit, target.clone(), identity.clone(), tasks.clone()));
                 trouble.send_replace(None);
                 standing.send_replace(Some(FarEnd::Site(connection.clone())));
                 storage_core::info!(peer, endpoint = connection.endpoint(), "Connected.");
