@@ -12,7 +12,8 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// store.
 pub const DRAIN: Duration = Duration::from_secs(15);
 
-/// A token that is cancelled by SIGTERM or SIGINT.
+/// A token that is cancelled by SIGTERM or SIGINT. SIGHUP, which certificate and log hooks send, is ignored from now on,
+/// because the process notices changed files by itself.
 ///
 /// # Errors
 /// When the process may not install signal handlers.
@@ -20,6 +21,8 @@ pub fn on_signal() -> std::io::Result<CancellationToken> {
     let token = CancellationToken::new();
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;
+    // Tokio keeps the handler after its stream is dropped.
+    drop(signal(SignalKind::hangup())?);
     let stop = token.clone();
     tokio::spawn(async move {
         let name = tokio::select! {
