@@ -81,6 +81,11 @@ impl Ledger {
         change(&mut self.counted);
     }
 
+    /// Returns when the last write was acknowledged, in Unix milliseconds.
+    pub fn last_acked_at(&self) -> Option<u64> {
+        self.acked.last().map(|acked| acked.at)
+    }
+
     /// Returns the current request counts.
     pub fn counted(&self) -> ClientCounts {
         self.counted.clone()

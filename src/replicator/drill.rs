@@ -14,62 +14,31 @@ mod participant;
 mod peer;
 mod preflight;
 mod report_directory;
+mod site;
 
-use crate::inbound::verifications::Verifications;
-use crate::monitoring::link_status::LinkStatus;
-use crate::operations::coordination::Coordination;
-use crate::operations::failover::Failover;
-use crate::outbound::compare::Comparer;
-use crate::outbound::connections::Connections;
 pub use crate::outbound::drill_registry::Drills;
 use crate::outbound::drill_registry::StepHandler;
-use crate::outbound::links::Links;
-use crate::outbound::resources::SiteResources;
 use crate::state::health::LastSeen;
 use crate::state::refused::check_peer;
-use crate::state::tasks::Tasks;
 use answer::Responder;
-use anyhow::{Context, anyhow, ensure};
+use anyhow::anyhow;
 use conduct::Conductor;
 use isthmus_drill::Plan;
 use isthmus_drill::endpoint::{ClientView, Extent};
 use isthmus_drill::report::Report;
 use isthmus_peer::frame::drill::Act;
 use isthmus_report::LastDrill;
-use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_routes::error::AdminError;
-use isthmus_rule::watch_directory::Snapshot;
-use live::LiveLinks;
-use observer::Observer;
 use parking_lot::Mutex;
 use participant::Participant;
 use peer::{DrillPeer, PEER_TIMEOUT};
-use preflight::Preflight;
 use report_directory::ReportDirectory;
+pub(super) use site::DrillSite;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use storage_core::identity::Identity;
 use storage_core::worker;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-/// The arguments of [`DrillRunner::new`], which hands each drill service the ones that it needs.
-pub(super) struct DrillSetup {
-    pub site_id: String,
-    pub shared: SiteResources,
-    pub listener: Arc<Identity>,
-    pub rules: watch::Receiver<Snapshot>,
-    pub drills: Arc<Drills>,
-    pub connections: Arc<Connections>,
-    pub links: Arc<Links>,
-    pub status: LinkStatus,
-    pub verifications: Arc<Verifications>,
-    pub comparer: Comparer,
-    pub coordination: Arc<Coordination>,
-    pub failover: Arc<Failover>,
-    pub replan: Arc<Notify>,
-    pub tasks: Tasks,
-}
 
 /// The drill that this process drives, or the last one it drove.
 struct DrivenDrill {
@@ -80,19 +49,9 @@ struct DrivenDrill {
 
 /// Starts and aborts this site's drills, and keeps their reports.
 pub struct DrillRunner {
-    site_id: String,
-    shared: SiteResources,
-    rules: watch::Receiver<Snapshot>,
-    drills: Arc<Drills>,
-    connections: Arc<Connections>,
-    coordination: Arc<Coordination>,
-    failover: Arc<Failover>,
-    tasks: Tasks,
+    site: Arc<DrillSite>,
     participant: Arc<Participant>,
-    observer: Arc<Observer>,
-    live: Arc<LiveLinks>,
     responder: Arc<dyn StepHandler>,
-    preflight: Preflight,
     driven: Mutex<Option<DrivenDrill>>,
     last: LastSeen<LastDrill>,
     /// Where reports are stored. Unset until [`DrillRunner::open`] is called.
@@ -101,82 +60,12 @@ pub struct DrillRunner {
 
 impl DrillRunner {
     /// Creates the drill services of a site. Peers cannot request steps until [`DrillRunner::open`] is called.
-    pub(super) fn new(setup: DrillSetup) -> Self {
-        let DrillSetup {
-            site_id,
-            shared,
-            listener,
-            rules,
-            drills,
-            connections,
-            links,
-            status,
-            verifications,
-            comparer,
-            coordination,
-            failover,
-            replan,
-            tasks,
-        } = setup;
-        let participant = Arc::new(Participant {
-            site_id: site_id.clone(),
-            shared: shared.clone(),
-            listener,
-            drills: drills.clone(),
-            links: links.clone(),
-            verifications: verifications.clone(),
-            replan,
-            removal: Default::default(),
-        });
-        let observer = Arc::new(Observer {
-            clock: shared.clock.clone(),
-            drills: drills.clone(),
-            connections: connections.clone(),
-            links: links.clone(),
-            verifications,
-            comparer,
-        });
-        let live = Arc::new(LiveLinks {
-            site_id: site_id.clone(),
-            store: shared.store.clone(),
-            links: links.clone(),
-            status: status.clone(),
-        });
-        let responder = Arc::new(Responder {
-            drills: drills.clone(),
-            participant: participant.clone(),
-            observer: observer.clone(),
-            live: live.clone(),
-            coordination: coordination.clone(),
-            tasks: tasks.clone(),
-        });
-        let preflight = Preflight {
-            clock: shared.clock.clone(),
-            connections: connections.clone(),
-            links,
-            status,
-            participant: participant.clone(),
-            live: live.clone(),
-        };
+    pub(super) fn new(site: DrillSite) -> Self {
+        let site = Arc::new(site);
+        let participant = Arc::new(Participant { site: site.clone(), removal: Default::default() });
+        let responder = Arc::new(Responder { site: site.clone(), participant: participant.clone() });
         let (driven, last, directory) = Default::default();
-        DrillRunner {
-            site_id,
-            shared,
-            rules,
-            drills,
-            connections,
-            coordination,
-            failover,
-            tasks,
-            participant,
-            observer,
-            live,
-            responder,
-            preflight,
-            driven,
-            last,
-            directory,
-        }
+        DrillRunner { site, participant, responder, driven, last, directory }
     }
 
     /// Returns the last completed drill that this site started, including one from before a restart.
@@ -187,21 +76,21 @@ impl DrillRunner {
     /// Enables this process to run drills and take part in those of its peers. Reports are stored in `directory`.
     pub fn open(self: &Arc<Self>, directory: PathBuf) {
         if self.directory.set(ReportDirectory::new(directory)).is_ok() {
-            self.drills.set_handler(Arc::downgrade(&self.responder));
-            let (runner, stop) = (self.clone(), self.tasks.stopping.clone());
-            self.tasks.tracker.spawn(worker::inherit(async move {
+            self.site.drills.set_handler(Arc::downgrade(&self.responder));
+            let (runner, stop) = (self.clone(), self.site.tasks.stopping.clone());
+            self.site.tasks.tracker.spawn(worker::inherit(async move {
                 // The last drill and its metrics are shown again after a restart.
                 for report in runner.reports().await.iter().rev().filter(|report| report.is_over()) {
                     runner.publish(report);
                 }
-                runner.participant.keep_parts(&runner.observer, stop).await;
+                runner.participant.keep_parts(stop).await;
             }));
         }
     }
 
     /// Publishes the result of a finished drill in the metrics and the status.
     fn publish(&self, report: &Report) {
-        self.shared.metrics.drilled(report);
+        self.site.shared.metrics.drilled(report);
         self.last.set(report.ended_at.map(|ended_at| LastDrill {
             id: report.plan.id.clone(),
             peer: report.plan.peer.clone(),
@@ -222,40 +111,30 @@ impl DrillRunner {
     /// Starts a drill like [`DrillRunner::start`], which may move the whole site.
     pub async fn start_with(self: &Arc<Self>, plan: Plan, extent: Extent) -> Result<Report, AdminError> {
         plan.check().map_err(AdminError::Invalid)?;
-        let now = self.shared.clock.now_millis();
+        let now = self.site.shared.clock.now_millis();
         let running = self.driven_report().filter(|report| !report.is_over());
         let fits = match running {
             Some(other) => Err(anyhow!("drill {} is already running", other.plan.id)),
             None => {
-                check_peer(&self.rules.borrow().rules, &plan.peer)?;
-                self.preflight.check(&plan).await.and_then(|()| self.check_extent(extent))
+                check_peer(&self.site.rules.borrow().rules, &plan.peer)?;
+                preflight::check(&self.participant, &plan, extent).await
             }
         };
         if let Err(why) = fits {
-            return Ok(Report::refused(plan, &self.site_id, now, why.to_string()));
+            return Ok(Report::refused(plan, &self.site.site_id, now, why.to_string()));
         }
-        let (show, shown) = watch::channel(Report::begun(plan.clone(), &self.site_id, now));
+        let (show, shown) = watch::channel(Report::begun(plan.clone(), &self.site.site_id, now));
         let abort = CancellationToken::new();
         {
             let mut driven = self.driven.lock();
             if let Some(other) = driven.as_ref().map(|d| d.shown.borrow().clone()).filter(|r| !r.is_over()) {
                 let why = format!("drill {} is already running", other.plan.id);
-                return Ok(Report::refused(plan, &self.site_id, now, why));
+                return Ok(Report::refused(plan, &self.site.site_id, now, why));
             }
             *driven = Some(DrivenDrill { shown: shown.clone(), abort: abort.clone(), client_view: None });
         }
-        self.tasks.spawn(Conductor::new(self.clone(), plan, extent, show).run(abort));
+        self.site.tasks.spawn(Conductor::new(self.clone(), plan, extent, show).run(abort));
         Ok(shown.borrow().clone())
-    }
-
-    fn check_extent(&self, extent: Extent) -> anyhow::Result<()> {
-        if extent != Extent::Plan {
-            let group = self.failover.reports().into_iter().find(|report| report.group == DEFAULT_GROUP);
-            let group =
-                group.context("this site is in no failover group; run isthmus failover allow PEER at each site")?;
-            ensure!(group.active_site.is_none_or(|site| site == self.site_id), "run the drill at the active site");
-        }
-        Ok(())
     }
 
     /// Records what the client at the endpoint saw during the running drill with this ID.
@@ -310,13 +189,13 @@ impl DrillRunner {
             driven.abort.cancel();
             return Ok(format!("aborting drill {}", driven.shown.borrow().plan.id));
         }
-        let Some((id, peer)) = self.drills.any() else {
+        let Some((id, peer)) = self.site.drills.any() else {
             return Err(AdminError::NotFound("no drill is running at this site".into()));
         };
         self.participant.remove_part(&id).await.map_err(|e| AdminError::Unavailable(e.to_string()))?;
         let plan = Plan { peer, ..Plan::of_a_former_life(&id) };
         // If the drill belongs to the peer, it ends by itself once this site's part is gone.
-        let answer = DrillPeer::new(&self.connections, &plan).ask(Act::End, PEER_TIMEOUT).await;
+        let answer = DrillPeer::new(&self.site.connections, &plan).ask(Act::End, PEER_TIMEOUT).await;
         let there = answer
             .err()
             .map_or(String::new(), |why| format!("; the peer will clean up at the drill's deadline: {why}"));

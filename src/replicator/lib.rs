@@ -27,7 +27,7 @@ pub mod state;
 
 use admin::commands::Commands;
 use admin::explain::Explainer;
-use drill::{DrillRunner, DrillSetup};
+use drill::{DrillRunner, DrillSite};
 use inbound::completeness::CompletenessCheck;
 use inbound::read::ReadSources;
 use inbound::read::neighbour::Neighbours;
@@ -265,7 +265,7 @@ impl Replicator {
                 members.clone(),
             )),
             job_runner: JobRunner { jobs: jobs.clone(), comparer: comparer.clone(), tasks: tasks.clone() },
-            drill_runner: Arc::new(DrillRunner::new(DrillSetup {
+            drill_runner: Arc::new(DrillRunner::new(DrillSite {
                 site_id: site_id.clone(),
                 shared: shared.clone(),
                 listener: listener.clone(),

@@ -209,6 +209,10 @@ impl GroupReport {
         self.notes.extend(undone.map(|why| format!("the last switch was undone, because {why}")));
     }
 
+    pub fn has_bucket(&self, bucket: &str) -> bool {
+        storage_core::bucket_pattern::selects(&self.include, &self.exclude, bucket)
+    }
+
     /// Says in one line which site accepts writes.
     pub fn summary(&self) -> String {
         let roles: String = match (self.role, &self.active_site) {

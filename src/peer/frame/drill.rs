@@ -37,8 +37,7 @@ pub enum Act {
     End,
     /// Join a live drill on these links for at most `ttl_millis`. Requires the feature `super::LIVE_DRILLS`.
     Stage { ttl_millis: u64, links: Vec<LiveLink> },
-    /// Take over by force as the deciding site of this prefix in the responder's `bucket`. It fails until the responder
-    /// decides.
+    /// Force a failover of `bucket` to the responder, which refuses that for any but the canary bucket.
     TakeOver { bucket: String, prefix: String },
     /// A step from a newer release, which is refused.
     Unknown(u8),

@@ -1,16 +1,14 @@
-//! The drill's test client: puts and deletes objects at a constant rate and records every result. It uses the store's client
-//! interface and does not wait for slow writes. While the drill blocks client writes at this site, the test client's writes
-//! are rejected too.
-use crate::outbound::drill_registry::{DrillPrefix, Drills};
-use crate::state::tasks::Tasks;
+//! The drill's test client: puts and deletes objects at a constant rate and records every result. It does not wait for
+//! slow writes. The store admits them like those of S3 clients, so a fence or a standby refuses them too.
+use super::site::DrillSite;
+use crate::outbound::drill_registry::DrillPrefix;
 use bytes::Bytes;
 use isthmus_drill::ledger::{Acked, Ledger};
 use isthmus_drill::{Load, Plan};
-use isthmus_store::Store;
+use isthmus_store::Error;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_core::clock::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,13 +20,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the answers to writes that were begun before the fence.
 const QUIET: Duration = Duration::from_secs(6);
 
-/// The site that the test client writes to.
-pub(super) struct Target {
-    pub store: Arc<dyn Store>,
-    pub clock: Arc<dyn Clock>,
-    pub drills: Arc<Drills>,
-}
-
 /// A drill's running test client. Dropping it stops the client.
 pub(super) struct Client {
     ledger: Arc<Mutex<Ledger>>,
@@ -38,11 +29,11 @@ pub(super) struct Client {
 
 impl Client {
     /// Starts the test client, which writes to the drill's buckets and prefixes at this site.
-    pub(super) fn start(target: Target, plan: &Plan, tasks: &Tasks) -> Client {
+    pub(super) fn start(site: &Arc<DrillSite>, plan: &Plan) -> Client {
         let client =
             Client { ledger: Arc::default(), turns: Arc::new(Semaphore::new(AT_ONCE)), stop: CancellationToken::new() };
         let (ledger, turns, id, load) = (client.ledger.clone(), client.turns.clone(), plan.id.clone(), plan.load);
-        let (target, every) = (Arc::new(target), Duration::from_micros(plan.write_every_micros()));
+        let (target, every) = (site.clone(), Duration::from_micros(plan.write_every_micros()));
         let places = target.drills.places(&id);
         let writing = async move {
             let mut ticks = interval(every);
@@ -57,7 +48,7 @@ impl Client {
                 tokio::spawn(async move { write(&target, &id, &places, number, load, &ledger, turn).await });
             }
         };
-        tasks.spawn_until(client.stop.clone(), writing);
+        site.tasks.spawn_until(client.stop.clone(), writing);
         client
     }
 
@@ -87,7 +78,7 @@ impl Drop for Client {
 
 /// One write, and the answer to its client.
 async fn write(
-    target: &Target,
+    target: &DrillSite,
     id: &str,
     places: &[DrillPrefix],
     number: usize,
@@ -98,7 +89,7 @@ async fn write(
     if target.drills.fault(id).is_none_or(|fault| fault.is_fenced) {
         return ledger.lock().count(|c| c.refused += 1);
     }
-    let Some(client) = target.store.client() else { return };
+    let Some(client) = target.shared.store.client() else { return };
     if places.is_empty() {
         return;
     }
@@ -117,9 +108,10 @@ async fn write(
     });
     match answer.await {
         Ok(Ok(version_id)) => {
-            let at = target.clock.now_millis();
+            let at = target.shared.clock.now_millis();
             ledger.lock().ack(Acked { bucket, key, version_id, at, bytes, is_delete });
         }
+        Ok(Err(Error::Conflict(_))) => ledger.lock().count(|c| c.refused += 1),
         Ok(Err(_)) | Err(_) => ledger.lock().count(|c| c.failed += 1),
     }
 }

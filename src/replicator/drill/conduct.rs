@@ -6,9 +6,10 @@ mod deciding;
 mod measure;
 mod switching;
 
-use super::DrillRunner;
-use super::client::{Client, Target};
+use super::client::Client;
 use super::peer::{DrillPeer, PEER_TIMEOUT};
+use super::site::DrillSite;
+use super::{DrillRunner, live, observer};
 use crate::outbound::drill_registry::{DrillPrefix, LivePart};
 use anyhow::{Context, anyhow, bail};
 use isthmus_drill::cost::{Cost, OneWayCost};
@@ -48,6 +49,7 @@ const GONE: Duration = Duration::from_secs(40);
 /// The driver of a running drill at the site that initiated it.
 pub(super) struct Conductor {
     runner: Arc<DrillRunner>,
+    site: Arc<DrillSite>,
     plan: Plan,
     extent: Extent,
     switching: Option<switching::Switching>,
@@ -64,7 +66,9 @@ impl Conductor {
     /// Creates the driver of `plan`, which publishes its progress in `show`.
     pub(super) fn new(runner: Arc<DrillRunner>, plan: Plan, extent: Extent, show: watch::Sender<Report>) -> Self {
         let machine = Machine::new(plan.clone());
-        Conductor { runner, machine, plan, extent, switching: None, show, client: None, before: None, cost: None }
+        let site = runner.site.clone();
+        let (switching, client, before, cost) = Default::default();
+        Conductor { runner, site, machine, plan, extent, switching, show, client, before, cost }
     }
 
     /// Performs all steps of the drill, and saves its report. Cancelling `abort` skips to the cleanup.
@@ -77,15 +81,19 @@ impl Conductor {
             "Drill started."
         );
         let mut order = self.machine.step(self.now(), Event::Begin);
+        let mut is_refused = false;
         while let Order::Do(step) = order {
             let (machine, counted) = (self.machine.clone(), self.counted());
             self.show.send_modify(|report| report.show(&machine, counted));
-            self.runner.shared.metrics.drills_at(&self.plan, step);
+            self.site.shared.metrics.drills_at(&self.plan, step);
             let may_stop = step != Step::CleanUp;
             let event = tokio::select! {
                 done = self.perform(step) => match done {
                     Ok(found) => Event::Done(found),
-                    Err(why) => Event::Failed(why.to_string()),
+                    Err(why) => {
+                        is_refused |= why.is::<switching::Refusal>();
+                        Event::Failed(why.to_string())
+                    }
                 },
                 () = abort.cancelled(), if may_stop => Event::Abort,
                 () = sleep_until(deadline), if may_stop => Event::Deadline,
@@ -95,6 +103,9 @@ impl Conductor {
         let (machine, counted, now) = (self.machine.clone(), self.counted(), self.now());
         let mut report = self.show.borrow().clone();
         report.conclude_with(&machine, counted, self.extent, self.runner.client_view(), now);
+        if is_refused {
+            report = Report::refused(report.plan, &report.site, now, report.reason.unwrap_or_default());
+        }
         report.cost = self.cost;
         report.trend = Trend::of(&report, &self.runner.reports().await);
         if let Some(directory) = self.runner.directory.get()
@@ -112,7 +123,7 @@ impl Conductor {
     }
 
     fn now(&self) -> u64 {
-        self.runner.shared.clock.now_millis()
+        self.site.shared.clock.now_millis()
     }
 
     fn counted(&self) -> ClientCounts {
@@ -120,20 +131,21 @@ impl Conductor {
     }
 
     fn peer(&self) -> DrillPeer<'_> {
-        DrillPeer::new(&self.runner.connections, &self.plan)
+        DrillPeer::new(&self.site.connections, &self.plan)
     }
 
     async fn perform(&mut self, step: Step) -> anyhow::Result<Found> {
         match step {
-            Step::Prepare => {
+            Step::Prepare if self.plan.is_live() => {
                 self.plan_for_options();
-                self.prepare().await
+                self.prepare_live().await
+            }
+            Step::Prepare => {
+                self.prepare_canary().await?;
+                self.prepare_roles().await.map(|()| Found::Nothing)
             }
             Step::Baseline => {
-                let DrillRunner { shared, drills, tasks, .. } = &*self.runner;
-                let target =
-                    Target { store: shared.store.clone(), clock: shared.clock.clone(), drills: drills.clone() };
-                self.client = Some(Client::start(target, &self.plan, tasks));
+                self.client = Some(Client::start(&self.site, &self.plan));
                 sleep(BASELINE).await;
                 match self.counted() {
                     counts if counts.puts == 0 => Err(anyhow!("none of the drill's test writes succeeded")),
@@ -148,6 +160,7 @@ impl Conductor {
             Step::Fence => self.fence().await,
             Step::Drain => self.drain().await,
             Step::Takeover => {
+                self.force().await?;
                 self.move_roles_away().await?;
                 self.take_over().await
             }
@@ -170,25 +183,18 @@ impl Conductor {
         }
     }
 
-    async fn prepare(&self) -> anyhow::Result<Found> {
-        match self.plan.is_live() {
-            true => self.prepare_live().await,
-            false => self.prepare_canary().await,
-        }
-    }
-
     /// Has both sites find the links of the drill; nothing is changed yet.
     async fn prepare_live(&self) -> anyhow::Result<Found> {
         let (id, peer, ttl_millis) = (&self.plan.id, &self.plan.peer, self.plan.deadline_millis);
-        let own = self.runner.live.named_links(&self.plan)?;
+        let own = live::named_links(&self.site, &self.plan)?;
         let links: Vec<_> = own.iter().map(|own| own.live_link.clone()).collect();
         let places: Vec<_> =
             links.iter().map(|l| DrillPrefix { bucket: l.from.clone(), prefix: place(&l.prefix, id) }).collect();
         let back = self.peer().ask(Act::Stage { ttl_millis, links }, PEER_TIMEOUT).await?.links;
-        let doc = self.runner.connections.get(peer).map(|handle| handle.doc.clone());
+        let doc = self.site.connections.get(peer).map(|handle| handle.doc.clone());
         let doc = doc.with_context(|| format!("Peer {peer} is no longer active"))?;
         for link in &back {
-            self.runner.live.accepts(&doc, id, link).await?;
+            live::accepts(&self.site, &doc, id, link).await?;
         }
         let incoming = back.into_iter().map(|link| link.link).collect();
         let live = LivePart { links: own.into_iter().map(|own| own.drilled).collect(), incoming, places };
@@ -222,7 +228,7 @@ impl Conductor {
 
     /// Returns the reports of the drill's outgoing links, or `None` if one of them is not running.
     fn shown(&self) -> Option<Vec<LinkReport>> {
-        self.runner.observer.link_reports(&self.plan.id)
+        observer::link_reports(&self.site, &self.plan.id)
     }
 
     fn shown_lag_millis(&self) -> Option<u64> {
@@ -252,20 +258,19 @@ impl Conductor {
 
     async fn fence(&mut self) -> anyhow::Result<Found> {
         let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
-        // Nobody knows how long draining takes, so the fence may stay for as long as the canary.
-        let ttl = Duration::from_millis(self.plan.deadline_millis);
-        self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::Writes, ttl).await?;
-        if let Some(client) = &self.client {
-            client.quiet().await;
+        if self.plan.is_live() {
+            // Both sites are active, so a fence stands for the move of the clients. Draining takes an unknown time.
+            let ttl = Duration::from_millis(self.plan.deadline_millis);
+            self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::Writes, ttl).await?;
         }
-        self.switch_away().await?;
+        self.start_switch(Some(self.plan.peer.clone())).await?;
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
     /// State of the drill's links here and there; empty for a peer that does not answer.
     async fn both(&self) -> [DrillState; 2] {
         let there = self.peer().ask(Act::Look, SETTLES).await.unwrap_or_default();
-        [self.runner.observer.state(&self.plan.id).await, there]
+        [observer::state(&self.site, &self.plan.id).await, there]
     }
 
     /// Counts what the fault has cost in service level so far; does nothing if there was no fault yet.
@@ -287,7 +292,7 @@ impl Conductor {
             return if both { self.replicated_since(began, Side::There).await } else { Ok(()) };
         }
         loop {
-            let here = self.runner.observer.state(&self.plan.id).await;
+            let here = observer::state(&self.site, &self.plan.id).await;
             let there = match both {
                 true => self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions,
                 false => Some(0),
@@ -304,7 +309,7 @@ impl Conductor {
         loop {
             let passed = moment.elapsed();
             let state = match side {
-                Side::Here => self.runner.observer.state(&self.plan.id).await,
+                Side::Here => observer::state(&self.site, &self.plan.id).await,
                 Side::There => self.peer().ask(Act::Look, PEER_TIMEOUT).await?,
             };
             // The measurement was made after the question, so nothing from before `moment` is still under way.
@@ -316,23 +321,17 @@ impl Conductor {
     }
 
     /// Waits until everything is at the peer, for as long as the plan allows.
-    async fn drain(&self) -> anyhow::Result<Found> {
+    async fn drain(&mut self) -> anyhow::Result<Found> {
         let most = Duration::from_millis(self.plan.drain_millis.unwrap_or(self.plan.deadline_millis));
-        let drained = timeout(most, async {
-            self.switched().await?;
-            self.drained(false).await
-        })
-        .await;
-        drained.unwrap_or_else(|_| Err(anyhow!("the backlog did not drain within {most:?}"))).map(|()| Found::Nothing)
+        let drained = async { if self.plan.is_live() { self.drained(false).await } else { self.switched().await } };
+        timeout(most, drained).await.map_err(|_| anyhow!("the backlog did not drain within {most:?}"))??;
+        // A switch accepts writes while it checks the sites, so the downtime begins with the last one.
+        let last_write = self.client.as_ref().and_then(|client| client.ledger().last_acked_at());
+        self.machine.figures.fault_at = self.machine.figures.fault_at.max(last_write);
+        Ok(Found::Nothing)
     }
 
     async fn take_over(&self) -> anyhow::Result<Found> {
-        if self.plan.kind == Type::SiteLoss && !self.plan.is_live() {
-            // The client turns to the peer after it was refused here.
-            while self.counted().refused == 0 {
-                sleep(Duration::from_millis(5)).await;
-            }
-        }
         for number in 0.. {
             if self.probe(number).await {
                 return Ok(Found::Served { at: self.now() });
@@ -342,29 +341,41 @@ impl Conductor {
         unreachable!("the drill deadline cancels this loop")
     }
 
-    /// Probes the peer once; returns whether it served the request.
+    /// Probes the site that should have the clients now, and returns whether it served them.
     async fn probe(&self, number: u64) -> bool {
         let key = format!("probes/{:?}/{number:06}", self.machine.current());
-        let served = self.peer().ask(Act::Probe { key }, Duration::from_secs(2)).await.is_ok();
+        let places = self.site.drills.places(&self.plan.id);
+        let groups = self.site.failover.reports();
+        let has_roles = |bucket: &str| groups.iter().any(|it| it.active_site.is_some() && it.has_bucket(bucket));
+        if self.plan.is_live() && places.iter().any(|place| has_roles(&place.bucket)) {
+            // Only a partition runs on such buckets, and it leaves the clients at the active site.
+            return self.runner.participant.probe(&self.plan.id, &key).await.is_ok();
+        }
+        let served = self.peer().ask(Act::Probe { key }, PEER_TIMEOUT).await.is_ok();
         if let Some(client) = &self.client {
             client.ledger().count(|c| if served { c.served_there += 1 } else { c.not_served_there += 1 });
         }
         served
     }
 
-    /// Lets the fault last while the peer serves.
-    async fn hold(&self) -> anyhow::Result<Found> {
+    /// Lets the fault last while the peer serves. If it stops serving, that time counts towards the RTO.
+    async fn hold(&mut self) -> anyhow::Result<Found> {
         let began = self.machine.figures.fault_at.unwrap_or_else(|| self.now());
         // A planned switch counts from here on, since draining took an unknown time.
         let began = if self.plan.kind.is_planned() { self.now() } else { began };
         let until = began + self.plan.duration_millis;
+        let mut served_at = Instant::now();
         for number in 0.. {
             let left = until.saturating_sub(self.now());
             if left == 0 {
                 break;
             }
             self.runner.participant.check_fence(&self.plan.id)?;
-            self.probe(number).await;
+            if self.probe(number).await {
+                served_at = Instant::now();
+            } else if let Some(rto) = &mut self.machine.figures.rto_seconds {
+                *rto = rto.max(served_at.elapsed().as_secs_f64());
+            }
             sleep(Duration::from_millis(left.min(self.plan.probe_every_millis()))).await;
         }
         Ok(Found::Held { other_way_millis: self.other_way().await? })
@@ -387,12 +398,16 @@ impl Conductor {
 
     async fn fail_back(&mut self) -> anyhow::Result<Found> {
         let began = self.now();
-        let ttl_millis = self.plan.deadline_millis;
-        self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
-        self.switch_to(Some(self.runner.site_id.clone())).await?;
-        self.drained(true).await?;
-        self.move_roles_back().await?;
-        self.lift_here().await?;
+        if self.plan.is_live() {
+            let ttl_millis = self.plan.deadline_millis;
+            self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
+            self.drained(true).await?;
+            self.move_roles_back().await?;
+            self.lift_here().await?;
+        } else {
+            self.start_switch(Some(self.site.site_id.clone())).await?;
+            self.switched().await?;
+        }
         self.runner.participant.probe(&self.plan.id, "probes/here").await?;
         Ok(Found::ServedHere { millis: self.now().saturating_sub(began) })
     }
@@ -409,7 +424,7 @@ impl Conductor {
 
     /// Lifts the fault here, and fails unless its fence has held. A fence that cannot be lifted ends by its own deadline.
     async fn lift_here(&self) -> anyhow::Result<()> {
-        if self.runner.drills.with_part(&self.plan.id, |part| part.is_ending) != Some(false) {
+        if self.site.drills.with_part(&self.plan.id, |part| part.is_ending) != Some(false) {
             return Ok(());
         }
         self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::None, Duration::ZERO).await
@@ -423,10 +438,10 @@ impl Conductor {
     }
 
     async fn verify(&self) -> anyhow::Result<Found> {
-        self.runner.observer.compare(&self.plan.id)?;
+        observer::compare(&self.site, &self.plan.id)?;
         self.peer().ask(Act::Verify, PEER_TIMEOUT).await?;
         let (here, there) = loop {
-            let here = self.runner.observer.state(&self.plan.id).await;
+            let here = observer::state(&self.site, &self.plan.id).await;
             let there = self.peer().ask(Act::Look, PEER_TIMEOUT).await?;
             let runs = |state: &DrillState| state.verdict.as_deref().map(Outcome::of) == Some(Outcome::Running);
             if !runs(&here) && !runs(&there) {
@@ -459,7 +474,7 @@ impl Conductor {
                 "A drill's injected fault did not end cleanly; whatever remains of it will expire at its deadline."
             );
         }
-        let places = if self.plan.is_live() { self.runner.drills.places(&self.plan.id) } else { Vec::new() };
+        let places = if self.plan.is_live() { self.site.drills.places(&self.plan.id) } else { Vec::new() };
         let mut cleared = Ok(());
         if !places.is_empty() {
             let act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };

@@ -3,11 +3,9 @@
 //!
 //! An intent record is written to the journal before anything is created and is deleted only after cleanup, so a
 //! restart leaves nothing behind. Names contain a random ID, and an existing bucket is never used as a canary.
-use super::observer::Observer;
-use crate::inbound::verifications::Verifications;
-use crate::outbound::drill_registry::{Busy, DrillPrefix, Drills, Fault, LivePart, Part};
-use crate::outbound::links::Links;
-use crate::outbound::resources::SiteResources;
+use super::observer;
+use super::site::DrillSite;
+use crate::outbound::drill_registry::{Busy, DrillPrefix, Fault, LivePart, Part};
 use crate::outbound::run::removal::{self, claim_and_forget};
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -21,9 +19,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_core::identity::Identity;
 use storage_core::worker::{self, Worker};
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -80,29 +77,21 @@ fn subject(id: &str) -> String {
 
 /// Makes and undoes the changes that drills need at this site.
 pub(super) struct Participant {
-    pub site_id: String,
-    pub shared: SiteResources,
-    /// The certificate of the peer listener, which must outlast a drill.
-    pub listener: Arc<Identity>,
-    pub drills: Arc<Drills>,
-    pub links: Arc<Links>,
-    pub verifications: Arc<Verifications>,
-    /// Notified when a canary rule appears or ends, so that the links are planned again.
-    pub replan: Arc<Notify>,
+    pub site: Arc<DrillSite>,
     /// Allows one cleanup at a time.
     pub removal: Mutex<()>,
 }
 
 impl Participant {
     /// Enforces the deadlines of drills until the process stops, and adopts drills left in the journal from before a restart.
-    pub(super) async fn keep_parts(&self, observer: &Observer, stop: CancellationToken) {
+    pub(super) async fn keep_parts(&self, stop: CancellationToken) {
         let faults = async {
             let worker = Worker::start("drill-deadlines");
             loop {
                 tokio::time::sleep(LOOK).await;
                 worker.sync_pass(|| {
-                    self.drills.lift_overdue();
-                    observer.note_waits();
+                    self.site.drills.lift_overdue();
+                    observer::note_waits(&self.site);
                 });
             }
         };
@@ -113,7 +102,7 @@ impl Participant {
                     if let Err(e) = self.adopt().await {
                         worker::fail("Cannot read the state of drills from the journal.", e);
                     }
-                    for id in self.drills.overdue() {
+                    for id in self.site.drills.overdue() {
                         self.remove_or_log(&id).await;
                     }
                 };
@@ -134,8 +123,8 @@ impl Participant {
 
     /// Takes up drills that the journal lists, and drops those it no longer does.
     async fn adopt(&self) -> Result<(), journal::Error> {
-        let now = self.shared.clock.now_millis();
-        let records = self.shared.journal.verb_states().await?.into_iter().filter_map(|(subject, state)| {
+        let now = self.site.shared.clock.now_millis();
+        let records = self.site.shared.journal.verb_states().await?.into_iter().filter_map(|(subject, state)| {
             let id = subject.strip_prefix("drill/").filter(|id| is_id(id))?.to_string();
             let record: DrillRecord = serde_json::from_str(&state).ok()?;
             Some((id, record))
@@ -158,7 +147,7 @@ impl Participant {
                 wait: Wait::default(),
             }
         };
-        for (id, peer) in self.drills.adopt(records.map(|(id, record)| (id, part(record))).collect()) {
+        for (id, peer) in self.site.drills.adopt(records.map(|(id, record)| (id, part(record))).collect()) {
             storage_core::info!(
                 drill = id,
                 peer,
@@ -176,7 +165,7 @@ impl Participant {
         ttl: Duration,
         is_driven_here: bool,
     ) -> Result<(), Error> {
-        let (bucket, store) = (canary(id), &self.shared.store);
+        let (bucket, store) = (canary(id), &self.site.shared.store);
         let client = store.client().ok_or(Error::NoClient)?;
         match store.bucket(&bucket).await {
             Err(store::Error::NoSuchBucket(_)) => {}
@@ -185,7 +174,7 @@ impl Participant {
         }
         self.keep_part(id, peer, ttl, is_driven_here, None).await?;
         client.make_bucket(&bucket).await?;
-        self.replan.notify_one();
+        self.site.replan.notify_one();
         storage_core::info!(drill = id, peer, "Created the canary bucket for a drill.");
         Ok(())
     }
@@ -214,12 +203,12 @@ impl Participant {
             live,
             wait: Wait::default(),
         };
-        self.drills.insert(id, part)?;
-        let until_millis = self.shared.clock.now_millis() + ttl.as_millis() as u64;
+        self.site.drills.insert(id, part)?;
+        let until_millis = self.site.shared.clock.now_millis() + ttl.as_millis() as u64;
         let record = serde_json::to_string(&DrillRecord { peer: peer.into(), until_millis, places })
             .expect("the value serializes to JSON");
-        if let Err(e) = self.shared.journal.set_verb_state(&subject(id), Some(&record)).await {
-            self.drills.remove(id);
+        if let Err(e) = self.site.shared.journal.set_verb_state(&subject(id), Some(&record)).await {
+            self.site.drills.remove(id);
             return Err(e.into());
         }
         Ok(())
@@ -228,10 +217,10 @@ impl Participant {
     /// Cleans up after a drill at this site: removes the injected fault, then the test objects, then the journal record. It
     /// is idempotent, and [`Participant::keep_parts`] retries it after a failure.
     pub(super) async fn remove_part(&self, id: &str) -> Result<(), Error> {
-        let Some((peer, places)) = self.drills.begin_removal(id) else { return Ok(()) };
-        self.replan.notify_one();
+        let Some((peer, places)) = self.site.drills.begin_removal(id) else { return Ok(()) };
+        self.site.replan.notify_one();
         let _turn = self.removal.lock().await;
-        if self.drills.with_part(id, |_| ()).is_none() {
+        if self.site.drills.with_part(id, |_| ()).is_none() {
             return Ok(());
         }
         if let Err(why) = self.fence(id, Fence::None, Duration::ZERO).await {
@@ -245,8 +234,8 @@ impl Participant {
             Some(places) => self.clear_places(&places).await?,
             None => self.remove_canary(id, &peer).await?,
         }
-        self.shared.journal.set_verb_state(&subject(id), None).await?;
-        self.drills.remove(id);
+        self.site.shared.journal.set_verb_state(&subject(id), None).await?;
+        self.site.drills.remove(id);
         storage_core::info!(drill = id, "Finished cleaning up after a drill at this site.");
         Ok(())
     }
@@ -254,7 +243,7 @@ impl Participant {
     /// Deletes a drill's test objects from user buckets. It repeats until no version remains or their number stops changing.
     /// Versions that still remain are protected by Object Lock.
     pub(super) async fn clear_places(&self, places: &[DrillPrefix]) -> Result<(), Error> {
-        let client = self.shared.store.client().ok_or(Error::NoClient)?;
+        let client = self.site.shared.store.client().ok_or(Error::NoClient)?;
         let mut before = None;
         for _ in 0..PASSES_MAX {
             for DrillPrefix { bucket, prefix } in places {
@@ -274,51 +263,51 @@ impl Participant {
     async fn remove_canary(&self, id: &str, peer: &str) -> Result<(), Error> {
         let name = canary(id);
         let ended = async {
-            while self.links.runs_links_of(&name) {
+            while self.site.links.runs_links_of(&name) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         timeout(LINK_END, ended).await.map_err(|_| Error::LinkRuns)?;
         self.forget_links(&name).await?;
-        self.shared.store.client().ok_or(Error::NoClient)?.remove_bucket(&name).await?;
-        self.verifications.forget(&name);
+        self.site.shared.store.client().ok_or(Error::NoClient)?.remove_bucket(&name).await?;
+        self.site.verifications.forget(&name);
         let labels = LinkLabels { rule: name.clone(), bucket: name, peer: peer.into() };
-        self.shared.metrics.forget_bucket(&labels);
+        self.site.shared.metrics.forget_bucket(&labels);
         Ok(())
     }
 
     /// Removes what a link that did not end properly left in the journal and in the store.
     async fn forget_links(&self, rule_uid: &str) -> Result<(), Error> {
-        for (link, _) in self.shared.journal.links(Some(rule_uid)).await? {
-            claim_and_forget(&self.shared, rule_uid, &link).await?;
+        for (link, _) in self.site.shared.journal.links(Some(rule_uid)).await? {
+            claim_and_forget(&self.site.shared, rule_uid, &link).await?;
         }
         Ok(())
     }
 
     /// Checks whether this site can take part in a drill now.
     pub(super) fn check(&self) -> anyhow::Result<DrillState> {
-        if let Some((id, _)) = self.drills.any() {
+        if let Some((id, _)) = self.site.drills.any() {
             bail!(Busy(id));
         }
-        if let Some(why) = self.shared.store.trouble() {
+        if let Some(why) = self.site.shared.store.trouble() {
             bail!(why);
         }
-        ensure!(self.shared.store.client().is_some(), Error::NoClient);
-        let valid = self.listener.valid_millis();
-        let certificate_millis = valid.map(|(_, until)| until.saturating_sub(self.shared.clock.now_millis()));
+        ensure!(self.site.shared.store.client().is_some(), Error::NoClient);
+        let valid = self.site.listener.valid_millis();
+        let certificate_millis = valid.map(|(_, until)| until.saturating_sub(self.site.shared.clock.now_millis()));
         Ok(DrillState { certificate_millis, ..DrillState::default() })
     }
 
     /// Tests that this site can serve clients, by writing, reading, listing and deleting an object under each of the drill's
     /// prefixes.
     pub(super) async fn probe(&self, id: &str, key: &str) -> anyhow::Result<()> {
-        if self.drills.fault(id).is_none_or(|fault| fault.is_fenced) {
+        if self.site.drills.fault(id).is_none_or(|fault| fault.is_fenced) {
             bail!("cannot write the probe object: the drill blocks writes at that site, or has ended");
         }
-        let store = &self.shared.store;
+        let store = &self.site.shared.store;
         let client = store.client().ok_or(Error::NoClient)?;
         let failed_to = |what: &'static str| move |e: store::Error| anyhow!("cannot {what} the probe object: {e}");
-        for DrillPrefix { bucket, prefix } in &self.drills.places(id) {
+        for DrillPrefix { bucket, prefix } in &self.site.drills.places(id) {
             let key = format!("{prefix}{key}");
             let written = client.put(bucket, &key, Bytes::from_static(PROBE)).await.map_err(failed_to("write"))?;
             if client.read(bucket, &key).await.map_err(failed_to("read"))? != PROBE {
@@ -347,10 +336,10 @@ impl Participant {
     ) -> anyhow::Result<()> {
         live.places.sort_by(|a, b| (&a.bucket, &a.prefix).cmp(&(&b.bucket, &b.prefix)));
         live.places.dedup();
-        if self.drills.with_part(id, |part| part.live.as_ref() == Some(&live) && part.peer == peer) == Some(true) {
+        if self.site.drills.with_part(id, |part| part.live.as_ref() == Some(&live) && part.peer == peer) == Some(true) {
             return Ok(());
         }
-        let client = self.shared.store.client().ok_or(Error::NoClient)?;
+        let client = self.site.shared.store.client().ok_or(Error::NoClient)?;
         for place in &live.places {
             // There is nothing to remove yet. This finds out whether the store is able to remove objects.
             let cleared = client.clear(&place.bucket, &place.prefix).await;
@@ -368,20 +357,20 @@ impl Participant {
     /// Returns a message if the drill is being stopped, if the store cannot block client requests, or if it may have lost
     /// the fence.
     pub(super) async fn inject(&self, id: &str, cut: Cut, fence: Fence, ttl: Duration) -> anyhow::Result<()> {
-        ensure!(self.drills.set_fault(id, cut, fence, ttl), "the drill is being stopped");
+        ensure!(self.site.drills.set_fault(id, cut, fence, ttl), "the drill is being stopped");
         self.fence(id, fence, ttl).await?;
         // The store has just answered, so any takeover before this call has ended the session.
         let held = self.check_fence(id);
         if fence == Fence::None {
-            self.drills.with_part(id, |part| part.fence_session = None);
+            self.site.drills.with_part(id, |part| part.fence_session = None);
         }
         held
     }
 
     /// Checks that a drill's fence, if it has one, has held so far. The store keeps fences only in memory.
     pub(super) fn check_fence(&self, id: &str) -> anyhow::Result<()> {
-        let session = self.drills.with_part(id, |part| part.fence_session).flatten();
-        if session.is_some() && session != self.shared.store.session() {
+        let session = self.site.drills.with_part(id, |part| part.fence_session).flatten();
+        if session.is_some() && session != self.site.shared.store.session() {
             bail!(self.fence_lost());
         }
         Ok(())
@@ -391,14 +380,14 @@ impl Participant {
         format!(
             "the store of site {} restarted, changed its primary or was unreachable, so the write fence may not have \
              held; run the drill again",
-            self.site_id
+            self.site.site_id
         )
     }
 
     /// Makes the local store reject the client requests that `fence` selects, on the real buckets that a drill uses, for at
     /// most `ttl`. `Fence::None` allows all requests again.
     async fn fence(&self, id: &str, fence: Fence, ttl: Duration) -> anyhow::Result<()> {
-        let to_fence = self.drills.with_part(id, |part| {
+        let to_fence = self.site.drills.with_part(id, |part| {
             let live = part.live.as_ref().filter(|_| fence != Fence::None || part.is_s3_fenced)?;
             part.is_s3_fenced = fence != Fence::None;
             let buckets: BTreeSet<_> = live.places.iter().map(|place| place.bucket.clone()).collect();
@@ -406,14 +395,15 @@ impl Participant {
         });
         let Some((buckets, left)) = to_fence.flatten() else { return Ok(()) };
         let ttl = if fence == Fence::None { Duration::ZERO } else { left };
-        let client = self.shared.store.client().ok_or(Error::NoClient)?;
+        let client = self.site.shared.store.client().ok_or(Error::NoClient)?;
         for bucket in &buckets {
             let fenced = client.fence(bucket, id, fence == Fence::All, ttl).await;
-            fenced
-                .map_err(|e| anyhow!("cannot set the write fence of bucket {bucket} at site {}: {e}", self.site_id))?;
+            fenced.map_err(|e| {
+                anyhow!("cannot set the write fence of bucket {bucket} at site {}: {e}", self.site.site_id)
+            })?;
             if fence != Fence::None {
-                let session = self.shared.store.session().with_context(|| self.fence_lost())?;
-                self.drills.with_part(id, |part| part.fence_session = part.fence_session.or(Some(session)));
+                let session = self.site.shared.store.session().with_context(|| self.fence_lost())?;
+                self.site.drills.with_part(id, |part| part.fence_session = part.fence_session.or(Some(session)));
             }
         }
         Ok(())
@@ -426,7 +416,7 @@ impl Participant {
         let mut left = 0;
         for DrillPrefix { bucket, prefix } in places {
             let after = Some((prefix.clone(), storage_model::version::VersionId::NULL));
-            match self.shared.store.list_versions(bucket, after, PAGE).await {
+            match self.site.shared.store.list_versions(bucket, after, PAGE).await {
                 Ok(page) => left += page.iter().filter(|version| version.key.starts_with(prefix)).count() as u64,
                 Err(store::Error::NoSuchBucket(_)) => {}
                 Err(e) => return Err(e),

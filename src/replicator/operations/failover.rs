@@ -91,6 +91,14 @@ impl Failover {
         self.peers.switch(&request).await
     }
 
+    /// Gives a drill's bucket a group of its own, in which all sites are active, unless it has one or this site has no roles.
+    pub(crate) async fn separate_canary(&self, bucket: &str) -> Result<(), AdminError> {
+        if self.reports().iter().any(|group| group.active_site.is_some()) {
+            self.groups.current(bucket).await?;
+        }
+        Ok(())
+    }
+
     /// Waits until a switch has taken effect.
     ///
     /// # Errors

@@ -192,6 +192,11 @@ impl Drills {
         }
     }
 
+    /// Whether a drill has disconnected the sites of this canary bucket, so that its failover group must be silent too.
+    pub(crate) fn isolates(&self, bucket: &str) -> bool {
+        id_of(bucket).and_then(|id| self.fault(id)).is_some_and(|fault| fault.cut == Cut::BOTH)
+    }
+
     /// The present fault of a drill.
     pub(crate) fn fault(&self, id: &str) -> Option<Fault> {
         self.parts().get(id).map(|part| part.fault)

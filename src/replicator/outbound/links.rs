@@ -123,7 +123,7 @@ pub(crate) struct Links {
     site: String,
     shared: SiteResources,
     refs: Refs,
-    drills: Arc<Drills>,
+    pub(crate) drills: Arc<Drills>,
     refill: Arc<Refill>,
     comparer: Comparer,
     tasks: Tasks,

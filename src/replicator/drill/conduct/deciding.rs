@@ -1,13 +1,11 @@
 //! Rehearses the options of a live drill's rules: moves the role of the deciding site to the peer and back, and notes what a
 //! real failure would need from an operator.
 //!
-//! A switchover hands the role over. A site loss has the peer take it by force, but only for rules whose peers have every
-//! acknowledged write, because a forced takeover could otherwise lose real ones.
-use super::{Conductor, PEER_TIMEOUT};
+//! A switchover hands the role over. A site loss leaves it, because a forced takeover could lose real writes.
+use super::Conductor;
 use anyhow::{anyhow, bail};
 use isthmus_drill::Type;
 use isthmus_drill::machine::RoleRehearsal;
-use isthmus_peer::frame::drill::Act;
 use isthmus_report::guarantee::RoleMove;
 use isthmus_rule::Rule;
 use std::future::ready;
@@ -22,7 +20,7 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
 impl Conductor {
     /// The rules of a live drill.
     fn drilled_rules(&self) -> Vec<Rule> {
-        let snapshot = self.runner.rules.borrow();
+        let snapshot = self.site.rules.borrow();
         let named = self.plan.rules.iter().filter(|_| self.plan.is_live());
         named.filter_map(|name| snapshot.rules.rules.get(name).cloned()).collect()
     }
@@ -33,23 +31,17 @@ impl Conductor {
         let figures = &mut self.machine.figures;
         figures.is_synchronous = !rules.is_empty() && rules.iter().all(Rule::holds_every_acknowledged_write);
         for rule in rules.iter().filter(|_| self.plan.kind != Type::Partition) {
-            let (name, is_forced) = (&rule.name, self.plan.kind == Type::SiteLoss);
-            if is_forced && rule.synchronous.is_some_and(|it| !it.continues) {
-                figures.manual_actions.push(format!(
-                    "the probes did not wait for synchronous replication; if the rule at {peer} is like rule {name}, clients \
-                     there may get 503 after a real loss until it has onTimeout: Continue"
-                ));
-            }
-            if self.runner.coordination.deciding_now(name).as_ref() != Some(&self.runner.site_id) {
+            let name = &rule.name;
+            if self.site.coordination.deciding_now(name).as_ref() != Some(&self.site.site_id) {
                 continue;
             }
-            if is_forced && !rule.holds_every_acknowledged_write() {
+            if self.plan.kind == Type::SiteLoss {
                 figures.manual_actions.push(format!(
                     "conditional writes of rule {name} need `isthmus failover take-over --force` at {peer}; the drill did \
                      not run it, because {peer} may lack acknowledged writes"
                 ));
             } else {
-                figures.roles.push(RoleRehearsal { rule: name.clone(), is_forced, ..RoleRehearsal::default() });
+                figures.roles.push(RoleRehearsal { rule: name.clone(), ..RoleRehearsal::default() });
             }
         }
     }
@@ -57,14 +49,8 @@ impl Conductor {
     /// Moves the roles to the peer, and waits until it decides.
     pub(super) async fn move_roles_away(&mut self) -> anyhow::Result<()> {
         let (began, roles) = (Instant::now(), self.machine.figures.roles.clone());
-        let is_forced = |rule: &Rule| roles.iter().any(|role| role.is_forced && role.rule == rule.name);
-        for rule in self.drilled_rules().into_iter().filter(is_forced) {
-            let Some(to) = rule.destinations.iter().find(|it| it.peer == self.plan.peer) else { continue };
-            let act = Act::TakeOver { bucket: to.bucket.clone(), prefix: rule.filter.prefix.clone() };
-            retry(|| async { self.peer().ask(act.clone(), PEER_TIMEOUT).await.map(drop) }).await?;
-        }
         let peer_site = self.peer_site();
-        for role in roles.iter().filter(|role| !role.is_forced) {
+        for role in &roles {
             retry(|| self.move_role(&role.rule, RoleMove::HandOver, &peer_site)).await?;
         }
         self.machine.figures.roles.iter_mut().for_each(|role| role.away_seconds = Some(began.elapsed().as_secs_f64()));
@@ -81,18 +67,18 @@ impl Conductor {
             if role.away_seconds.is_some() {
                 retry(|| ready(self.check_decides(&role.rule, &peer_site))).await?;
             }
-            retry(|| self.move_role(&role.rule, RoleMove::TakeOver, &self.runner.site_id)).await?;
+            retry(|| self.move_role(&role.rule, RoleMove::TakeOver, &self.site.site_id)).await?;
             self.machine.figures.roles[place].back_seconds = Some(began.elapsed().as_secs_f64());
         }
         Ok(())
     }
 
-    fn peer_site(&self) -> String {
-        self.runner.connections.get(&self.plan.peer).map(|peer| peer.doc.site_id.clone()).unwrap_or_default()
+    pub(super) fn peer_site(&self) -> String {
+        self.site.connections.get(&self.plan.peer).map(|peer| peer.doc.site_id.clone()).unwrap_or_default()
     }
 
     async fn move_role(&self, rule: &str, how: RoleMove, to: &str) -> anyhow::Result<()> {
-        let moved = self.runner.coordination.move_roles(&self.plan.peer, Some(rule), how).await;
+        let moved = self.site.coordination.move_roles(&self.plan.peer, Some(rule), how).await;
         match moved?.pop() {
             Some(role) if role.refusal.is_some() => bail!(role.refusal.unwrap_or_default()),
             Some(role) if role.from.as_deref() == Some(to) => self.check_decides(rule, to),
@@ -101,7 +87,7 @@ impl Conductor {
     }
 
     fn check_decides(&self, rule: &str, site: &str) -> anyhow::Result<()> {
-        let decides = self.runner.coordination.deciding_now(rule).is_some_and(|now| now == site);
+        let decides = self.site.coordination.deciding_now(rule).is_some_and(|now| now == site);
         if decides { Ok(()) } else { Err(anyhow!("site {site} does not decide the conditional writes of rule {rule}")) }
     }
 }

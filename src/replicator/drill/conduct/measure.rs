@@ -1,6 +1,7 @@
 //! Measures a drill's recovery point by finding the local versions that the peer did not have when the fault was
 //! injected. It uses the drill's own access to the peer, because the drill has disconnected the links.
 use super::{Conductor, PEER_TIMEOUT};
+use crate::drill::observer;
 use anyhow::{Context, anyhow, bail};
 use futures::{StreamExt, TryStreamExt};
 use isthmus_drill::ledger::AtRisk;
@@ -48,9 +49,9 @@ impl Conductor {
     /// All versions in the scope of the links, whoever wrote them, that were stamped before the fault and are not at
     /// the peer.
     async fn at_risk_live(&self, until: u64) -> anyhow::Result<AtRisk> {
-        let (mut at_risk, store) = (AtRisk::default(), &self.runner.shared.store);
-        for drilled in self.runner.drills.drilled_links(&self.plan.id) {
-            let sides = self.runner.observer.sides(&drilled)?;
+        let (mut at_risk, store) = (AtRisk::default(), &self.site.shared.store);
+        for drilled in self.site.drills.drilled_links(&self.plan.id) {
+            let sides = observer::sides(&self.site, &drilled)?;
             let mut pages = std::pin::pin!(sides.pages());
             while let Some(page) = pages.try_next().await? {
                 at_risk.acked += page.items.len() as u64;
@@ -81,7 +82,7 @@ impl Conductor {
         if missing.is_empty() {
             return Ok(BTreeSet::new());
         }
-        match self.runner.shared.store.coordinate(Request::Unacknowledged, None).await {
+        match self.site.shared.store.coordinate(Request::Unacknowledged, None).await {
             Ok((Reply::Unacknowledged(ids), _)) => Ok(ids),
             Ok(_) | Err(isthmus_store::Error::Invalid(_)) => Ok(BTreeSet::new()),
             Err(error) => Err(anyhow!(error)),
@@ -91,8 +92,8 @@ impl Conductor {
     /// Counts the write conflicts recorded in the drill's buckets since the fault was injected, up to [`CONFLICTS_READ`].
     pub(super) async fn conflicts(&self) -> anyhow::Result<u64> {
         let since = self.machine.figures.fault_at.unwrap_or(u64::MAX);
-        let places = self.runner.drills.places(&self.plan.id);
-        let newest = self.runner.shared.journal.conflicts(CONFLICTS_READ).await?;
+        let places = self.site.drills.places(&self.plan.id);
+        let newest = self.site.shared.journal.conflicts(CONFLICTS_READ).await?;
         let is_of_drill = |conflict: &&Conflict| {
             conflict.seen_millis >= since && places.iter().any(|place| place.bucket == conflict.bucket)
         };
@@ -101,8 +102,8 @@ impl Conductor {
 
     async fn missing(&self) -> anyhow::Result<BTreeSet<(String, VersionId)>> {
         let mut missing = BTreeSet::new();
-        for drilled in self.runner.drills.drilled_links(&self.plan.id) {
-            let sides = self.runner.observer.sides(&drilled)?;
+        for drilled in self.site.drills.drilled_links(&self.plan.id) {
+            let sides = observer::sides(&self.site, &drilled)?;
             let mut pages = std::pin::pin!(sides.pages());
             while let Some(page) = pages.try_next().await? {
                 missing.extend(only_here(sides.compare(page).await?));

@@ -1,10 +1,9 @@
-//! Performs a drill's switchover with the service behind `isthmus failover switch`, for the canary bucket or the whole site.
-//!
-//! A live drill of single rules keeps to a temporary fence, because it must end by itself if this site dies.
-use super::{CHECK_EVERY, Conductor};
+//! Moves the active role of the canary bucket or the whole site, with the services behind `isthmus failover switch` and `force`.
+use super::{CHECK_EVERY, Conductor, PEER_TIMEOUT};
 use anyhow::{Context, anyhow};
-use isthmus_drill::canary;
 use isthmus_drill::endpoint::Extent;
+use isthmus_drill::{Type, canary};
+use isthmus_peer::frame::drill::Act;
 use isthmus_report::failover::{DEFAULT_GROUP, SwitchRequest};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -14,58 +13,85 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cleanup waits for a switch in progress, and for the one that undoes it.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(70);
 
-/// The failover group that a drill has begun to move.
+/// The sites cannot move a role, so the drill has nothing to rehearse.
+#[derive(Debug, thiserror::Error)]
+#[error("a real switch is not possible; it needs the bundled store at both sites: {0}")]
+pub(super) struct Refusal(String);
+
+/// The failover group that a drill moves.
 pub(super) struct Switching {
     group: String,
     /// The active site before the drill, or `None` if all sites were active.
     before: Option<String>,
     /// The ID of the last switch.
-    id: u64,
+    id: Option<u64>,
 }
 
 impl Conductor {
-    /// Starts to make the peer active.
-    pub(super) async fn switch_away(&mut self) -> anyhow::Result<()> {
-        if self.plan.is_live() {
+    /// Chooses the group that the drill moves. A canary gets roles if the real event would need a role to move.
+    pub(super) async fn prepare_roles(&mut self) -> anyhow::Result<()> {
+        if self.extent != Extent::Plan {
+            self.switching = Some(Switching { group: DEFAULT_GROUP.into(), before: self.active_site(), id: None });
             return Ok(());
         }
-        let group = if self.extent == Extent::Plan { canary(&self.plan.id) } else { DEFAULT_GROUP.into() };
-        let before = self.active_site(&group);
-        match self.runner.failover.switch(SwitchRequest::new(&group, Some(&self.plan.peer))).await {
-            Ok(id) => self.switching = Some(Switching { group, before, id }),
-            Err(why) if self.extent == Extent::Plan => {
-                let note = format!("the drill used a temporary fence, because a real switch is refused: {why}");
-                self.machine.figures.manual_actions.push(note);
-            }
-            Err(why) => return Err(why.into()),
+        let group = canary(&self.plan.id);
+        let peer = self.peer_site();
+        let has_roles =
+            self.site.failover.reports().iter().any(|it| it.active_site.is_some() && it.peers.contains(&peer));
+        if self.plan.kind == Type::Partition || (self.plan.kind == Type::SiteLoss && !has_roles) {
+            return Ok(self.site.failover.separate_canary(&group).await?);
+        }
+        self.switching = Some(Switching { group, before: None, id: None });
+        self.start_switch(Some(self.site.site_id.clone())).await.map_err(|why| Refusal(why.to_string()))?;
+        self.switched().await
+    }
+
+    /// Starts to make one site active, or with `None` all of them.
+    pub(super) async fn start_switch(&mut self, site: Option<String>) -> anyhow::Result<()> {
+        if let Some(Switching { group, id, .. }) = &mut self.switching {
+            *id = Some(self.site.failover.switch(SwitchRequest::new(group, site.as_deref())).await?);
         }
         Ok(())
     }
 
     /// Waits for the end of the last switch, if there was one.
     pub(super) async fn switched(&self) -> anyhow::Result<()> {
-        if let Some(Switching { group, id, .. }) = &self.switching {
-            self.runner.failover.finished(group, *id).await?;
+        if let Some(Switching { group, id: Some(id), .. }) = &self.switching {
+            self.site.failover.finished(group, *id).await?;
         }
         Ok(())
     }
 
-    /// Makes one site active, or with `None` all of them.
-    pub(super) async fn switch_to(&mut self, site: Option<String>) -> anyhow::Result<()> {
-        if let Some(Switching { group, id, .. }) = &mut self.switching {
-            *id = self.runner.failover.switch(SwitchRequest::new(group, site.as_deref())).await?;
+    /// After a site loss, has the peer force a failover if it is the canary's standby.
+    pub(super) async fn force(&mut self) -> anyhow::Result<()> {
+        if let (Type::SiteLoss, Some(Switching { group, .. })) = (self.plan.kind, &self.switching) {
+            let (peer, site) = (&self.plan.peer, &self.site.site_id);
+            let act = Act::TakeOver { bucket: group.clone(), prefix: String::new() };
+            let forced = self.peer().ask(act, PEER_TIMEOUT).await;
+            forced.map_err(|why| anyhow!("{peer} did not force a failover, and may need an upgrade: {why}"))?;
+            self.machine.figures.manual_actions.push(format!(
+                "the RTO excludes the time until an operator runs `isthmus failover force --lost {site}` at {peer}"
+            ));
         }
-        self.switched().await
+        Ok(())
     }
 
     /// Gives the sites the roles that they had before the drill. The group of a canary ends with its bucket.
     pub(super) async fn restore_roles(&mut self) -> anyhow::Result<()> {
         let Some(switching) = self.switching.as_ref().filter(|_| self.extent != Extent::Plan) else { return Ok(()) };
+        // A drill that has not begun to switch must not undo an operator's switch.
+        if switching.id.is_none() {
+            return Ok(());
+        }
         let before = switching.before.clone();
         let restore = async {
             // A switch that has failed has undone itself.
             _ = self.switched().await;
-            if self.active_site(DEFAULT_GROUP) == before { Ok(()) } else { self.switch_to(before).await }
+            if self.active_site() == before {
+                return Ok(());
+            }
+            self.start_switch(before).await?;
+            self.switched().await
         };
         let restored = timeout(RESTORE_TIMEOUT, restore).await.unwrap_or_else(|_| Err(anyhow!("it took too long")));
         restored.map_err(|why| anyhow!("cannot restore the roles of the sites: {why}; see isthmus failover status"))
@@ -83,7 +109,7 @@ impl Conductor {
             .context("the command that started the drill has not reported on its client")
     }
 
-    fn active_site(&self, group: &str) -> Option<String> {
-        self.runner.failover.reports().into_iter().find(|report| report.group == group)?.active_site
+    fn active_site(&self) -> Option<String> {
+        self.site.failover.reports().into_iter().find(|report| report.group == DEFAULT_GROUP)?.active_site
     }
 }

@@ -71,7 +71,7 @@ pub(crate) struct Groups {
     pub(super) store: Arc<dyn Store>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) refill: Arc<Refill>,
-    links: Arc<Links>,
+    pub(super) links: Arc<Links>,
     known: watch::Sender<Known>,
     /// The groups that a store has lost if it lacks them: those that this process found at its start, or has applied. The lock
     /// is held during each request, so that `known` gets the answers in order.

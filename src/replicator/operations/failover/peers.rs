@@ -82,6 +82,9 @@ impl Peers {
         let peer = peer.ok_or_else(|| {
             AdminError::NotFound(format!("{site} is no longer a member; go on without it with --lost {site}"))
         })?;
+        if self.groups.links.drills.isolates(name) {
+            return Err(AdminError::Unavailable(format!("a drill has disconnected {site}")));
+        }
         let limit = if ask == Ask::Nothing { STATE_TIMEOUT } else { WORK_TIMEOUT };
         let message = Message { group: name.into(), state, ask, skipped };
         let answer: Result<Reply, CallError> = self.channel.call(&peer, TOPIC, &message, limit).await;

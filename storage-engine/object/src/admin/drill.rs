@@ -3,6 +3,7 @@
 //! The replicator creates temporary buckets for a drill, writes and reads them like a client, and deletes them with their
 //! contents. In a user's bucket, a drill may do only two things: use keys that contain the drill's ID, and block S3 requests
 //! for a limited time (a fence). Everything else is refused, because the replicator is not an S3 user of the store.
+use crate::site_roles::FailoverRoles;
 use crate::{Conditions, Error, ListEntry, ListQuery, NewObject, Objects, Versioning};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt};
@@ -71,9 +72,6 @@ pub fn place(prefix: &str, id: &str) -> String {
     format!("{prefix}{PLACE}{id}/")
 }
 
-/// The part of a key that marks a probe, which tests whether a site can serve clients.
-const PROBES: &str = "/probes/";
-
 /// Whether `id` is a valid drill ID. The ID becomes part of bucket names, keys and file names.
 pub fn is_id(id: &str) -> bool {
     (8..=32).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
@@ -112,13 +110,24 @@ pub fn check_scope(bucket: &str, request: &DrillRequest) -> Result<(), Error> {
 /// Implements [`Objects::drill`].
 pub(super) async fn drill(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
     check_scope(bucket, &request)?;
-    // Only the workload stands for clients, and waits for synchronous replication like them.
-    let is_workload = match &request {
-        DrillRequest::Put { key, .. } | DrillRequest::Delete { key } => !key.contains(PROBES),
-        _ => false,
-    };
+    let is_client_write = matches!(request, DrillRequest::Put { .. } | DrillRequest::Delete { .. });
     let step = Box::pin(drill_step(objects, bucket, request));
-    if is_workload { step.await } else { crate::coordination::exempt(step).await }
+    if !is_client_write {
+        return crate::coordination::exempt(step).await;
+    }
+    // A test write passes the admission gate like an S3 request, so that a drill cannot write where clients cannot.
+    let _writing = objects.fences().write(bucket);
+    if let Some(fenced) = objects.fences().check(bucket, true) {
+        return Err(Error::Conflict(format!("failover drill {} blocks bucket {bucket}", fenced.drill)));
+    }
+    if let Some(why) = objects.writes_wait() {
+        return Err(Error::Unavailable(why));
+    }
+    FailoverRoles::guard(async {
+        objects.site_roles().admit(bucket).await.map_err(|refusal| Error::Conflict(refusal.to_string()))?;
+        step.await
+    })
+    .await
 }
 
 async fn drill_step(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {

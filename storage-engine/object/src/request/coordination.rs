@@ -51,7 +51,7 @@ tokio::task_local! {
     static IS_EXEMPT: ();
 }
 
-/// Runs writes without the options of their bucket. A drill uses it to probe and to clean up while it has cut the links.
+/// Runs writes without the options of their bucket. A drill uses it to clean up while it has cut the links.
 pub async fn exempt<T>(writes: impl Future<Output = T>) -> T {
     IS_EXEMPT.scope((), writes).await
 }
