@@ -127,6 +127,7 @@ pub struct Replicator {
     #[doc(hidden)]
     pub drill_runner: Arc<DrillRunner>,
     refill: Arc<Refill>,
+    fetcher: Arc<inbound::recovery::Fetcher>,
     resync: inbound::recovery::Resync,
     recovery: Arc<inbound::recovery::Requests>,
     completeness: CompletenessCheck,
@@ -223,8 +224,10 @@ impl Replicator {
             drills: drills.clone(),
             refill: refill.clone(),
         });
-        let coordination = Arc::new(Coordination::new(name.clone(), &shared, links.clone(), refill.clone()));
+        let coordination =
+            Arc::new(Coordination::new(name.clone(), &shared, links.clone(), refill.clone(), elsewhere.clone()));
         let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone()));
+        drills.grants.outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
         let votes = operations::failover::Votes::new(
             groups.clone(),
             elsewhere.clone(),
@@ -255,6 +258,7 @@ impl Replicator {
             members: members.clone(),
             connections: connections.clone(),
             channel: channel.clone(),
+            drills: drills.clone(),
         };
         Replicator {
             restores: operations::restore::Restores::new(restoring, jobs.clone(), shared.claims.clone()),
@@ -281,7 +285,8 @@ impl Replicator {
                 failover: failover.clone(),
                 tasks: tasks.clone(),
             })),
-            resync: inbound::recovery::Resync::new(fetcher, recovery.clone()),
+            resync: inbound::recovery::Resync::new(fetcher.clone(), recovery.clone()),
+            fetcher,
             recovery,
             completeness: CompletenessCheck::new(&shared, refill.clone(), rules.clone(), members.clone(), groups),
             receive,
@@ -403,6 +408,7 @@ impl Replicator {
                 .run_until_cancelled(state::destinations::publish(&*self.shared.store, self.destinations.subscribe())),
             stopping.run_until_cancelled(self.coordination.run()),
             stopping.run_until_cancelled(self.failover.run()),
+            stopping.run_until_cancelled(self.failover.follow_outages(&self.drills.grants.outages, &*self.fetcher)),
             stopping.run_until_cancelled(self.status.share(&self.shared)),
             stopping.run_until_cancelled(self.resync.run()),
             stopping.run_until_cancelled(self.completeness.run()),

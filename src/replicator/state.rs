@@ -5,6 +5,7 @@ pub(crate) mod grants;
 pub(crate) mod handovers;
 pub mod health;
 pub(crate) mod observations;
+pub(crate) mod outages;
 pub(crate) mod refused;
 pub(crate) mod signals;
 pub mod store_users;

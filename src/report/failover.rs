@@ -88,6 +88,9 @@ pub struct GroupReport {
     pub problems: Vec<String>,
     /// What an operator should know.
     pub notes: Vec<String>,
+    /// Only in the answer to a forced failover: the commands that return the buckets without order to a consistent state.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<String>,
 }
 
 /// A site that a forced failover went without. The times are in Unix milliseconds.
@@ -142,7 +145,7 @@ impl GroupReport {
             let cause = waits_for.map(|cause| format!("; {cause}")).unwrap_or_default();
             format!("switching to {}: {step}{cause}", switch.to.as_deref().unwrap_or("active-active"))
         });
-        let outages = own.outages.iter().map(|(site, it)| OutageReport {
+        let outages = own.outages.iter().filter(|(site, _)| **site != own.site).map(|(site, it)| OutageReport {
             site: site.clone(),
             forced_at: it.forced_at,
             missing_since: it.missing_since,

@@ -156,6 +156,7 @@ operations! {
     CONFIRM_ROLE: POST "/failover/confirm" => GroupReport;
     FORCE_FAILOVER: POST "/failover/force" => GroupReport;
     LIST_LATE_WRITES: GET "/failover/late-writes" => LateWrites;
+    ACCEPT_LATE_WRITES: POST "/failover/late-writes" => LateWrites;
     LIST_DRILLS: GET "/drills" => Vec<Report>;
     GET_DRILL: GET "/drill" => Report;
     START_DRILL: POST "/drill" => Report;

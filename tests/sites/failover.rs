@@ -1,5 +1,6 @@
 //! Active and standby roles at real sites: the helpers, and the tests of the fence.
 mod forced;
+mod late;
 mod planned;
 mod simulation;
 

@@ -426,6 +426,12 @@ fn failover() -> Vec<Route> {
             .required::<String>("site", "The lost site.")
             .optional::<String>("group", GROUP)
             .optional::<String>("after", "The position that the previous page returned."),
+        Route::new(api::ACCEPT_LATE_WRITES, "AcceptLateWrites", &["admin:Failover", INSPECT_OBJECTS])
+            .about("Make a page of a lost site's late writes current, and list one for each changed key.")
+            .required::<String>("site", "The lost site.")
+            .required::<String>("target", "A bucket, or BUCKET/PREFIX.")
+            .optional::<String>("group", GROUP)
+            .optional::<String>("after", "The position that the previous page returned."),
         Route::new(api::LIST_DRILLS, "ListDrills", INFO).about("List the reports of drills, newest first."),
         Route::new(api::GET_DRILL, "GetDrill", INFO)
             .about("Get the report of a drill.")

@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep};
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait, beyond a switch's timeout, for the new active site to confirm its role.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a page of late writes may take. Accepting them can copy their data.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(clap::Subcommand, Debug)]
@@ -110,6 +112,9 @@ pub(crate) enum RoleCommand {
     },
     /// List the writes that a lost site delivered only after a forced failover.
     LateWrites {
+        /// Make the late writes to this bucket or prefix current, in place of what their keys hold now.
+        #[arg(long, value_name = "BUCKET[/PREFIX]")]
+        accept: Option<String>,
         #[command(flatten)]
         group: GroupName,
         #[command(flatten)]
@@ -188,7 +193,7 @@ impl RoleCommand {
                 force(&request, &group.group, &lost.join(","), true).await
             }
             Self::Force { lost, group, request } => force(&request, &group.group, &lost.join(","), false).await,
-            Self::LateWrites { group, request } => late_writes(&request, &group.group).await,
+            Self::LateWrites { accept, group, request } => late_writes(&request, &group.group, accept.as_deref()).await,
         }
     }
 }
@@ -313,13 +318,22 @@ async fn switch(
 async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) -> Result<u8, Error> {
     consent(request, group).await?;
     let query = [("group", group), ("lost", lost), ("active_active", word(is_shared))];
-    call(&request.socket, api::FORCE_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
+    let forced = call(&request.socket, api::FORCE_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
     let verdict =
         |report: &GroupReport| (report.is_settled && report.role == Role::Active).then_some(("FORCED", exit::OK));
-    follow(request, group, SETTLE_TIMEOUT, verdict).await
+    let code = follow(request, group, SETTLE_TIMEOUT, verdict).await?;
+    if !forced.restores.is_empty() {
+        eprintln!(
+            "WARNING  these buckets were not replicated in order, so a backup or table in them may refer to missing files.\n\
+             Before its application writes again, restore such a bucket to its last complete time. That undoes all later\n\
+             writes, and ends with WAITING while {lost} is down:"
+        );
+        forced.restores.iter().for_each(|command| eprintln!("  {command}"));
+    }
+    Ok(code)
 }
 
-async fn late_writes(request: &RequestArgs, group: &str) -> Result<u8, Error> {
+async fn late_writes(request: &RequestArgs, group: &str, accept: Option<&str>) -> Result<u8, Error> {
     let outages = existing(request, group).await?.outages;
     if outages.is_empty() {
         return Err(Error::refused(format!("this site has survived no forced failover of group {group}")));
@@ -330,7 +344,9 @@ async fn late_writes(request: &RequestArgs, group: &str) -> Result<u8, Error> {
         loop {
             let mut query = vec![("group", group), ("site", &*outage.site)];
             query.extend(after.as_deref().map(|after| ("after", after)));
-            let page = call(&request.socket, api::LIST_LATE_WRITES).query(&query).within(START_TIMEOUT).send().await?;
+            query.extend(accept.map(|target| ("target", target)));
+            let route = if accept.is_some() { api::ACCEPT_LATE_WRITES } else { api::LIST_LATE_WRITES };
+            let page = call(&request.socket, route).query(&query).within(PAGE_TIMEOUT).send().await?;
             writes.extend(page.writes);
             after = page.next;
             if after.is_none() {
@@ -341,6 +357,8 @@ async fn late_writes(request: &RequestArgs, group: &str) -> Result<u8, Error> {
     let awaited = Vec::from_iter(outages.iter().filter(|it| it.returned_at.is_none()).map(|it| &*it.site)).join(", ");
     if request.output.is_data() {
         output::data(request.output, &serde_json::json!({"outages": outages, "writes": writes}));
+    } else if let Some(target) = accept {
+        say!("ACCEPTED  {} changed in {target}; the earlier contents remain as versions", count(writes.len(), "key"));
     } else {
         let found = count(writes.len(), "late write");
         if awaited.is_empty() {
@@ -350,6 +368,11 @@ async fn late_writes(request: &RequestArgs, group: &str) -> Result<u8, Error> {
         }
         if outages.iter().any(|outage| !outage.is_forced_here) {
             say!("NOTE  this list may include writes that arrived in time; ask the site that forced the failover");
+        }
+        if let Some(LateWrite { bucket, .. }) = writes.iter().find(|write| !write.is_latest) {
+            say!(
+                "NOTE  with a recovery window, they take effect only after: isthmus failover late-writes --group {group} --accept {bucket}"
+            );
         }
         if !writes.is_empty() {
             let head = ["WRITTEN", "SITE", "OBJECT", "VERSION", "CHANGE", "LATEST"];

@@ -24,6 +24,7 @@ struct FailoverQuery {
     lost: String,
     active_active: bool,
     site: String,
+    target: String,
     after: Option<String>,
 }
 
@@ -44,6 +45,7 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::CONFIRM_ROLE, confirm)
         .serve(api::FORCE_FAILOVER, force)
         .serve(api::LIST_LATE_WRITES, late_writes)
+        .serve(api::ACCEPT_LATE_WRITES, accept)
 }
 
 async fn list(State(replicator): State<Arc<Replicator>>) -> Json<Vec<GroupReport>> {
@@ -72,4 +74,10 @@ async fn force(State(replicator): State<Arc<Replicator>>, Query(query): Query<Fa
 
 async fn late_writes(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
     RouteGroup::Store.respond(replicator.failover.late_writes(query.group(), &query.site, query.after.as_deref()).await)
+}
+
+async fn accept(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
+    let FailoverQuery { site, target, after, .. } = &query;
+    RouteGroup::Store
+        .respond(replicator.failover.accept_late_writes(query.group(), site, target, after.as_deref()).await)
 }

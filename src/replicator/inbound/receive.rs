@@ -7,6 +7,7 @@ mod changed_buckets;
 mod deciding;
 mod drill;
 pub(crate) mod history;
+mod late;
 pub(crate) mod ordered;
 mod references;
 mod shared_bucket;
@@ -45,6 +46,7 @@ use storage_object::coordination::Terms;
 use storage_object::copies::References;
 use storage_object::migration::{MigrationPhase, MigrationRequest};
 use storage_object::publication::{Stage, Ticket};
+use storage_object::site_roles::Group;
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -103,6 +105,11 @@ impl Receiver for SiteReceiver {
         if read.is_of_history() {
             let answer = Box::pin(history::read(self, peer, read)).await;
             return answer.unwrap_or_else(|error| ReadAnswer::Unavailable(error.to_string()));
+        }
+        // A site that was lost must not show its late writes to the clients of another.
+        let is_returning = |own: &Group| own.is_withheld() && !own.is_collecting();
+        if read.version_id.is_none() && self.drills.grants.outages.find(&read.bucket, is_returning).is_some() {
+            return ReadAnswer::Nothing;
         }
         match self.reader(peer, &read.bucket, read.names_destination()).await {
             Ok(reader) => lend(&*self.store, reader, peer, read).await,
@@ -264,7 +271,10 @@ impl SiteReceiver {
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
         }
-        let ticket = slot.map(|slot| Ticket { link: format!("{site}/{link}"), epoch, slot });
+        if let Err(ack) = self.check_late(&site, &bucket, &version).await {
+            return ack;
+        }
+        let ticket = slot.map(|slot| Ticket { link: self.staging_name(&site, &link, &bucket), epoch, slot });
         if body.is_none() && References::of(&version).sources().next().is_some() {
             let taking =
                 self.take_referenced(&peer, (&bucket, target), &version, portion, traceparent.clone(), ticket.clone());

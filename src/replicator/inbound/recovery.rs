@@ -2,8 +2,9 @@
 //! request everything that an archive has.
 //!
 //! `resync` decides what is due after a data loss and for each new binding, and `requests` runs the operators' commands. Both use
-//! `fetch`. `answer` serves the peers.
+//! `fetch`, as `collect` does after a forced failover. `answer` serves the peers.
 mod answer;
+mod collect;
 mod fetch;
 mod requests;
 mod resync;

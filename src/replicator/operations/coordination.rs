@@ -8,6 +8,7 @@ mod forward;
 mod gossip;
 mod heartbeat;
 
+use crate::monitoring::elsewhere::Elsewhere;
 use crate::outbound::links::Links;
 use crate::outbound::refill::Refill;
 use crate::outbound::resources::SiteResources;
@@ -63,6 +64,7 @@ pub(crate) struct Coordination {
     clock: Arc<dyn Clock>,
     links: Arc<Links>,
     refill: Arc<Refill>,
+    elsewhere: Arc<Elsewhere>,
     option_links: watch::Sender<Arc<[OptionLink]>>,
     /// The options that rules ask for, but that are not in effect.
     unmet: Mutex<Vec<Requested>>,
@@ -72,10 +74,16 @@ pub(crate) struct Coordination {
 }
 
 impl Coordination {
-    pub fn new(site: String, shared: &SiteResources, links: Arc<Links>, refill: Arc<Refill>) -> Self {
+    pub fn new(
+        site: String,
+        shared: &SiteResources,
+        links: Arc<Links>,
+        refill: Arc<Refill>,
+        elsewhere: Arc<Elsewhere>,
+    ) -> Self {
         let (store, clock) = (shared.store.clone(), shared.clock.clone());
         let (option_links, unmet, known, answered) = Default::default();
-        Coordination { site, store, clock, links, refill, option_links, unmet, known, answered }
+        Coordination { site, store, clock, links, refill, elsewhere, option_links, unmet, known, answered }
     }
 
     /// Takes the links with options from a new rule set, and the options that it does not provide.

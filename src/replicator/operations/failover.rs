@@ -2,7 +2,8 @@
 //!
 //! The store holds all state and makes every decision (`storage_object::site_roles`), so any replicator can continue a
 //! switch. `groups` is the way to the store, `peers` carries messages, `votes` checks whether this site is ready, and `driver`
-//! repeats these steps. This file has the operators' commands, and `late` lists what a lost site has delivered.
+//! repeats these steps. This file has the operators' commands. After a forced failover, `withheld` gets the site ready for
+//! clients, and `late` lists and accepts what a lost site has delivered.
 mod driver;
 mod groups;
 mod late;
@@ -10,10 +11,13 @@ mod membership;
 mod obstacles;
 mod peers;
 mod votes;
+mod withheld;
 
 pub(crate) use groups::Groups;
 pub use groups::{consents, restore};
+pub(crate) use late::write_again;
 pub(crate) use votes::Votes;
+pub(crate) use withheld::Collect;
 
 use super::coordination::Coordination;
 use crate::monitoring::received::Receipts;
@@ -144,7 +148,7 @@ impl Failover {
         let replies = join_all(asking).await;
         let answering = members
             .iter()
-            .zip(replies)
+            .zip(&replies)
             .filter(|(site, reply)| reply.as_ref().is_ok_and(|it| !(it.is_sick && lost.contains(*site))))
             .map(|(site, _)| site.clone());
         let answering = BTreeSet::from_iter(answering);
@@ -152,12 +156,19 @@ impl Failover {
         if let Some(why) = obstacles::against_force(&group, &lost, &answering) {
             return Err(AdminError::Conflict(why));
         }
+        // A full or read-only site can still send.
+        for (site, reply) in members.iter().zip(&replies) {
+            if let (true, Ok(reply)) = (lost.contains(site), reply) {
+                self.drain(&group, site, reply.now).await;
+            }
+        }
+        let restores = late::restores(&group, &lost, &self.received.all());
         let since =
             |site: &String| self.received.until(&self.groups.peer_name(site)?, |it| group.buckets().contains(it));
         let lost = BTreeMap::from_iter(lost.iter().map(|site| (site.clone(), since(site))));
         storage_core::warn!(group = name, ?lost, "Forcing a failover.");
         self.groups.step(name, Event::Force { lost, is_shared, feed_end: None }).await?;
-        self.report(name)
+        Ok(GroupReport { restores, ..self.report(name)? })
     }
 
     /// Lists a page of the writes that `site` has delivered since a failover was forced without it.
@@ -171,6 +182,18 @@ impl Failover {
         let mut buckets = self.votes.bucket_names(false).await?;
         buckets.retain(|bucket| group.buckets().contains(bucket));
         late::page(&*self.groups.store, &group, &self.groups.site_id(site), &buckets, after).await
+    }
+
+    /// Makes a page of the late writes of `site` current, and returns them. `target` is a bucket, or `BUCKET/PREFIX`.
+    pub(crate) async fn accept_late_writes(
+        &self,
+        name: &str,
+        site: &str,
+        target: &str,
+        after: Option<&str>,
+    ) -> Result<LateWrites, AdminError> {
+        let group = self.groups.current(name).await?;
+        late::accept(&*self.groups.store, &group, &self.groups.site_id(site), target, after).await
     }
 
     async fn answer(

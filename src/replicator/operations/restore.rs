@@ -14,6 +14,7 @@ use isthmus_journal::{self as journal, LinkId};
 use isthmus_report::history::{exact_time, parse_time};
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
 use isthmus_routes::error::AdminError;
+pub(crate) use plan::versions_read_alike;
 pub(crate) use site::Site;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -27,6 +27,10 @@ pub async fn switch(visit: &Visit<'_>) -> Result<Reply> {
 
 pub async fn force(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("group", visit.params.required("group")?), ("lost", visit.params.required("lost")?)];
-    visit.client.call(api::FORCE_FAILOVER, &query).await?;
-    Ok(Reply::done("/failover", "This site is active now."))
+    let message = if visit.client.call(api::FORCE_FAILOVER, &query).await?.restores.is_empty() {
+        "The failover was forced."
+    } else {
+        "The failover was forced. Some buckets were not replicated in order: check their backups and tables, or restore them."
+    };
+    Ok(Reply::done("/failover", message))
 }

@@ -1,5 +1,6 @@
 //! Serves a peer's requests about conditional writes: the exchange of views on the deciding site, and forwarded writes.
 use super::{SiteReceiver, ack_error, retry, well_formed};
+use crate::state::outages::Intake;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::frame::roles::RoleNews;
@@ -55,6 +56,9 @@ impl SiteReceiver {
             let reason = malformed.to_string();
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
+        }
+        if !matches!(self.drills.grants.outages.intake(&*self.store, &site, &bucket).await, Ok(Intake::Take)) {
+            return retry(Why::new(Reason::Unavailable, "a forced failover may have replaced the sender"));
         }
         if body.is_none() {
             body = self.read_referenced(&peer, &bucket, &version).await;

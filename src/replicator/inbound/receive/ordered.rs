@@ -6,6 +6,7 @@ use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_peer::ordered::{POLL_TOPIC, Poll, Progress};
 use isthmus_store::{Applied, Body, Error};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use storage_object::publication::{Conflicting, Stage};
 
 pub(crate) fn serve(receiver: &Arc<SiteReceiver>, channel: &SiteChannel) {
@@ -35,9 +36,13 @@ impl SiteReceiver {
         if peer.is_none_or(|peer| peer.inbound.is_empty()) {
             return Err(CallError::Unavailable(format!("the peer has no grant for bucket {bucket}")));
         }
-        if self.check_epoch(link.clone(), poll.epoch).await.is_err() {
+        if self.check_epoch(link, poll.epoch).await.is_err() {
             return Err(CallError::Unavailable("the peer cannot confirm that this process owns the link".into()));
         }
+        if self.drills.grants.outages.is_loading.load(Ordering::SeqCst) {
+            return Err(CallError::Unavailable("the peer has not read its failover groups yet".into()));
+        }
+        let link = self.staging_name(&caller.site, &poll.link, &bucket);
         let polled = self.store.poll_publication(Poll { link, ..poll }).await.map_err(unavailable)?;
         let (progress, conflicts) = polled.ok_or(CallError::TooOld)?;
         for Conflicting(version) in conflicts {

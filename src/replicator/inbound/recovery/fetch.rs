@@ -7,6 +7,7 @@ use crate::outbound::compare::reconcile::Sides;
 use crate::outbound::compare::reconcile::lacking::VersionPlace;
 use crate::outbound::links::ActiveLink;
 use crate::outbound::peer_reads::body;
+use crate::state::outages::Intake;
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_link::Filter;
@@ -17,7 +18,7 @@ use isthmus_link::project::Projection;
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::CallError;
 use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
-use isthmus_rule::allow::{Permission, Refusal, may_apply, returning};
+use isthmus_rule::allow::{Permission, Refusal, may_apply, origins, returning};
 use isthmus_rule::{Grant, PeerDoc};
 use isthmus_store::Applied;
 use parking_lot::Mutex;
@@ -39,11 +40,13 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whose versions are fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum Reach<'a> {
     /// This site's, as far as the peer's grant allows.
     Own,
     /// Everybody's. An operator has asked for that, so it needs no grant, except to delete data permanently.
     All,
+    /// Those that these lost sites have created or changed, as far as the peer's grant allows.
+    Lost(&'a [String]),
 }
 
 /// Is told the size of each version that has been stored.
@@ -61,7 +64,7 @@ pub(crate) struct Fetcher {
 struct Fetch<'a> {
     fetcher: &'a Fetcher,
     source: &'a Source,
-    reach: Reach,
+    reach: Reach<'a>,
     /// The peer, with what it may bring back.
     peer: PeerDoc,
     /// Whether the bucket has Object Lock. Otherwise the locks that an archive has added stay there.
@@ -123,7 +126,7 @@ impl Fetcher {
     ///
     /// # Errors
     /// A sentence for people, which names no key. What was fetched stays.
-    pub(super) async fn fetch(&self, source: &Source, reach: Reach, progress: Progress<'_>) -> anyhow::Result<()> {
+    pub(super) async fn fetch(&self, source: &Source, reach: Reach<'_>, progress: Progress<'_>) -> anyhow::Result<()> {
         let (site, Source { peer: name, bucket, .. }) = (&self.site, source);
         let mut peer = returning(&site.peer_for(name, bucket).await?, &site.id);
         if reach == Reach::All {
@@ -136,6 +139,8 @@ impl Fetcher {
             "cannot resync bucket {bucket} from Peer {name}; add the bucket to that Peer's inbound list, or run: isthmus peer \
              restore {name} --bucket {bucket}"
         );
+        let intake = site.drills.grants.outages.intake(&*site.comparer.store, &peer.site_id, bucket).await?;
+        ensure!(intake == Intake::Take, "{name} has not delivered its late writes yet; see isthmus failover status");
         ensure!(!peer.suspend, "Peer {name} is suspended");
         ensure!(
             site.connection(name)?.returns_versions(),
@@ -160,6 +165,10 @@ impl Fetcher {
 
 impl Fetch<'_> {
     async fn run(&self, is_only_received: bool) -> anyhow::Result<()> {
+        if matches!(self.reach, Reach::Lost(_)) {
+            let own = Projection::of_origin(&self.source.prefix, &self.fetcher.site.id, &self.peer.site_id);
+            return self.versions(own.of_all_origins()).boxed().await;
+        }
         // The deletes come first, so that no deleted object is visible meanwhile.
         let mut sent = self.deletes().boxed().await?;
         // A peer that has no grant for this site returns only what its rules cover, and an older release nothing.
@@ -291,7 +300,12 @@ impl Fetch<'_> {
         if !self.has_lock && version.purges.is_empty() {
             version.later_guards = Guards::default();
         }
-        if self.reach == Reach::All && !self.peer.inbound.iter().any(|grant| grant.version_deletes) {
+        if let Reach::Lost(sites) = self.reach
+            && !sites.iter().any(|site| origins(&version).contains(&site.as_str()))
+        {
+            return None;
+        }
+        if self.reach != Reach::Own && !self.peer.inbound.iter().any(|grant| grant.version_deletes) {
             let is_purged = version.purged().is_some();
             version.purges.retain(Stamp::removes_marker);
             return (is_purged == version.purged().is_some()).then_some(version);

@@ -1,17 +1,19 @@
 //! Carries the store's conditional writes to the deciding site, and returns each outcome. Any replicator of a site can do
-//! this, because a forwarded write does not depend on the link's position.
+//! this. Under `CommitOrder`, a write first waits for the site's earlier ones, which it would otherwise overtake.
 use super::{Coordination, OptionLink};
 use anyhow::{Context, anyhow, ensure};
 use futures::StreamExt;
 use futures::stream;
 use isthmus_peer::{Ack, Outgoing, Portion};
+use isthmus_report::LinkReport;
 use isthmus_store::Body;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
 use storage_object::coordination::{Outcome, Proposal, Reply, Request};
 use storage_object::copies::References;
-use tokio::time::sleep;
+use storage_object::site_roles;
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The writes that are forwarded at once. It is well below the number of versions that a peer receives at once, because a
 /// forwarded write can wait there for a replicated one.
@@ -20,6 +22,10 @@ const AT_ONCE: usize = 64;
 const POLL_MILLIS: u64 = 5_000;
 /// The pause after the store has failed to answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long a write waits for the earlier ones. The store waits at least 15 s for the outcome.
+const EARLIER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two measurements of a link meanwhile.
+const MEASURE_PAUSE: Duration = Duration::from_millis(20);
 
 impl Coordination {
     pub(super) async fn forward_writes(&self) {
@@ -45,6 +51,41 @@ impl Coordination {
         stream::repeat(()).filter_map(|()| next()).for_each_concurrent(AT_ONCE, forward).await;
     }
 
+    /// Whether a third site needs the earlier writes from this link. Where rules relay, the deciding site sends them in order.
+    async fn must_precede(&self, link: &OptionLink) -> anyhow::Result<bool> {
+        if link.view.rule.forward_all || link.view.settings().suspend {
+            return Ok(false);
+        }
+        let groups = self.store.failover(site_roles::Request::List).await?.unwrap_or_default();
+        let mut of_bucket = groups.values().filter(|(group, _)| group.buckets().contains(&link.view.rule.bucket));
+        Ok(!of_bucket.any(|(group, _)| group.term.excused.contains(&link.view.peer.site_id())))
+    }
+
+    /// Waits until a link has delivered all that was committed until `at`, by the store's clock.
+    async fn delivered(&self, link: &OptionLink, at: u64) {
+        let began = self.clock.now_millis();
+        let has_passed = |it: &LinkReport| {
+            it.rule == link.view.rule.name
+                && it.peer == link.name.peer
+                && it.lag_seconds.is_some()
+                && it.measured_at > began
+                && it.oldest_pending.is_none_or(|oldest| oldest > at)
+        };
+        loop {
+            sleep(MEASURE_PAUSE).await;
+            let route = self.links.watch(&link.name).and_then(|watch| watch.route.borrow().clone());
+            route.iter().for_each(|route| route.measure.notify_one());
+            let own = self.links.report(&link.name).filter(LinkReport::is_pushed_here);
+            let reports = match own {
+                Some(report) => vec![report],
+                None => self.elsewhere.reports().await,
+            };
+            if reports.iter().any(has_passed) {
+                return;
+            }
+        }
+    }
+
     /// Sends one write to the deciding site. The error is the reason for the client.
     async fn forward(&self, proposal: Proposal, data: Option<Body>) -> anyhow::Result<Outcome> {
         let Proposal { rule, site, version, terms, traceparent, .. } = proposal;
@@ -53,6 +94,16 @@ impl Coordination {
         let link = link.with_context(|| format!("rule {rule} no longer replicates to site {site}"))?;
         ensure!(!link.view.settings().suspend, "replication to site {site} is suspended");
         let connection = self.connection(link).with_context(|| format!("site {site} is unreachable"))?;
+        if link.view.rule.commit_order {
+            let deadline = Instant::now() + EARLIER_TIMEOUT;
+            for other in links.iter() {
+                if other.view.rule.name == rule && (other.name == link.name || self.must_precede(other).await?) {
+                    let delivered = timeout_at(deadline, Box::pin(self.delivered(other, version.max_hlc().millis())));
+                    let peer = &other.name.peer;
+                    ensure!(delivered.await.is_ok(), "earlier writes have not reached {peer} yet; nothing was written");
+                }
+            }
+        }
         let outgoing = |body| Outgoing {
             link: self.owned_name(link).unwrap_or_default(),
             epoch: 0,

@@ -110,7 +110,7 @@ impl Driver<'_> {
     }
 
     async fn exchange(&self, name: &str, own: &Group, site: &str) -> Result<(), AdminError> {
-        let is_awaited = own.outages.get(site).is_some_and(|outage| outage.returned_at.is_none());
+        let is_awaited = own.awaits(site);
         let reply = self.peers.exchange(name, site, if is_awaited { Ask::Delivered } else { Ask::Nothing }).await?;
         if is_awaited && reply.obstacle.is_none() && reply.state.is_some_and(|theirs| theirs.term >= own.term) {
             self.groups.step(name, Event::Returned { site: site.into(), at: reply.now }).await?;
@@ -120,7 +120,7 @@ impl Driver<'_> {
 
     async fn drive(&self, name: &str) {
         while let Some(own) = self.groups.get(name) {
-            let must_settle = !own.is_settled && own.term.active.as_ref() == Some(&own.site);
+            let must_settle = !own.is_settled && !own.is_withheld() && own.term.active.as_ref() == Some(&own.site);
             let result = match own.own_switch() {
                 Some(switch) => self.collect_votes(name, &own, switch).await,
                 None if must_settle => self.settle(name, &own).await.and(self.follow_resource(name, &own).await),

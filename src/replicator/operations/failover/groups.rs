@@ -60,7 +60,11 @@ pub(super) struct Known {
     peers: BTreeMap<(String, String), Option<Group>>,
     /// What has failed in the last pass over a group.
     troubles: BTreeMap<String, String>,
+    /// Why the last attempt to get ready after a forced failover has failed.
+    delays: BTreeMap<String, Option<String>>,
     store_error: Option<String>,
+    /// Whether the store has listed its groups, or is too old to have any.
+    is_read: bool,
 }
 
 /// The groups in the local store.
@@ -139,6 +143,20 @@ impl Groups {
     pub(super) fn in_use(&self) -> Vec<(String, Group)> {
         let known = self.known.borrow();
         known.own.iter().filter(|(_, it)| it.0.is_in_use()).map(|(name, it)| (name.clone(), it.0.clone())).collect()
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        self.known.borrow().is_read
+    }
+
+    /// Returns the states of a group at the members that answer.
+    pub(super) fn others(&self, name: &str) -> Vec<Group> {
+        let known = self.known.borrow();
+        known.peers.iter().filter(|((group, _), _)| group == name).filter_map(|(_, state)| state.clone()).collect()
+    }
+
+    pub(super) fn note_delay(&self, name: &str, why: Option<String>) {
+        self.known.send_modify(|known| drop(known.delays.insert(name.into(), why)));
     }
 
     /// Whether the resources or the store have a group.
@@ -220,7 +238,10 @@ impl Groups {
     /// Reads the groups from the store, and applies the resources that differ.
     pub(crate) async fn configure(&self) -> Result<(), AdminError> {
         let result = self.apply_resources().await;
-        self.known.send_modify(|known| known.store_error = result.as_ref().err().map(ToString::to_string));
+        self.known.send_modify(|known| {
+            known.store_error = result.as_ref().err().map(ToString::to_string);
+            known.is_read |= !known.own.is_empty() || !matches!(result, Err(AdminError::Unavailable(_)));
+        });
         result
     }
 
@@ -286,6 +307,7 @@ impl Groups {
             let silent = own.consent.peers.iter().filter(|site| heard().all(|((_, other), _)| other != *site));
             report.notes.extend(silent.map(|site| format!("{site} does not answer")));
             report.problems.extend(known.troubles.get(name).cloned());
+            report.problems.extend(obstacles::withheld(name, own, known.delays.get(name).and_then(Option::as_deref)));
             reports.push(report);
         }
         if let Some(error) = &known.store_error {

@@ -1,13 +1,21 @@
-//! Lists the writes of a lost site that arrived only after a forced failover.
+//! Lists and accepts the writes of a lost site that arrived only after a forced failover.
 //!
 //! The site that forced it reads its change feed from where that ended then. Any other site reads the whole feed and goes by
 //! timestamps, so it may also list writes that arrived in time.
+use crate::operations::restore::versions_read_alike;
+use crate::state::outages::window_start;
+use isthmus_drill::is_canary;
+use isthmus_report::consistency::ReplicaState;
 use isthmus_report::failover::{LateWrite, LateWrites};
+use isthmus_report::history::exact_time;
+use isthmus_report::received::Received;
 use isthmus_routes::error::AdminError;
 use isthmus_store::{Cursor, Error, FeedBatch, Interest, Store};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_model::version::{Origin, Version};
+use storage_model::version::{Birth, Origin, Version};
+use storage_object::copies::{Restore, RestoreSource, Restored};
+use storage_object::recovery::source_id;
 use storage_object::site_roles::{Group, Outage};
 use tokio::time::{Instant, timeout};
 
@@ -101,4 +109,83 @@ pub(super) async fn page(
         }
     }
     Ok(LateWrites { writes, next: None })
+}
+
+/// Adds a version that repeats `wanted`, or else a delete marker, if the key's latest version is still `current`.
+pub(crate) async fn write_again(
+    store: &dyn Store,
+    bucket: &str,
+    key: &str,
+    current: Option<&Version>,
+    wanted: Option<&Version>,
+) -> Result<Restored, Error> {
+    let expected = current.and_then(|it| Some(it.birth.as_ref()?.order.clone()));
+    let object = wanted.filter(|it| !it.is_delete_marker());
+    let source =
+        object.map_or(RestoreSource::Marker, |it| RestoreSource::Stored { bucket: bucket.into(), id: source_id(it) });
+    store.restore_version(Restore { bucket: bucket.into(), key: key.into(), expected, source }, None).await
+}
+
+/// Gives the keys in one page of late writes the state that they last had at `site`. Returns a write of each changed key.
+pub(super) async fn accept(
+    store: &dyn Store,
+    own: &Group,
+    site: &str,
+    target: &str,
+    after: Option<&str>,
+) -> Result<LateWrites, AdminError> {
+    let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
+    let refuse = |why: String| Err(AdminError::Conflict(why));
+    let Some(outage) = own.outages.get(site).filter(|it| it.feed_end.is_some()) else {
+        return refuse(format!("only the site that forced a failover without {site} can accept its late writes"));
+    };
+    let Some(returned_at) = outage.returned_at else {
+        return refuse(format!("{site} has not delivered all its late writes yet; see `isthmus status` there"));
+    };
+    store.bucket(bucket).await?;
+    if !own.buckets().contains(bucket)
+        || window_start(store, bucket).await?.is_none_or(|start| start > outage.forced_at)
+    {
+        return refuse(format!(
+            "bucket {bucket} is not in the group, or no recovery window reaches back to the failover"
+        ));
+    }
+    let was_there = |version: &&Version| {
+        version.birth.as_ref().is_some_and(|Birth { order, .. }| {
+            order.hlc.millis() <= if order.origin.as_str() == site { returned_at } else { outage.forced_at }
+        })
+    };
+    let mut found = page(store, own, site, &BTreeSet::from([bucket.to_owned()]), after).await?;
+    found.writes.retain(|write| write.key.starts_with(prefix));
+    for write in std::mem::take(&mut found.writes) {
+        let versions = store.versions_of(bucket, &write.key).await?;
+        let (current, wanted) = (versions.first(), versions.iter().find(was_there));
+        if !versions_read_alike(wanted, current) {
+            if write_again(store, bucket, &write.key, current, wanted).await? != Restored::Written {
+                return refuse(format!("a client is writing to {target}; stop it, and repeat the command"));
+            }
+            found.writes.push(write);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the commands that restore each bucket which a `lost` writer replicated out of order to its last complete time.
+pub(super) fn restores(own: &Group, lost: &BTreeSet<String>, received: &[Received]) -> Vec<String> {
+    let was_writer = |site: &String| own.term.active.as_ref().is_none_or(|active| active == site);
+    let buckets =
+        received.iter().filter(|it| lost.contains(&it.site) && was_writer(&it.site)).flat_map(|it| &it.buckets);
+    let mut times = BTreeMap::new();
+    for it in buckets.filter(|it| it.state != ReplicaState::Consistent && own.buckets().contains(&it.bucket)) {
+        let time = times.entry(it.bucket.as_str()).or_insert(it.until);
+        *time = it.until.min(*time);
+    }
+    let command = |(bucket, until): (&str, Option<u64>)| match until {
+        // The bucket has what was written before that millisecond, and a restore includes its own.
+        Some(at) => {
+            format!("isthmus bucket restore {bucket} --to {} --timeout 10s --yes", exact_time(at.saturating_sub(1)))
+        }
+        None => format!("isthmus bucket restore {bucket}  # no complete time is known; this shows the history"),
+    };
+    times.into_iter().filter(|(bucket, _)| !is_canary(bucket)).map(command).collect()
 }

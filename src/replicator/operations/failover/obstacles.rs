@@ -85,6 +85,21 @@ pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &BT
     }
 }
 
+/// Says why the site turns clients away after a forced failover, if it does. `delay` is what has failed last.
+pub(super) fn withheld(name: &str, own: &Group, delay: Option<&str>) -> Option<String> {
+    let active = own.term.active.as_ref().unwrap_or(&own.site);
+    let lost = Vec::from_iter(own.term.lost.keys().cloned()).join(",");
+    let what = match delay {
+        _ if !own.is_collecting() => format!("{active} has covered its late writes; see `isthmus status` at both"),
+        None => format!("it has what the other survivors hold of {lost}"),
+        Some(why) => format!(
+            "it has what the other survivors hold of {lost}: {why}; to go on without one, stop it, and add it to this \
+             command at {active}: isthmus failover force --group {name} --lost {lost}"
+        ),
+    };
+    own.is_withheld().then(|| format!("this site takes no clients until {what}"))
+}
+
 /// Names the buckets of which the Site's rules do not send every write to the bucket of the same name at `peer`.
 pub(super) fn unreplicated(set: &RuleSet, site: &str, peer: &str, buckets: &[&String]) -> Option<String> {
     let mut rules: HashMap<&str, Vec<(&Rule, &Destination)>> = HashMap::new();

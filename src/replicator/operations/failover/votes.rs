@@ -85,6 +85,7 @@ impl Votes {
         let buckets = Patterns { include: switch.buckets.include.clone(), exclude: &switch.buckets.exclude | skipped };
         let is_target = switch.to.as_ref().is_none_or(|to| *to == own.site);
         ensure!(own.unheard.is_empty(), "it has not heard from all members since it lost its state");
+        ensure!(!own.is_withheld(), "it has not caught up with a forced failover; see `isthmus failover status` there");
         ensure!(!is_target || self.groups.refill.open_loss().is_none(), "it is resyncing after a data loss");
         // The next active site must be able to send to all others, and they must have sent everything to it.
         let mut peers = Vec::new();

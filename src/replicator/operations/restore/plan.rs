@@ -125,16 +125,21 @@ pub(super) struct Write {
     pub is_done: bool,
 }
 
-/// Whether a client reads the same from both.
 fn reads_alike(wanted: Option<&Entry>, held: Option<&Entry>) -> bool {
+    versions_read_alike(wanted.map(|it| &it.version), held.map(|it| &it.version))
+}
+
+/// Whether a client reads the same from both. A delete marker reads like no version.
+pub(crate) fn versions_read_alike(wanted: Option<&Version>, held: Option<&Version>) -> bool {
     fn content<'a>(version: &'a Version, it: &'a Birth) -> impl PartialEq + 'a {
         let tags = version.tags.as_ref().map(|tags| &tags.set).filter(|set| !set.is_empty());
         let access = version.access.as_ref().map(|access| &access.text);
         (&it.etag, it.size_bytes, it.sent_crc64nvme(), &it.headers, &it.metadata, &it.encryption, tags, access)
     }
+    let [wanted, held] = [wanted, held].map(|it| it.filter(|it| !it.is_delete_marker()));
     let (Some(wanted), Some(held)) = (wanted, held) else { return wanted.is_none() && held.is_none() };
-    let (Some(a), Some(b)) = (&wanted.version.birth, &held.version.birth) else { return false };
-    content(&wanted.version, a) == content(&held.version, b)
+    let (Some(a), Some(b)) = (&wanted.birth, &held.birth) else { return false };
+    content(wanted, a) == content(held, b)
 }
 
 /// Decides on a key. `source` and `target` are the same, unless the restore writes to another bucket.

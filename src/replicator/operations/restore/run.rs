@@ -166,6 +166,7 @@ impl Run {
         let copies = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);
         let shortages = site.shortages(&self.report, copies).await?;
         self.report.objections = [plan::objections(&self.report, since), shortages].concat();
+        self.report.objections.extend(since.and(site.late_writes_at(&request.bucket, self.report.to)));
         Ok(match (request.apply, request.force || self.report.objections.is_empty()) {
             (false, _) => RestoreState::Planned,
             (true, false) => RestoreState::Refused,

@@ -5,6 +5,7 @@ use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::received::Receipts;
 use crate::outbound::connections::Connections;
+use crate::outbound::drill_registry::Drills;
 use crate::sharing::members::Members;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_report::LinkReport;
@@ -14,6 +15,7 @@ use isthmus_support::words::bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_core::shared_buckets::BucketState;
+use storage_object::site_roles::Outage;
 
 /// The services that a restore uses.
 pub(crate) struct Site {
@@ -23,6 +25,7 @@ pub(crate) struct Site {
     pub members: Arc<Members>,
     pub connections: Arc<Connections>,
     pub channel: Arc<SiteChannel>,
+    pub drills: Arc<Drills>,
 }
 
 impl Site {
@@ -104,6 +107,13 @@ impl Site {
             })
         };
         self.receivers(bucket).into_iter().filter_map(describe).collect()
+    }
+
+    /// Objects to a time at which the history shows late writes as current, because their covers are dated later.
+    pub(super) fn late_writes_at(&self, bucket: &str, time: u64) -> Option<String> {
+        let spans = |it: &Outage| it.missing_since <= Some(time) && Some(time) < it.returned_at;
+        self.drills.grants.outages.find(bucket, |own| own.outages.values().any(spans))?;
+        Some("the result includes what a lost site had written by then; see isthmus failover late-writes".into())
     }
 
     /// Lists the peers at which the keys that a restore deletes would stay.

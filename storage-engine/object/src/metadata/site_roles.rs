@@ -3,6 +3,7 @@
 //! The store decides and saves, and its replicators carry messages. `machine` is the pure protocol over the types of `state`,
 //! and `fence` applies the roles to the writes of clients. Each group is one system object, which also has its `local` state.
 pub(crate) mod fence;
+mod forced;
 mod local;
 mod machine;
 mod state;
@@ -20,6 +21,7 @@ use crate::{Error, Fences};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_model::record::SITE_ROLES as PREFIX;
 use tokio::sync::{Mutex, MutexGuard, watch};
@@ -85,12 +87,21 @@ impl Saved {
     }
 
     fn may_lack(&self, is_resyncing: bool) -> bool {
-        is_resyncing && self.local.accepted_loss != Some(self.group.loss) || !self.local.awaited(&self.group).is_empty()
+        is_resyncing && self.local.accepted_loss != Some(self.group.loss)
+            || !self.local.awaited(&self.group).is_empty()
+            || self.in_force().is_withheld()
+    }
+
+    /// Whether the site is withheld, or has started and may have been replaced meanwhile.
+    fn may_show_late_writes(&self) -> bool {
+        self.in_force().is_withheld()
+            || self.is_unconfirmed() && self.group.has_roles() && self.role(0) == Role::Unconfirmed
     }
 
     fn role(&self, now: u64) -> Role {
         match self.in_force().role(now) {
             Role::Active if self.is_unconfirmed() && !self.group.consent.peers.is_empty() => Role::Unconfirmed,
+            Role::Active if self.group.is_withheld() => Role::Unconfirmed,
             role => role,
         }
     }
@@ -106,11 +117,21 @@ pub struct FailoverRoles {
     saved: watch::Sender<Option<BTreeMap<String, Saved>>>,
     /// Held during a change. A state whose write failed may be on the drives, so it stays here and is written before any other.
     unsaved: Mutex<Option<(String, Group)>>,
+    /// Whether the groups have been read, and none of them withholds this site.
+    serves_reads: AtomicBool,
 }
 
 impl FailoverRoles {
     pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, feed: Arc<Feed>, fences: Arc<Fences>) -> Self {
-        FailoverRoles { sets, system, feed, fences, saved: watch::Sender::default(), unsaved: Mutex::default() }
+        FailoverRoles {
+            sets,
+            system,
+            feed,
+            fences,
+            saved: watch::Sender::default(),
+            unsaved: Mutex::default(),
+            serves_reads: false.into(),
+        }
     }
 
     /// Executes a replicator's request.
@@ -276,6 +297,9 @@ impl FailoverRoles {
         next.step(event.clone(), self.sets.clock.now_millis())
             .map_err(|refusal| Error::Conflict(refusal.to_string()))?;
         let confirms = self.local(name).is_confirmed_by(&event, &next);
+        if before.is_withheld() && !next.is_withheld() {
+            next.note_collected(&hex::encode(self.feed.end().0));
+        }
         if next != before {
             if encode(&next).len() > STATE_BYTES_MAX {
                 return Err(Error::Invalid(format!(
@@ -317,6 +341,7 @@ impl FailoverRoles {
         self.saved.send_modify(|all| {
             let all = all.get_or_insert_default();
             change(all);
+            self.serves_reads.store(!all.values().any(Saved::may_show_late_writes), Ordering::SeqCst);
             self.fences.skip_roles(!all.values().any(|saved| saved.group.is_in_use()));
         });
     }

@@ -30,6 +30,13 @@ impl Objects {
         Ok(self.site_role(Some(bucket)).await? != Role::Active)
     }
 
+    /// Whether this site refuses to read a bucket for clients, because of a forced failover.
+    #[doc(hidden)]
+    pub async fn withholds_reads(&self, bucket: &str) -> bool {
+        let has_window = async { !matches!(self.0.buckets.recovery_window(bucket).await, Ok(None)) };
+        !bucket.is_empty() && self.site_roles().withholds_reads(bucket, has_window).await
+    }
+
     /// Says that the current request commits no version, so that a switch does not wait for it.
     #[doc(hidden)]
     pub fn begin_transfer(&self) {

@@ -274,6 +274,12 @@ impl RequestGate {
         {
             return Err(error::try_later(&why));
         }
+        if !self.objects.site_roles().serves_reads()
+            && !is_write(&parts.method)
+            && Box::pin(self.objects.withholds_reads(&bucket_of(path))).await
+        {
+            return Err(error::try_later("this site may not show the outcome of a forced failover yet"));
+        }
         if compatibility::may_matter(parts, path) {
             Box::pin(compatibility::mark(&self.objects, parts, path)).await?;
         }

@@ -3,11 +3,13 @@
 //! A request has a ticket from its admission until its response. It gives the ticket back while object data arrives, and is
 //! admitted again before it commits, so a slow upload neither delays a switch nor slips past it. Replicas and the store's own
 //! writes run outside [`FailoverRoles::guard`], and are not affected.
-use super::{FailoverRoles, Role};
+use super::{FailoverRoles, Role, Saved};
 use crate::Error;
 use crate::metadata::admission::{self, Counter, Fence, Reason};
 use std::cell::Cell;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use storage_model::version::Stamp;
 
 /// How long after the start of its term a standby counts as new.
 const EARLY_MILLIS: u64 = 5_000;
@@ -21,6 +23,28 @@ tokio::task_local! {
 impl FailoverRoles {
     pub fn is_active(&self, bucket: &str) -> bool {
         self.known_role(bucket).0 == Role::Active
+    }
+
+    fn any_group(&self, bucket: &str, holds: impl Fn(&Saved) -> bool) -> bool {
+        self.saved.borrow().iter().flatten().any(|(_, it)| it.group.buckets().contains(bucket) && holds(it))
+    }
+
+    /// Whether a change to a bucket may be a late write of a site that a forced failover went without.
+    pub fn may_be_late(&self, bucket: &str, change: &Stamp) -> bool {
+        self.any_group(bucket, |it| it.group.may_be_late(change))
+    }
+
+    /// Whether no bucket's reads are refused. It reads only one flag.
+    pub fn serves_reads(&self) -> bool {
+        self.serves_reads.load(Ordering::SeqCst)
+    }
+
+    /// Whether a bucket may lack what other survivors have or, if it `has_window`, may show late writes.
+    pub(crate) async fn withholds_reads(&self, bucket: &str, has_window: impl Future<Output = bool>) -> bool {
+        // A store that cannot read its roles still serves the objects that it can read.
+        drop(self.refresh().await);
+        self.any_group(bucket, |it| it.group.is_collecting())
+            || self.any_group(bucket, Saved::may_show_late_writes) && has_window.await
     }
 
     /// Runs a request that may change a bucket. It must call [`Self::admit`] first.

@@ -50,7 +50,8 @@ pub enum Event {
     },
     /// This site decides the conditional writes in this term.
     Settled(Term),
-    /// A lost site has delivered its writes. `at` is the time by its own clock.
+    /// A lost site has delivered its writes. `at` is the time by its own clock. If it names this site, and the
+    /// time of its outage, the site is no longer withheld.
     Returned {
         site: String,
         at: u64,
@@ -92,7 +93,14 @@ impl Group {
             Event::Start(plan) => return self.start(plan, now),
             Event::Votes { ready, waits_for } => self.count(&ready, waits_for, now),
             Event::Force { lost, is_shared, feed_end } => self.force(lost, is_shared, feed_end, now),
-            Event::Settled(term) => self.is_settled |= term == self.term,
+            Event::Settled(term) => {
+                self.is_settled |= term == self.term;
+                // An older replicator does not collect, and ends the wait only with this event.
+                self.outages.retain(|site, _| *site != self.site || term != self.term);
+            }
+            Event::Returned { site, at } if site == self.site => {
+                self.outages.retain(|of, it| *of != site || it.forced_at != at)
+            }
             Event::Returned { site, at } => {
                 if let Some(outage) = self.outages.get_mut(&site) {
                     outage.returned_at.get_or_insert(at.max(now));
@@ -116,7 +124,7 @@ impl Group {
         }
         self.unheard.retain(|site| consent.peers.contains(site));
         // A resource that is deleted and applied again must not erase what may be missing.
-        self.outages.retain(|site, _| consent.peers.is_empty() || consent.peers.contains(site));
+        self.outages.retain(|site, _| consent.peers.is_empty() || consent.peers.contains(site) || *site == self.site);
         self.consent = consent;
     }
 
@@ -232,6 +240,7 @@ impl Group {
     }
 
     fn adopt(&mut self, term: Term) {
+        self.withhold_for(&term);
         for (site, since) in term.lost.iter().filter(|(site, _)| self.consent.peers.contains(*site)) {
             // A site that has not returned since an earlier failover still owes its writes from then.
             if self.outages.get(site).is_none_or(|outage| outage.returned_at.is_some()) {

@@ -114,6 +114,10 @@ async fn apply(
     let tombstones: &HashMap<_, _> = &decoded.map(|it| ((it.key.clone(), it.id), it)).collect();
     let remove = |mut version: Version| async move {
         if let Some(tombstone) = tombstones.get(&(version.key.clone(), source_id(&version))) {
+            // A bucket that a lost site deleted during a forced failover stays, as a conflict.
+            if tombstone.purges.iter().any(|(_, purge)| objects.site_roles().may_be_late(bucket, purge)) {
+                return Ok(());
+            }
             version.purges = tombstone.purges.clone();
             version.later_guards.join(&tombstone.later_guards);
         } else if version.is_delete_marker()

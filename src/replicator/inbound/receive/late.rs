@@ -1,0 +1,76 @@
+//! Keeps the late writes of a lost site from becoming current.
+//!
+//! Before the active site stores one, it adds a *cover*: a new version or delete marker that repeats the key's current state.
+//! The late write then sorts below the cover at every site. Nothing is removed, so this also works under Object Lock.
+use super::{SiteReceiver, retry};
+use crate::operations::failover::write_again;
+use crate::state::outages::Intake;
+use isthmus_link::{Reason, Why};
+use isthmus_peer::Ack;
+use isthmus_store::Error;
+use storage_model::version::{Hlc, Order, Version, merge};
+use storage_object::recovery::source_id;
+
+/// How often a key is read, while clients or other late writes change it.
+const ATTEMPTS_MAX: usize = 4;
+
+fn order(version: &Version) -> Option<&Order> {
+    version.birth.as_ref().map(|birth| &birth.order)
+}
+
+/// Whether merging `late` would change what clients read of a key whose latest version or delete marker is `current`.
+fn would_show(late: &Version, current: Option<&Version>) -> bool {
+    let Some(current) = current.filter(|it| it.id == late.id || source_id(it) == late.id) else {
+        return late.is_live() && order(late) > current.and_then(order);
+    };
+    if current.id.is_null() {
+        return late != current;
+    }
+    let mut merged = current.clone();
+    merge::join(&mut merged, late);
+    !merged.is_live() || merged.tags != current.tags || merged.access != current.access
+}
+
+fn later(why: impl ToString) -> Ack {
+    retry(Why::new(Reason::Unavailable, why.to_string()))
+}
+
+impl SiteReceiver {
+    /// Makes a lost site wait, or covers its change, as the state of the failover requires.
+    pub(super) async fn check_late(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
+        match self.drills.grants.outages.intake(&*self.store, site, bucket).await.map_err(later)? {
+            Intake::Take => Ok(()),
+            Intake::Wait(why) => Err(later(why)),
+            Intake::Cover => {
+                let covered = Box::pin(self.cover(bucket, version)).await;
+                covered.map_err(|error| later(format!("cannot cover a late write: {error}")))
+            }
+        }
+    }
+
+    /// Returns the name under which the store stages a link's changes. A forced failover gives a lost site's links new ones, so
+    /// that what they staged before it is sent again, and gets its covers.
+    pub(super) fn staging_name(&self, site: &str, link: &str, bucket: &str) -> String {
+        let forced = self.drills.grants.outages.find(bucket, |own| own.outages.contains_key(site));
+        format!("{site}/{link}/{}", forced.map_or(0, |it| it.own.outages[site].forced_at))
+    }
+
+    async fn cover(&self, bucket: &str, late: &Version) -> Result<(), Error> {
+        for _ in 0..ATTEMPTS_MAX {
+            let now = Hlc::from_millis(self.clock.now_millis());
+            let mut newest = self.store.versions_since(bucket, &late.key, Some(now)).await?;
+            if newest.is_empty() {
+                newest = self.store.versions_of(bucket, &late.key).await?;
+            }
+            let current = newest.first();
+            if !would_show(late, current) {
+                return Ok(());
+            }
+            if order(late) > current.and_then(order) && order(late).is_some_and(|it| it.hlc >= now) {
+                return Err(Error::Conflict("it is dated ahead of the active site's clock".into()));
+            }
+            write_again(&*self.store, bucket, &late.key, current, current).await?;
+        }
+        Err(Error::Conflict("its key keeps changing".into()))
+    }
+}

@@ -1,0 +1,203 @@
+//! What clients read after a forced failover: all that any survivor had, and none of the lost site's late writes.
+use super::{BUCKET, once, pair, until_group, until_role};
+use crate::sites::{Layout, Site, Sites};
+use crate::{process, wait};
+use anyhow::Result;
+use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockLegalHoldStatus, VersioningConfiguration};
+use futures::future::join_all;
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+
+async fn write(site: &Site, key: &str, text: &str) {
+    site.s3.put_object().bucket(BUCKET).key(key).body(text.as_bytes().to_vec().into()).send().await.expect(key);
+}
+
+/// Returns the current objects as `KEY=TEXT`, separated by spaces.
+async fn contents(site: &Site) -> Result<String> {
+    let (client, mut found) = (once(site), Vec::new());
+    let page = client.list_objects_v2().bucket(BUCKET).send().await?;
+    for key in page.contents().iter().filter_map(|it| it.key()) {
+        let body = client.get_object().bucket(BUCKET).key(key).send().await?.body.collect().await?;
+        found.push(format!("{key}={}", String::from_utf8(body.to_vec())?));
+    }
+    Ok(found.join(" "))
+}
+
+async fn until_contents(site: &Site, expected: &str) {
+    wait::eventually(async || {
+        let found = contents(site).await?;
+        anyhow::ensure!(found == expected, "{} has {found}", site.name);
+        Ok(())
+    })
+    .await;
+}
+
+async fn make_fra_active(sites: &Sites) {
+    for site in &sites.all {
+        let peers = Vec::from_iter(sites.all.iter().map(|it| it.name).filter(|it| *it != site.name));
+        site.run(&format!("failover allow {}", peers.join(" ")), 0).await;
+    }
+    sites.all[0].until_succeeds("failover switch --peer fra").await;
+}
+
+async fn with_windows(count: usize) -> Sites {
+    let sites = Sites::start(count).await;
+    for site in &sites.all {
+        let peers = Vec::from_iter(sites.all.iter().map(|it| it.name).filter(|it| *it != site.name));
+        site.share(&peers, json!({"recoveryWindow": "30d"}));
+    }
+    join_all(sites.all.iter().map(Site::until_in_sync)).await;
+    sites
+}
+
+async fn cut(sites: &Sites, site: &Site, peer: &Site) {
+    sites.partition(site, peer);
+    site.until_status("a partition", |report| report.peers.iter().any(|it| it.peer == peer.name && !it.is_up)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn late_writes_become_current_at_no_site_until_they_are_accepted() {
+    let sites = with_windows(3).await;
+    let [fra, ams, waw] = sites.first();
+    fra.s3.create_bucket().bucket(BUCKET).object_lock_enabled_for_bucket(true).send().await.unwrap();
+    let purged = fra.put(BUCKET, "purged").await;
+    for key in ["deleted", "edited", "undeleted"] {
+        write(fra, key, "old").await;
+    }
+    let delete = |key: &str, id| fra.s3.delete_object().bucket(BUCKET).key(key).set_version_id(id).send();
+    let marker = delete("undeleted", None).await.unwrap().version_id;
+    make_fra_active(&sites).await;
+    until_contents(ams, "deleted=old edited=old purged=purged").await;
+
+    cut(&sites, fra, ams).await;
+    write(fra, "relayed", "old").await;
+    waw.until_has(BUCKET, "relayed").await;
+    cut(&sites, fra, waw).await;
+    for (key, id) in [("deleted", None), ("purged", purged), ("undeleted", marker)] {
+        delete(key, id).await.unwrap();
+    }
+    let held = fra.s3.put_object().bucket(BUCKET).key("held");
+    held.object_lock_legal_hold_status(ObjectLockLegalHoldStatus::On).send().await.unwrap();
+    ams.run("failover force --lost fra", 0).await;
+    write(ams, "edited", "new").await;
+    write(fra, "edited", "late").await;
+    let expected = "deleted=old edited=new purged=purged relayed=old";
+    until_contents(waw, expected).await;
+    assert!(ams.run("failover late-writes --accept orders", 64).await.contains("has not delivered"));
+
+    sites.heal();
+    until_role(fra, "standby").await;
+    let watch = async {
+        loop {
+            for site in [fra, ams, waw] {
+                if let Ok(found) = contents(site).await {
+                    assert_eq!(found, expected, "at {}", site.name);
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let returned = async {
+        until_group(waw, |group| !group["outages"][0]["returned_at"].is_null()).await;
+        until_contents(fra, expected).await;
+    };
+    tokio::select! { () = watch => {}, () = returned => {} }
+    for site in [ams, waw] {
+        assert_eq!(contents(site).await.unwrap(), expected, "at {}", site.name);
+    }
+    let late: Json = serde_json::from_str(&ams.run("failover late-writes -o json", 0).await).unwrap();
+    let mut keys = Vec::from_iter(late["writes"].as_array().unwrap().iter().map(|it| it["key"].as_str().unwrap()));
+    keys.sort_unstable();
+    keys.dedup();
+    assert_eq!(keys, ["deleted", "edited", "held", "purged", "undeleted"]);
+
+    assert!(ams.run("failover late-writes --accept orders/h", 0).await.contains("ACCEPTED  1 key"));
+    assert!(ams.run("failover late-writes --accept orders", 0).await.contains("ACCEPTED  4 keys"));
+    for site in [fra, ams, waw] {
+        until_contents(site, "edited=late held= relayed=old undeleted=old").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_bucket_that_the_lost_site_removed_stays() {
+    let sites = with_windows(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    write(fra, "kept", "old").await;
+    make_fra_active(&sites).await;
+    until_contents(ams, "kept=old").await;
+    cut(&sites, fra, ams).await;
+    fra.purge(BUCKET).await;
+    fra.s3.delete_bucket().bucket(BUCKET).send().await.unwrap();
+    ams.run("failover force --lost fra", 0).await;
+    sites.heal();
+    ams.until_member("fra", |member| !member.conflicts.is_empty()).await;
+    assert_eq!(contents(ams).await.unwrap(), "kept=old");
+    ams.run("bucket resolve orders --keep", 0).await;
+    until_contents(fra, "kept=old").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn survivors_collect_from_each_other_although_no_rule_relays_and_the_offered_restore_works() {
+    let sites = Sites::start(3).await;
+    let [fra, ams, waw] = sites.first();
+    for site in [fra, ams, waw] {
+        site.create_bucket(BUCKET).await;
+        let enabled = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();
+        site.s3.put_bucket_versioning().bucket(BUCKET).versioning_configuration(enabled).send().await.unwrap();
+        for peer in sites.all.iter().filter(|peer| peer.name != site.name) {
+            let grant = format!("inbound: [{{bucket: {BUCKET}, deletes: Enabled}}]");
+            process::rewrite(&site.dir.join(format!("rules/peer-{}.yaml", peer.name)), "inbound: []", &grant);
+        }
+    }
+    for site in [fra, ams, waw] {
+        let peers =
+            Vec::from_iter(sites.all.iter().filter(|it| it.name != site.name).map(|it| json!({"peer": it.name})));
+        let spec =
+            json!({"siteRef": {"name": site.name}, "bucket": BUCKET, "mode": "ActiveActive", "destinations": peers});
+        site.write_resource("ReplicationRule", BUCKET, spec);
+    }
+    for key in ["deleted", "kept"] {
+        write(fra, key, "old").await;
+    }
+    let written = jiff::Timestamp::now().as_millisecond();
+    make_fra_active(&sites).await;
+    wait::until("ams knows that it has the first writes", async || {
+        let status: Json = serde_json::from_str(&ams.try_run("status -o json").await.1).unwrap_or_default();
+        status["received"]["peers"][0]["buckets"][0]["until"].as_i64() > Some(written)
+    })
+    .await;
+
+    cut(&sites, fra, ams).await;
+    write(fra, "added", "new").await;
+    fra.s3.delete_object().bucket(BUCKET).key("deleted").send().await.unwrap();
+    until_contents(waw, "added=new kept=old").await;
+    fra.kill().await;
+    let forced = ams.run("failover force --lost fra", 0).await;
+    assert_eq!(contents(ams).await.unwrap(), "added=new kept=old");
+
+    let restore = forced.lines().find_map(|line| line.strip_prefix("  isthmus ")).expect(&forced);
+    ams.run(&restore.replace("10s", "1s"), 1).await;
+    for site in [ams, waw] {
+        until_contents(site, "deleted=old kept=old").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_forwarded_commit_does_not_overtake_its_data() {
+    let options =
+        json!({"conditionalWrites": {"decidingSite": "fra"}, "ordering": "CommitOrder", "bandwidthLimit": "1Mi"});
+    let sites = pair([Layout::OneProcess; 2], options).await;
+    let [fra, ams] = sites.first();
+    fra.until_prints("status", &["site fra decides"]).await;
+    // The limit delays the data, but not a forwarded write.
+    write(ams, "data", &"x".repeat(3 << 20)).await;
+    wait::eventually(async || Ok(ams.s3.put_object().bucket(BUCKET).key("commit").if_none_match("*").send().await?))
+        .await;
+    ams.kill().await;
+    assert_eq!(fra.keys(BUCKET).await, ["commit", "data"]);
+}
