@@ -18,8 +18,10 @@ use std::time::Duration;
 use storage_engine::clock::SystemClock;
 use storage_engine::drive::interface::SlotSource;
 use storage_engine::drive::{DriveSlot, to_drive};
+use storage_engine::object::site_roles::{Consent, Event, Group, Patterns, Request, Role, Term};
 use storage_engine::object::{Body, Conditions, Error, Healer, ListQuery, NewObject, Objects, Quota, Versioning};
 use storage_engine::quorum::Quorum;
+use storage_engine::s3::serving::{self, Obstacle};
 use storage_engine::version::{Origin, Version, VersionId};
 use storage_test_support::Dice;
 use tokio::task::yield_now;
@@ -163,6 +165,25 @@ impl Store {
     async fn list(&self, bucket: &str, versions: bool) -> Vec<Version> {
         let page = self.objects.list(bucket, ListQuery { versions, limit: 1_000, ..ListQuery::default() }).await;
         page.expect("a read quorum lists the bucket").entries.into_iter().map(|entry| entry.version).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_full_or_read_only_store_fails_its_write_probe_and_obeys_a_greater_term() {
+    for (fault, obstacle) in [(Fault::Full, Obstacle::Full), (Fault::LostRequests, Obstacle::Unavailable)] {
+        let store = Store::start((0..4).map(Remote::new).collect(), 2);
+        let step = |event| store.objects.failover(Request::Step { group: "site".into(), event });
+        let buckets = Patterns { include: ["*".to_owned()].into(), ..Patterns::default() };
+        let consent = Consent { peers: ["ams".to_owned()].into(), buckets: buckets.clone() };
+        step(Event::Configure { consent, is_new: true, loss: 0 }).await.unwrap();
+        store.objects.settle().await;
+        store.fail(&[0, 1], fault);
+        assert!(store.objects.create_bucket("new", Versioning::Enabled).await.is_err());
+        assert_eq!(serving::exchange(&store.objects, None).await.writes, Some(obstacle));
+        let term = Term { number: 1, active: Some("ams".into()), buckets, ..Term::default() };
+        let heard = step(Event::Hear(Box::new(Group { site: "ams".into(), term, ..Group::default() }))).await;
+        assert_eq!(heard.is_ok(), fault == Fault::Full, "only full drives can still save the term");
+        assert_eq!(store.objects.site_role(Some(FLAT)).await.unwrap(), Role::Standby);
     }
 }
 

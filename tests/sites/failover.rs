@@ -1,4 +1,5 @@
 //! Active and standby roles at real sites: the helpers, and the tests of the fence.
+mod emergencies;
 mod forced;
 mod late;
 mod planned;

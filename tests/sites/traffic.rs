@@ -10,7 +10,7 @@ use storage_engine::clock::{Clock, SystemClock};
 const BUCKET: &str = "media";
 
 /// Returns the code in the response of a health URL.
-async fn health(endpoint: &str, check: &str) -> String {
+pub(super) async fn health(endpoint: &str, check: &str) -> String {
     let Ok(response) = http::send(endpoint, &format!("GET /_isthmus/health/{check}"), "").await else {
         return "Down".into();
     };
@@ -19,7 +19,7 @@ async fn health(endpoint: &str, check: &str) -> String {
     body["code"].as_str().unwrap_or("Down").into()
 }
 
-async fn until_health(site: &Site, check: &str, code: &str) {
+pub(super) async fn until_health(site: &Site, check: &str, code: &str) {
     wait::eventually(async || {
         let found = health(&site.endpoint, check).await;
         ensure!(found == code, "{check} at {} gives {found} instead of {code}", site.name);
@@ -36,7 +36,7 @@ async fn received(site: &Site) -> Option<u64> {
 }
 
 /// Waits until a site says that it has everything up to now, and returns that time.
-async fn until_received(site: &Site) -> u64 {
+pub(super) async fn until_received(site: &Site) -> u64 {
     let now = SystemClock.now_millis();
     wait::eventually(async || {
         ensure!(received(site).await > Some(now), "{}", site.try_run("status").await.1);

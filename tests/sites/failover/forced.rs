@@ -158,4 +158,7 @@ async fn one_command_restores_the_writes_of_a_synchronous_pair_and_failback_its_
     fra.until_succeeds("failover switch ams --maintenance").await;
     fra.kill().await;
     assert!(try_put(&once(ams), "maintenance").await && creates(ams, "third-lock").await);
+    ams.restart().await;
+    wait::until("it decides again without fra", async || creates(ams, "fourth-lock").await).await;
+    assert!(!creates(ams, "third-lock").await);
 }
