@@ -66,7 +66,7 @@ impl DeclaredGroup {
 
     /// Whether the site's role needs a confirmation after each start.
     pub fn confirms_start(&self) -> bool {
-        is_on(&self.spec.confirm_start)
+        self.spec.confirm_start.as_ref().is_some_and(is_on)
     }
 
     /// Returns the switch that the resource asks for in this term.

@@ -1,5 +1,5 @@
 //! The FailoverGroup resource, with which a site agrees to be the active site or a standby for some buckets.
-use super::shared::{Duration, NameRef, Switch, conditions, off};
+use super::shared::{Duration, NameRef, Switch, conditions};
 use super::site_replication::Buckets;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
@@ -53,9 +53,9 @@ pub struct FailoverGroupSpec {
     #[serde(default)]
     pub buckets: Buckets,
     /// Makes the site wait after each start until a member or `isthmus failover confirm` has confirmed its role. Otherwise it
-    /// waits for 4 s, and can become active although a forced failover has replaced it.
-    #[serde(default = "off")]
-    pub confirm_start: Switch,
+    /// waits for 4 s, and can become active although a forced failover has replaced it. Default: Disabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirm_start: Option<Switch>,
     /// Starts a planned switch, which loses no write. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<PlannedSwitch>,
