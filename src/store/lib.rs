@@ -14,6 +14,7 @@ pub mod external;
 pub mod fixture;
 pub mod forward;
 pub mod migration;
+pub mod ordered;
 pub mod recovery;
 pub mod s3;
 pub mod source;

@@ -18,6 +18,8 @@ macro_rules! ask {
     };
 }
 
+pub(crate) use ask;
+
 fn unsupported() -> Error {
     Error::Invalid("this store keeps no recoverable data, because it is external or runs an earlier release".into())
 }

@@ -264,7 +264,7 @@ impl ApiServer {
     async fn dispatch(self: Arc<Self>, request: hyper::Request<Incoming>, leaving: CancellationToken) -> HttpAnswer {
         match request.uri().path().strip_prefix(PATH_PREFIX) {
             Some(name) if let Some(name) = json::OPERATIONS.iter().copied().find(|known| *known == name) => {
-                json::answer(&self, name, request.into_body()).await
+                json::answer(&self, name, request.into_body(), &leaving).await
             }
             Some(AUDIT_OPERATION) => audit::record(&self, request.into_body()).await,
             // These changes have several steps, so they finish even if the caller goes away.

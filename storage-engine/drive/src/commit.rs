@@ -328,8 +328,11 @@ impl Committer {
             self.promises.raise(key.clone(), promise);
         }
         if let Some(effect) = decision.effect {
-            if let Effect::Put { record, .. } = &effect {
-                batch.raised = batch.raised.max(record.ballot);
+            match &effect {
+                Effect::Put { record, .. } => batch.raised = batch.raised.max(record.ballot),
+                // The next process must order and date its writes after this change too.
+                Effect::Join { record } => batch.raised = batch.raised.max(storage_model::record::reading::of(record)),
+                _ => {}
             }
             batch.needs_sync |= !matches!(request.op, DriveOp::Ack { .. } | DriveOp::Settle { .. });
             let entry = LogEntry { bucket: key.0, key: key.1, effect };

@@ -1,5 +1,7 @@
 //! [`Record`]: a version as a drive stores it. It combines the state that all sites share with local details, such as
 //! the ballot and the blobs that hold the data.
+#[doc(hidden)]
+pub mod reading;
 mod recent;
 mod short;
 #[cfg(test)]
@@ -45,6 +47,9 @@ const SHADOW_MARK: [u8; 2] = [0x80, 0x5d];
 /// The key prefix of the system objects that list shadow buckets and recoverable deleted buckets.
 #[doc(hidden)]
 pub const RECOVERABLE: &str = "recoverable/";
+/// The key prefix of the system objects that keep what an ordered change feed has not delivered yet.
+#[doc(hidden)]
+pub const UNSENT: &str = "unsent/";
 /// The key prefix of the system objects that locate a version's data in a storage tier.
 pub const COLD_COPIES: &str = "cold/";
 /// The key prefix of the system objects that hold tombstone packs, which are archives of deleted versions.
@@ -168,7 +173,8 @@ pub struct Record {
     pub pending_since: u64,
     /// Whether a write quorum is known to have exactly this record's later changes (tags, locks, deletes).
     pub settled: bool,
-    /// The W3C traceparent of the request that wrote the record.
+    /// The W3C traceparent of the request that wrote the record. After a change to its tags, locks or purges, it
+    /// begins with `@` and the clock reading of that change.
     pub traceparent: Option<String>,
     /// Whether the drive missed the original write and received this record through healing. The record is then left
     /// out of this drive's change feed, to avoid duplicates.
@@ -243,7 +249,9 @@ impl Record {
         // Deleted data is only freed once it is replicated, and the replicator cannot work without its journal. A full pool
         // needs its spare copies as much as any other, and a full site must be able to give up its roles.
         let is_vital = self.bucket == BucketId::SYSTEM
-            && [JOURNAL, SITE_ROLES, DECIDING_SITES, SPARES, RECOVERABLE].iter().any(|it| self.key().starts_with(it));
+            && [JOURNAL, SITE_ROLES, DECIDING_SITES, SPARES, RECOVERABLE, UNSENT]
+                .iter()
+                .any(|it| self.key().starts_with(it));
         // A kept record adds no data, and precedes a delete.
         let is_vital = is_vital || (self.bucket.is_shadow() && !self.is_moved());
         version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map() || is_vital

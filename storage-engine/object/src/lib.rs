@@ -53,6 +53,7 @@ pub use metadata::completeness::Completeness;
 pub use metadata::condition::Conditions;
 pub use metadata::damage::{LostPage, LostVersion};
 pub use metadata::feed::consumer::{Consumer, ConsumerUsage};
+pub use metadata::feed::ordered;
 pub use metadata::freshness;
 pub use metadata::packed::stretch::Stretch;
 pub use metadata::redundancy::Redundancy;

@@ -17,6 +17,7 @@ use storage_s3::provision::endpoint;
 use storage_s3::remote_upload;
 use storage_s3::serving;
 use storage_services::account::sharing;
+use tokio_util::sync::CancellationToken;
 
 pub(super) const OPERATIONS: &[&str] = &[
     sharing::OPERATION,
@@ -41,12 +42,17 @@ pub(super) const OPERATIONS: &[&str] = &[
 ];
 
 /// Answers one of the [`OPERATIONS`].
-pub(super) async fn answer(server: &ApiServer, operation: &str, body: Incoming) -> HttpAnswer {
-    let outcome = Box::pin(run(server, operation, body)).await;
+pub(super) async fn answer(
+    server: &ApiServer,
+    operation: &str,
+    body: Incoming,
+    leaving: &CancellationToken,
+) -> HttpAnswer {
+    let outcome = Box::pin(run(server, operation, body, leaving)).await;
     respond(outcome.as_ref().map_or_else(status_of, |_| 200), outcome)
 }
 
-async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutcome {
+async fn run(server: &ApiServer, operation: &str, body: Incoming, leaving: &CancellationToken) -> RequestOutcome {
     if server.is_read_only && operation != locations::OPERATION {
         return Err(Error::Unavailable("the store has no primary node".into()));
     }
@@ -91,7 +97,10 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming) -> RequestOutc
             serde_json::to_vec(&server.objects.journal(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
         (recovery::OPERATION, _) => {
-            serde_json::to_vec(&server.objects.recovery(serde_json::from_slice(&message).map_err(invalid)?).await?)
+            // A read of the feed waits without a limit.
+            let answering = server.objects.recovery(serde_json::from_slice(&message).map_err(invalid)?);
+            let closing = || Error::Unavailable("the connection is closing".into());
+            serde_json::to_vec(&leaving.run_until_cancelled(answering).await.ok_or_else(closing)??)
         }
         (holds::OPERATION, _) => {
             serde_json::to_vec(&server.objects.holds(serde_json::from_slice(&message).map_err(invalid)?).await?)

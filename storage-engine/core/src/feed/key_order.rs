@@ -1,4 +1,4 @@
-//! Delivers the changes of each key in commit order, for change feed readers that require it.
+//! Delivers the changes of each key in commit order, for readers of the drives' logs outside the store.
 //!
 //! A drive that was offline has a gap in its log, so a page from its log can reach further than the pages from other
 //! drives. A newer change of a key could then be delivered before an older one. However, a change that starts after

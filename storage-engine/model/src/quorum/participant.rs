@@ -1,6 +1,6 @@
 //! The acceptor side of the commit protocol (rules 1 to 9): how one drive answers a request, based only on its own
 //! state.
-use crate::record::{BucketId, EncodedRecord, Record};
+use crate::record::{BucketId, EncodedRecord, Record, reading};
 use crate::version::{Ballot, Guards, Order, Purges, Stamp, Version, VersionId, merge};
 use bytes::Bytes;
 use std::cmp::Ordering;
@@ -254,7 +254,9 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
                 // The version waits for a consumer already: it keeps its age, and its trace if the change has none.
                 let since = view.pending_since(version.id);
                 record.pending_since = since.map_or(*pending_since, |since| since.min(*pending_since));
-                record.traceparent = record.traceparent.or_else(|| view.traceparent(version.id));
+                if let (at, None) = reading::split(traceparent.as_deref()) {
+                    record.traceparent = reading::add(at, view.traceparent(version.id).as_deref());
+                }
             }
             join(view, record)
         }
@@ -422,7 +424,11 @@ fn joined(view: &KeyView, record: &EncodedRecord) -> EncodedRecord {
     // The sender's flag says nothing about the components that are joined here.
     let mut joined = record.settled.then(|| Record { settled: false, ..(**record).clone() });
     for held in view.records.iter().filter(|r| r.id() == id && !id.is_null()) {
-        merge::join(&mut joined.get_or_insert_with(|| (**record).clone()).version, &later_components(&held.version));
+        let joined = joined.get_or_insert_with(|| (**record).clone());
+        if merge::join(&mut joined.version, &later_components(&held.version)).changed {
+            let (at, _) = reading::split(held.traceparent.as_deref());
+            joined.traceparent = reading::add(at, joined.traceparent.as_deref());
+        }
     }
     joined.map_or_else(|| record.clone(), EncodedRecord::from)
 }

@@ -10,12 +10,14 @@ use super::lifecycle::clean_passes;
 use crate::Error;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;
+use crate::metadata::feed::unsent::MEMORY_BYTES_MAX;
 use crate::metadata::leftovers::{Leftover, Leftovers};
 use crate::metadata::quotas::Quotas;
 use crate::metadata::system::SystemObjects;
 use crate::pool::{SetId, Sets};
 use crate::request::replica::pieces::{clean_applied, clean_pieces};
 use crate::set::ErasureSet;
+use futures::FutureExt;
 use shards::ShardCollector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +30,8 @@ use uploads::UploadCleaner;
 
 /// How often what was left behind is deleted.
 const CLEAN_EVERY: Duration = Duration::from_secs(60);
+/// How often before-images are freed, which limits how far they can exceed their budget.
+const FREE_SENT_EVERY: Duration = Duration::from_secs(5);
 /// How often all uploads are searched for what a process left behind that was killed.
 const SEARCH_EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// How long bytes stay after the last version stopped to need them: who found the version before that may still begin to read.
@@ -82,9 +86,16 @@ impl Collector {
                 worker.try_pass(CLEANUP_FAILED, self.clean()).await;
             }
         };
+        let images = async {
+            loop {
+                sleep(FREE_SENT_EVERY).await;
+                // The cleanup reports a failure that lasts.
+                drop(self.feed.free_sent(MEMORY_BYTES_MAX).boxed().await);
+            }
+        };
         tokio::select! {
             () = stop.cancelled() => {}
-            _ = async { tokio::join!(drives, rest) } => {}
+            _ = async { tokio::join!(drives, rest, images) } => {}
         }
     }
 
@@ -117,7 +128,7 @@ impl Collector {
             self.feed.clean_consumers().await?;
             *self.searched.lock() = Some(Instant::now());
         }
-        Ok(())
+        self.feed.free_sent(MEMORY_BYTES_MAX).boxed().await
     }
 
     fn uploads(&self) -> UploadCleaner<'_> {

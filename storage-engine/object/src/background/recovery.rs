@@ -11,6 +11,7 @@ use crate::metadata::bucket::document::DocumentKind;
 use crate::metadata::bucket::kept::Kept;
 use crate::metadata::bucket::quota::Usage;
 use crate::metadata::bucket::state::{DAY_MILLIS, Sharing, StoredBucket};
+use crate::metadata::feed::unsent::is_unsent;
 use crate::metadata::system::document::is_race;
 use crate::pool::Sets;
 use crate::request::read::history::{PAGE_MAX, live_records};
@@ -173,15 +174,18 @@ impl Windows {
     async fn continue_pass(&self, name: &str, mut pass: Pass, turn: Duration) -> Result<Pass, Error> {
         let (now, begun) = (self.sets.clock.now_millis(), Instant::now());
         if pass.next.is_none() {
-            if now.abs_diff(pass.begun_millis) < PASS_EVERY_MILLIS {
+            let has_sent = self.buckets.current(name).await?.is_some_and(|it| self.writer.feed.take_sent(it.bucket.id));
+            if !has_sent && now.abs_diff(pass.begun_millis) < PASS_EVERY_MILLIS {
                 return Ok(pass);
             }
             pass = Pass { begun_millis: now, ..Pass::default() };
         }
+        let notes = self.writer.feed.notes().await?;
         loop {
             let is_due = |kept: &Kept| {
-                pass.needed.extend((kept.until_millis > now).then(|| kept.bucket()));
-                kept.until_millis <= now
+                let is_needed = kept.until_millis > now || is_unsent(notes, kept);
+                pass.needed.extend(is_needed.then(|| kept.bucket()));
+                !is_needed
             };
             let (records, next) = self.select(name, pass.next.take(), is_due).await?;
             self.free_all(&records).await?;

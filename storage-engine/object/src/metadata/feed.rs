@@ -7,6 +7,8 @@ mod delivery;
 mod end;
 pub(crate) mod floors;
 mod follow;
+pub mod ordered;
+pub(crate) mod unsent;
 
 use super::bucket::Buckets;
 use super::system::SystemObjects;
@@ -27,11 +29,12 @@ pub struct Feed {
     /// The cache of replication destinations and consumer progress.
     deliveries: DeliveryCache,
     activity: activity::Served,
+    unsent: unsent::Unsent,
 }
 
 impl Feed {
     pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
-        let (turn, rewinds, deliveries, activity) = Default::default();
-        Feed { sets, system, buckets, turn, rewinds, deliveries, activity }
+        let (turn, rewinds, deliveries, activity, unsent) = Default::default();
+        Feed { sets, system, buckets, turn, rewinds, deliveries, activity, unsent }
     }
 }

@@ -8,10 +8,10 @@ use futures::future::BoxFuture;
 use storage_model::version::VersionId;
 
 impl Objects {
-    /// Executes an administrator's request about recoverable data.
+    /// Executes a request about recoverable data or the ordered change feed.
     #[doc(hidden)]
     pub fn recovery(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
-        let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, .. } = &*self.0;
+        let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*self.0;
         Box::pin(async move {
             Ok(match request {
                 Request::History(query) => Response::History(reader.history(&query).await?),
@@ -22,6 +22,12 @@ impl Objects {
                 Request::Usage => Response::Usage(windows.usage().await?),
                 Request::Revive { bucket, incarnation, as_of_millis } => {
                     windows.revive(&bucket, &incarnation, as_of_millis).await.map(Response::Revive)?
+                }
+                Request::SetOrder { bucket, consumer, setting } => {
+                    Response::SetOrder(feed.set_order(&bucket, &consumer, setting).await?.bits())
+                }
+                Request::Changes { bucket, consumer, cursor, limit } => {
+                    Response::Changes(feed.ordered_changes(&bucket, &consumer, cursor.as_ref(), limit).await?)
                 }
                 Request::Free(request) => Response::Free(windows.free(request).await?),
                 Request::Erase(request) => {

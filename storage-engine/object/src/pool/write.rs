@@ -11,13 +11,13 @@ use crate::set::blob::BlobSet;
 use std::sync::Arc;
 use storage_drive::Lsn;
 use storage_model::quorum::participant::later_components;
-use storage_model::record::{Blob, BucketId, MOVED, Record};
+use storage_model::record::{Blob, BucketId, Record, reading};
 use storage_model::version::{Version, VersionId, merge};
 
 impl Sets {
     /// Commits a record, as `ErasureSet::write` does. Data in a pool that is full or draining is first copied to another one.
     pub(crate) async fn write(&self, mut draft: RecordDraft<'_>) -> Result<Record, Error> {
-        draft.traceparent.take_if(|traceparent| traceparent == MOVED);
+        draft.traceparent.take_if(|traceparent| reading::is_reserved(traceparent));
         let view = self.ready().await?;
         match view.only.as_ref().filter(|set| draft.data.is_in(set.id)) {
             Some(set) => set.write_beside(&draft, &Elsewhere::default()).await,
@@ -28,7 +28,7 @@ impl Sets {
     /// Commits a record whose test requires that the record with the same data is unchanged. The data may therefore stay in a
     /// pool that is draining: the drain has not come past it yet. The same holds for a kept record.
     pub(crate) async fn rewrite(&self, mut draft: RecordDraft<'_>) -> Result<Record, Error> {
-        draft.traceparent.take_if(|traceparent| traceparent == MOVED);
+        draft.traceparent.take_if(|traceparent| reading::is_reserved(traceparent));
         Box::pin(self.write_to_pools(&*self.ready().await?, draft, true)).await
     }
 
@@ -139,7 +139,8 @@ impl Sets {
                 (home.map_or_else(|| view.choose(KeyHash::of(at.key), &[], 0), |(set, _)| set), Some(locked))
             }
         };
-        let (passed, traceparent) = (passed(&set), traceparent.filter(|traceparent| traceparent != MOVED));
+        let (passed, traceparent) =
+            (passed(&set), traceparent.filter(|traceparent| !reading::is_reserved(traceparent)));
         Ok((set.join_traced(bucket, version, |slot| passed[slot], traceparent).await?, set.drives.len()))
     }
 

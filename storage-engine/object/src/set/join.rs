@@ -6,8 +6,8 @@ use storage_drive::Lsn;
 use storage_drive::planted::{self, Planted};
 use storage_model::quorum::participant::DriveOp;
 use storage_model::quorum::writer::TallyState;
-use storage_model::record::BucketId;
-use storage_model::version::Version;
+use storage_model::record::{BucketId, reading};
+use storage_model::version::{Hlc, Version};
 
 impl ErasureSet {
     /// Merges only the given tag, Object Lock and delete changes into a version. Once a write quorum has them, the
@@ -34,6 +34,7 @@ impl ErasureSet {
         debug_assert!(!version.id.is_null(), "a null version has no later components");
         self.check_writable()?;
         let pending_since = self.clock.now_millis();
+        let traceparent = reading::add(self.clock.tick(Hlc::ZERO), traceparent.as_deref());
         version.birth = None;
         let watch = self.misses.watch();
         self.changed.note(bucket, &version.key, version.id);

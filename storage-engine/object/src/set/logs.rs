@@ -12,10 +12,12 @@ use storage_core::feed::backlog::QuietSpans;
 use storage_core::feed::cursor::{DriveLog, Position, SetLogs};
 use storage_core::feed::merge::{Decisions, DriveTail, UndecidedChange};
 use storage_core::feed::sightings::Sightings;
-use storage_drive::Lsn;
 use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::{Logged, Lsn};
 use storage_model::quorum::reader::AttemptFate;
 use storage_model::record::{BucketId, EncodedRecord};
+use storage_model::version::Version;
+use uuid::Uuid;
 
 /// Attempts resolved at the same time.
 const RESOLVES_AT_ONCE: usize = 16;
@@ -168,6 +170,22 @@ impl ErasureSet {
             Some(err) if is_stalled && decided.is_empty() => Err(err),
             _ => Ok(decided),
         }
+    }
+
+    /// Returns the log entries that show exactly this state of a version, each with the incarnation of its drive.
+    pub(crate) async fn entries_of(&self, bucket: BucketId, version: &Version) -> Result<Vec<(Uuid, Logged)>, Error> {
+        let mut replies = Replies::new(&self.drives, self.quorum.write());
+        for drive in &self.drives {
+            replies.push(drive.slot(), async move {
+                (drive.slot(), drive.last_change(bucket, &version.key, version.id).await)
+            });
+        }
+        let answers = replies.all().await;
+        if answers.iter().filter(|(_, answer)| answer.is_ok()).count() < self.quorum.read() {
+            return Err(Error::Unavailable("too few drives answered to find a version in the change feed".into()));
+        }
+        let found = answers.into_iter().filter_map(|(slot, it)| Some((self.drives[slot].incarnation()?, it.ok()??)));
+        Ok(found.filter(|(_, logged)| logged.record.version == *version).collect())
     }
 
     /// Returns the position at the current end of all logs.

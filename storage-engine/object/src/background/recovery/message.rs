@@ -1,6 +1,9 @@
-//! The requests of the private API about recoverable data, and their responses. Times are Unix milliseconds.
+//! The requests of the private API about recoverable data and the ordered change feed, and their responses.
+//! Times are Unix milliseconds.
 use super::{Entry, HistoryPage, HistoryQuery, Position};
+use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use serde::{Deserialize, Serialize};
+use storage_core::feed::Cursor;
 
 /// The name of a [`Request`] in the private API.
 pub const OPERATION: &str = "recovery";
@@ -16,6 +19,8 @@ pub enum Request {
     Revive { bucket: String, incarnation: String, as_of_millis: u64 },
     Free(Free),
     Erase(Erase),
+    SetOrder { bucket: String, consumer: String, setting: Setting },
+    Changes { bucket: String, consumer: String, cursor: Option<Cursor>, limit: usize },
 }
 
 /// The response to the [`Request`] of the same name.
@@ -30,6 +35,9 @@ pub enum Response {
     Revive(()),
     Free(Freed),
     Erase(Erased),
+    /// The bits of [`OrderedBatch::ordered_from`].
+    SetOrder(u64),
+    Changes(OrderedBatch),
 }
 
 /// What is kept for a bucket name. Delete markers are not counted.

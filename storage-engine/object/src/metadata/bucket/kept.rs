@@ -92,18 +92,18 @@ pub(crate) fn kept_ids(source: VersionId) -> impl Iterator<Item = VersionId> {
     })
 }
 
-mod in_base64 {
+pub(crate) mod in_base64 {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     use serde::de::Error as _;
     use serde::{Deserialize, Deserializer, Serializer};
     use storage_model::version::Version;
 
-    pub(super) fn serialize<S: Serializer>(version: &Version, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(version: &Version, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&STANDARD.encode(version.to_bytes()))
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Version, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Version, D::Error> {
         let bytes = STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)?;
         Version::from_bytes(&bytes).map_err(D::Error::custom)
     }

@@ -6,14 +6,15 @@
 use super::Feed;
 use super::end::Resumed;
 use super::follow::Follower;
-use crate::{Bucket, Error};
-use futures::future::{select_all, try_join_all};
+use super::ordered::Cut;
+use super::unsent::notes::Places;
+use crate::Error;
+use futures::future::{FutureExt, select_all, try_join_all};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_core::feed::sets::StoreCursor;
 use storage_core::feed::{Cursor, FeedBatch, FeedEvent};
 use storage_model::record::BucketId;
-use storage_model::version::Hlc;
 use tokio::time::Instant;
 
 /// Most changes in a batch; with records of a few KiB that is some MiB.
@@ -38,7 +39,7 @@ impl Feed {
     /// duplicates or aborted. Even then, use the batch's new cursor: with the old one, the reader would appear to have
     /// a backlog.
     pub async fn changes(&self, name: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
-        self.read_changes(name, cursor, limit, false).await
+        Ok(self.read_changes(name, cursor, limit, false).await?.0)
     }
 
     /// Returns up to `limit` changes of a bucket after `cursor`, with the changes of each key in commit order. In all
@@ -49,19 +50,22 @@ impl Feed {
         cursor: Option<&Cursor>,
         limit: usize,
     ) -> Result<FeedBatch, Error> {
-        self.read_changes(name, cursor, limit, true).await
+        let (mut batch, _) = self.read_changes(name, cursor, limit, true).await?;
+        batch.events.sort_by_cached_key(|event| event.version.max_hlc());
+        Ok(batch)
     }
 
-    async fn read_changes(
+    pub(super) async fn read_changes(
         &self,
         name: &str,
         cursor: Option<&Cursor>,
         limit: usize,
         in_order: bool,
-    ) -> Result<FeedBatch, Error> {
+    ) -> Result<(FeedBatch, Reader), Error> {
         let mut buckets = self.buckets.changes();
-        let Bucket { id: bucket, packed_through, .. } = self.buckets.bucket_to_read(name).await?;
-        if cursor.is_none() && packed_through.is_some() {
+        let stored = self.buckets.bucket_to_read(name).await?;
+        let bucket = stored.id;
+        if cursor.is_none() && stored.packed_through.is_some() {
             return Err(Error::Expired);
         }
         let batch = |events, reader: &Reader| FeedBatch {
@@ -76,7 +80,14 @@ impl Feed {
         let mut report_at: Option<Instant> = None;
         loop {
             let was_first = reader.rest.first_rounds;
-            let events = self.next_events(&mut reader, limit, asks_all, in_order).await?;
+            let events = if in_order {
+                self.next_in_order(&stored, &mut reader, limit, asks_all).boxed().await?
+            } else {
+                self.next_events(&mut reader, limit, asks_all).await?
+            };
+            if was_first > 0 && reader.sets.iter().all(Follower::is_at_end) {
+                reader.rest.first_rounds = if reader.spans_pools { was_first - 1 } else { 0 };
+            }
             if pools.has_changed().unwrap_or(false) {
                 // A pool that was not read may have older changes, or versions that have moved there.
                 pools.mark_unchanged();
@@ -85,19 +96,17 @@ impl Feed {
             }
             let ends_round = reader.spans_pools && reader.rest.first_rounds < was_first;
             if !events.is_empty() || (ends_round && reader.rest.first_rounds == 0) {
-                return Ok(batch(events, &reader));
+                return Ok((batch(events, &reader), reader));
             }
             if report_at.is_none() && reader.sets.iter().any(Follower::has_advanced) {
                 report_at = Some(Instant::now() + REPORT_DELAY);
             }
             let until_report = report_at.map(|at| at.saturating_duration_since(Instant::now()));
             if until_report.is_some_and(|left| left.is_zero()) {
-                return Ok(batch(Vec::new(), &reader));
+                return Ok((batch(Vec::new(), &reader), reader));
             }
             let undecided = reader.sets.iter_mut().filter_map(Follower::patience).min();
-            // After a full page there may be more entries, which will not cause another notification.
-            let has_more = ends_round || reader.sets.iter().any(|set| set.entries() >= limit);
-            asks_all = if has_more && undecided.is_none() {
+            asks_all = if (ends_round || reader.has_more) && undecided.is_none() {
                 false
             } else {
                 let moving = wait_for_change(&mut reader.sets, undecided.or(until_report).unwrap_or(RECHECK));
@@ -121,46 +130,29 @@ impl Feed {
         }
     }
 
-    async fn reader(&self, bucket: BucketId, cursor: Option<&Cursor>) -> Result<Reader, Error> {
+    pub(super) async fn reader(&self, bucket: BucketId, cursor: Option<&Cursor>) -> Result<Reader, Error> {
         let Resumed { positions, rest } = Resumed::new(&*self.sets.ready().await?, cursor)?;
         let mut sets: Vec<_> = positions.into_iter().map(|(set, at)| Follower::new(set, bucket, at)).collect();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % sets.len();
         sets.rotate_left(turn);
         let spans_pools = !rest.retired.is_empty() || sets.iter().any(|it| it.set.id.pool != sets[0].set.id.pool);
-        Ok(Reader { sets, rest, spans_pools })
+        Ok(Reader { sets, rest, spans_pools, has_more: false, cuts: Vec::new(), has_read_copies: false })
     }
 
     /// Reads a page of every log, and advances the reader past the events that it returns.
-    async fn next_events(
-        &self,
-        reader: &mut Reader,
-        limit: usize,
-        asks_all: bool,
-        in_order: bool,
-    ) -> Result<Vec<FeedEvent>, Error> {
-        let Reader { sets, rest, spans_pools } = reader;
-        let read_at = if in_order { self.sets.clock.tick(Hlc::ZERO) } else { Hlc::ZERO };
+    async fn next_events(&self, reader: &mut Reader, limit: usize, asks_all: bool) -> Result<Vec<FeedEvent>, Error> {
+        let Reader { sets, rest, has_more, .. } = reader;
         try_join_all(sets.iter_mut().map(|set| set.read(limit, asks_all)).collect::<Vec<_>>()).await?;
         let (mut room, mut busy) = (limit, sets.iter().filter(|set| set.entries() > 0).count());
         for set in sets.iter_mut() {
-            // Pages of the logs have a limit as well. It must not be the younger changes that are shown first.
-            let most = if in_order { usize::MAX } else { room.div_ceil(busy.max(1)) };
-            room = room.saturating_sub(set.select(most).await?);
+            room = room.saturating_sub(set.select(room.div_ceil(busy.max(1)), false).await?);
             busy -= usize::from(set.entries() > 0);
-        }
-        if in_order {
-            let through = sets.iter_mut().map(|set| set.keep_order(read_at, &self.system.origin)).min();
-            if let Some(through) = through.filter(|_| *spans_pools) {
-                sets.iter_mut().for_each(|set| set.keep_until(through, &self.system.origin));
-            }
         }
         let mut events: Vec<_> = sets.iter_mut().flat_map(|set| set.advance(rest.first_rounds > 0)).collect();
         if sets.len() > 1 {
             events.sort_by_cached_key(|event| event.version.max_hlc());
         }
-        if rest.first_rounds > 0 && sets.iter().all(Follower::is_at_end) {
-            rest.first_rounds = if *spans_pools { rest.first_rounds - 1 } else { 0 };
-        }
+        *has_more = sets.iter().any(|set| set.entries() >= limit);
         Ok(events)
     }
 
@@ -173,15 +165,25 @@ impl Feed {
 }
 
 /// A reader's place in all erasure sets.
-struct Reader {
-    sets: Vec<Follower>,
+pub(super) struct Reader {
+    pub(super) sets: Vec<Follower>,
     /// The cursor's other fields.
-    rest: StoreCursor,
+    pub(super) rest: StoreCursor,
     /// Whether the changes of one key can be in several sets.
     spans_pools: bool,
+    /// Whether the last read may have left entries, which will not cause another notification.
+    pub(super) has_more: bool,
+    /// Where the events of the last ordered read may be divided.
+    pub(super) cuts: Vec<Cut>,
+    /// Whether such a read had to use a rebuilt log.
+    pub(super) has_read_copies: bool,
 }
 
 impl Reader {
+    pub(super) fn places(&self) -> Places {
+        self.sets.iter().flat_map(|set| set.position.places()).collect()
+    }
+
     fn cursor(&self) -> Cursor {
         let sets = self.sets.iter().map(|follower| (follower.set.id, follower.position.to_cursor())).collect();
         StoreCursor { sets, ..self.rest.clone() }.to_cursor()

@@ -213,6 +213,7 @@ impl Feed {
     /// Removes a change feed consumer, which releases the data retained for it. It succeeds if the consumer is unknown.
     pub async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
         let id = self.buckets.bucket_to_read(bucket).await?.id;
+        Box::pin(self.end_order(&format!("{}{consumer}", prefix(id)))).await?;
         self.change_consumer(id, consumer, &|_| Ok(None)).await.map(|_| ())
     }
 
@@ -227,6 +228,7 @@ impl Feed {
         let kept: BTreeSet<String> = self.buckets.list().await?.into_iter().map(|bucket| prefix(bucket.id)).collect();
         for SystemDocument { key, order, .. } in documents {
             if key.get(..prefix(BucketId::SYSTEM).len()).is_none_or(|prefix| !kept.contains(prefix)) {
+                Box::pin(self.end_order(&key)).await?;
                 match self.system.swap_document(&key, Some(&order), None).await {
                     Err(err) if !is_race(&err) => return Err(err),
                     _ => {}

@@ -1,5 +1,6 @@
 //! [`Floors`]: how far the consumers of a bucket have durably processed its change feed, and which versions they have.
 use super::Feed;
+use super::unsent::notes::Places;
 use crate::Error;
 use crate::set::ErasureSet;
 use futures::StreamExt;
@@ -62,6 +63,12 @@ impl Floors {
         let floors = self.consumers.iter().map(|(_, floor)| floor.get(&set.id));
         let lacking: Vec<_> = floors.filter(|at| !at.is_some_and(|at| sightings.is_past(bucket, held, at))).collect();
         (0..set.drives.len()).map(|slot| lowest(lacking.iter().copied(), slot)).collect()
+    }
+
+    /// Returns the floor of one consumer.
+    pub(super) fn places_of(&self, consumer: &str) -> Places {
+        let floors = self.consumers.iter().filter(|(name, _)| name == consumer);
+        floors.flat_map(|(_, floor)| floor.values()).flat_map(Position::places).collect()
     }
 
     /// Returns the LSN up to which all consumers have processed a drive's log, or [`Lsn::MAX`] if there are none.

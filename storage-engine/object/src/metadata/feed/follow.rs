@@ -1,4 +1,6 @@
 //! [`Follower`]: one reader's place in the logs of one erasure set, during one request for changes.
+use super::ordered::page::{Page, Verdicts};
+use super::unsent::notes::{Notes, Places};
 use crate::Error;
 use crate::set::ErasureSet;
 use std::collections::BTreeSet;
@@ -6,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::feed::FeedEvent;
 use storage_core::feed::cursor::Position;
-use storage_core::feed::key_order::{self, Reach};
 use storage_core::feed::merge::{Decisions, DriveTail, MergedFeed, UndecidedChange, merge};
 use storage_drive::Lsn;
 use storage_model::record::{BucketId, EncodedRecord, MOVED, Record};
-use storage_model::version::{Hlc, Origin, Version};
+use storage_model::version::Version;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -63,12 +64,14 @@ impl Follower {
     }
 
     /// Selects up to `most` changes from the pages, resolving those that are overdue, and returns how many.
-    pub(super) async fn select(&mut self, most: usize) -> Result<usize, Error> {
+    /// With `in_order`, one that cannot be resolved holds back all others, so it is an error once the reader has waited for it.
+    pub(super) async fn select(&mut self, most: usize, in_order: bool) -> Result<usize, Error> {
         self.merge(most, &Decisions::new());
         let is_overdue = self.waits_since.is_some_and(|since| since.elapsed() >= GRACE);
         let overdue = overdue(&self.merged.undecided, is_overdue, self.set.clock.now_millis());
         if !overdue.is_empty() {
-            let decided = self.set.decide(self.bucket, overdue, self.merged.settled.is_empty()).await?;
+            let is_stalled = if in_order { is_overdue } else { self.merged.settled.is_empty() };
+            let decided = self.set.decide(self.bucket, overdue, is_stalled).await?;
             self.merge(most, &decided);
         }
         Ok(self.merged.settled.len())
@@ -83,19 +86,28 @@ impl Follower {
         }
     }
 
-    /// Holds back the changes that could overtake an older one in this set. Returns the time before which all are selected.
-    pub(super) fn keep_order(&mut self, read_at: Hlc, origin: &Origin) -> Hlc {
-        let Follower { position, heads, tails, merged, .. } = self;
-        let has_no_tail = |slot: &usize| position.reads(*slot) && tails.iter().all(|tail| tail.slot != *slot);
-        let silent = (0..heads.len()).filter(|slot| heads[*slot] <= position.place(*slot)).filter(has_no_tail).count();
-        let reach = Reach { heads, read_at, silent, read_quorum: self.set.quorum.read(), origin };
-        key_order::keep(merged, tails, &reach);
-        reach.through(tails, &merged.places.iter().copied().collect())
+    /// Returns the drives whose logs were read, or had nothing new.
+    pub(super) fn answered(&self) -> impl Iterator<Item = Uuid> {
+        let is_silent = move |slot: usize| self.position.reads(slot) && self.heads[slot] <= self.position.place(slot);
+        let has_answered = move |slot: usize| is_silent(slot) || self.tails.iter().any(|tail| tail.slot == slot);
+        self.position.incarnations().enumerate().filter(move |(slot, _)| has_answered(*slot)).map(|(_, drive)| drive)
     }
 
-    /// Holds back the changes after a time, because another set may still have older ones.
-    pub(super) fn keep_until(&mut self, through: Hlc, origin: &Origin) {
-        key_order::hold_back(&mut self.merged, &self.tails, through, origin);
+    /// Returns the pages that were read, with the entries that have been replaced in them.
+    pub(super) fn pages(&self, notes: &Notes, length: usize) -> Vec<Page> {
+        let verdicts = Verdicts::new(&self.merged);
+        let by_slot = self.position.places();
+        let places: Places = by_slot.iter().copied().collect();
+        let page = |tail: &DriveTail| {
+            Page::new(tail, self.heads[tail.slot], &verdicts, notes.replaced(by_slot[tail.slot].0, &places), length)
+        };
+        self.tails.iter().map(page).collect()
+    }
+
+    /// Whether the reader depends on what a rebuild has copied into a log, which is in no order.
+    pub(super) fn reads_copies(&self) -> bool {
+        let mut read = self.set.drives.iter().filter(|drive| self.position.reads(drive.slot()));
+        read.any(|drive| drive.standing().filled.is_some_and(|it| self.position.place(drive.slot()) < it.head))
     }
 
     /// Moves past the selected changes, and returns their events.

@@ -15,12 +15,15 @@ use storage_model::version::{Hlc, Stamp, Version, VersionId};
 const SUCCESSORS_MAX: usize = 4;
 
 impl VersionWriter {
-    /// Keeps a version that `purge` is about to delete, if the bucket has a recovery window.
+    /// Keeps a version that `purge` is about to delete, if the bucket has a recovery window or an ordered link lacks it.
     pub(crate) async fn keep(&self, bucket: &Bucket, version: &Version, purge: &Stamp) -> Result<(), Error> {
-        let Some(window) = self.buckets.recovery_window(&bucket.name).await? else { return Ok(()) };
+        let window = self.buckets.recovery_window(&bucket.name).await?;
+        if window.is_none() && !self.before_change(bucket.id, &version.key, version.id, true).await?.1 {
+            return Ok(());
+        }
         let _turn = self.buckets.shadows.keys.take(&version.key).await;
         let held = self.sets.read_one(bucket.id, &version.key, version.id).await?.map(|(record, _)| record);
-        let start = window.start_millis(self.sets.clock.now_millis());
+        let start = window.map_or(u64::MAX, |window| window.start_millis(self.sets.clock.now_millis()));
         // A lifecycle rule dates its purge with the time at which it was due, but the version was visible until now.
         let removed = Some(purge.hlc).filter(|_| !purge.origin.is_lifecycle());
         match held.filter(|record| record.version.birth.is_some()) {
@@ -33,17 +36,18 @@ impl VersionWriter {
         }
     }
 
-    /// Commits a null version, and keeps the one that it replaces if the bucket has a recovery window. `dated` is the date of
-    /// a replica.
+    /// Commits a null version, and keeps the one that it replaces as [`Self::keep`] does. `dated` is the date of a replica.
     pub(crate) async fn write_null(
         &self,
         bucket: &Bucket,
         draft: RecordDraft<'_>,
         dated: Option<Hlc>,
     ) -> Result<Record, Error> {
-        let Some(window) = self.buckets.recovery_window(&bucket.name).await? else {
+        let window = self.buckets.recovery_window(&bucket.name).await?;
+        let (_version, is_unsent) = self.before_change(bucket.id, draft.key, VersionId::NULL, window.is_none()).await?;
+        if window.is_none() && !is_unsent {
             return self.sets.write(draft).await;
-        };
+        }
         // The lock covers the write too, or a concurrent one could be replaced without having been kept.
         let _turn = self.buckets.shadows.keys.take(draft.key).await;
         let Some(null) = self.null_record(bucket, draft.key).await?.filter(|null| null.version.is_live()) else {
@@ -64,7 +68,8 @@ impl VersionWriter {
     }
 
     /// Whether this store has had a newer version for the whole window. Such a version has been recoverable for long enough.
-    async fn is_hidden_throughout(&self, record: &Record, window: RecoveryWindow) -> Result<bool, Error> {
+    async fn is_hidden_throughout(&self, record: &Record, window: Option<RecoveryWindow>) -> Result<bool, Error> {
+        let Some(window) = window else { return Ok(false) };
         let start = Hlc::from_millis(self.sets.clock.now_millis().saturating_sub(window.millis()));
         let page = self.sets.older_versions(record.bucket, record.key(), Some(start), SUCCESSORS_MAX).await?;
         Ok(page.records.iter().any(|it| it.version.is_live() && it.ballot <= start && order(it) > order(record)))
@@ -74,7 +79,7 @@ impl VersionWriter {
     async fn write_kept(
         &self,
         bucket: &Bucket,
-        window: RecoveryWindow,
+        window: Option<RecoveryWindow>,
         version: &Version,
         record: Option<&Record>,
         removed: Option<Hlc>,
@@ -89,8 +94,9 @@ impl VersionWriter {
             has_data: record.is_some() || birth.size_bytes == 0,
             ..Entry::live(version.clone())
         };
-        let mut kept =
-            Kept { entry, bucket: bucket.id.0.as_u128(), since_millis: now, until_millis: now + window.millis() };
+        // Without a window, only the before-image keeps the record.
+        let until_millis = window.map_or(0, |window| now + window.millis());
+        let mut kept = Kept { entry, bucket: bucket.id.0.as_u128(), since_millis: now, until_millis };
         for id in kept_ids(kept.entry.source_id()) {
             let Some((held, _)) = self.sets.read_one(shadow, key, id).await? else {
                 let make = |_, _, _| kept.to_version(id, birth);

@@ -1,0 +1,180 @@
+//! The ordered change feed: a change that was acknowledged before another began is delivered first.
+//!
+//! Every log entry has a reading of the store's clock, taken after its request began and before it was logged. What was
+//! acknowledged before that reading precedes the entry on a write quorum of drives. So if every log is read up to its first
+//! entry after a time, nothing that was acknowledged before that time is missing. `unsent.rs` supplies the entries that later
+//! changes have replaced. See `docs/design/ordered-replication.md`.
+pub(super) mod page;
+
+use super::Feed;
+use super::changes::Reader;
+use super::follow::Follower;
+use super::unsent::notes::Notes;
+use crate::metadata::bucket::kept::in_base64;
+use crate::{Bucket, Error};
+use futures::future::try_join_all;
+use page::{Entry, Page, State, before};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use storage_core::feed::{Cursor, FeedBatch, FeedEvent};
+use storage_model::record::reading;
+use storage_model::version::{Hlc, Version};
+
+/// Changes in their true order. A version can occur several times, in successive states.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(from = "Encoded", into = "Encoded")]
+pub struct OrderedBatch {
+    pub batch: FeedBatch,
+    /// Where the events may be divided, in ascending order. The last cut is at their end.
+    pub cuts: Vec<Cut>,
+    /// States from before this reading may be missing, so a replica is only consistent once a cut has reached it.
+    pub ordered_from: Hlc,
+}
+
+/// A prefix of a batch that a peer may show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cut {
+    /// The length of the prefix.
+    pub events: usize,
+    /// With the earlier batches, it has everything that was acknowledged before this reading. A batch that only repeats
+    /// changes can have a lower reading than its predecessor.
+    pub through: Hlc,
+}
+
+/// Whether the store keeps unsent states for a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Setting {
+    Unordered,
+    Ordered,
+    /// Like `Ordered`, and moves [`OrderedBatch::ordered_from`] to the present.
+    Restarted,
+}
+
+/// The encoding of an [`OrderedBatch`] in the private API.
+#[derive(Serialize, Deserialize)]
+struct Encoded {
+    bucket: String,
+    cursor: Cursor,
+    events: Vec<EncodedEvent>,
+    cuts: Vec<(usize, u64)>,
+    ordered_from: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EncodedEvent(#[serde(with = "in_base64")] Version, u64, Option<String>);
+
+impl From<OrderedBatch> for Encoded {
+    fn from(ordered: OrderedBatch) -> Self {
+        let FeedBatch { events, cursor, bucket } = ordered.batch;
+        let events = events.into_iter().map(|it| EncodedEvent(it.version, it.pending_since, it.traceparent)).collect();
+        let cuts = ordered.cuts.iter().map(|cut| (cut.events, cut.through.bits())).collect();
+        Encoded { bucket, cursor, events, cuts, ordered_from: ordered.ordered_from.bits() }
+    }
+}
+
+impl From<Encoded> for OrderedBatch {
+    fn from(Encoded { bucket, cursor, events, cuts, ordered_from }: Encoded) -> Self {
+        let event = |it: EncodedEvent| FeedEvent { version: it.0, pending_since: it.1, traceparent: it.2 };
+        let batch = FeedBatch { events: events.into_iter().map(event).collect(), cursor, bucket };
+        let cuts = cuts.into_iter().map(|(events, bits)| Cut { events, through: Hlc::from_bits(bits) }).collect();
+        OrderedBatch { batch, cuts, ordered_from: Hlc::from_bits(ordered_from) }
+    }
+}
+
+impl Feed {
+    /// Returns about `limit` changes in their true order, or more if they cannot be cut earlier. It waits and fails like
+    /// [`Feed::changes`].
+    pub(crate) async fn ordered_changes(
+        &self,
+        bucket: &str,
+        consumer: &str,
+        cursor: Option<&Cursor>,
+        limit: usize,
+    ) -> Result<OrderedBatch, Error> {
+        let (batch, reader) = self.read_changes(bucket, cursor, limit, true).await?;
+        // This comes last, because the budget may have run out during the read.
+        let setting = if reader.has_read_copies { Setting::Restarted } else { Setting::Ordered };
+        Ok(OrderedBatch { batch, cuts: reader.cuts, ordered_from: self.set_order(bucket, consumer, setting).await? })
+    }
+
+    /// Advances the reader to the last time that a page of every log covers, and returns the changes until then.
+    pub(super) async fn next_in_order(
+        &self,
+        bucket: &Bucket,
+        reader: &mut Reader,
+        limit: usize,
+        asks_all: bool,
+    ) -> Result<Vec<FeedEvent>, Error> {
+        let read_at = self.sets.clock.tick(Hlc::ZERO);
+        // A batch from another site that began before this reading has its note once it is visible.
+        drop(self.buckets.batches.listing(bucket, "").await?);
+        reader.has_read_copies |= reader.sets.iter().any(Follower::reads_copies);
+        let mut length = limit.div_ceil(reader.sets.len());
+        loop {
+            try_join_all(reader.sets.iter_mut().map(|set| set.read(length, asks_all)).collect::<Vec<_>>()).await?;
+            for set in &mut reader.sets {
+                set.select(usize::MAX, true).await?;
+            }
+            // The notes are read after the logs, and written before an entry is replaced. So one of them has each state.
+            let cut = |notes: &mut Notes| reader.cut(notes, length, read_at);
+            if let Some(events) = self.with_notes(bucket.id, cut).await? {
+                return Ok(events);
+            }
+            length = length.saturating_mul(2);
+        }
+    }
+}
+
+impl Reader {
+    /// Consumes the pages as far as the order is certain. Returns `None` if they end inside their first relayed batch.
+    fn cut(&mut self, notes: &Notes, length: usize, read_at: Hlc) -> Option<Vec<FeedEvent>> {
+        let pages: Vec<Vec<Page>> = self.sets.iter().map(|set| set.pages(notes, length)).collect();
+        let all = || pages.iter().flatten();
+        let entries = || all().flat_map(|page| &page.entries);
+        // A node of an earlier release does not raise its ceiling for a change, so the clock may have started below one.
+        entries().for_each(|entry| self.sets[0].set.clock.observe(entry.at));
+        let covered = all().filter_map(Page::horizon).fold(read_at, Hlc::min);
+        let reach = notes.last_cut(covered);
+        if covered < read_at && all().all(|page| page.entries.first().is_none_or(|first| first.at > reach)) {
+            return None;
+        }
+        let undecided = entries().filter(|entry| matches!(entry.state, State::Undecided));
+        let through = notes.last_cut(undecided.map(|entry| before(entry.at)).fold(reach, Hlc::min));
+        let mut changes: Vec<&Entry> = Vec::new();
+        let stranded = notes.stranded(&self.places(), &self.sets.iter().flat_map(Follower::answered).collect());
+        self.has_more = false;
+        for (set, pages) in self.sets.iter_mut().zip(&pages) {
+            for page in pages {
+                let (passed, place) = page.until(through);
+                changes.extend(passed);
+                set.position.set(page.slot, place);
+                self.has_more |= !page.is_last || passed.len() < page.entries.len();
+            }
+        }
+        // No cursor passes a stranded state, so on its own it would be delivered without end.
+        if !changes.is_empty() {
+            changes.extend(stranded.iter().filter(|entry| entry.at <= through));
+        }
+        changes.sort_by_key(|entry| entry.at);
+        let (mut events, mut times, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for entry in changes {
+            let State::Committed { record, hash } = &entry.state else { continue };
+            let is_news = !record.version.is_stub() && (!entry.is_moved || self.rest.first_rounds > 0);
+            if is_news && seen.insert((record.key(), record.id(), *hash)) {
+                let traceparent = reading::split(record.traceparent.as_deref()).1.filter(|_| !record.is_moved());
+                let (version, traceparent) = (record.version.clone(), traceparent.map(str::to_owned));
+                events.push(FeedEvent { version, pending_since: record.pending_since, traceparent });
+                times.push(entry.at);
+            }
+        }
+        self.cuts = cuts(&times, through, notes);
+        Some(events)
+    }
+}
+
+/// Returns the cuts between events with these ascending readings.
+fn cuts(times: &[Hlc], through: Hlc, notes: &Notes) -> Vec<Cut> {
+    let inner = (1..times.len()).map(|events| Cut { events, through: notes.last_cut(before(times[events])) });
+    inner.filter(|cut| cut.through >= times[cut.events - 1]).chain([Cut { events: times.len(), through }]).collect()
+}
