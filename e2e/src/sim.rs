@@ -13,6 +13,7 @@ mod nulls;
 mod operation;
 mod options;
 pub(crate) mod oracle;
+pub mod ordered;
 pub(crate) mod rng;
 mod shrink;
 mod site;

@@ -2,7 +2,7 @@
 //!
 //! Delete markers and permanent deletes are counted by commit time, so a backlog of several days does not look like a
 //! burst. Held deletes use neither retry rows nor memory. Instead, the checkpoint stays before the first held delete,
-//! and a release rereads the change feed from there. Other changes continue to replicate.
+//! and a release rereads the change feed from there. Other changes continue to replicate, unless the link keeps commit order.
 use super::lag::earliest;
 use super::retry::RowId;
 use super::{Change, Millis};
@@ -47,13 +47,6 @@ pub struct BrakeState {
     pub released_through: Millis,
     /// The value of the rule's `brakeRelease` that was last acted on.
     pub release: u64,
-}
-
-/// Whether the mass-delete brake allows a delete to be sent or holds it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Goes,
-    Held,
 }
 
 /// The reader that has found a change. Each has its own position in the change feed.
@@ -257,29 +250,29 @@ impl Brake {
     /// must stay unfinished until a release, so that the reader's cursor does not pass it.
     pub(super) fn filter(&mut self, terms: &Terms, reader: Reader, changes: &mut Vec<Change>) -> bool {
         let before = changes.len();
-        changes.retain(|change| !is_delete(&change.version) || self.judge(terms, change) == Verdict::Goes);
+        changes.retain(|change| !self.holds(terms, change));
         changes.len() < before && !std::mem::replace(&mut self.is_holding[reader as usize], true)
     }
 
-    /// Counts a delete that the link has read, and decides whether it may be sent or must be held.
-    fn judge(&mut self, terms: &Terms, change: &Change) -> Verdict {
+    /// Counts a delete that the link has read, and returns whether it must be held.
+    pub(super) fn holds(&mut self, terms: &Terms, change: &Change) -> bool {
         let since = deleted_at(change);
-        if self.is_released(since) || self.is_exempt(&change.version) {
-            return Verdict::Goes;
+        if !is_delete(&change.version) || self.is_released(since) || self.is_exempt(&change.version) {
+            return false;
         }
         if self.engaged_at().is_some() {
             self.held_versions += 1;
             self.held_oldest = earliest(self.held_oldest, Some(change.pending_since));
-            return Verdict::Held;
+            return true;
         }
         if hides_nothing(&change.version) {
-            return Verdict::Goes;
+            return false;
         }
         let slot = slot(terms, since);
         self.waiting.add(slot, &change.version);
         let (sent, waiting) = (self.sent.within(slot), self.waiting.slots.within(slot));
         self.peak = (self.peak.0.max(sent.0 + waiting.0), self.peak.1.max(sent.1 + waiting.1));
-        Verdict::Goes
+        false
     }
 
     /// Removes a delete from the count of queued deletes. Set `counts` if the delete was new to the peer, to count it as sent.

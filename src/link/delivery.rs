@@ -34,19 +34,19 @@ impl Link {
     /// Summarizes which versions have reached the peer. The caller sets `destination` and `start`.
     pub fn delivered(&self, now: Millis) -> Progress {
         let rows = |state: RowState| {
-            let ids = self.rows.ids_in(state).take(EXCEPTIONS_MAX);
+            let ids = self.rows.ids_in(state).chain(self.sequence.failures.ids_in(state)).take(EXCEPTIONS_MAX);
             ids.map(|(key, id): &RowId| fingerprint(key, *id)).collect::<BTreeSet<u64>>()
         };
         let backfill = self.existing.reach().existing.map(|pass| self.backfill(pass));
         let known = Progress { failed: rows(RowState::Parked), backfill, ..Progress::default() };
-        let Some(room) = EXCEPTIONS_MAX.checked_sub(self.rows.len()) else {
+        let Some(room) = EXCEPTIONS_MAX.checked_sub(self.rows.len() + self.sequence.failures.len()) else {
             // The rows are too many to list, so only what lies before all of them is certain.
             let through = self.progress.cursor().zip(self.floor()).map(<[_; 2]>::from);
             return Progress { through: through.into_iter().flatten().collect(), ..known };
         };
         let mut pending = rows(RowState::Pending);
         let is_slow = self.oldest_taken_in().is_some_and(|since| now.saturating_sub(since) >= SLOW_MS);
-        let through = if is_slow && self.pending.versions <= room as u64 {
+        let through = if is_slow && !self.settings.commit_order && self.pending.versions <= room as u64 {
             // Later versions have overtaken the slow one. Deletes at the brake need no entry: nobody can read them.
             pending.extend(self.unfinished());
             self.progress.taken().cloned()
@@ -60,7 +60,7 @@ impl Link {
     fn unfinished(&self) -> impl Iterator<Item = u64> {
         let in_flight = self.flights.values().filter_map(|flight| match &flight.load {
             Load::Change(item) => Some(item),
-            Load::Row(_) => None,
+            Load::Row(_) | Load::Ordered(_) | Load::Outdated(_) => None,
         });
         let live = self.queue.items().chain(in_flight).filter(|item| !item.is_existing());
         live.map(|item| fingerprint(item.key(), item.change.version.id))

@@ -33,6 +33,7 @@ mod lag;
 mod machine;
 pub mod memory;
 mod op;
+pub mod order;
 pub mod part;
 pub mod planted;
 mod progress;
@@ -42,6 +43,7 @@ pub mod reconcile;
 mod recorder;
 mod retry;
 mod scope;
+mod sequence;
 #[cfg(test)]
 mod tests;
 pub mod token_bucket;
@@ -200,7 +202,7 @@ pub struct Settings {
     pub yields_to: Vec<Filter>,
     /// Whether to also replicate versions that existed before the rule was created or its scope was widened.
     pub existing_objects: bool,
-    /// Whether versions must reach the peer in commit order, which limits the link to one version in flight.
+    /// Whether versions must become visible at the peer in commit order.
     pub commit_order: bool,
     /// Whether the destination orders a key's versions by arrival. If so, they are sent oldest first, and a failed
     /// version blocks newer ones.
@@ -437,6 +439,9 @@ pub struct Link {
     is_reading: bool,
     is_caught_up: bool,
     queue: window::Queue,
+    /// In commit order, the live changes are here instead of in `queue`.
+    sequence: sequence::Sequence,
+    ordering: machine::Ordering,
     next_ticket: u64,
     flights: BTreeMap<PushId, machine::Flight>,
     in_flight_bytes: u64,

@@ -11,6 +11,7 @@ use super::progress::{LOADED, Progress};
 use super::recorder::Recorder;
 use super::retry::Rows;
 use super::scope::{self, Item};
+use super::sequence::Sequence;
 use super::window::{Pacer, Queue};
 use super::{Action, Checkpoint, Event, Failure, Link, Millis, PushId, Reason, Record, Row, Settings, Why};
 use std::collections::BTreeMap;
@@ -18,9 +19,11 @@ use storage_core::feed::Cursor;
 
 mod flight;
 mod intake;
+mod ordered;
 mod status;
 
 pub(super) use flight::{Flight, Load};
+pub(super) use ordered::Ordering;
 
 /// A clock that was set back by less is ignored: waiting until it catches up costs at most this.
 const CLOCK_SLACK_MS: Millis = 1_000;
@@ -49,6 +52,8 @@ impl Link {
             is_reading: false,
             is_caught_up: false,
             queue: Queue::default(),
+            sequence: Sequence::default(),
+            ordering: Ordering::default(),
             next_ticket: 0,
             flights: BTreeMap::new(),
             in_flight_bytes: 0,
@@ -97,7 +102,7 @@ impl Link {
         }
         self.seen_at = now;
         if self.settings.brake.is_some() && self.brake.begin(now, self.settings.brake_release) {
-            self.rewind(&mut out);
+            self.on_released(&mut out);
         }
         match event {
             Event::Changed { changes, cursor } => self.take_in(changes, cursor, &mut out),
@@ -112,12 +117,15 @@ impl Link {
             Event::Counted { versions } => self.brake.counted(now, versions),
             Event::Release => {
                 if self.brake.release(now) {
-                    self.rewind(&mut out);
+                    self.on_released(&mut out);
                 }
             }
             Event::Covered { scope } => self.existing.covered_by(&scope, self.settings.scope()),
             Event::RuleAltered(settings) => self.on_altered(now, settings, &mut out),
-            Event::Retry(which) => self.rows.release(now, &which),
+            Event::Retry(which) => {
+                self.rows.release(now, &which);
+                self.sequence.failures.release(now, &which);
+            }
             Event::PeerUp => {
                 if self.is_peer_up {
                     // This is a new connection and nobody saw the old one break: pushes sent over the old one get no
@@ -162,14 +170,13 @@ impl Link {
             (self.flights, self.queue, self.pending) = Default::default();
         }
         self.progress.shrink();
+        self.sequence.shrink();
     }
 
-    /// Whether changes may be sent now, window and bandwidth aside. In commit order nothing overtakes a delete that
-    /// the brake holds.
+    /// Whether changes may be sent now, window and bandwidth aside.
     fn is_open(&self) -> bool {
-        let is_behind_brake = self.settings.commit_order && self.brake.engaged_at().is_some();
         let is_suspended = self.settings.suspend && !planted::has(Planted::SuspendedGoesOn);
-        self.is_peer_up && !is_suspended && !self.is_draining && !is_behind_brake
+        self.is_peer_up && !is_suspended && !self.is_draining
     }
 
     /// The progress that this batch number belongs to.
@@ -185,6 +192,8 @@ impl Link {
     fn rewind(&mut self, out: &mut Vec<Action>) {
         let was_ahead = self.is_reading || self.progress.taken() != self.progress.cursor().as_ref();
         self.queue = Queue::default();
+        self.sequence.restart(self.seen_at);
+        self.ordering.needs_rewind = false;
         self.flights.clear();
         (self.in_flight_bytes, self.in_flight_rows) = (0, 0);
         self.pending = Pending::default();
@@ -226,7 +235,10 @@ impl Link {
 
     fn on_altered(&mut self, now: Millis, settings: Settings, out: &mut Vec<Action>) {
         let is_altered = scope::is_altered(&self.settings, &settings);
-        if is_altered || settings.suspend && !self.settings.suspend {
+        if is_altered
+            || settings.commit_order != self.settings.commit_order
+            || settings.suspend && !self.settings.suspend
+        {
             self.rewind(out);
         }
         for row in self.rows.outside(&settings.prefix) {
@@ -253,21 +265,27 @@ impl Link {
         self.paused_until = now;
         self.woken_at = None;
         self.rows.wait_no_longer(now);
+        self.sequence.failures.wait_no_longer(now);
         self.recorder.wait_no_longer(now);
     }
 
     /// Decides what follows from the current state.
     fn decide(&mut self, now: Millis, out: &mut Vec<Action>) {
+        self.finish_published(out);
+        if self.ordering.needs_rewind {
+            self.rewind(out);
+        }
         self.apply_brake(now, out);
         if self.is_open() && now >= self.paused_until {
             self.push_rows(now, out);
+            self.push_ordered(now, out);
             self.push_changes(now, out);
         }
         self.set_intake(out);
         self.set_backfill(out);
         self.existing.close();
         self.record(now, out);
-        if self.is_draining && self.flights.is_empty() && self.recorder.is_idle() {
+        if self.is_draining && self.flights.is_empty() && !self.awaits_publication() && self.recorder.is_idle() {
             self.is_stopped = true;
             out.push(Action::Stop);
         }
@@ -325,8 +343,9 @@ impl Link {
         let mut at = self.recorder.again_at();
         if self.is_open() {
             let start = self.paused_until.max(self.pacer.ready_at());
-            let queue_due = (self.queue.len() > 0 && start > now).then_some(start);
-            let due = self.rows.next_due().map(|due| due.max(start)).filter(|due| *due > now);
+            let queue_due = (self.queue.len() + self.sequence.len() > 0 && start > now).then_some(start);
+            let next = |rows: &Rows| rows.next_due().map(|due| due.max(start)).filter(|due| *due > now);
+            let due = earliest(next(&self.rows), next(&self.sequence.failures));
             at = earliest(at, earliest(queue_due, due));
         }
         let scheduled = self.woken_at.filter(|t| *t > now);

@@ -6,7 +6,6 @@
 use super::lag::Pending;
 use super::planted::{self, Planted};
 use super::{Failure, Millis, Reason, RetryRequest, Row, RowState, Why};
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::feed::Cursor;
 use storage_model::version::VersionId;
@@ -231,20 +230,8 @@ impl Rows {
         }
     }
 
-    /// Returns up to `limit` retry rows: parked ones first, then the others by due time.
-    pub(super) fn all(&self, limit: usize) -> Vec<Row> {
-        let of = |state| self.rows.values().map(|e| &e.row).filter(move |r| r.state == state);
-        let mut pending: Vec<&Row> = of(RowState::Pending).collect();
-        pending.sort_by_key(|r| r.next_attempt);
-        of(RowState::Parked).chain(pending).take(limit).cloned().collect()
-    }
-
-    /// Returns up to `limit` parked retry rows, newest change first.
-    pub(super) fn newest_parked(&self, limit: usize) -> Vec<Row> {
-        let mut parked: Vec<&Row> =
-            self.rows.values().map(|e| &e.row).filter(|r| r.state == RowState::Parked).collect();
-        parked.sort_by_key(|r| Reverse(r.pending_since));
-        parked.into_iter().take(limit).cloned().collect()
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Row> {
+        self.rows.values().map(|entry| &entry.row)
     }
 
     /// Returns the retry rows whose keys do not start with `prefix`, and which the rule therefore no longer covers.

@@ -230,6 +230,9 @@ impl Item {
     pub(super) fn key(&self) -> &str {
         &self.change.version.key
     }
+    pub(super) fn row_id(&self) -> (String, VersionId) {
+        (self.key().to_string(), self.change.version.id)
+    }
     pub(super) fn bytes(&self) -> u64 {
         body_bytes(&self.change.version)
     }

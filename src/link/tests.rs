@@ -2,6 +2,7 @@
 //! of `link/brake.rs` and `link/scope.rs` share its fixtures.
 mod arrival;
 mod delivery;
+mod ordered;
 mod past;
 mod rows;
 mod time;
@@ -219,7 +220,7 @@ fn commit_order_keeps_later_versions_behind_a_row() {
     let failed = Event::PushFailed { id: first[0], failure: Failure::Retryable(why("503")) };
     assert!(pushes(&link.step(0, failed)).is_empty());
     let again = link.step(400_000, Event::Tick);
-    assert!(matches!(again[0], Action::PushRow { .. }));
+    assert!(matches!(&again[0], Action::Push { change: sent, .. } if *sent == change(1, "here")));
     assert_eq!(pushes(&link.step(400_000, applied(pushes(&again)[0]))).len(), 1);
 }
 

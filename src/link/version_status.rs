@@ -4,7 +4,9 @@
 //! feed. Only the peer and the store can tell which.
 use super::machine::Load;
 use super::scope::why_not;
-use super::{Link, Millis, Row};
+use super::sequence::Stage;
+use super::{Link, Millis, Row, RowState};
+use std::cmp::Reverse;
 use storage_model::version::Version;
 
 /// The replication status of one version on one link.
@@ -31,7 +33,8 @@ impl Link {
         let id = (version.key.clone(), version.id);
         let is_same_version = |load: &Load| match load {
             Load::Change(item) => item.is_of(&id),
-            Load::Row(row) => *row == id,
+            Load::Row(row) | Load::Outdated(row) => *row == id,
+            Load::Ordered(number) => self.sequence.get(*number).item.is_of(&id),
         };
         if self.flights.values().any(|flight| is_same_version(&flight.load)) {
             return VersionStatus::Flying;
@@ -39,19 +42,30 @@ impl Link {
         if let Some(item) = self.queue.of_key(&version.key).find(|item| item.is_of(&id)) {
             return VersionStatus::Queued { pending_since: item.change.pending_since };
         }
-        match self.rows.get(&id) {
-            Some(row) => VersionStatus::Row(row.clone()),
-            None => VersionStatus::NotHeld,
+        let ordered =
+            self.sequence.of_version(&id).map(|number| self.sequence.get(number)).find(|it| it.stage != Stage::Held);
+        match (self.rows.get(&id).or(self.sequence.failures.get(&id)), ordered) {
+            (Some(row), _) => VersionStatus::Row(row.clone()),
+            (None, Some(entry)) => VersionStatus::Queued { pending_since: entry.item.change.pending_since },
+            (None, None) => VersionStatus::NotHeld,
         }
     }
 
     /// Lists up to `limit` failed versions, parked ones first.
     pub fn rows(&self, limit: usize) -> Vec<Row> {
-        self.rows.all(limit)
+        let mut rows = Vec::from_iter(self.failed());
+        rows.sort_by_key(|row| (row.state == RowState::Pending).then_some(row.next_attempt));
+        rows.into_iter().take(limit).cloned().collect()
     }
 
     /// Lists up to `limit` parked versions, newest first.
     pub fn parked(&self, limit: usize) -> Vec<Row> {
-        self.rows.newest_parked(limit)
+        let mut rows = Vec::from_iter(self.failed().filter(|row| row.state == RowState::Parked));
+        rows.sort_by_key(|row| Reverse(row.pending_since));
+        rows.into_iter().take(limit).cloned().collect()
+    }
+
+    fn failed(&self) -> impl Iterator<Item = &Row> {
+        self.sequence.failures.iter().chain(self.rows.iter())
     }
 }

@@ -204,7 +204,7 @@ fn deletes_that_do_not_wait_any_more_are_forgotten_and_the_others_are_not() {
 /// The peer takes a delete that was committed at this time.
 fn take_delete(brake: &mut Brake, at: Millis) {
     let one = Change { pending_since: at, ..delete(1) };
-    assert_eq!(brake.judge(&TERMS, &one), Verdict::Goes);
+    assert!(!brake.holds(&TERMS, &one));
     brake.land(&TERMS, &one, true);
 }
 
@@ -276,10 +276,10 @@ proptest! {
             if again {
                 // The connection broke: what waited is read again.
                 prop_assume!(brake.engaged_at().is_none());
-                brake.judge(&TERMS, &one);
+                brake.holds(&TERMS, &one);
                 brake.forget_waiting();
             }
-            let verdict = brake.judge(&TERMS, &one);
+            let is_held = brake.holds(&TERMS, &one);
             let mut decision = brake.decide(at, &TERMS);
             while let Decision::Count { ask: true, .. } = decision {
                 brake.counted(at, total);
@@ -289,7 +289,7 @@ proptest! {
                 brake.forget_waiting();
                 break;
             }
-            prop_assert_eq!(verdict, Verdict::Goes);
+            prop_assert!(!is_held);
             brake.land(&TERMS, &one, true);
             sent.push(at);
         }

@@ -12,8 +12,8 @@ const PEER_GONE_PAUSE_MS: Millis = 1_000;
 /// A transfer to the peer that is awaiting its response.
 #[derive(Debug)]
 pub(crate) struct Flight {
-    key: String,
-    weight: u64,
+    pub(super) key: String,
+    pub(super) weight: u64,
     pub(crate) load: Load,
 }
 
@@ -21,11 +21,15 @@ pub(crate) struct Flight {
 pub(crate) enum Load {
     Change(Item),
     Row(RowId),
+    /// A live change in commit order, by its number.
+    Ordered(u64),
+    /// A transfer for a retry row that has changed since, and so needs another one.
+    Outdated(RowId),
 }
 
 impl Flight {
     fn is_row(&self) -> bool {
-        matches!(self.load, Load::Row(_))
+        matches!(self.load, Load::Row(_) | Load::Outdated(_))
     }
     fn is_existing(&self) -> bool {
         matches!(&self.load, Load::Change(item) if item.is_existing())
@@ -63,18 +67,11 @@ impl Link {
     pub(super) fn push_changes(&mut self, now: Millis, out: &mut Vec<Action>) {
         while let Some(next) = self.queue.peek() {
             let weight = scope::weight(next.bytes());
-            // In commit order nothing overtakes a version that will be retried by itself.
-            let waits_for_row = self.settings.commit_order && self.rows.retrying() > 0;
             if next.is_existing() && !self.has_backfill_capacity(weight) {
                 return;
             }
             let waits_for_count = self.is_counting && is_delete(&next.change.version);
-            if waits_for_count
-                || waits_for_row
-                || self.rows.len() >= ROWS_MAX
-                || self.pacer.ready_at() > now
-                || !self.has_room(weight)
-            {
+            if waits_for_count || self.rows.len() >= ROWS_MAX || self.pacer.ready_at() > now || !self.has_room(weight) {
                 return;
             }
             let item = self.queue.pop().expect("the queue was just checked to be non-empty");
@@ -90,7 +87,7 @@ impl Link {
 
     /// Turns a change into a row because an older version of its key has failed: so it holds back only its own key.
     fn wait_for_older(&mut self, now: Millis, item: Item) {
-        let row = (item.key().to_string(), item.change.version.id);
+        let row = item.row_id();
         self.land_at_brake(&item, false);
         self.make_row(&row, &item);
         self.progress_of(item.batch).finish(item.batch);
@@ -105,16 +102,16 @@ impl Link {
         self.existing.in_flight == 0 || (fits && self.existing.in_flight < window_versions / 2)
     }
 
-    fn has_room(&self, weight: u64) -> bool {
-        let Settings { window_versions, window_bytes, commit_order, .. } = self.settings;
+    pub(super) fn has_room(&self, weight: u64) -> bool {
+        let Settings { window_versions, window_bytes, .. } = self.settings;
         let fits = || {
             self.flights.len() < window_versions
                 && self.in_flight_bytes.saturating_add(scope::room(weight)) <= window_bytes
         };
-        self.flights.is_empty() || (!commit_order && fits())
+        self.flights.is_empty() || fits()
     }
 
-    fn fly(&mut self, now: Millis, flight: Flight) -> PushId {
+    pub(super) fn fly(&mut self, now: Millis, flight: Flight) -> PushId {
         let id = self.next_push;
         self.next_push += 1;
         self.in_flight_bytes += scope::room(flight.weight);
@@ -127,7 +124,9 @@ impl Link {
 
     pub(super) fn on_pushed(&mut self, id: PushId, outcome: Outcome, out: &mut Vec<Action>) {
         let Some(flight) = self.land(id) else { return };
-        self.land_key(&flight.key, None);
+        if !matches!(flight.load, Load::Ordered(_)) {
+            self.land_key(&flight.key, None);
+        }
         let is_backfill = flight.is_existing();
         let (row, done) = match flight.load {
             Load::Change(item) => {
@@ -138,6 +137,8 @@ impl Link {
                 ((flight.key, item.change.version.id), Some((since, bytes)))
             }
             Load::Row(row) => (row, None),
+            Load::Ordered(number) => return self.on_staged(number, outcome),
+            Load::Outdated(row) => return self.rows.land(&row),
         };
         // A live change carries everything this site knows of its version, so the version's row is done too. A backfilled
         // change queues behind live ones, and may have been read before the change that failed.
@@ -154,7 +155,11 @@ impl Link {
         if let Some((pending_since, bytes)) = done.or(row) {
             out.push(Action::Done { outcome, pending_since, bytes });
         }
-        if self.rows.len() == 0 {
+        self.clear_error();
+    }
+
+    pub(super) fn clear_error(&mut self) {
+        if self.rows.len() + self.sequence.failures.len() == 0 {
             self.last_error = None;
         }
     }
@@ -165,7 +170,8 @@ impl Link {
             self.paused_until = now.saturating_add(PEER_GONE_PAUSE_MS);
             let back = match flight.load {
                 Load::Change(item) => Some(item),
-                Load::Row(row) => {
+                Load::Ordered(number) => return self.on_stalled(now, number, &failure),
+                Load::Row(row) | Load::Outdated(row) => {
                     self.rows.land(&row);
                     None
                 }
@@ -173,7 +179,6 @@ impl Link {
             self.land_key(&flight.key, back);
             return;
         }
-        self.land_key(&flight.key, None);
         let failure = match failure {
             Failure::ClockAhead { .. } if planted::has(Planted::ClockAheadParked) => {
                 Failure::Refused(Why::new(Reason::ClockAhead, CLOCK_AHEAD))
@@ -190,15 +195,17 @@ impl Link {
                 self.progress_of(item.batch).finish(item.batch);
                 row
             }
-            Load::Row(row) => row,
+            Load::Row(row) | Load::Outdated(row) => row,
+            Load::Ordered(number) => return self.on_stalled(now, number, &failure),
         };
+        self.land_key(&row.0, None);
         self.rows.fail(&row, now, self.seed, &failure);
         self.last_error = self.rows.get(&row).map(|r| r.last_error.clone());
     }
 
     /// Makes or updates the row of a failed change. Call it before the batch is finished: the cursor may pass a
     /// change only once its row exists.
-    fn make_row(&mut self, row: &RowId, item: &Item) {
+    pub(super) fn make_row(&mut self, row: &RowId, item: &Item) {
         let (since, bytes) = (item.change.pending_since, item.bytes());
         let traceparent = item.change.traceparent.clone();
         self.pending_of(item).remove(since, bytes);
@@ -214,7 +221,7 @@ impl Link {
     }
 
     /// Tells the brake that a delete is no longer waiting; `counts`: it counts as sent.
-    fn land_at_brake(&mut self, item: &Item, counts: bool) {
+    pub(super) fn land_at_brake(&mut self, item: &Item, counts: bool) {
         if let Some(terms) =
             self.settings.brake.as_ref().filter(|_| !(item.is_existing() && self.existing.is_comparing()))
             && is_delete(&item.change.version)
@@ -228,7 +235,7 @@ impl Link {
     }
 
     /// Takes a push out of flight; `None`: a rewind has forgotten it.
-    fn land(&mut self, id: PushId) -> Option<Flight> {
+    pub(super) fn land(&mut self, id: PushId) -> Option<Flight> {
         let flight = self.flights.remove(&id)?;
         self.in_flight_bytes -= scope::room(flight.weight);
         self.in_flight_rows -= usize::from(flight.is_row());

@@ -22,6 +22,9 @@ impl Link {
             return;
         }
         let newest = changes.iter().map(|c| c.pending_since).max().unwrap_or(0);
+        if self.settings.commit_order {
+            return self.take_in_ordered(changes, cursor, newest);
+        }
         let takes_all = planted::has(Planted::ReplicaResentAsOwn);
         let mut wanted: Vec<Change> =
             changes.into_iter().filter(|c| takes_all || scope::includes(&self.settings, &c.version)).collect();
@@ -76,7 +79,8 @@ impl Link {
         let bound = self.settings.window_versions.max(1) * INTAKE_WINDOWS;
         // Existing versions have their own bound, and never keep live changes out.
         let existing = usize::try_from(self.existing.pending.versions).unwrap_or(usize::MAX);
-        let load = (self.queue.len() + self.flights.len()).saturating_sub(existing);
+        let unordered = (self.queue.len() + self.flights.len()).saturating_sub(existing);
+        let load = if self.settings.commit_order { self.sequence.len() } else { unordered };
         let has_room = if self.is_reading { load <= bound } else { load <= bound / 2 };
         let wanted = self.is_open() && has_room && self.rows.len() < ROWS_MAX && !self.recorder.is_failing();
         if wanted != self.is_reading {

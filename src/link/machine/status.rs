@@ -55,24 +55,29 @@ impl Link {
     pub fn shown(&self, now: Millis) -> LinkFigures {
         let rows = if planted::has(Planted::LagWithoutRows) { &Pending::default() } else { &self.rows.pending };
         let (braked, _) = self.brake.held();
+        // In commit order, held and failed changes are still among the pending ones.
+        let dropped = if self.settings.commit_order { 0 } else { braked };
+        let failures = &self.sequence.failures;
+        let mut parked_by = self.rows.parked_by().clone();
+        failures.parked_by().iter().for_each(|(reason, count)| *parked_by.entry(*reason).or_default() += count);
         LinkFigures {
             state: self.state(now).word(),
             oldest_pending: earliest(self.oldest_taken_in(), rows.oldest()),
-            pending_versions: self.pending.versions + self.existing.pending.versions + rows.versions + braked,
+            pending_versions: self.pending.versions + self.existing.pending.versions + rows.versions + dropped,
             pending_bytes: self.pending.bytes.saturating_add(self.existing.pending.bytes).saturating_add(rows.bytes),
             existing_versions: self.existing.pending.versions,
             existing_bytes: self.existing.pending.bytes,
-            retry_versions: self.rows.retrying(),
-            parked_versions: self.rows.parked(),
-            parked_by: self.rows.parked_by().clone(),
-            clock_ahead_versions: self.rows.clock_ahead(),
+            retry_versions: self.rows.retrying() + failures.retrying(),
+            parked_versions: self.rows.parked() + failures.parked(),
+            parked_by,
+            clock_ahead_versions: self.rows.clock_ahead() + failures.clock_ahead(),
             braked_versions: braked,
             braked_since: self.brake.engaged_at(),
             recent_deletes: self.settings.brake.as_ref().map_or(0, |terms| self.brake.recent(now, terms)),
             in_flight: self.flights.len() as u64,
             copies_since: self.existing.since(),
             compares: self.existing.is_comparing(),
-            last_error: self.last_error.clone(),
+            last_error: self.sequence.error.clone().or_else(|| self.last_error.clone()),
         }
     }
 

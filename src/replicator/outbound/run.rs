@@ -13,6 +13,7 @@ pub mod feed;
 mod idle;
 mod measure;
 mod next;
+mod ordered;
 pub mod owner;
 mod perform;
 mod progress;
@@ -37,6 +38,7 @@ use isthmus_store::Cursor;
 use isthmus_telemetry::metrics::Metrics;
 use measure::Measures;
 use next::{LinkInput, UnderWay};
+use ordered::Order;
 use perform::Brought;
 use progress::ProgressReports;
 use question::LinkQuestion;
@@ -99,6 +101,7 @@ pub struct RunningLink<'a> {
     /// Tracing of the pushes.
     attempts: Arc<Attempts>,
     under_way: UnderWay,
+    order: Order,
     place: Place,
     measures: Measures,
     idle: Idle,
@@ -156,6 +159,8 @@ impl RunningLink<'_> {
     /// Runs the link without moving it into the future, which would hold it twice.
     async fn run_in_place(&mut self) -> Ended {
         let is_up = self.far_end.borrow_and_update().is_some();
+        self.order.reset();
+        self.follow_far_end();
         self.step(if is_up { Event::PeerUp } else { Event::PeerDown });
         if self.conditions.borrow_and_update().iter().any(|c| c.holds) {
             let suspended = self.refresh_settings();
@@ -166,6 +171,8 @@ impl RunningLink<'_> {
                 break ended;
             }
             self.idle.check(&self.place.cursor);
+            self.start_marking();
+            self.start_poll();
             self.start_reads();
             let input = self.next().await;
             let is_new_destination = matches!(input, LinkInput::FarEnd { .. });
@@ -203,9 +210,11 @@ impl RunningLink<'_> {
             members.note_mass_delete(&self.route.bucket);
         }
         self.reports.observe(&self.link);
+        self.watch_order();
         for action in actions {
             self.perform(action);
         }
+        self.count_published();
         self.brought = Brought::default();
         let holdback = self.link.held();
         self.route.held.send_if_modified(|last| std::mem::replace(last, holdback) != holdback);
@@ -230,6 +239,9 @@ impl RunningLink<'_> {
         settings.suspend |= self.conditions.borrow().iter().any(|c| c.holds);
         if let Some(FarEnd::S3(end)) = &*self.far_end.borrow() {
             end.apply_window(&mut settings);
+        }
+        if settings.commit_order != self.settings.commit_order {
+            self.order.reset();
         }
         self.settings = Arc::new(settings.clone());
         Event::RuleAltered(settings)

@@ -14,4 +14,5 @@ pub mod line;
 pub(crate) mod link_watch;
 pub(crate) mod losses;
 pub(crate) mod open_reads;
+pub(crate) mod order;
 pub mod push;

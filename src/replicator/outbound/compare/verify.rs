@@ -118,6 +118,8 @@ enum ResendError {
     Held(String),
     #[error("this process does not own the link; ask the replicator that does")]
     NotOwned,
+    #[error("not resent: earlier changes have not reached the peer yet")]
+    Unpublished,
     #[error("another replicator owns the link")]
     Fenced,
     #[error("the peer runs an older version that cannot remove delete markers; upgrade it")]
@@ -409,6 +411,19 @@ impl Comparison {
         matches!(tokio::time::timeout(SETTLE_MAX, shown.wait_for(has_caught_up)).await, Ok(Ok(_)))
     }
 
+    /// Whether a repair may send a state that was just read. In commit order, it must not overtake the link.
+    async fn is_published(&self, version: Option<&Version>) -> bool {
+        let delivered = {
+            let report = self.watch.report.borrow();
+            report.backlog_versions.map(|_| report.oldest_pending.unwrap_or(report.measured_at))
+        };
+        let is_old = |version: &Version| {
+            version.is_wholly_of(&self.settings.own_origin)
+                && Some(version.max_hlc().millis().saturating_add(STAMPED_BEFORE_MS)) < delivered
+        };
+        !self.settings.commit_order || version.is_some_and(is_old) || self.caught_up().await
+    }
+
     /// Whether the differing version was permanently deleted at this site.
     pub(crate) async fn is_purged(&self, difference: &Difference) -> Result<bool, Error> {
         let (key, id) = difference.place();
@@ -453,6 +468,7 @@ impl Comparison {
             Err(ResendError::PeerGone) if matches!(difference, Difference::Unlike { .. }) => Fate::Pending(difference),
             // The link's next owner compares the version again.
             Err(ResendError::NotOwned | ResendError::Fenced) => Fate::Pending(difference),
+            Err(ResendError::Unpublished) => Fate::Pending(difference),
             Err(_) if !self.is_owned() => Fate::Pending(difference),
             Err(error) => Fate::Stands(difference, Some(error.to_string())),
         })
@@ -489,6 +505,7 @@ impl Comparison {
             {
                 return Err(ResendError::PeerTooOld);
             }
+            Ok(version) if !self.is_published(Some(&version)).await => return Err(ResendError::Unpublished),
             Ok(version) => destination.push_current(&route, &self.settings, &version, None).await,
             Err(pushed) => pushed,
         };

@@ -1,15 +1,19 @@
 //! Translates each input of a link's event loop into a state machine event. It never blocks: slow work is only started
 //! here, and its result arrives as a later input.
-use super::batch::changes;
+use super::batch::{PAUSE, changes};
 use super::existing::{self, Surveyed};
-use super::feed::{BackfillError, FeedError, FeedRead, PAUSE};
+use super::feed::{BackfillError, FeedError, FeedRead};
 use super::next::LinkInput;
+use super::ordered::Mark;
 use super::perform::Landed;
 use super::{Command, Ended, RunningLink};
 use crate::outbound::send::push::Pushed;
 use futures::stream::FuturesUnordered;
 use isthmus_journal as journal;
 use isthmus_link::{Event, Failure, Reason, Scope};
+use isthmus_peer::Ack;
+use isthmus_peer::ordered::is_staging_full;
+use isthmus_store::ordered::OrderedBatch;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -35,6 +39,10 @@ impl RunningLink<'_> {
             }
             LinkInput::CalledBack => self.start_draining(Ended::CalledBack),
             LinkInput::Landed(landed) => self.push_landed(landed)?,
+            LinkInput::Order(input) => {
+                self.apply_order(input);
+                Event::Tick
+            }
             LinkInput::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
             LinkInput::Reported => return Ok(()),
             LinkInput::Read(read) => self.feed_read(read),
@@ -46,6 +54,7 @@ impl RunningLink<'_> {
             LinkInput::FarEnd { is_up } => {
                 // Pushes over the old connection will never be answered.
                 self.under_way.flights = FuturesUnordered::new();
+                self.follow_far_end();
                 if is_up { Event::PeerUp } else { Event::PeerDown }
             }
             LinkInput::DestinationGone => return Err(Ended::Drained),
@@ -99,6 +108,13 @@ impl RunningLink<'_> {
                 self.brought = brought;
                 Ok(Event::Pushed { id, outcome })
             }
+            Pushed::Failed(Failure::Retryable(why))
+                if self.link.placement(id).is_some()
+                    && is_staging_full(&Ack::Retry { why: why.clone(), after_ms: 0 }) =>
+            {
+                self.link.defer(id);
+                Ok(Event::Tick)
+            }
             Pushed::Failed(failure) => {
                 self.count_failure(&failure);
                 Ok(Event::PushFailed { id, failure })
@@ -139,7 +155,11 @@ impl RunningLink<'_> {
 
     fn feed_read(&mut self, read: FeedRead) -> Event {
         match read {
-            Ok(batch) => {
+            Ok(OrderedBatch { batch, cuts, ordered_from }) => {
+                if !cuts.is_empty() {
+                    self.order.exact_from(ordered_from);
+                }
+                self.link.cut_next(cuts.iter().map(|cut| cut.events).collect());
                 self.errors.feed = None;
                 self.place.cursor = Some(batch.cursor.clone());
                 self.measures.dates.note(batch.events.iter().map(|event| event.pending_since));
@@ -166,6 +186,10 @@ impl RunningLink<'_> {
             }
             FeedError::Error(e) => {
                 storage_core::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
+                // The store may come back in another release.
+                if self.settings.commit_order {
+                    self.order.want(Mark::Set);
+                }
                 self.errors.feed = Some((e.to_string(), Instant::now()));
                 Event::Tick
             }

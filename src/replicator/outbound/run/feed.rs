@@ -7,14 +7,12 @@ use crate::outbound::compare::reconcile;
 use crate::outbound::send::push::Route;
 use futures::future::BoxFuture;
 use isthmus_link::BackfillScan;
-use isthmus_store::{self as store, Cursor, FeedBatch};
+use isthmus_store::ordered::OrderedBatch;
+use isthmus_store::{self as store, Cursor};
 use std::time::Duration;
 
-/// The delay before retrying after an error from the local store.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
-
-/// The result of one read of the change feed.
-pub(super) type FeedRead = Result<FeedBatch, FeedError>;
+/// The result of one read of the change feed. An unordered read has no cuts.
+pub(super) type FeedRead = Result<OrderedBatch, FeedError>;
 
 /// Why the feed returned no batch.
 #[derive(Debug)]
@@ -54,7 +52,8 @@ impl RunningLink<'_> {
     /// Starts the next change feed and backfill reads, if the link needs them and they are not already in progress.
     pub(super) fn start_reads(&mut self) {
         let is_at_end = self.idle.kept.as_ref().is_some_and(|kept| kept.is_at_end);
-        if self.place.is_intake_open && !is_at_end && self.under_way.reading.is_none() {
+        let knows_feed = !self.settings.commit_order || self.order.is_known();
+        if self.place.is_intake_open && knows_feed && !is_at_end && self.under_way.reading.is_none() {
             let activity = &self.idle.watch.activity;
             // A link that polls never closes its read, so it must not keep others from opening theirs.
             let reads = (activity.mode() != Mode::Polling).then(|| activity.reads.clone());
@@ -65,11 +64,15 @@ impl RunningLink<'_> {
                 let read = match reads {
                     Some(reads) => {
                         let _permit = reads.acquire().await;
-                        route.next_changes(cursor.as_ref(), BATCH).await
+                        route.live_changes(&settings, cursor.as_ref(), BATCH).await
                     }
-                    None => route.changes(cursor.as_ref(), BATCH).await,
+                    None => route.checking_bucket(route.live_changes(&settings, cursor.as_ref(), BATCH)).await,
                 };
-                match async { Box::pin(route.with_erasures(&settings, read?)).await }.await {
+                let completed = async {
+                    let read = read?;
+                    Ok(OrderedBatch { batch: Box::pin(route.with_erasures(&settings, read.batch)).await?, ..read })
+                };
+                match completed.await {
                     Ok(batch) => Ok(batch),
                     Err(e) => Err(FeedError::of(&route, e).await),
                 }

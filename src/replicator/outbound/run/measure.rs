@@ -210,6 +210,7 @@ impl RunningLink<'_> {
         self.metrics.show_link(&self.labels, &report);
         let has_work = has_work(&report);
         self.metrics.throttled(&self.labels, self.route.limits.waited_seconds());
+        self.show_order(&report);
         self.shown.send_replace(report);
         if let Basis::Store { has_bucket, is_at_end } = basis {
             self.place.is_bucket_gone |= has_bucket == Some(false);
@@ -241,7 +242,9 @@ impl RunningLink<'_> {
 
     /// Stops publishing reports if the last one stays true for as long as the bucket does not change.
     pub(super) fn begin_sleep(&mut self) {
-        let Some(kept) = self.idle.kept.as_ref().filter(|_| self.idle.queued.is_none()) else { return };
+        let Some(kept) = self.idle.kept.as_ref().filter(|_| self.idle.queued.is_none() && !self.is_settling()) else {
+            return;
+        };
         let report = self.shown.borrow();
         let has_traffic = report.traffic.is_some_and(|it| {
             let levels = [it.bytes_per_second, it.in_flight, it.backlog_versions];

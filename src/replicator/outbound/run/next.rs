@@ -4,6 +4,7 @@ use super::count::BucketSize;
 use super::existing::Surveyed;
 use super::feed::{BackfillError, FeedRead};
 use super::measure::Measurement;
+use super::ordered::OrderInput;
 use super::perform::{Flight, Landed, Recording};
 use super::{Command, RunningLink};
 use crate::state::signals::{Turn, Updates};
@@ -23,6 +24,7 @@ pub(super) enum LinkInput {
     CalledBack,
     /// A transfer finished.
     Landed(Landed),
+    Order(OrderInput),
     /// A journal write finished.
     Recorded {
         seq: u64,
@@ -89,6 +91,7 @@ impl RunningLink<'_> {
             turn = wait(&mut self.idle.queued) => return LinkInput::Turn(turn),
             () = route.claim.called_back(), if self.ending.drains_as.is_none() => return LinkInput::CalledBack,
             Some(landed) = flights.next(), if !flights.is_empty() => return LinkInput::Landed(landed),
+            input = self.order.next() => return LinkInput::Order(input),
             (seq, result) = wait(recording) => return LinkInput::Recorded { seq, result },
             () = wait(reporting) => return LinkInput::Reported,
             read = wait(reading) => return LinkInput::Read(read),

@@ -7,6 +7,7 @@ use super::begin::{Blocked, Loaded};
 use super::idle::Idle;
 use super::measure::Measures;
 use super::next::UnderWay;
+use super::ordered::Order;
 use super::perform::Brought;
 use super::progress::ProgressReports;
 use super::{Command, Ended, Ending, LastErrors, Place, RunningLink, begin, recreated, removal};
@@ -346,7 +347,8 @@ async fn start<'a>(
     let recreated = reach.and_then(|reach| reach.since.as_ref()?.remade);
     let settings = recreated::settings(view, recreated);
     let peer_bucket = view.destination.bucket.clone();
-    let (store, limits) = (shared.store.clone(), path.limits.clone());
+    let (store, mut limits) = (shared.store.clone(), path.limits.clone());
+    limits.order = Arc::default();
     // Nothing is sent until the loop has checked the conditions.
     let held = watch::Sender::new(Holdback { all: true, deletes: true });
     let route = Route {
@@ -385,6 +387,7 @@ async fn start<'a>(
         metrics: shared.metrics.clone(),
         attempts: Arc::default(),
         under_way: UnderWay::default(),
+        order: Order::default(),
         place: Place { cursor, ..Place::default() },
         measures: Measures::new(),
         idle: Idle::new(bucket_watch.clone(), seed.finish()),

@@ -1,10 +1,12 @@
 //! Executes the actions of a link's state machine: starts transfers, writes checkpoints to the journal, and starts or
 //! stops reads of the change feed.
+use super::batch::PAUSE;
 use super::count::{self, BucketSize};
-use super::feed::PAUSE;
+use super::ordered::{Mark, OrderInput, send_mark};
 use super::{RunningLink, receipt};
 use crate::outbound::send::attempts::Attempt;
 use crate::outbound::send::far_end::FarEnd;
+use crate::outbound::send::order::Passage;
 use crate::outbound::send::push::{Pushed, Route, erasure};
 use futures::future::{BoxFuture, OptionFuture};
 use isthmus_journal as journal;
@@ -65,6 +67,7 @@ impl RunningLink<'_> {
             }
             Action::Rewind(cursor) => {
                 self.under_way.reading = None;
+                self.order.polls.clear();
                 self.place.cursor = cursor;
             }
             Action::Existing(backfill) => {
@@ -85,7 +88,10 @@ impl RunningLink<'_> {
         let (route, settings, destination) = self.push_context();
         let is_synchronous = self.view.rule.synchronous.is_some();
         let now = self.clock.now_millis();
-        let is_new = now.saturating_sub(change.pending_since) < URGENT_FOR_MS;
+        let placement = self.link.placement(id);
+        // In commit order, a new change gains nothing by taking bandwidth from the one that it waits for.
+        let since = placement.and(self.link.blocked_since()).unwrap_or(change.pending_since);
+        let is_new = now.saturating_sub(since) < URGENT_FOR_MS;
         let is_urgent = is_new && (is_synchronous || !self.view.rule.is_bulk);
         let priority = if is_urgent { Priority::Urgent } else { Priority::Bulk };
         let attempt = self.attempts.push(&self.labels, &change, now);
@@ -94,9 +100,10 @@ impl RunningLink<'_> {
             OptionFuture::from(delay.map(tokio::time::sleep)).await;
             let Some(destination) = destination else { return landed(id, gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or_else(|| change.traceparent.clone());
-            let pushing = destination.push_with(&route, &settings, &change.version, traceparent, priority);
+            let pushing =
+                destination.push_with(&route, &settings, &change.version, traceparent, Passage { priority, placement });
             let pushed = pushing.instrument(in_log(&attempt)).await;
-            if is_synchronous {
+            if is_synchronous && placement.is_none() {
                 Box::pin(receipt::report(&route, &settings, &destination, &change.version, &pushed)).await;
             }
             landed(id, pushed, Some(Op::of(&change.version)), attempt)
@@ -128,6 +135,23 @@ impl RunningLink<'_> {
         }));
     }
 
+    /// Counts the staged changes that the peer has published, and confirms them to the clients that wait.
+    pub(super) fn count_published(&mut self) {
+        for (Change { version, pending_since, .. }, outcome) in self.link.take_published() {
+            self.brought.op = Some(Op::of(&version));
+            let bytes = version.birth.as_ref().filter(|_| version.is_live()).map_or(0, |birth| birth.size_bytes);
+            self.count_done(outcome, pending_since, bytes);
+            if self.view.rule.synchronous.is_some()
+                && let (route, settings, Some(destination)) = self.push_context()
+            {
+                self.order.requests.push(Box::pin(async move {
+                    receipt::report(&route, &settings, &destination, &version, &Pushed::Done(outcome)).await;
+                    OrderInput::ReceiptSent
+                }));
+            }
+        }
+    }
+
     /// Counts a version that is durable at the peer.
     fn count_done(&mut self, outcome: Outcome, pending_since: u64, bytes: u64) {
         let waited_ms = self.clock.now_millis().saturating_sub(pending_since);
@@ -141,11 +165,16 @@ impl RunningLink<'_> {
     /// Makes a record durable, then tells the store which changes it need not keep for this link.
     fn start_recording(&mut self, seq: u64, record: Record) -> Recording {
         let commit = self.commit(record.checkpoint.positions());
+        let is_restarting = self.settings.commit_order && self.order.is_restarting();
         let earlier_report = self.under_way.reporting.take();
         let (journal, route, metrics) = (self.journal.clone(), self.route.clone(), self.metrics.clone());
         Box::pin(async move {
             // An earlier report must not arrive after the commit, which carries a newer one.
             OptionFuture::from(earlier_report).await;
+            if is_restarting {
+                // The record may remove the last sign that the order was left. After an error, the link's own request is repeated.
+                let _ = Box::pin(send_mark(&route, Mark::Restart, true)).await;
+            }
             let began = Instant::now();
             let result = journal.record(&route.id, route.claim.epoch, &record).await;
             if result.is_ok() {

@@ -2,9 +2,10 @@
 //! target or, for an import, the local bucket.
 use super::foreign::{self, End};
 use super::import::Importer;
+use super::order::Passage;
 use super::push::{Pushed, Route, erasure, unprepared};
 use isthmus_link::{Outcome, Settings, includes};
-use isthmus_peer::client::{Connection, Priority};
+use isthmus_peer::client::Connection;
 use std::borrow::Cow;
 use std::sync::Arc;
 use storage_model::version::Version;
@@ -31,17 +32,17 @@ impl FarEnd {
         version: &Version,
         traceparent: Option<String>,
     ) -> Pushed {
-        self.push_with(route, settings, version, traceparent, Priority::Bulk).await
+        self.push_with(route, settings, version, traceparent, Passage::BULK).await
     }
 
-    /// Sends a version like [`FarEnd::push`], with a priority on the connection to a peer site.
+    /// Sends a version like [`FarEnd::push`], in the given way if the destination is a peer site.
     pub(crate) async fn push_with(
         &self,
         route: &Route,
         settings: &Settings,
         version: &Version,
         traceparent: Option<String>,
-        priority: Priority,
+        passage: Passage,
     ) -> Pushed {
         // An import completes the record itself, while it copies the data.
         let prepared =
@@ -52,21 +53,21 @@ impl FarEnd {
             Err(error) => return unprepared(error),
         };
         if erasure::removes_marker(version)
-            && let Err(pushed) = Box::pin(self.keep_hidden(route, settings, &version.key)).await
+            && let Err(pushed) = Box::pin(self.keep_hidden(route, settings, &version.key, passage)).await
         {
             return pushed;
         }
         match self {
             FarEnd::Import(importer) => importer.push(route, settings, version).await,
-            FarEnd::Site(connection) => route.push_with(connection, settings, version, traceparent, priority).await,
+            FarEnd::Site(connection) => route.push_with(connection, settings, version, traceparent, passage).await,
             FarEnd::S3(end) => foreign::push(end, route, settings, version).await,
         }
     }
 
     /// Makes sure that the removal of a marker shows nothing that this site has deleted. `Err` ends the transfer.
-    async fn keep_hidden(&self, route: &Route, settings: &Settings, key: &str) -> Result<(), Pushed> {
+    async fn keep_hidden(&self, route: &Route, settings: &Settings, key: &str, passage: Passage) -> Result<(), Pushed> {
         match self {
-            FarEnd::Site(connection) => route.keep_hidden(connection, settings, key).await,
+            FarEnd::Site(connection) => route.keep_hidden(connection, settings, key, passage).await,
             // S3 cannot add a marker below newer versions, so the target keeps the one that it has.
             FarEnd::S3(_) if route.exposed(settings, key).await?.is_some() => Err(Pushed::Done(Outcome::Superseded)),
             FarEnd::S3(_) | FarEnd::Import(_) => Ok(()),

@@ -3,6 +3,7 @@
 //! long. `outbound/links.rs` sets the limits from the resources.
 use super::copy_order::CopyOrder;
 use super::open_reads::OpenReads;
+use super::order::LinkOrder;
 use crate::sharing::members::clearance::Clearance;
 use futures::StreamExt;
 use isthmus_link::token_bucket::{Class, TokenBucket};
@@ -146,6 +147,7 @@ pub struct LinkLimits {
     waited: Arc<[AtomicU64; 4]>,
     pub(super) open_reads: Arc<OpenReads>,
     pub(crate) copies: Arc<CopyOrder>,
+    pub(crate) order: Arc<LinkOrder>,
     /// Holds versions back until the peer has the settings of their bucket.
     pub(crate) clearance: Option<Arc<Clearance>>,
     /// Bodies that are charged in advance take turns. Otherwise all would finish waiting together, and be sent as one burst.
@@ -199,6 +201,7 @@ impl SiteLimits {
             waited: Arc::default(),
             open_reads: Arc::default(),
             copies: Arc::default(),
+            order: Arc::default(),
             clearance: None,
             advance_turn: Arc::default(),
             transfer_turn: Arc::default(),

@@ -8,19 +8,23 @@ use super::claim::LinkClaim;
 use super::limits::LinkLimits;
 use super::losses::LinkLosses;
 use super::open_reads::holding;
+use super::order::Passage;
 use isthmus_journal::LinkId;
 use isthmus_link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_send};
-use isthmus_peer::client::{Connection, Error, Priority};
+use isthmus_peer::client::{Connection, Error};
 use isthmus_peer::connection::INLINE_BYTES_MAX;
 use isthmus_peer::{Ack, Outgoing, Portion};
 use isthmus_report::cause::DestinationCause;
+use isthmus_store::ordered::{Ordered, OrderedBatch};
+use isthmus_store::recovery::{Recovery, source_id};
 use isthmus_store::source::Source;
-use isthmus_store::{self as store, Cursor, FeedBatch, Store};
+use isthmus_store::{self as store, Body, Cursor, FeedBatch, Store};
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_model::version::{Version, VersionId, VersionKind};
+use storage_model::version::{Hlc, Version, VersionId, VersionKind};
 use tokio::sync::{Notify, watch};
 
 /// A read of the feed that waits this long has reached the store, and the link has time for one more question.
@@ -59,6 +63,14 @@ impl Route {
     /// # Errors
     /// Returns the store's errors, including [`store::Error::NoSuchBucket`] if the bucket was recreated.
     pub async fn changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
+        self.checking_bucket(self.next_changes(cursor, limit)).await
+    }
+
+    /// Runs a read of the change feed, and ends it if the bucket was recreated.
+    pub(crate) async fn checking_bucket<T>(
+        &self,
+        read: impl Future<Output = Result<T, store::Error>>,
+    ) -> Result<T, store::Error> {
         // If the bucket was made again between two reads, this one waits at the new bucket and would not tell before
         // something is written there.
         let check = async {
@@ -67,14 +79,32 @@ impl Route {
         };
         tokio::select! {
             biased;
-            batch = self.next_changes(cursor, limit) => batch,
+            batch = read => batch,
             Err(gone @ store::Error::NoSuchBucket(_)) = check => Err(gone),
         }
     }
 
     /// Like [`Route::changes`], but may go on waiting at a bucket that was recreated and is empty.
     pub(crate) async fn next_changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
-        let batch = self.source.changes(&self.bucket, cursor, limit).await?;
+        self.of_own_bucket(self.source.changes(&self.bucket, cursor, limit).await?)
+    }
+
+    /// Like [`Route::next_changes`], but in commit order if the rule asks for that and the store offers it.
+    pub(crate) async fn live_changes(
+        &self,
+        settings: &Settings,
+        cursor: Option<&Cursor>,
+        limit: usize,
+    ) -> Result<OrderedBatch, store::Error> {
+        if !settings.commit_order || !self.limits.order.keeps_unsent.load(Ordering::Relaxed) {
+            let batch = self.next_changes(cursor, limit).await?;
+            return Ok(OrderedBatch { batch, cuts: Vec::new(), ordered_from: Hlc::ZERO });
+        }
+        let read = Ordered(&*self.store).changes(&self.bucket, &consumer_name(&self.id), cursor, limit).await?;
+        Ok(OrderedBatch { batch: self.of_own_bucket(read.batch)?, ..read })
+    }
+
+    fn of_own_bucket(&self, batch: FeedBatch) -> Result<FeedBatch, store::Error> {
         // An older store does not say which bucket the batch belongs to.
         if batch.bucket.is_empty() || batch.bucket == self.id.bucket { Ok(batch) } else { Err(self.bucket_gone()) }
     }
@@ -156,17 +186,17 @@ impl Route {
         version: &Version,
         traceparent: Option<String>,
     ) -> Pushed {
-        self.push_with(connection, settings, version, traceparent, Priority::Bulk).await
+        self.push_with(connection, settings, version, traceparent, Passage::BULK).await
     }
 
-    /// Sends a version like [`Route::push`], with a priority.
+    /// Sends a version like [`Route::push`], in the given way.
     pub(crate) async fn push_with(
         &self,
         connection: &Connection,
         settings: &Settings,
         version: &Version,
         traceparent: Option<String>,
-        priority: Priority,
+        passage: Passage,
     ) -> Pushed {
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
         // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
@@ -183,7 +213,7 @@ impl Route {
         let turn = self.limits.copies.turn(&version).await;
         if let Some(clearance) = &self.limits.clearance
             && clearance.applies(&self.id, &self.bucket)
-            && let Some(pushed) = Box::pin(self.offer(clearance, connection, settings, &version, priority)).await
+            && let Some(pushed) = Box::pin(self.offer(clearance, connection, settings, &version, passage)).await
         {
             return pushed;
         }
@@ -193,20 +223,23 @@ impl Route {
         if turn.may_refer(0..size) {
             let outgoing = self.outgoing(version.clone(), settings.forward_all);
             let outgoing = Outgoing { traceparent: traceparent.clone(), ..outgoing };
-            if let Some(answered) = Box::pin(self.refer(connection, outgoing, size, priority)).await {
+            if let Some(answered) = Box::pin(self.refer(connection, outgoing, size, passage)).await {
                 return answered.map_or_else(push_error, push_result);
             }
         }
         let mut body = None;
-        if let Some(whole) = has_bytes.then(|| self.in_chunks(connection, &version, priority)).flatten() {
-            return whole.push(&version, &turn, traceparent, settings.forward_all).await;
+        if let Some(whole) = has_bytes.then(|| self.in_chunks(connection, &version, passage)).flatten() {
+            return whole.push(&version, &turn, traceparent, settings).await;
         }
         turn.release_sources();
         let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
         if has_bytes && self.losses.may_have_returned(written_at) {
             // The peer probably has it, since it was there when this site had lost it.
             self.limits.pass(HEAD_BYTES).await;
-            match connection.push_with(self.outgoing(version.clone(), settings.forward_all), priority).await {
+            match connection
+                .push_in(self.outgoing(version.clone(), settings.forward_all), passage.slot(), passage.priority)
+                .await
+            {
                 Ok(Ack::NeedsBody) => {}
                 answered => return answered.map_or_else(push_error, push_result),
             }
@@ -214,10 +247,16 @@ impl Route {
         // This comes before the permit to read, as for chunked transfers, so that neither waits for the other.
         let _flight = self.limits.take_off().await;
         if has_bytes {
-            let permit = self.limits.open_reads.admit(size, priority).await;
+            let permit = self.limits.open_reads.admit(size, passage.priority).await;
             let _reading = connection.reading();
-            match self.source.read_version(&self.bucket, &version.key, version.id).await {
+            match self
+                .live_or_kept(&version, 0..size, self.source.read_version(&self.bucket, &version.key, version.id))
+                .await
+            {
                 Ok(bytes) => body = Some(holding(bytes, permit)),
+                Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) if settings.commit_order => {
+                    return self.dropped();
+                }
                 // Purged since the event was read: send its present state, without bytes.
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => {
                     match self.source.stat(&self.bucket, &version.key, version.id).await {
@@ -239,7 +278,31 @@ impl Route {
             self.limits.pass(HEAD_BYTES + size).await;
         }
         let outgoing = Outgoing { body, traceparent, ..self.outgoing(version, settings.forward_all) };
-        connection.push_with(outgoing, priority).await.map_or_else(push_error, push_result)
+        connection.push_in(outgoing, passage.slot(), passage.priority).await.map_or_else(push_error, push_result)
+    }
+
+    /// Reads a range of a version with `live`, or from what the store has kept for a link in commit order.
+    async fn live_or_kept(
+        &self,
+        version: &Version,
+        range: Range<u64>,
+        live: impl Future<Output = Result<Body, store::Error>>,
+    ) -> Result<Body, store::Error> {
+        let is_kept = self.limits.order.keeps_unsent.load(Ordering::Relaxed);
+        // The live null version may be a later write.
+        if !(is_kept && version.id.is_null()) {
+            match live.await {
+                Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) if is_kept => {}
+                read => return read,
+            }
+        }
+        Recovery(&*self.store).read(&self.bucket, &version.key, source_id(version), range).await
+    }
+
+    /// Gives up a version whose data is gone. Its deletion follows in the change feed.
+    pub(super) fn dropped(&self) -> Pushed {
+        self.limits.order.has_dropped.store(true, Ordering::Relaxed);
+        Pushed::Done(Outcome::Superseded)
     }
 
     /// Sends a copy, or one of its chunks, without its `bytes` of data. Returns `None` if the peer asks for the data, as an
@@ -249,10 +312,10 @@ impl Route {
         connection: &Connection,
         outgoing: Outgoing,
         bytes: u64,
-        priority: Priority,
+        passage: Passage,
     ) -> Option<Result<Ack, Error>> {
         self.limits.pass(HEAD_BYTES).await;
-        let answered = connection.push_with(outgoing, priority).await;
+        let answered = connection.push_in(outgoing, passage.slot(), passage.priority).await;
         if matches!(answered, Ok(Ack::NeedsBody)) {
             return None;
         }

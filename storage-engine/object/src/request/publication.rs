@@ -7,7 +7,7 @@ mod batch;
 mod change;
 mod log;
 mod message;
-mod queue;
+pub mod queue;
 
 pub use message::*;
 pub use queue::STAGED_CHANGES_MAX;
@@ -72,7 +72,7 @@ struct RunState {
 
 impl Run {
     fn new(id: (u64, u64), target: Target) -> Run {
-        let (queue, used_at) = (Queue::new(), Instant::now());
+        let (queue, used_at) = (Queue::default(), Instant::now());
         let state = Mutex::new(RunState { queue, is_publishing: false, used_at, error: None, conflicts: Vec::new() });
         Run { id, target, buffer: Arc::new(Semaphore::new(RUN_BUFFER_BYTES)), moved: watch::Sender::new(()), state }
     }

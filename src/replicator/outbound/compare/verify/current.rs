@@ -4,6 +4,7 @@ use crate::outbound::compare::current::{self, Compared, Copies, PAUSES_MILLIS};
 use crate::outbound::compare::reconcile::Error;
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::foreign::{self, End};
+use crate::outbound::send::order::Passage;
 use crate::outbound::send::push::Pushed;
 use futures::{FutureExt, StreamExt, stream};
 use isthmus_link::Outcome;
@@ -150,8 +151,8 @@ impl Comparison {
         let route = self.watch.route.borrow().clone().filter(|route| !route.held.borrow().all)?;
         let is_braked = route.held.borrow().deletes;
         let pushed = match (side, hiding) {
-            (Side::There, Some(hiding)) if !is_braked => {
-                route.hide(connection, &self.settings, key, hiding.clone()).await
+            (Side::There, Some(hiding)) if !is_braked && self.is_published(None).await => {
+                route.hide(connection, &self.settings, key, hiding.clone(), Passage::BULK).await
             }
             // Only the site's own history counts here. What a peer says must pass its grant and its brake.
             (Side::Here, Some(hiding)) if route.history(key).await.ok()?.hiding().as_ref() == Some(hiding) => {
@@ -164,6 +165,7 @@ impl Comparison {
                     limit.pass(isthmus_link::weight_of(&version)).await;
                 }
                 let version = route.prepared(&self.settings, &version).await.ok()??;
+                self.is_published(Some(&version)).await.then_some(())?;
                 route.push(connection, &self.settings, &version, None).await
             }
             _ => return None,

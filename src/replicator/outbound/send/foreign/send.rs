@@ -45,7 +45,10 @@ pub(crate) async fn version(
         VersionKind::Object => {
             let body = match body(end, route, version, birth).await {
                 Ok(body) => body,
-                Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => return Ok(()),
+                Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => {
+                    route.dropped();
+                    return Ok(());
+                }
                 Err(e) => return Err(e.into()),
             };
             let terms = PutOptions { object_lock: settings.object_lock, now_millis: end.clock.now_millis() };

@@ -4,11 +4,13 @@
 use super::{Pushed, Route, push_error, push_result};
 use crate::outbound::send::copy_order::Turn;
 use crate::outbound::send::open_reads::holding;
+use crate::outbound::send::order::Passage;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};
+use isthmus_link::Settings;
 use isthmus_peer::client::{Connection, Error, Priority};
 use isthmus_peer::{Ack, Outgoing, Portion};
-use isthmus_store::{Body, PieceLayout, Pieces};
+use isthmus_store::{self as store, Body, PieceLayout, Pieces};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
@@ -31,7 +33,7 @@ pub(crate) struct ChunkedPush<'a> {
     connection: &'a Connection,
     pieces: &'a dyn Pieces,
     layout: PieceLayout,
-    priority: Priority,
+    passage: Passage,
     /// Only one chunk of a version waits for its turn at a time, so that the link's versions alternate.
     next_chunk: tokio::sync::Mutex<()>,
 }
@@ -42,7 +44,7 @@ impl Route {
         &'a self,
         connection: &'a Connection,
         version: &Version,
-        priority: Priority,
+        passage: Passage,
     ) -> Option<ChunkedPush<'a>> {
         let size = version.birth.as_ref()?.sent_bytes();
         let pieces = self.store.pieces().filter(|_| connection.takes_pieces())?;
@@ -50,7 +52,7 @@ impl Route {
             return None;
         }
         let layout = PieceLayout::about(size, PIECE_BYTES)?;
-        Some(ChunkedPush { route: self, connection, pieces, layout, priority, next_chunk: Default::default() })
+        Some(ChunkedPush { route: self, connection, pieces, layout, passage, next_chunk: Default::default() })
     }
 }
 
@@ -61,24 +63,25 @@ impl ChunkedPush<'_> {
         version: &Version,
         turn: &Turn,
         traceparent: Option<String>,
-        relayed: bool,
+        settings: &Settings,
     ) -> Pushed {
         let _flight = self.route.limits.take_off().await;
         let piece_bytes = self.layout.piece_bytes();
         let assemble = || Outgoing {
             portion: Portion::Assemble { piece_bytes },
             traceparent: traceparent.clone(),
-            ..self.route.outgoing(version.clone(), relayed)
+            ..self.route.outgoing(version.clone(), settings.forward_all)
         };
         self.route.limits.pass(super::HEAD_BYTES).await;
-        let present: BTreeSet<u32> = match self.connection.push(assemble()).await {
-            Ok(Ack::NeedsPieces { held }) => held.into_iter().collect(),
-            other => return other.map_or_else(push_error, push_result),
-        };
+        let present: BTreeSet<u32> =
+            match self.connection.push_in(assemble(), self.passage.slot(), Priority::Urgent).await {
+                Ok(Ack::NeedsPieces { held }) => held.into_iter().collect(),
+                other => return other.map_or_else(push_error, push_result),
+            };
         let missing = (0..self.layout.count()).filter(|number| !present.contains(number));
         let at_once = if self.connection.is_distant() { DISTANT_AT_ONCE } else { AT_ONCE };
         let mut sent = stream::iter(missing)
-            .map(|number| self.push_chunk(version, turn, number, relayed))
+            .map(|number| self.push_chunk(version, turn, number, settings))
             .buffer_unordered(at_once);
         while let Some(chunk) = sent.next().await {
             match chunk {
@@ -86,15 +89,31 @@ impl ChunkedPush<'_> {
                 other => return other.map_or_else(|failed| failed, push_result),
             }
         }
-        self.connection.push(assemble()).await.map_or_else(push_error, push_result)
+        self.connection
+            .push_in(assemble(), self.passage.slot(), Priority::Urgent)
+            .await
+            .map_or_else(push_error, push_result)
     }
 
-    async fn push_chunk(&self, version: &Version, turn: &Turn, number: u32, relayed: bool) -> Result<Ack, Pushed> {
+    async fn push_chunk(
+        &self,
+        version: &Version,
+        turn: &Turn,
+        number: u32,
+        settings: &Settings,
+    ) -> Result<Ack, Pushed> {
+        let relayed = settings.forward_all;
         let next = self.next_chunk.lock().await;
-        let of_link = self.route.limits.open_reads.admit(PIECE_BYTES, self.priority).await;
+        let of_link = self.route.limits.open_reads.admit(PIECE_BYTES, self.passage.priority).await;
         drop(next);
         let of_peer = self.connection.owned_chunk_turn().await.map_err(push_error)?;
-        let (body, crc64nvme) = self.read(version, number).await.map_err(|e| push_error(Error::Body(e)))?;
+        let (body, crc64nvme) =
+            self.read(version, number).await.map_err(|e| match e.get_ref().and_then(|cause| cause.downcast_ref()) {
+                Some(store::Error::NoSuchVersion | store::Error::NoSuchKey) if settings.commit_order => {
+                    self.route.dropped()
+                }
+                _ => push_error(Error::Body(e)),
+            })?;
         let mut slim = version.clone();
         // The sizes of its parts are sent with the whole version; the layout of the pieces follows from what is sent.
         slim.birth.iter_mut().for_each(|birth| {
@@ -104,14 +123,18 @@ impl ChunkedPush<'_> {
         let portion = Portion::Piece { piece_bytes: self.layout.piece_bytes(), number, crc64nvme };
         if let Some(range) = self.layout.range(number).filter(|range| turn.may_refer(range.clone())) {
             let outgoing = Outgoing { portion, ..self.route.outgoing(slim.clone(), relayed) };
-            match self.route.refer(self.connection, outgoing, range.end - range.start, self.priority).await {
+            match self
+                .route
+                .refer(self.connection, outgoing, range.end - range.start, Passage { placement: None, ..self.passage })
+                .await
+            {
                 Some(answered) => return answered.map_err(push_error),
                 None => turn.release_sources(),
             }
         }
         let body = Some(self.route.limits.pace(holding(body, (of_link, of_peer))));
         let outgoing = Outgoing { body, portion, ..self.route.outgoing(slim, relayed) };
-        self.connection.push_with(outgoing, self.priority).await.map_err(push_error)
+        self.connection.push_with(outgoing, self.passage.priority).await.map_err(push_error)
     }
 
     /// Reads a piece and its checksum, which must be sent first. The bytes read for the checksum are kept and sent.
@@ -138,7 +161,7 @@ impl ChunkedPush<'_> {
     }
 
     async fn range(&self, version: &Version, range: Range<u64>) -> Result<Body, io::Error> {
-        let body = self.pieces.read_range(&self.route.bucket, &version.key, version.id, range).await;
-        body.map_err(io::Error::other)
+        let live = self.pieces.read_range(&self.route.bucket, &version.key, version.id, range.clone());
+        self.route.live_or_kept(version, range, live).await.map_err(io::Error::other)
     }
 }

@@ -1,8 +1,10 @@
 //! Keeps an erased object hidden at a peer that gets the removal of its delete marker, but not the deletion of its data.
 //! `link/hiding.rs` makes the decisions.
 use super::{Pushed, Route, own_store_error, push_error};
+use crate::outbound::send::order::Passage;
 use futures::{FutureExt, StreamExt, stream};
 use isthmus_link::hiding::{Hiding, History};
+use isthmus_link::order::Placement;
 use isthmus_link::{Failure, Reason, Settings, Why};
 use isthmus_peer::client::Connection;
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
@@ -10,7 +12,7 @@ use isthmus_store::{self as store, FeedBatch};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage_core::feed::FeedEvent;
-use storage_model::version::{Order, Version};
+use storage_model::version::{Hlc, Order, Version};
 use storage_model::wire::Fields;
 
 /// How long the removal of a marker waits. Clients erase the newest version first, so the data may be about to follow.
@@ -49,14 +51,17 @@ impl Route {
         }
         let is_delete = |it: &&FeedEvent| it.version.purged().is_some() && !it.version.is_by_lifecycle();
         let deletes = batch.events.iter().filter(is_delete).filter(|it| it.version.key.starts_with(&settings.prefix));
-        let mut keys = BTreeMap::from_iter(deletes.map(|it| (it.version.key.clone(), it.pending_since)));
+        let mut keys =
+            BTreeMap::from_iter(deletes.map(|it| (it.version.key.clone(), (it.pending_since, it.version.max_hlc()))));
         for removal in batch.events.iter().filter(|it| removes_marker(&it.version)) {
             keys.remove(&removal.version.key);
         }
-        let read = |(key, since): (String, u64)| async move { (self.history(&key).await, since) }.boxed();
+        let read = |(key, times): (String, (u64, Hlc))| async move { (self.history(&key).await, times) }.boxed();
         let mut histories = stream::iter(keys).map(read).buffered(READS_AT_ONCE);
-        while let Some((history, pending_since)) = histories.next().await {
+        while let Some((history, (pending_since, deleted))) = histories.next().await {
             let removal = history?.erasure().map(|erasure| erasure.marker.clone());
+            // A later removal has its own place in the order.
+            let removal = removal.filter(|marker| !settings.commit_order || marker.max_hlc() <= deleted);
             batch.events.extend(removal.map(|version| FeedEvent { version, pending_since, traceparent: None }));
         }
         Ok(batch)
@@ -86,9 +91,21 @@ impl Route {
         connection: &Connection,
         settings: &Settings,
         key: &str,
+        passage: Passage,
     ) -> Result<(), Pushed> {
         let Some((hiding, objects)) = self.exposed(settings, key).await? else { return Ok(()) };
         // A marker that hides nothing would keep the peer's bucket from being deleted.
+        if !passage.placement.is_some_and(|it| it.follows_key) && !self.peer_has_any(connection, key, objects).await? {
+            return Ok(());
+        }
+        let placement = passage.placement.and_then(|it| Some(Placement { slot: it.spare?, ..it }));
+        match self.hide(connection, settings, key, hiding, Passage { placement, ..passage }).await {
+            Pushed::Done(_) => Ok(()),
+            failed => Err(failed),
+        }
+    }
+
+    async fn peer_has_any(&self, connection: &Connection, key: &str, objects: Vec<Version>) -> Result<bool, Pushed> {
         for object in objects {
             let (bucket, version_id, unknown) = (self.peer_bucket.clone(), Some(object.id), Fields::default());
             let read =
@@ -98,15 +115,10 @@ impl Route {
                 ReadAnswer::Unavailable(why) => {
                     return Err(Pushed::Failed(Failure::Retryable(Why::new(Reason::Unavailable, why))));
                 }
-                ReadAnswer::Version { .. } => {
-                    return match self.hide(connection, settings, key, hiding).await {
-                        Pushed::Done(_) => Ok(()),
-                        failed => Err(failed),
-                    };
-                }
+                ReadAnswer::Version { .. } => return Ok(true),
             }
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Sends a marker that no link would send. Unless the rule relays, the peer accepts it only under this site's name.
@@ -116,10 +128,11 @@ impl Route {
         settings: &Settings,
         key: &str,
         mut hiding: Hiding,
+        passage: Passage,
     ) -> Pushed {
         if !settings.forward_all {
             hiding.base = Order { origin: settings.own_origin.clone(), ..hiding.base };
         }
-        self.push(connection, settings, &hiding.marker(key), None).await
+        self.push_with(connection, settings, &hiding.marker(key), None, passage).await
     }
 }

@@ -1,10 +1,11 @@
 //! The steps before a version of a shared bucket is sent: waiting for the bucket's settings, and finding out whether the
 //! peer needs the data of a relayed version at all.
 use super::{HEAD_BYTES, Pushed, Route, push_error, push_result};
+use crate::outbound::send::order::Passage;
 use crate::sharing::members::clearance::Clearance;
 use isthmus_link::{Failure, Settings};
 use isthmus_peer::Ack;
-use isthmus_peer::client::{Connection, Priority};
+use isthmus_peer::client::Connection;
 use std::time::Duration;
 use storage_model::version::{Birth, Version};
 use tokio::time::{Instant, sleep};
@@ -31,7 +32,7 @@ impl Route {
         connection: &Connection,
         settings: &Settings,
         version: &Version,
-        priority: Priority,
+        passage: Passage,
     ) -> Option<Pushed> {
         if !clearance.wait(&self.id, &self.bucket).await {
             // This does not count as an attempt. The member's report says what the bucket waits for.
@@ -45,7 +46,10 @@ impl Route {
         let mut pause = FIRST_PAUSE;
         loop {
             self.limits.pass(HEAD_BYTES).await;
-            match connection.push_with(self.outgoing(version.clone(), settings.forward_all), priority).await {
+            match connection
+                .push_in(self.outgoing(version.clone(), settings.forward_all), passage.slot(), passage.priority)
+                .await
+            {
                 Ok(Ack::NeedsBody) => {}
                 answered => return Some(answered.map_or_else(push_error, push_result)),
             }

@@ -7,13 +7,13 @@ pub const STAGED_CHANGES_MAX: u64 = 16_384;
 /// The most changes in one batch. Their records stay in memory.
 const BATCH_CHANGES_MAX: u64 = 100_000;
 /// Waiting batches are joined until they have this many changes.
-pub(super) const JOINED_CHANGES: u64 = 1_000;
+pub const JOINED_CHANGES: u64 = 1_000;
 /// The same for the changes of one key, which are applied one after another while readers wait.
 const JOINED_PER_KEY: usize = 32;
 
 /// What to do with an arriving change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub enum Admission {
     Take,
     Staged,
     Published,
@@ -33,25 +33,27 @@ struct Place<C> {
 }
 
 /// The unpublished changes of a run, by number.
-pub(super) struct Queue<C> {
+pub struct Queue<C> {
     places: BTreeMap<u64, Place<C>>,
     /// All lower numbers are published.
-    pub(super) published: u64,
+    pub published: u64,
     /// The end of the last batch that has no gap in or before it.
-    pub(super) complete: u64,
+    pub complete: u64,
     /// The lowest number that is neither staged nor skipped.
-    pub(super) first_gap: u64,
+    pub first_gap: u64,
     /// The size of all admitted changes, including those that are still being transferred.
-    pub(super) bytes: u64,
+    pub bytes: u64,
+}
+
+impl<C> Default for Queue<C> {
+    fn default() -> Self {
+        Queue { places: BTreeMap::new(), published: 0, complete: 0, first_gap: 0, bytes: 0 }
+    }
 }
 
 impl<C: Clone> Queue<C> {
-    pub(super) fn new() -> Self {
-        Queue { places: BTreeMap::new(), published: 0, complete: 0, first_gap: 0, bytes: 0 }
-    }
-
     /// Reserves room for a change. The first unpublished batch ignores the budget, because nothing else can free it.
-    pub(super) fn admit(&mut self, slot: Slot, bytes: u64, budget_bytes: u64) -> Admission {
+    pub fn admit(&mut self, slot: Slot, bytes: u64, budget_bytes: u64) -> Admission {
         let Some(ahead) = slot.number.checked_sub(self.published) else { return Admission::Published };
         if let Some(place) = self.places.get(&slot.number) {
             return if matches!(place.content, Content::Staged(_)) { Admission::Staged } else { Admission::Take };
@@ -69,12 +71,12 @@ impl<C: Clone> Queue<C> {
     }
 
     /// Records that an admitted change is staged.
-    pub(super) fn stage(&mut self, number: u64, change: C) {
+    pub fn stage(&mut self, number: u64, change: C) {
         self.fill(number, Content::Staged(change));
     }
 
     /// Lets a batch be published without this change, unless it is staged.
-    pub(super) fn skip(&mut self, slot: Slot) {
+    pub fn skip(&mut self, slot: Slot) {
         if self.admit(Slot { batch_start: 0, ..slot }, 0, u64::MAX) == Admission::Take {
             self.fill(slot.number, Content::Skipped);
         }
@@ -97,7 +99,7 @@ impl<C: Clone> Queue<C> {
     }
 
     /// Returns the changes to publish next, which are whole batches, and the number that follows them.
-    pub(super) fn next_batch(&self, key_of: fn(&C) -> &str) -> Option<(Vec<C>, u64)> {
+    pub fn next_batch(&self, key_of: fn(&C) -> &str) -> Option<(Vec<C>, u64)> {
         let (mut changes, mut by_key, mut is_enough) = (Vec::new(), BTreeMap::<&str, usize>::new(), false);
         for (number, place) in self.places.range(..self.complete) {
             if let Content::Staged(change) = &place.content {
@@ -114,13 +116,13 @@ impl<C: Clone> Queue<C> {
     }
 
     /// Discards everything that is not published.
-    pub(super) fn clear(&mut self) {
-        let before = std::mem::replace(self, Queue::new());
+    pub fn clear(&mut self) {
+        let before = std::mem::take(self);
         self.advance(before.published);
     }
 
     /// Records that all lower numbers are published.
-    pub(super) fn advance(&mut self, published: u64) {
+    pub fn advance(&mut self, published: u64) {
         while let Some(first) = self.places.first_entry().filter(|first| *first.key() < published) {
             self.bytes -= first.remove().bytes;
         }
@@ -142,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_full_budget_behind_a_huge_change_never_stops_the_run() {
-        let (mut queue, mut published) = (Queue::<String>::new(), Vec::new());
+        let (mut queue, mut published) = (Queue::<String>::default(), Vec::new());
         let key = |number: u64| if number < 50_000 { number.to_string() } else { "one key".to_owned() };
         assert_eq!(queue.admit(slot(STAGED_CHANGES_MAX), 0, 1_000), Admission::Full);
         let mut next = 1;

@@ -1,0 +1,52 @@
+//! What a link in commit order shares with its transfers and with operators. `run/ordered.rs` is the link's side.
+use isthmus_link::RetryRequest;
+use isthmus_link::order::{OrderState, Placement};
+use isthmus_peer::client::Priority;
+use isthmus_peer::ordered::Slot;
+use parking_lot::Mutex;
+use std::sync::atomic::AtomicBool;
+use tokio::sync::{mpsc, oneshot};
+
+/// A request to skip versions, which is answered with their number.
+pub(crate) type Skip = (RetryRequest, oneshot::Sender<usize>);
+
+#[derive(Default)]
+pub(crate) struct LinkOrder {
+    pub shown: Mutex<Option<OrderState>>,
+    pub skips: Mutex<Option<mpsc::Sender<Skip>>>,
+    /// Whether the store keeps the data of the versions that were deleted or replaced before the link sent them.
+    pub keeps_unsent: AtomicBool,
+    /// A transfer has left out a version whose data is gone.
+    pub has_dropped: AtomicBool,
+}
+
+impl LinkOrder {
+    /// Returns the state as of the link's last report, or `None` if the link is unordered.
+    pub fn state(&self) -> Option<OrderState> {
+        self.shown.lock().clone()
+    }
+
+    /// Lets later changes overtake the selected versions. Returns their number, or `None` unless an ordered link runs here.
+    pub async fn skip(&self, which: RetryRequest) -> Option<usize> {
+        let (reply, answer) = oneshot::channel();
+        let skips = self.skips.lock().clone()?;
+        skips.send((which, reply)).await.ok()?;
+        answer.await.ok()
+    }
+}
+
+/// How a version travels to a peer site.
+#[derive(Clone, Copy)]
+pub(crate) struct Passage {
+    pub priority: Priority,
+    /// `None` if the peer is to apply the version at once.
+    pub placement: Option<Placement>,
+}
+
+impl Passage {
+    pub const BULK: Passage = Passage { priority: Priority::Bulk, placement: None };
+
+    pub fn slot(&self) -> Option<Slot> {
+        self.placement.map(|placement| placement.slot)
+    }
+}
