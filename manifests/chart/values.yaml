@@ -5,6 +5,9 @@ trustDomain: ""
 # How long the site can undo any overwrite or delete in any bucket, such as 30d. It turns versioning on, and expires older
 # versions. `none` removes an earlier window, and an empty value leaves it as it is.
 recoveryWindow: ""
+# CommitOrder or None, for the buckets of every SiteReplication and BucketClass that has no ordering of its own. Default:
+# CommitOrder with a recovery window. To use it, also set recoveryWindow, if only to `none`.
+ordering: ""
 
 image:
   # Required, such as registry.example.org/isthmus.

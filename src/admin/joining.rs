@@ -25,6 +25,7 @@ mod leave;
 pub mod message;
 pub mod migrate;
 mod offer;
+mod ordering;
 pub mod readiness;
 mod reception;
 mod relay;

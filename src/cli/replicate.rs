@@ -21,7 +21,7 @@ use isthmus_admin::joining::verdict::{ReadBack, Verdict};
 use isthmus_report::resources::RuleRequest;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
-use options::{SiteOptions, Window};
+use options::{SiteOptions, Window, ordering_value};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,8 +36,8 @@ const NOT_AWAITED: &str = "the command did not wait for the result; to follow it
 
 /// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
-#[command(group = ArgGroup::new("direction").arg("recovery_window").required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
-     both; the first run prints the command for the second. Without a peer, --recovery-window sets only this site's window.")]
+#[command(group = ArgGroup::new("direction").args(["recovery_window", "ordering"]).required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
+     both; the first run prints the command for the second. Without a peer, --recovery-window and --ordering change only this site.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
@@ -113,19 +113,20 @@ impl Args {
                 "one of these options needs --all; see: isthmus replicate --help",
             ),
             (
-                is_one_bucket && self.dry_run && !has_one_rule,
-                "for a bucket, --dry-run takes one --to or --with, and no --history-window or --recovery-window",
+                is_one_bucket && self.dry_run && (!has_one_rule || self.options.ordering.is_some()),
+                "for a bucket, --dry-run takes one --to or --with, and no --ordering, --history-window or --recovery-window",
             ),
         ];
         checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
     }
 
-    /// Adds the windows to the command for a peer.
+    /// Adds the windows and the ordering to the command for a peer.
     fn with_window(&self, command: &str) -> String {
         let windows = [("history", self.history_days()), ("recovery", self.recovery_days())];
         let options = windows.into_iter().filter_map(|(kind, days)| Some(format!(" --{kind}-window {}d", days?)));
         let implied = if self.recovery_days().is_some() { " --version-deletes" } else { "" };
-        command.replace(implied, "") + &String::from_iter(options)
+        let ordering = self.options.ordering.iter().map(|ordering| format!(" --ordering {ordering}"));
+        command.replace(implied, "") + &String::from_iter(options.chain(ordering))
     }
 
     fn terms(&self, peer: &SitePeer) -> Terms {
@@ -262,6 +263,11 @@ async fn set_up(args: &Args, peer: &SitePeer) -> Result<Replicated, socket::Erro
         query.push(("recovery_days", days));
     }
     let mut done = call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await?;
+    if let Some(ordering) = args.options.ordering.as_deref().and_then(ordering_value).filter(|_| !done.rule.is_empty())
+    {
+        let query = [("name", done.rule.as_str()), ("ordering", ordering)];
+        call(&args.request.socket, api::CHANGE_RULE).query(&query).within(TIMEOUT).send().await?;
+    }
     done.run_at_peer = done.run_at_peer.map(|command| args.with_window(&command));
     Ok(done)
 }
@@ -279,6 +285,10 @@ fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &Buck
             let command = format!("isthmus replicate {bucket} --recovery-window {days}d");
             notes.push(format!("{peer} needs a window of its own. Unless it has one, run there: {command}"));
         }
+    }
+    if args.options.ordering.is_some() && target.direction != PeerDirection::Send {
+        let command = args.with_window(&args.terms(target).mirrored().command(bucket, &reach.site));
+        notes.push(format!("Each site orders only what it sends. Unless it has been done, run at {peer}: {command}"));
     }
     match args.history_days() {
         Some(days) if done.there.contains(&history_change(bucket)) => {

@@ -1,6 +1,7 @@
 //! `isthmus rule`: lists, changes, watches and controls replication rules.
 use super::client::{api, call, fresh_status};
 use super::invite::TIMEOUT;
+use super::replicate::options::ordering_value;
 use super::resource::{self, Listed, OneRule, Switch, for_rule};
 use super::socket::Error;
 use super::{RequestArgs, backlog, conflicts, lag, output, release, replicate, retry, suspend, verify};
@@ -16,7 +17,7 @@ pub(super) enum RuleCommand {
     Show(OneRule),
     /// Replicate a bucket, as `isthmus replicate` does.
     Add(replicate::Args),
-    /// Change a rule's lag objective, bandwidth limit or scope at this site.
+    /// Change a rule's lag objective, bandwidth limit, ordering or scope at this site.
     Set {
         #[command(flatten)]
         rule: OneRule,
@@ -38,6 +39,17 @@ pub(super) enum RuleCommand {
     Conflicts(conflicts::Args),
     /// Retry failed and parked versions now.
     Retry(retry::Args),
+    /// Let an ordered rule go on without the version that it waits for. The replica is not consistent until that arrives.
+    Skip {
+        #[command(flatten)]
+        links: Links,
+        /// Skip the versions of this object key. Default: the oldest version that has not arrived, and all failed ones.
+        #[arg(long)]
+        key: Option<String>,
+        /// Skip only this version.
+        #[arg(long, value_name = "VERSION ID", requires = "key")]
+        version: Option<String>,
+    },
     /// Replicate the deletes held by a rule's mass-delete brake.
     Release(release::Args),
     /// Compare a rule's bucket with its peers, and list or repair the differences.
@@ -59,6 +71,9 @@ pub(super) struct Settings {
     /// Choose whether delete markers are replicated.
     #[arg(long, value_enum, value_name = "STATE")]
     delete_markers: Option<Switch>,
+    /// Choose whether changes become visible at the peers in the order in which they were made.
+    #[arg(long, value_parser = ["commit-order", "none"])]
+    ordering: Option<String>,
 }
 
 #[derive(clap::Args, Debug)]
@@ -89,6 +104,10 @@ impl RuleCommand {
             Self::Backlog(args) => args.watch.run(async || backlog::run(&args).await).await,
             Self::Conflicts(args) => conflicts::run(&args).await,
             Self::Retry(args) => retry::run(&args).await,
+            Self::Skip { links: Links { rule, peer }, key, version } => {
+                let given = [("peer", peer), ("key", key), ("version", version)];
+                with(&rule, async |request, name| skip(request, name, &given).await).await?
+            }
             Self::Release(args) => release::run(&args).await,
             Self::Verify(args) => verify::run(&args).await,
         })
@@ -100,15 +119,29 @@ async fn with(rule: &OneRule, command: impl AsyncFn(&RequestArgs, &str) -> Resul
 }
 
 async fn set(request: &RequestArgs, name: &str, settings: &Settings) -> Result<u8, Error> {
-    let Settings { rpo, bandwidth_limit, prefix, delete_markers } = settings;
+    let Settings { rpo, bandwidth_limit, prefix, delete_markers, ordering } = settings;
     let markers = &delete_markers.map(|switch| (switch == Switch::On).to_string());
     let given = [("rpo", rpo), ("bandwidth_limit", bandwidth_limit), ("prefix", prefix), ("delete_markers", markers)];
     let mut query = vec![("name", name)];
     query.extend(given.into_iter().filter_map(|(setting, value)| Some((setting, value.as_deref()?))));
+    query.extend(ordering.as_deref().and_then(ordering_value).map(|value| ("ordering", value)));
     let place = call(&request.socket, api::CHANGE_RULE).query(&query).within(TIMEOUT).send().await?;
     let code = output::done(request.output, &format!("rule {name} changed in {place}"));
     suspend::warn_of_detours(request).await;
     Ok(code)
+}
+
+async fn skip(request: &RequestArgs, name: &str, given: &[(&str, Option<String>)]) -> Result<u8, Error> {
+    let mut query = vec![("rule", name)];
+    query.extend(given.iter().filter_map(|(option, value)| Some((*option, value.as_deref()?))));
+    let report = call(&request.socket, api::SKIP_VERSIONS).query(&query).send().await?;
+    let versions = output::count(report.versions, "version");
+    match report.versions {
+        _ if request.output.is_data() => output::data(request.output, &report),
+        0 => say!("NONE  the rule waits for no such version. Next: isthmus status"),
+        _ => say!("SKIPPED  {versions} will be sent later. Until then, the replica is not consistent."),
+    }
+    Ok(if report.versions == 0 { exit::DEGRADED } else { exit::OK })
 }
 
 async fn remove(request: &RequestArgs, name: &str) -> Result<u8, Error> {

@@ -142,6 +142,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
         // Copying thousands of links is slow. Only their peers' names are printed without being escaped later.
         let mut links = std::mem::take(&mut snapshot.report.links);
         links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
+        let replicas = std::mem::take(&mut snapshot.consistency);
         let mut snapshot = output::escaped(&snapshot);
         snapshot.report.links = links;
         let remarks: String = sites::remarks(&view).iter().map(|remark| format_escaped!("; {remark}")).collect();
@@ -149,7 +150,7 @@ pub async fn run(path: &Path, format: Format) -> u8 {
             render(&snapshot, format).replacen('\n', &(remarks + "\n"), 1)
                 + &members::text(&status.site_replication, format)
                 + &super::suspend::detour_lines(&status.detours, format)
-                + &sites::details(path, &view, format)
+                + &sites::details(path, &view, &replicas, format)
                 + &super::teams::status_line(&teams)
                 + &request_lines(&status.external_requests)
                 + &location_lines(&status.locations)

@@ -142,7 +142,7 @@ impl Controller {
             term.others = (Some(Instant::now()), self.services.site.others().await);
         }
         let mut state = self.services.site.snapshot();
-        LinkReport::complete_all(&mut state.report.links, &term.others.1);
+        state.complete_links(&term.others.1);
         term.lacks_others = state.report.links.iter().any(|l| l.is_standby() && l.backlog_versions.is_none());
         state
     }

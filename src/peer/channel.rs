@@ -142,6 +142,11 @@ impl SiteChannel {
         self.peers.connection(peer).is_ok()
     }
 
+    /// Whether the peer can publish changes in batches, or `None` if it is not connected.
+    pub fn publishes(&self, peer: &str) -> Option<bool> {
+        self.peers.connection(peer).ok().map(|connection| connection.publishes())
+    }
+
     /// Registers the handler of a topic, which must happen before the peer listener runs. A handler's future is dropped
     /// when the caller's connection ends.
     pub fn serve<Q, A, F>(&self, topic: &'static str, handler: impl Fn(Caller, Q) -> F + Send + Sync + 'static)

@@ -32,7 +32,6 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
-use isthmus_report::LinkReport;
 use isthmus_report::answer::VersionRow;
 use isthmus_report::software::SoftwareReport;
 use isthmus_routes::error::{AdminError, RouteGroup};
@@ -136,7 +135,7 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
     }
     let mut snapshot = if query.measure { replicator.measured_snapshot().await } else { replicator.snapshot() };
     if query.fresh {
-        LinkReport::complete_all(&mut snapshot.report.links, &others);
+        snapshot.complete_links(&others);
     }
     Json(snapshot.merge_problems())
 }

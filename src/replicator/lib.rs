@@ -562,6 +562,7 @@ impl Replicator {
             self.received.conditions(&links),
         ];
         let (guarantees, causes) = (self.coordination.reports(), self.causes());
+        let (conditions, consistency) = (conditions.concat(), self.status.consistency(&links));
         let snapshot = self.rules.borrow();
         let report = SiteReport {
             site: self.site_id.clone(),
@@ -590,7 +591,7 @@ impl Replicator {
             ),
             last_drill: self.drill_runner.last(),
         };
-        SiteSnapshot { report, conditions: conditions.concat(), ..Default::default() }.with_causes(&self.site, causes)
+        SiteSnapshot { report, consistency, conditions, ..Default::default() }.with_causes(&self.site, causes)
     }
 
     /// Returns the causes of the errors that [`Replicator::report`] shows as messages.
@@ -683,6 +684,7 @@ impl Replicator {
     async fn measured_snapshot(&self) -> SiteSnapshot {
         let links = monitoring::measured_links::reports(&self.status, &self.elsewhere).await;
         let mut snapshot = self.snapshot();
+        snapshot.consistency = self.status.consistency(&links);
         snapshot.report.links = links;
         snapshot
     }

@@ -1,4 +1,5 @@
 //! Observes external stores, links, peers and the network.
+mod consistency;
 pub mod elsewhere;
 pub mod external_site;
 pub(crate) mod link_status;

@@ -114,8 +114,8 @@ impl Consistency {
     }
 }
 
-/// Returns a line for each group of replicas that are alike, with one of its members. `relation` is "at" or "from".
-pub fn lines<'a>(all: &'a [Consistency], relation: &str) -> Vec<(String, &'a Consistency)> {
+/// Returns a line for each group of replicas that are alike, with one of its members.
+pub fn lines<'a>(all: &'a [Consistency]) -> Vec<(String, &'a Consistency)> {
     let mut groups = BTreeMap::<_, Vec<&Consistency>>::new();
     for it in all {
         let alone = it.blocker.as_ref().map(|_| &it.rule);
@@ -124,7 +124,7 @@ pub fn lines<'a>(all: &'a [Consistency], relation: &str) -> Vec<(String, &'a Con
     let line = |group: Vec<&'a Consistency>| {
         let buckets = some_of(&Vec::from_iter(group.iter().map(|it| &it.bucket)), ", ");
         let oldest = group.iter().min_by_key(|it| it.as_of)?;
-        Some((format!("{buckets} {relation} {}: {}", oldest.peer, oldest.phrase()), group[0]))
+        Some((format!("{buckets} at {}: {}", oldest.peer, oldest.phrase()), group[0]))
     };
     groups.into_values().filter_map(line).collect()
 }
@@ -141,4 +141,29 @@ pub fn summary<'a>(links: impl IntoIterator<Item = &'a Consistency>) -> Option<(
         format!("{} at {}: {}", worst.bucket, worst.peer, worst.phrase())
     };
     Some((worst.state, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replica(bucket: &str, state: ReplicaState, oldest_pending: u64) -> Consistency {
+        let mut replica = Consistency { bucket: bucket.into(), peer: "ams".into(), state, ..Consistency::default() };
+        let oldest_pending = Some(oldest_pending);
+        replica.date(&LinkReport { measured_at: 60_000, oldest_pending, lag_seconds: Some(1.0), ..Default::default() });
+        replica
+    }
+
+    #[test]
+    fn buckets_that_keep_up_share_their_oldest_time_and_a_condition_omits_it() {
+        let all =
+            [("a", 59_000), ("b", 58_000), ("c", 1_000)].map(|(it, at)| replica(it, ReplicaState::Consistent, at));
+        let behind = format!("c at ams: consistent as of {}", utc(1_000));
+        let lines = Vec::from_iter(lines(&all).into_iter().map(|(line, _)| line));
+        assert_eq!(lines, [behind.clone(), format!("a, b at ams: consistent as of {}", utc(58_000))]);
+        assert_eq!(summary(&all[..1]), summary(&all[1..2]));
+        assert_eq!(summary(&all), Some((ReplicaState::Consistent, behind)));
+        let skipped = replica("d", ReplicaState::Skipped, 60_000);
+        assert_eq!(summary(all.iter().chain([&skipped])).unwrap().0, ReplicaState::Skipped);
+    }
 }

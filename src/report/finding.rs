@@ -52,6 +52,7 @@ codes! {
     AccountsLate: "peers whose accounts may differ", "isthmus status";
     ResourceDegraded: "resources with a failing condition", "isthmus status";
     VersionsParked: "parked versions", "isthmus rule backlog --parked";
+    NotConsistent: "replicas that lack a skipped version", "isthmus rule backlog --failed";
     MassDelete: "links with deletes held by the mass-delete brake", "isthmus rule backlog --deletes";
     Suspended: "suspended links", "isthmus status";
     PeerLostData: "links resyncing a peer", "isthmus status";

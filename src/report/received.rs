@@ -1,10 +1,11 @@
 //! The report on how current this site is: until when it has each peer's writes, and whether it asks for clients.
-use super::consistency::{self, Consistency, ReplicaState};
+use super::consistency::ReplicaState;
 use isthmus_support::words::{count, seconds, some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
-/// The most buckets of one peer that get a line of their own.
+/// The most lines for the buckets of one peer.
 const BUCKET_LINES_MAX: usize = 10;
 
 /// What this site has received from one peer.
@@ -48,7 +49,7 @@ pub struct ReceivedBucket {
 }
 
 fn time(until: u64, now: u64) -> String {
-    format!("until {} ({} ago)", utc(until), seconds(now.saturating_sub(until) as f64 / 1000.0))
+    format!("{} ({} ago)", utc(until), seconds(now.saturating_sub(until) as f64 / 1000.0))
 }
 
 impl Received {
@@ -56,8 +57,8 @@ impl Received {
     pub fn line(&self, now: u64) -> String {
         let peer = &self.peer;
         let figure = match self.until {
-            Some(until) if self.is_everything => format!("has everything that {peer} wrote {}", time(until, now)),
-            Some(until) => format!("has what {peer} replicates here {}", time(until, now)),
+            Some(until) if self.is_everything => format!("has everything that {peer} wrote until {}", time(until, now)),
+            Some(until) => format!("has what {peer} replicates here until {}", time(until, now)),
             None if self.buckets.iter().any(|it| it.until.is_some()) => {
                 format!("can tell only for some buckets which writes of {peer} it has")
             }
@@ -66,24 +67,24 @@ impl Received {
         [figure].into_iter().chain(self.limited_by.clone()).collect::<Vec<_>>().join("; ")
     }
 
-    /// Describes the buckets, unless [`Received::line`] says it all. Those that are furthest behind come first.
-    fn bucket_lines(&self, now: u64) -> Vec<String> {
-        let (mut special, usual): (Vec<&ReceivedBucket>, Vec<_>) =
-            self.buckets.iter().partition(|it| it.only.is_some() || it.limited_by.is_some());
-        special.sort_by_key(|it| it.until);
-        let line = |names: &str, it: &ReceivedBucket| {
-            let until = it.until.map_or("unknown".into(), |until| time(until, now));
-            let parts = [Some(until), it.only.as_ref().map(|only| format!("only {only}")), it.limited_by.clone()];
-            format!("{names} from {}: {}", self.peer, Vec::from_iter(parts.into_iter().flatten()).join("; "))
-        };
-        let mut lines = Vec::from_iter(special.iter().take(BUCKET_LINES_MAX).map(|it| line(&it.bucket, it)));
-        if special.len() > BUCKET_LINES_MAX {
-            let more = count(special.len() - BUCKET_LINES_MAX, "more such bucket");
-            lines.push(format!("... and {more}; --output json lists all"));
+    /// Describes the buckets, with one line for those that are alike. Those that are furthest behind come first.
+    #[doc(hidden)]
+    pub fn bucket_lines(&self, now: u64) -> Vec<String> {
+        let mut groups = BTreeMap::<_, Vec<&String>>::new();
+        for it in &self.buckets {
+            groups.entry((it.until, it.state, &it.only, &it.limited_by)).or_default().push(&it.bucket);
         }
-        if let Some(first) = usual.first().filter(|it| !self.is_everything || it.until != self.until) {
-            lines.push(line(&some_of(&Vec::from_iter(usual.iter().map(|it| &it.bucket)), ", "), first));
+        let mut lines = Vec::new();
+        for (&(until, state, only, limited_by), names) in groups.iter().take(BUCKET_LINES_MAX) {
+            let doubt = (state != ReplicaState::Consistent).then(|| state.phrase().to_owned());
+            let lead = if doubt.is_none() { "consistent as of" } else { "until" };
+            let until = until.map_or("unknown".into(), |until| format!("{lead} {}", time(until, now)));
+            let parts = [Some(until), only.as_ref().map(|only| format!("only {only}")), limited_by.clone(), doubt];
+            let text = Vec::from_iter(parts.into_iter().flatten()).join("; ");
+            lines.push(format!("{} from {}: {text}", some_of(names, ", "), self.peer));
         }
+        let more: usize = groups.values().skip(BUCKET_LINES_MAX).map(Vec::len).sum();
+        lines.extend((more > 0).then(|| format!("... and {}; --output json lists all", count(more, "more bucket"))));
         lines
     }
 }
@@ -102,21 +103,6 @@ pub struct ReceivedReport {
 }
 
 impl ReceivedReport {
-    /// Says which of the buckets that peers send here are consistent.
-    #[doc(hidden)]
-    pub fn consistency_lines(&self) -> Vec<String> {
-        let buckets = self.peers.iter().flat_map(|from| from.buckets.iter().map(move |it| (from, it)));
-        let replicas = Vec::from_iter(buckets.map(|(from, it)| Consistency {
-            bucket: it.bucket.clone(),
-            peer: from.peer.clone(),
-            state: it.state,
-            as_of: it.until,
-            is_behind: it.limited_by.is_some(),
-            ..Consistency::default()
-        }));
-        consistency::lines(&replicas, "from").into_iter().map(|(line, _)| line).collect()
-    }
-
     /// Returns the lines that `isthmus status` prints. A site that receives nothing has none.
     pub fn lines(&self, now: u64) -> Vec<String> {
         let refused = match (&self.reads_refused, &self.writes_refused) {

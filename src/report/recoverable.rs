@@ -1,5 +1,5 @@
 //! The reports on the space that recovery windows take, and on freeing and erasing it.
-use isthmus_support::words::{bytes, count};
+use isthmus_support::words::{bytes, count, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -14,6 +14,14 @@ pub struct RecoverableReport {
     pub unknown: Option<String>,
     /// The command that adds a recovery window, if replicated buckets lack one.
     pub adopt_with: Option<String>,
+}
+
+impl RecoverableReport {
+    /// Names the buckets that are at their limit. Like a full quota, that does not degrade the site.
+    pub fn remark(&self) -> Option<String> {
+        let full = Vec::from_iter(self.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket));
+        (!full.is_empty()).then(|| format!("too much recoverable data blocks writes to {}", some_of(&full, ", ")))
+    }
 }
 
 /// The permanently deleted versions that can be restored under one bucket name.

@@ -2,11 +2,13 @@
 //!
 //! [`SiteReport`] is released and cannot grow, so new fields belong in [`SiteSnapshot`]. In JSON they stand beside the
 //! report's own. `compat.rs` implements `Serialize` and `Deserialize` around the derived functions.
-use super::SiteReport;
 use super::cause::Causes;
+use super::consistency::Consistency;
 use super::finding::{Code, Condition};
+use super::{LinkReport, SiteReport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The full status report of a site, as seen by one process.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -16,6 +18,9 @@ pub struct SiteSnapshot {
     // Its problems are only the rejected resources. A doc comment here would enter the OpenAPI document.
     #[serde(flatten)]
     pub report: SiteReport,
+    /// Whether the replica that each outgoing link writes is consistent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consistency: Vec<Consistency>,
     #[serde(skip)]
     pub conditions: Vec<Condition>,
     /// Empty unless this process took the snapshot.
@@ -24,6 +29,18 @@ pub struct SiteSnapshot {
 }
 
 impl SiteSnapshot {
+    /// Adds the measurements of the links that other processes own.
+    pub fn complete_links(&mut self, others: &[LinkReport]) {
+        LinkReport::complete_all(&mut self.report.links, others);
+        let standby = self.report.links.iter().filter(|link| link.is_standby());
+        let standby = BTreeMap::from_iter(standby.map(|link| ((&link.rule, &link.peer), link)));
+        for replica in &mut self.consistency {
+            if let Some(&link) = standby.get(&(&replica.rule, &replica.peer)) {
+                replica.date(link);
+            }
+        }
+    }
+
     /// Sets the causes. A failing journal becomes a condition of the Site named `site`, so that clients see it too.
     pub fn with_causes(mut self, site: &str, causes: Causes) -> Self {
         if let Some(failure) = causes.journal.clone() {

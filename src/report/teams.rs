@@ -1,4 +1,5 @@
 //! The report on the teams' Buckets and BucketAccesses. It does not affect the site's health.
+use super::consistency::ReplicaState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,6 +62,9 @@ pub struct TeamBucket {
     pub lag_seconds: Option<f64>,
     /// Absent in a class without peers.
     pub replication: Option<Replicated>,
+    /// The worst state of the bucket's replicas; absent if it has none.
+    pub consistency: Option<ReplicaState>,
+    pub consistency_message: Option<String>,
 }
 
 /// Whether a bucket reaches all peers of its class in time, and has the same settings there.

@@ -132,6 +132,7 @@ operations! {
     SUSPEND_REPLICATION: POST "/suspend" => Vec<LinkReport>;
     RESUME_REPLICATION: POST "/resume" => Vec<LinkReport>;
     RETRY_VERSIONS: POST "/retry" => RetryReport;
+    SKIP_VERSIONS: POST "/skip" => RetryReport;
     MEASURE_TRANSPORT: POST "/transport" => TransportReport;
     START_VERIFICATION: POST "/verify" => VerifyReport;
     START_RECOVERY: POST "/recovery" => ContentsReport;

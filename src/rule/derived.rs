@@ -30,18 +30,19 @@ pub struct Derivation {
     pub granted: BTreeSet<String>,
 }
 
-/// Where a member accepts permanent deletes.
+/// Where a member accepts permanent deletes, and whether it accepts batches.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Acceptance {
     /// Whether it does in all buckets of its SiteReplication.
     pub is_general: bool,
     pub windows: Vec<Window>,
+    pub publishes: bool,
 }
 
 /// Adds a rule and a grant for each bucket that the Site named `site` shares with `member`, unless they are written.
 ///
-/// A recovery window sends permanent deletes, unless the member is known not to accept them. No link sends before that is
-/// known, and the assumption spares the links a comparison after every restart.
+/// A recovery window sends permanent deletes and batches, unless the member is known not to accept them. No link sends before
+/// that is known, and the assumption spares the links a comparison after every restart.
 pub fn add(
     set: &mut RuleSet,
     site: &str,
@@ -65,6 +66,7 @@ pub fn add(
             });
             rule.replicate.version_deletes |=
                 rule.replicate.delete_markers && member.recovers(bucket, class) && is_accepted;
+            rule.commit_order = member.orders(bucket, class, there.is_none_or(|it| it.publishes));
             set.rules.insert(rule.name.clone(), rule);
         }
     }

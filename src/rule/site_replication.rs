@@ -1,16 +1,18 @@
 //! SiteReplication resources as plain values: what each peer may do, and the rule and grant that a bucket gets. Pure.
+pub mod ordering;
 pub mod recovery;
 
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
 use super::accepted;
 use super::bucket_class::Class;
-use super::resource::replication_rule::TransferClass;
+use super::resource::replication_rule::{Ordering, TransferClass};
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
 use super::validate::{Objection, derive_uid};
 use super::watch_directory::Snapshot;
 use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
 use isthmus_drill as drill;
 use isthmus_report::Kind;
+use ordering::Choices;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage_core::bucket_pattern;
@@ -168,6 +170,9 @@ impl SiteGroup {
         for (kind, window) in [("history", &spec.history_window), ("recovery", &spec.recovery_window)] {
             options.extend(window.iter().filter(|_| is_both && is_new).map(|window| format!("{kind}-window {window}")));
         }
+        if let Some(ordering) = spec.template.ordering.as_ref().filter(|_| direction != PeerDirection::Send) {
+            options.push(format!("ordering {}", if *ordering == Ordering::None { "none" } else { "commit-order" }));
+        }
         let switches = [
             ("settings", is_on(&spec.settings), is_both),
             ("accounts", is_on(&spec.accounts), is_both),
@@ -236,6 +241,7 @@ pub struct Member {
     pub classes: Vec<Arc<Class>>,
     /// The source of the template for the classes' buckets.
     defaults: Option<Arc<SiteGroup>>,
+    orderings: Choices,
     own_site_id: String,
 }
 
@@ -250,7 +256,7 @@ pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
         let shared = Arc::new(group.clone());
         for listed in &group.spec.peers {
             let peer = group.resolve(&listed.name, own, rules, &groups[..position]).ok();
-            members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer, &windows)));
+            members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer, &windows, &groups)));
         }
     }
     members
@@ -261,10 +267,11 @@ pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
     let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
     let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
     let windows = recovery::windows(snapshot, site).into();
+    let groups = accepted::site_groups(snapshot, site);
     for class in accepted::classes(snapshot, site).into_iter().map(Arc::new) {
         for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
             if all.iter().all(|member| member.peer != peer.name) {
-                let member = Member::new(&defaults, PeerDirection::Both, own, peer, &windows);
+                let member = Member::new(&defaults, PeerDirection::Both, own, peer, &windows, &groups);
                 all.push(Member { sends: false, receives: false, buckets: Selection::default(), ..member });
             }
             for member in all.iter_mut().filter(|member| member.peer == peer.name) {
@@ -289,6 +296,7 @@ impl Member {
         own: &SiteDoc,
         peer: &PeerDoc,
         windows: &Arc<[Window]>,
+        all_groups: &[SiteGroup],
     ) -> Member {
         let spec = &group.spec;
         Member {
@@ -310,6 +318,7 @@ impl Member {
             group: group.clone(),
             classes: Vec::new(),
             defaults: None,
+            orderings: Choices::of(all_groups),
             own_site_id: own.site_id.clone(),
         }
     }
@@ -333,6 +342,13 @@ impl Member {
     /// Whether a bucket has a recovery window at this site.
     pub fn recovers(&self, bucket: &str, class: Option<&str>) -> bool {
         Window::days_of(&self.windows, bucket, class).is_some()
+    }
+
+    /// Whether a bucket is sent in commit order. A recovery window selects that only if the peer publishes batches.
+    pub fn orders(&self, bucket: &str, class: Option<&str>, publishes: bool) -> bool {
+        let of_group = self.group.spec.template.ordering.as_ref().filter(|_| self.buckets.contains(bucket));
+        let own = self.class(class).and_then(|class| class.spec.ordering.as_ref()).or(of_group);
+        self.orderings.orders(bucket, own).unwrap_or_else(|| publishes && self.recovers(bucket, class))
     }
 
     /// Whether a brake that the template asks for keeps the peer from emptying its copy of a deleted bucket.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most links that are named because of a problem. As many more are named because they are busy.
-const NAMED_MAX: usize = 100;
+pub(super) const NAMED_MAX: usize = 100;
 /// The dashboards show this many of the largest buckets.
 const BUCKETS_MAX: usize = 20;
 /// How long a link still counts under its name once the reason for naming it has ended.

@@ -7,6 +7,7 @@
 pub mod api_server;
 pub mod catalogue;
 mod compact;
+mod consistency;
 pub mod crashes;
 pub mod dashboard;
 mod drill;

@@ -528,6 +528,8 @@ impl Metrics {
         };
         super::transport::register(&mut gauges, transports);
         super::members::register(&mut gauges, members);
+        let is_compact = self.records.as_ref().is_some_and(|records| records.is_compact);
+        super::consistency::register(&mut gauges, &snapshot.consistency, is_compact);
         more(&mut gauges);
         if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
             gauges.register_collector(Box::new(RedundancyGauges(store.clone())));

@@ -1,7 +1,7 @@
 //! The metrics on how current this site is, built at each scrape.
 use isthmus_report::received::Received;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
@@ -14,8 +14,7 @@ pub fn register(all: &mut Registry, peers: &[Received], is_catching_up: Option<b
     }
     all.register("peer_received_until_timestamp_seconds", "Until when this site has the peer's writes", until);
     if let Some(is_catching_up) = is_catching_up {
-        let flag: Gauge = Gauge::default();
-        flag.set(i64::from(is_catching_up));
+        let flag = ConstGauge::new(i64::from(is_catching_up));
         all.register("site_catching_up", "Whether the health URLs fail because the site is behind", flag);
     }
 }

@@ -196,6 +196,54 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusBrakeEngaged", alertstate="firing"}) or vector(0)'
         eval_time: 2m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusNotConsistent fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_link_consistency{site="fra", rule="r", bucket="b", peer="ams", state="Skipped"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusNotConsistent", alertstate="firing"}) or vector(0)'
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusNotConsistent is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_link_consistency{site="fra", rule="r", bucket="b", peer="ams", state="Unordered"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusNotConsistent", alertstate="firing"}) or vector(0)'
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusOrderWaiting fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_link_consistency{site="fra", rule="r", bucket="b", peer="ams", state="Waiting"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusOrderWaiting", alertstate="firing"}) or vector(0)'
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusOrderWaiting is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_link_consistency{site="fra", rule="r", bucket="b", peer="ams", state="Consistent"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusOrderWaiting", alertstate="firing"}) or vector(0)'
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusRecoverableFull fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_bucket_recoverable_used_ratio{site="fra", bucket="b"}', values: '0.95x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusRecoverableFull", alertstate="firing"}) or vector(0)'
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusRecoverableFull is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_bucket_recoverable_used_ratio{site="fra", bucket="b"}', values: '0.8x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusRecoverableFull", alertstate="firing"}) or vector(0)'
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusMassDelete fires
     interval: 1m
     input_series:

@@ -156,6 +156,7 @@ site.yaml: |
     listener:
       advertisedEndpoint: "https://{{ $host }}:{{ int .Values.peers.port }}"
       tlsSecretRef: {name: {{ include "isthmus.replicatorSecret" . | quote }}}
+  {{- if and .Values.ordering (not .Values.recoveryWindow) }}{{ fail "ordering is stored with the recovery window: set recoveryWindow too, such as 30d or none" }}{{ end }}
   {{- with .Values.recoveryWindow }}
   {{- if $.Values.externalStore }}{{ fail "recoveryWindow needs the bundled store: remove it, or externalStore" }}{{ end }}
   ---
@@ -166,6 +167,9 @@ site.yaml: |
     siteRef: {name: local}
     {{- if ne . "none" }}
     recoveryWindow: {{ . }}
+    {{- end }}
+    {{- with $.Values.ordering }}
+    template: {ordering: {{ quote . }}}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -45,6 +45,7 @@ impl<T: HideKeys> HideKeys for Vec<T> {
 impl HideKeys for SiteSnapshot {
     fn hide_keys(&mut self) {
         self.report.links.hide_keys();
+        self.consistency.iter_mut().flat_map(|it| &mut it.blocker).for_each(|blocker| blocker.key = None);
         self.report.migrations.hide_keys();
         self.report.store.iter_mut().for_each(StoreReport::hide_keys);
         self.report.peers.iter_mut().for_each(|peer| hide(&mut peer.last_error));
@@ -122,6 +123,7 @@ impl HideKeys for VerifyReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use isthmus_report::consistency::{Blocker, Consistency};
     use isthmus_report::migration::{BucketMigration, Problem};
     use isthmus_report::{ProblemReport, ProofReport, SiteReport};
 
@@ -135,6 +137,15 @@ mod tests {
         assert_eq!((snapshot.report.problems.len(), snapshot.conditions.len()), (1, 2));
         let codes = Vec::from_iter(snapshot.findings().iter().map(|finding| finding.code));
         assert_eq!(codes, [Code::NotRelayed, Code::ResourceDegraded, Code::DocumentRejected]);
+    }
+
+    #[test]
+    fn a_blocker_loses_its_key() {
+        let blocker = Some(Blocker { key: Some("salaries.csv".into()), bytes: 7, ..Blocker::default() });
+        let consistency = vec![Consistency { blocker, ..Consistency::default() }];
+        let mut snapshot = SiteSnapshot { consistency, ..SiteSnapshot::default() };
+        snapshot.hide_keys();
+        assert_eq!(snapshot.consistency[0].blocker, Some(Blocker { bytes: 7, ..Blocker::default() }));
     }
 
     #[test]

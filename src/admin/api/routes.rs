@@ -276,6 +276,12 @@ fn control() -> Vec<Route> {
             .optional::<String>("key", "Only this object key.")
             .optional::<String>("version", "Only this version ID.")
             .optional::<bool>("parked", "Only parked versions."),
+        Route::new(api::SKIP_VERSIONS, "SkipVersions", CONTROL)
+            .about("Let later changes overtake versions. The replica is not consistent until these have arrived.")
+            .required::<String>("rule", "The rule.")
+            .optional::<String>("peer", "Only the link to this peer.")
+            .optional::<String>("key", "The object key. Default: the oldest pending version, and all failed ones.")
+            .optional::<String>("version", "Only this version ID of the key."),
         Route::new(api::MEASURE_TRANSPORT, "MeasureTransport", CONTROL)
             .about("Measure the network path to a peer by filling it with test data.")
             .required::<String>("peer", "The peer.")
@@ -360,6 +366,7 @@ fn setup() -> Vec<Route> {
             .optional::<String>("rpo", "The recovery point objective, such as 5m.")
             .optional::<String>("bandwidth_limit", "The most bytes per second, such as 10Mi.")
             .optional::<String>("prefix", "Replicate only the keys with this prefix.")
+            .optional::<String>("ordering", "CommitOrder or None.")
             .optional::<bool>("delete_markers", "Replicate delete markers."),
         Route::new(api::CHANGE_PEER, "ChangePeer", CONFIGURE)
             .about("Change a Peer resource that isthmus wrote.")

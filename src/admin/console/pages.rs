@@ -77,6 +77,7 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/links/suspend" => replication::suspend(visit).boxed(),
         "/links/resume" => replication::resume(visit).boxed(),
         "/links/retry" => replication::retry(visit).boxed(),
+        "/links/skip" => replication::skip(visit).boxed(),
         "/links/release" => replication::release(visit).boxed(),
         "/rules/create" => rules::create(visit).boxed(),
         "/rules/edit" => rules::edit(visit).boxed(),

@@ -35,7 +35,7 @@ const KIND: &str = Kind::SiteReplication.word();
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SiteRequest {
-    /// Without peers, `spec` may have only `recoveryWindow`, which then applies to the whole site or to `bucket`.
+    /// Without peers, `spec` may have only `recoveryWindow` and `template.ordering`, which then apply to the whole site or to `bucket`.
     pub peers: Vec<SitePeer>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
@@ -185,7 +185,7 @@ impl Joining {
             }
             for resource in &changed {
                 let spec = validate(resource)?.spec;
-                outcome.files.push(if spec.peers.is_empty() {
+                outcome.files.push(if spec.peers.is_empty() && spec.template.ordering.is_none() {
                     // This removes a resource that had nothing but its window.
                     self.remove_members(resource.clone(), &[], false).await?
                 } else {

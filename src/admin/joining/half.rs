@@ -260,15 +260,15 @@ impl Half<'_> {
             if self.joining.rules.borrow().rules.rules.len() >= RULES_MAX {
                 return Err(Error::Conflict(format!("the limit of {RULES_MAX} rules is reached; remove a rule first")));
             }
-            written.push(self.put_rule(&wanted, mode).await?);
+            written.push(self.put_rule(&wanted, mode, true).await?);
         }
         for rule in &here.rules {
             let change = extended(rule, wanted);
             if change.version_deletes != rule.version_deletes {
-                written.push(self.put_rule(&change, mode).await?);
+                written.push(self.put_rule(&change, mode, true).await?);
             } else if change.active_active != rule.active_active {
                 // The mode does not change what is sent. If it cannot be edited, the read-back tells the user.
-                written.extend(self.put_rule(&change, mode).await.ok());
+                written.extend(self.put_rule(&change, mode, false).await.ok());
             }
         }
         Ok(written)
@@ -297,13 +297,17 @@ impl Half<'_> {
         )))
     }
 
-    async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode) -> Result<String, Error> {
+    /// Writes a rule. `begins` says that it is new, or gets the permanent deletes that come with a recovery window.
+    async fn put_rule(&self, change: &RuleChange<'_>, mode: Mode, begins: bool) -> Result<String, Error> {
         self.check_written(change)?;
         let (name, written) = self.joining.documents.put_rule(change, mode).await.map_err(Error::Resources)?;
         if mode == Mode::Apply {
             let wanted = (change.active_active, change.version_deletes);
             let is_wanted = |rule: &isthmus_rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;
             self.joining.in_force(|now| now.rules.rules.get(&name).is_some_and(is_wanted)).await?;
+            if begins {
+                Box::pin(self.select_ordering(&name)).await?;
+            }
         }
         Ok(written)
     }

@@ -1,6 +1,6 @@
 //! Decodes the requests of other sites, and passes each to its handler.
 use super::message::{Answer, Question};
-use super::{Error, Joining, UNKNOWN_QUESTION, audit, batch, endpoint, relay, rotation, users};
+use super::{Error, Joining, UNKNOWN_QUESTION, audit, batch, endpoint, ordering, relay, rotation, users};
 use async_trait::async_trait;
 use isthmus_peer::visit::{Reception, Visitor};
 use serde::Serialize;
@@ -13,6 +13,7 @@ enum Request {
     Relay(relay::Offer),
     Endpoint(endpoint::Request),
     NewCa(rotation::Announcement),
+    Ordering,
     Question(Question),
 }
 
@@ -25,6 +26,7 @@ impl Request {
             .or_else(|_| from_slice(bytes).map(Request::Relay))
             .or_else(|_| from_slice(bytes).map(Request::Endpoint))
             .or_else(|_| from_slice(bytes).map(Request::NewCa))
+            .or_else(|_| from_slice::<ordering::Request>(bytes).map(|_| Request::Ordering))
             .or_else(|_| from_slice(bytes).map(Request::Question))
     }
 }
@@ -57,6 +59,7 @@ impl Reception for Joining {
                 self.compare_endpoint(peer, &it.compare_endpoint).await.map(encode)
             }
             (Ok(Request::NewCa(it)), Some(peer)) => self.answer_announcement(peer, &it).await.map(encode),
+            (Ok(Request::Ordering), Some(_)) => Ok(encode(self.store.external().is_none())),
             (Err(_), _) | (_, None) => Ok(encode(refusal(&visitor, &unknown_request()))),
         };
         // Peers repeat these requests in the background, so their errors are not logged here.

@@ -31,6 +31,7 @@ pub(super) struct RuleSettings {
     bandwidth_limit: Option<String>,
     prefix: Option<String>,
     delete_markers: Option<bool>,
+    ordering: Option<String>,
 }
 
 impl PeerSettings {
@@ -68,6 +69,7 @@ impl RuleSettings {
         let patch = given([
             ("recoveryPointObjective", self.rpo.map(text)),
             ("bandwidthLimit", self.bandwidth_limit.map(text)),
+            ("ordering", self.ordering.map(text)),
             ("filter", self.prefix.map(|prefix| json!({ "prefix": text(prefix) }))),
             ("replicate", self.delete_markers.map(|is_on| json!({ "deleteMarkers": switch(is_on) }))),
         ]);

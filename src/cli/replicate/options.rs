@@ -17,6 +17,10 @@ pub(crate) struct SiteOptions {
     /// delete. It includes the history window. `none` removes it.
     #[arg(long, value_name = "DAYS", value_parser = parse_window)]
     pub recovery_window: Option<Window>,
+    /// Choose whether this site's changes become visible at the peers in the order in which they were made. The default,
+    /// auto, is commit-order with a recovery window, unless the peer runs an older release.
+    #[arg(long, value_parser = ["commit-order", "none", "auto"])]
+    pub ordering: Option<String>,
     /// Expire overwritten and deleted versions after this many days, such as 30d. With --all, `none` removes the window.
     #[arg(long, value_name = "DAYS", value_parser = parse_window)]
     pub history_window: Option<Window>,
@@ -81,6 +85,11 @@ fn parse_window(text: &str) -> Result<Window, &'static str> {
     if text == "none" { Ok(Window::Unlimited) } else { parse_days(text).map(Window::Days) }
 }
 
+/// Returns what a resource has for a value of `--ordering`.
+pub(crate) fn ordering_value(option: &str) -> Option<&'static str> {
+    (option != "auto").then_some(if option == "none" { "None" } else { "CommitOrder" })
+}
+
 fn switch(on: bool, off: bool) -> Option<Json> {
     (on || off).then(|| json!(if on { "Enabled" } else { "Disabled" }))
 }
@@ -103,6 +112,7 @@ impl SiteOptions {
             ("recoveryWindow", self.recovery_window.map(window)),
             ("template.replicate.versionDeletes", switch(self.version_deletes, self.no_version_deletes)),
             ("template.readFromPeers", switch(self.read_from_peers, self.no_read_from_peers)),
+            ("template.ordering", self.ordering.as_deref().map(|option| json!(ordering_value(option)))),
             ("template.recoveryPointObjective", self.rpo.as_ref().map(text)),
             ("template.bandwidthLimit", self.bandwidth_limit.as_ref().map(text)),
         ];
@@ -117,7 +127,8 @@ impl SiteOptions {
     /// Whether all given options also apply to a single bucket.
     pub fn suit_one_bucket(&self) -> bool {
         let windows = [self.history_window, self.recovery_window].into_iter().flatten().filter_map(Window::days);
-        self.fields().len() == windows.count() + usize::from(self.version_deletes)
+        self.fields().len()
+            == windows.count() + usize::from(self.version_deletes) + usize::from(self.ordering.is_some())
     }
 
     pub fn request(&self, peers: Vec<SitePeer>) -> SiteRequest {

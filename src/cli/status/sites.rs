@@ -2,9 +2,11 @@
 use crate::client::{api, call};
 use crate::output::{self, Format};
 use crate::{gaps, long_list, target};
+use isthmus_report::consistency::{self, Consistency, ReplicaState};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::protection::{ProtectionReport, Unchecked, Unsent};
 use isthmus_report::sites::{Flow, Health, SiteView, SitesReport};
+use isthmus_rule::site_replication::is_generated;
 use isthmus_support::exit;
 use isthmus_support::words::{printable, some_of};
 use std::path::Path;
@@ -50,7 +52,7 @@ pub(super) async fn run(site: &Path, format: Format) -> u8 {
         let head = ["FROM", "TO", "BUCKETS", "STATE", "LAG", "BACKLOG", "SETTINGS", "ACCOUNTS"];
         text += &format!("\n{}\n", output::table(&head, view.flows.iter().map(flow_row).collect()));
     }
-    say_all!(text + &details(site, &view, format));
+    say_all!(text + &details(site, &view, &[], format));
     code
 }
 
@@ -83,22 +85,32 @@ fn flow_row(flow: &Flow) -> Vec<String> {
 
 /// Returns what the verdict's line must say even at a healthy site. One tenant's limit does not degrade it.
 pub(super) fn remarks(view: &SitesReport) -> Vec<String> {
-    let full = Vec::from_iter(view.recoverable.buckets.iter().filter(|it| it.is_at_limit).map(|it| it.bucket.clone()));
-    let limit =
-        (!full.is_empty()).then(|| format!("too much recoverable data blocks writes to {}", some_of(&full, ", ")));
-    view.protection.remarks().into_iter().chain(limit).collect()
+    view.protection.remarks().into_iter().chain(view.recoverable.remark()).collect()
 }
 
-/// Formats what the view says about this site.
-pub(super) fn details(site: &Path, view: &SitesReport, format: Format) -> String {
+/// Formats what the view says about this site, and the state of the replicas that it has `sent`.
+pub(super) fn details(site: &Path, view: &SitesReport, sent: &[Consistency], format: Format) -> String {
     let received = view.received.iter().flat_map(|received| received.lines(SystemClock.now_millis()));
+    let at = target::option_for(site);
     let blocks = [
         long_list::headed(format, "ROLE", view.groups.iter().flat_map(role_lines).collect()),
         received.map(|line| printable(&line) + "\n").collect(),
+        replicas(sent, format, &at),
         protection(view, format),
-        recoverable(view, format, &target::option_for(site)),
+        recoverable(view, format, &at),
     ];
     blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
+}
+
+fn replicas(sent: &[Consistency], format: Format, at: &str) -> String {
+    let lines = consistency::lines(sent).into_iter().map(|(line, first)| {
+        let Consistency { rule, bucket, state, .. } = first;
+        let command = if is_generated(rule) { format!("replicate {bucket}") } else { format!("rule set {rule}") };
+        let order = format!("to order {bucket}: isthmus {command} --ordering commit-order");
+        let remedy = first.way_out().or((*state == ReplicaState::Unordered).then_some(order));
+        line + &remedy.map(|remedy| format!("; {remedy}{at}")).unwrap_or_default()
+    });
+    long_list::headed(format, "REPLICA", lines.collect())
 }
 
 fn role_lines(group: &GroupReport) -> Vec<String> {

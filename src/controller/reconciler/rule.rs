@@ -27,10 +27,9 @@ impl Reconciler for RuleReconciler {
     }
 
     async fn reconcile(&mut self, pass: &mut Pass<'_>) {
-        let selected =
-            self.unsettled.select(&pass.view, &pass.state.causes, pass.objects, |id| pass.writer.is_written(id));
-        for (object, links) in selected {
-            pass.set_status(object, pass.view.status_with_links(object, links, &pass.state.causes));
+        let selected = self.unsettled.select(&pass.view, pass.state, pass.objects, |id| pass.writer.is_written(id));
+        for (object, links, consistency) in selected {
+            pass.set_status(object, pass.view.status_with_links(object, links, consistency, &pass.state.causes));
         }
         pass.is_busy |= self.unsettled.has_more;
     }

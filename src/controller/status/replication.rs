@@ -6,6 +6,7 @@ use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
 use isthmus_report::cause::{Causes, PeerCause};
+use isthmus_report::consistency::ReplicaState;
 use isthmus_report::link::BUCKET_RECREATED;
 use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
@@ -60,6 +61,16 @@ impl ConditionDraft {
 /// Builds a condition.
 pub fn verdict(kind: &'static str, status: &'static str, reason: &str, message: impl Into<String>) -> ConditionDraft {
     ConditionDraft { kind, status, reason: reason.into(), message: message.into() }
+}
+
+/// The condition Consistent, which does not affect Ready.
+pub(crate) fn consistent((state, message): (ReplicaState, String)) -> ConditionDraft {
+    let status = match state {
+        ReplicaState::Consistent => "True",
+        ReplicaState::Unknown => "Unknown",
+        _ => "False",
+    };
+    verdict("Consistent", status, &state.word(), message)
 }
 
 /// Converts Unix milliseconds to a Kubernetes timestamp.
@@ -263,7 +274,8 @@ impl View<'_> {
 
     /// The status of a rule.
     pub(crate) fn rule_status(&self, object: &Object, causes: &Causes) -> ReplicationRuleStatus {
-        self.status_with_links(object, self.report.links.iter().filter(|l| l.rule == object.name).collect(), causes)
+        let links = self.report.links.iter().filter(|l| l.rule == object.name).collect();
+        self.status_with_links(object, links, None, causes)
     }
 
     /// The status of a rule with these links. `reconciler/rule/unsettled.rs` must hash everything that it depends on.
@@ -271,6 +283,7 @@ impl View<'_> {
         &self,
         object: &Object,
         mut links: Vec<&LinkReport>,
+        consistency: Option<(ReplicaState, String)>,
         causes: &Causes,
     ) -> ReplicationRuleStatus {
         let rule = self.rules.rules.get(&object.name);
@@ -311,6 +324,7 @@ impl View<'_> {
             }
             _ => replicating(&all, suspended, &links),
         });
+        all.extend(consistency.map(consistent));
         let measured = links.iter().filter(|l| l.backlog_versions.is_some());
         let progresses = |link: &LinkReport| stalled(&[link], self.report, causes).is_false();
         let in_order = links.iter().filter(|l| is_in_order(l) && progresses(l)).count();

@@ -1,8 +1,9 @@
 //! Computes the status of a SiteReplication resource, without I/O.
-use super::replication::{ConditionDraft, View, conditions, first_failing, replicating, verdict};
+use super::replication::{ConditionDraft, View, conditions, consistent, first_failing, replicating, verdict};
 use super::stalled::stalled;
 use isthmus_report::SiteSnapshot;
 use isthmus_report::cause::Causes;
+use isthmus_report::consistency::summary;
 use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
 use isthmus_rule::site_replication::{SiteGroup, is_generated};
@@ -26,11 +27,13 @@ pub(crate) fn status(
     states.iter_mut().for_each(|state| state.message = state.message.chars().take(MESSAGE_CHARS_MAX).collect());
     let resource = format!("{}/{}", object.kind, object.name);
     let recovers = spec.is_some_and(|spec| spec.recovery_window.is_some());
+    let orders = spec.is_some_and(|spec| spec.template.ordering.is_some());
     let other = site.conditions.iter().find(|condition| condition.resource == resource);
     let mut all = view.documents(object);
     all.push(first_failing(&all).or_else(|| first_failing(&states)).unwrap_or_else(|| match other {
         Some(problem) => verdict("Ready", "False", problem.code().word(), &problem.message),
         None if names.is_empty() && recovers => verdict("Ready", "True", "RecoveryWindow", ""),
+        None if names.is_empty() && orders => verdict("Ready", "True", "Ordering", ""),
         None if names.is_empty() => verdict("Ready", "False", "NoPeers", "spec.peers is empty"),
         None => verdict("Ready", "True", "Replicating", ""),
     }));
@@ -40,6 +43,8 @@ pub(crate) fn status(
         let message = "only a bucket's own lifecycle rules expire its old versions; set spec.recoveryWindow";
         verdict("HistoryBounded", "False", "NoHistoryWindow", message)
     });
+    let replicas = site.consistency.iter().filter(|it| is_generated(&it.rule) && names.contains(&&it.peer));
+    all.extend(summary(replicas).map(consistent));
     let peers_ready = format!("{}/{}", states.iter().filter(|state| state.is_true()).count(), states.len());
     let peers = names.into_iter().zip(states).map(|(name, state)| SitePeerStatus {
         name: name.clone(),

@@ -1,5 +1,5 @@
 //! Computes the statuses of BucketClass, Bucket and BucketAccess resources, without I/O.
-use super::replication::{ConditionDraft, View, conditions, first_failing, verdict};
+use super::replication::{ConditionDraft, View, conditions, consistent, first_failing, verdict};
 use isthmus_report::teams::{ClaimReport, ClaimState, TeamAccess, TeamBucket};
 use isthmus_rule::watch_kube::Object;
 use isthmus_support::words;
@@ -72,6 +72,7 @@ pub(crate) fn bucket(report: &TeamBucket) -> Draft {
     conditions.extend(report.replication.iter().map(|it| {
         verdict("Replicated", if it.is_healthy { "True" } else { "False" }, &it.reason, bounded(&it.message))
     }));
+    conditions.extend(report.consistency.zip(report.consistency_message.clone()).map(consistent));
     let lag = report.lag_seconds.map_or_else(|| "unknown".to_owned(), |seconds| format!("{seconds:.0}s"));
     let fields = json!({
         "bucketName": report.bucket,

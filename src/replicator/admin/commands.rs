@@ -114,22 +114,30 @@ impl Commands {
     /// # Errors
     /// [`AdminError`]: there is no such rule, or this process owns none of its links.
     pub async fn retry(&self, rule: Option<&str>, which: RetryRequest) -> Result<usize, AdminError> {
-        let (mut count, mut answered) = (0, 0);
+        let mut counts = Vec::new();
         let named = self.named(rule, None)?;
         let drained = self.links_where(|link| rule.is_none() && is_drained(link));
         for link in &named {
-            if drained.contains(&link.key()) {
-                answered += 1;
-            } else if let Some(versions) =
-                self.links.ask(&link.name, |reply| LinkQuestion::Retry(which.clone(), reply)).await
-            {
-                (count, answered) = (count + versions, answered + 1);
-            }
+            let retry = self.links.ask(&link.name, |reply| LinkQuestion::Retry(which.clone(), reply));
+            counts.extend(if drained.contains(&link.key()) { Some(0) } else { retry.await });
         }
-        if answered == 0 && !named.is_empty() {
-            return Err(not_pushed_here());
+        if counts.is_empty() && !named.is_empty() { Err(not_pushed_here()) } else { Ok(counts.into_iter().sum()) }
+    }
+
+    /// Lets the later changes of an ordered rule overtake some versions. Returns their number.
+    ///
+    /// # Errors
+    /// [`AdminError`]: there is no such rule, or this process owns none of its links.
+    pub async fn skip(&self, rule: &str, peer: Option<&str>, which: RetryRequest) -> Result<usize, AdminError> {
+        if which.key.is_none() && which.version_id.is_some() {
+            return Err(AdminError::Invalid("specify the key of that version too".into()));
         }
-        Ok(count)
+        let mut counts = Vec::new();
+        for link in self.named(Some(rule), peer)? {
+            let Some(route) = self.links.watch(&link.name).and_then(|it| it.route.borrow().clone()) else { continue };
+            counts.extend(if link.rule.commit_order { route.limits.order.skip(which.clone()).await } else { Some(0) });
+        }
+        if counts.is_empty() { Err(not_pushed_here()) } else { Ok(counts.into_iter().sum()) }
     }
 
     /// Releases the deletes that the brake of a rule or a migration holds back; returns how many.

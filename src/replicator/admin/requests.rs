@@ -39,6 +39,7 @@ pub(crate) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::SUSPEND_REPLICATION, suspend)
         .serve(api::RESUME_REPLICATION, resume)
         .serve(api::RETRY_VERSIONS, retry)
+        .serve(api::SKIP_VERSIONS, skip)
         .serve(api::RELEASE_DELETES, release)
         .serve(api::MOVE_DECIDING_SITE, move_roles)
         .serve(api::EXPLAIN_OBJECT, explain)
@@ -67,12 +68,14 @@ async fn resume(State(replicator): State<Arc<Replicator>>, Query(query): Query<C
 }
 
 async fn retry(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {
-    let version_id = match version_id(&query) {
-        Ok(id) => id,
-        Err(error) => return answer::<()>(Err(error)),
-    };
-    let which = RetryRequest { key: query.key, version_id, parked_only: query.parked };
-    answer(replicator.commands.retry(query.rule.as_deref(), which).await.map(|versions| RetryReport { versions }))
+    let retried = async { replicator.commands.retry(query.rule.as_deref(), selection(&query)?).await };
+    answer(retried.await.map(|versions| RetryReport { versions }))
+}
+
+async fn skip(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {
+    let rule = query.rule.as_deref().unwrap_or_default();
+    let skipped = async { replicator.commands.skip(rule, query.peer.as_deref(), selection(&query)?).await };
+    answer(skipped.await.map(|versions| RetryReport { versions }))
 }
 
 async fn release(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {
@@ -93,8 +96,8 @@ async fn move_roles(State(replicator): State<Arc<Replicator>>, Query(query): Que
 }
 
 async fn explain(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {
-    let version_id = match version_id(&query) {
-        Ok(id) => id,
+    let version_id = match selection(&query) {
+        Ok(which) => which.version_id,
         Err(error) => return answer::<()>(Err(error)),
     };
     let (bucket, key) = (query.bucket.unwrap_or_default(), query.key.unwrap_or_default());
@@ -104,9 +107,10 @@ async fn explain(State(replicator): State<Arc<Replicator>>, Query(query): Query<
     answer(replicator.explainer.explain(&bucket, &key, version_id).await)
 }
 
-fn version_id(query: &CommandQuery) -> Result<Option<VersionId>, AdminError> {
+fn selection(query: &CommandQuery) -> Result<RetryRequest, AdminError> {
     let id = query.version.as_deref().map(str::parse::<VersionId>).transpose();
-    id.map_err(|_| AdminError::Invalid("invalid version ID".into()))
+    let version_id = id.map_err(|_| AdminError::Invalid("invalid version ID".into()))?;
+    Ok(RetryRequest { key: query.key.clone(), version_id, parked_only: query.parked })
 }
 
 async fn rows(State(replicator): State<Arc<Replicator>>, Query(query): Query<CommandQuery>) -> Response {

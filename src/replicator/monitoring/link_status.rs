@@ -1,12 +1,15 @@
 //! Builds the status of a site's links as users see it: each link's own report, plus its rule's recovery point objective
 //! and the reason why it is suspended.
-use super::scans;
+use super::{consistency, scans};
 use crate::outbound::links::Links;
 use crate::outbound::resources::SiteResources;
 use crate::state::observations::Observations;
 use crate::state::suspensions::SuspensionStore;
+use isthmus_drill::is_canary;
 use isthmus_report::LinkReport;
+use isthmus_report::consistency::{Consistency, ReplicaState};
 use isthmus_report::labels::LinkLabels;
+use isthmus_rule::plan::LinkName;
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::Store;
 use std::collections::BTreeMap;
@@ -42,15 +45,36 @@ impl LinkStatus {
         scans::qualify(&*self.store, &self.links, self.measured())
     }
 
+    /// Returns the state of the replica that each outgoing link writes, in the order of `links`.
+    pub fn consistency(&self, links: &[LinkReport]) -> Vec<Consistency> {
+        let (set, now) = (self.links.applied(), self.clock.now_millis());
+        let of_link = |link: &LinkReport| {
+            let LinkLabels { rule, bucket, peer } = link.labels();
+            let mut replica = Consistency { rule, bucket, peer, ..Consistency::default() };
+            replica.date(link);
+            let Some(rule) = set.rules.get(&link.rule) else { return replica };
+            if self.store.external().is_some() {
+                replica.state = ReplicaState::ExternalSource;
+            } else if let Some((state, is_serial, blocker)) = self.observations.replica_at_owner(link, now) {
+                replica = Consistency { state, is_serial, blocker, ..replica };
+            } else if let Some(watch) = self.links.watch(&LinkName { rule: rule.uid.clone(), peer: link.peer.clone() })
+            {
+                consistency::judge(&mut replica, link, rule, &watch);
+            }
+            replica
+        };
+        links.iter().filter(|link| !link.is_import && !is_canary(&link.bucket)).map(of_link).collect()
+    }
+
     /// Shares this process's observations while the site has other replicators, until the future is dropped.
     pub async fn share(&self, shared: &SiteResources) {
         let mut worker = None;
         loop {
             if shared.claims.has_other_holders() {
                 let worker = worker.get_or_insert_with(|| Worker::start("health/sharing"));
-                let links = self.measured();
-                let save =
-                    self.observations.save(&*shared.journal, shared.claims.holder(), &links, self.clock.now_millis());
+                let links = Vec::from_iter(self.measured().into_iter().filter(LinkReport::is_pushed_here));
+                let (replicas, now) = (self.consistency(&links), self.clock.now_millis());
+                let save = self.observations.save(&*shared.journal, shared.claims.holder(), &links, replicas, now);
                 worker.try_pass("Cannot save the state of the links for the other replicators.", save).await;
             }
             tokio::time::sleep(self.links.activity.spread(SHARE_PER_LINK).clamp(SHARE_EVERY, SHARE_MAX)).await;

@@ -114,6 +114,7 @@ impl Receipts {
                 storage_core::build!(ReceivedBucket {
                     bucket: name.clone(),
                     until: table.time_of(entry),
+                    state: entry.state,
                     only: entry.only.clone(),
                     limited_by: entry.behind.map(|(_, cause)| format!("it {}", cause.phrase())),
                 })

@@ -185,7 +185,8 @@ impl Teams {
             }
         };
         let links = self.links(input).await;
-        let mut report = describe::buckets(input, &answers, &self.members.report(), &links);
+        let mut report =
+            describe::buckets(input, &answers, &self.members.report(), &links, &self.status.consistency(&links));
         let (accesses, secrets) = credentials::describe(input, &answers);
         report.accesses = accesses;
         if let Some(files) = files {

@@ -1,7 +1,8 @@
-//! What only one replicator of a site can observe: whether its links run, and which incoming links a local bucket blocks.
+//! What only one replicator of a site can observe: the state of its links, and which incoming links a local bucket blocks.
 //!
 //! If a site has several replicators, each saves its observations in the journal, so that all can report them.
 use isthmus_journal::{self as journal, Journal};
+use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use isthmus_report::{BlockedIncoming, LinkReport};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,9 @@ pub(crate) fn check_round(links: usize) -> Duration {
     Duration::from_secs(links as u64 / 20)
 }
 
+/// The state of a link's replica, whether the link sends serially, and what it waits for.
+type Replica = (ReplicaState, bool, Option<Blocker>);
+
 /// The observations of one process in the journal.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -34,6 +38,8 @@ struct Saved {
     /// The rule and peer of each link that is running.
     running: BTreeSet<(String, String)>,
     blocked: BTreeSet<BlockedIncoming>,
+    /// By `RULE/PEER`, except for unordered links.
+    replicas: BTreeMap<String, Replica>,
 }
 
 #[derive(Default)]
@@ -97,6 +103,14 @@ impl Observations {
         Some(saved.running.contains(&(link.rule.clone(), link.peer.clone())))
     }
 
+    /// Returns what the process that owns a link has recently said about its replica.
+    pub(crate) fn replica_at_owner(&self, link: &LinkReport, now: u64) -> Option<Replica> {
+        let owner = link.owner.as_ref()?;
+        let state = self.0.lock();
+        let (_, saved) = state.valid_others(now).find(|(holder, _)| *holder == owner)?;
+        saved.replicas.get(&format!("{}/{}", link.rule, link.peer)).cloned()
+    }
+
     /// Takes the observations of the other processes from the states in the journal.
     pub(crate) fn learn(&self, own_name: &str, states: &[(String, String)]) {
         let others = states.iter().filter_map(|(subject, json)| {
@@ -116,13 +130,16 @@ impl Observations {
         journal: &dyn Journal,
         own_name: &str,
         links: &[LinkReport],
+        replicas: Vec<Consistency>,
         now: u64,
     ) -> Result<(), journal::Error> {
         let running = links.iter().filter(|link| link.is_pushed_here() && link.is_running());
         let running = running.map(|link| (link.rule.clone(), link.peer.clone())).collect();
+        let entry = |it: Consistency| (format!("{}/{}", it.rule, it.peer), (it.state, it.is_serial, it.blocker));
+        let replicas = replicas.into_iter().filter(|it| it.state != ReplicaState::Unordered).map(entry).collect();
         let (saved, ended) = {
             let state = self.0.lock();
-            let saved = Saved { at: state.own.at, running, blocked: state.blocked_here() };
+            let saved = Saved { at: state.own.at, running, replicas, blocked: state.blocked_here() };
             if saved == state.own && now.abs_diff(saved.at) < REFRESH_MILLIS {
                 return Ok(());
             }
@@ -152,14 +169,17 @@ mod tests {
         let standby = LinkReport { state: "standby".into(), owner: Some("one".into()), ..LinkReport::default() };
         let seen = |now| (two.runs_at_owner(&standby, now), two.blocked_incoming(now).len());
         assert_eq!(seen(0), (None, 0));
+        let skipped = Consistency { state: ReplicaState::Skipped, ..Consistency::default() };
         one.note_incoming("ams", "logs", Some("it is not versioned"));
-        one.save(&journal, "one", &[live], 0).await.unwrap();
+        one.save(&journal, "one", &[live], vec![skipped], 0).await.unwrap();
         two.learn("two", &journal.verb_states().await.unwrap());
         assert_eq!((seen(0), seen(VALID_MILLIS)), ((Some(true), 1), (None, 0)));
+        let replicas = [0, VALID_MILLIS].map(|now| two.replica_at_owner(&standby, now));
+        assert_eq!(replicas, [Some((ReplicaState::Skipped, false, None)), None]);
 
         tokio::time::sleep(INCOMING_SILENT).await;
         assert_eq!(one.blocked_incoming(0), []);
-        two.save(&journal, "two", &[], 2 * KEPT_MILLIS).await.unwrap();
+        two.save(&journal, "two", &[], Vec::new(), 2 * KEPT_MILLIS).await.unwrap();
         assert_eq!(journal.verb_states().await.unwrap().len(), 1);
     }
 }

@@ -1,4 +1,5 @@
 //! The BucketClass resource, with which a site's administrator lets teams create buckets.
+use super::replication_rule::Ordering;
 use super::shared::{Bytes, Duration, NameRef, conditions};
 use super::site_replication::PEERS_MAX;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -113,6 +114,10 @@ pub struct BucketClassSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("duration(self) >= duration('1s') && duration(self) <= duration('24h')").message("rpo must be between 1s and 24h"))]
     pub rpo: Option<Duration>,
+    /// With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
+    /// Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordering: Option<Ordering>,
     /// The risky settings that a Bucket may declare.
     #[serde(default)]
     pub allow: Allow,

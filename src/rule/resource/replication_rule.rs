@@ -285,8 +285,8 @@ pub struct ReplicationRuleSpec {
     /// window. Default: Interactive.
     #[serde(default)]
     pub transfer_class: TransferClass,
-    /// None preserves order only within each key. CommitOrder sends one version at a time in commit order, so that, for
-    /// example, a "backup complete" marker arrives after its data. Default: None.
+    /// None preserves order only within each key. With CommitOrder, a client that sees a write at the peer also sees
+    /// every write that was acknowledged before it began, such as the data of a backup. Default: None.
     #[serde(default)]
     pub ordering: Ordering,
     /// Thresholds at which mass deletes are held back until an operator releases them. Lifecycle expirations do not

@@ -1,5 +1,5 @@
 //! The SiteReplication resource, which replicates present and future buckets, their settings and the accounts.
-use super::replication_rule::{Brake, TransferClass};
+use super::replication_rule::{Brake, Ordering, TransferClass};
 use super::shared::{Bytes, Duration, NameRef, Switch, conditions, off, on};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
@@ -89,13 +89,17 @@ pub struct Template {
     /// The kinds of deletes to replicate.
     #[serde(default)]
     pub replicate: Deletes,
-
     /// Proxies a GET to the peers if the object has not arrived here yet. Default: Disabled.
     #[serde(default = "off")]
     pub read_from_peers: Switch,
     /// Priority of the transfers when bandwidth is limited. Default: Interactive.
     #[serde(default)]
     pub transfer_class: TransferClass,
+    /// With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
+    /// A resource without peers sets the default for its buckets, and has the last word on those that it lists by name.
+    /// Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordering: Option<Ordering>,
     /// Thresholds at which a bucket's mass deletes are held back until an operator releases them.
     #[serde(default)]
     pub brake: Brake,
@@ -117,9 +121,9 @@ impl Default for Template {
     fn default() -> Self {
         Template {
             replicate: Deletes::default(),
-
             read_from_peers: off(),
             transfer_class: TransferClass::default(),
+            ordering: None,
             brake: Brake::default(),
             hold_recoverable_deletes: None,
             bandwidth_limit: None,

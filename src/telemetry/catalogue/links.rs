@@ -13,6 +13,11 @@ pub(super) const LINKS: Section = Section {
              stays",
         ),
         gauge(
+            &["link_consistency"],
+            &["state"],
+            "Links whose replica is in this [state](guides/consistent-replicas.md#states). Every replicator reports all links",
+        ),
+        gauge(
             &["link_backlog_versions", "link_backlog_bytes"],
             &[],
             "Versions and bytes that are not yet durable at the peer: unread changes, versions in flight, failed \

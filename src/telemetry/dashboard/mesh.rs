@@ -106,6 +106,7 @@ fn verdicts() -> Vec<Panel> {
 fn matrix() -> Vec<Panel> {
     let links = |how: &str, of: &str| format!("{how} by ({LINK}) ({of})");
     let lag = links("max", &format!("time() - isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}}"));
+    let states = format!("max by ({LINK}, state) (isthmus_link_consistency{{{BUCKET}}})");
     vec![
         Panel::new(
             Chart::Table,
@@ -127,6 +128,16 @@ fn matrix() -> Vec<Panel> {
             "parked",
             links("sum", &format!("isthmus_link_parked_versions{{{BUCKET}}}")),
         ),
+        Panel::new(
+            Chart::Table,
+            "Which replicas are consistent, and as of when?",
+            Unit::Plain,
+            "IsthmusNotConsistent",
+            "Applications can open a replica that is Consistent or Waiting. `isthmus status` names the version that a link \
+             waits for, and explains the other states.",
+        )
+        .asks("links", &states)
+        .asks_in(Some(Unit::Seconds), "complete until this long ago", format!("0 * {states} + on ({LINK}) group_left {lag}")),
         Panel::new(
             Chart::Lines,
             "How many links are in each state?",

@@ -256,6 +256,16 @@ fn drives() -> Vec<Panel> {
         .absent("no bucket has a quota"),
         Panel::new(
             Chart::Lines,
+            "How close is each bucket to its limit of recoverable data?",
+            Unit::Share,
+            "IsthmusRecoverableFull",
+            "At 100 %, the bucket refuses writes. Raise its quota, or run `isthmus bucket free BUCKET`.",
+        )
+        .asks("{{site}} {{bucket}}", "topk(20, max by (site, bucket) (isthmus_bucket_recoverable_used_ratio))")
+        .worse_from(0.8, 1.0)
+        .absent("no bucket has a quota and a recovery window"),
+        Panel::new(
+            Chart::Lines,
             "How much space is waiting to be reclaimed?",
             Unit::Bytes,
             "IsthmusDriveFull",

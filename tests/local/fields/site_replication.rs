@@ -26,9 +26,13 @@ async fn a_site_replication_is_optional_and_is_ready_only_while_it_works() {
     replicate(fra, "--with ams --history-window 9d --no-wait", 0).await;
     until_reason(fra, &api, GROUP, "Ready", "MemberNotReady").await;
     replicate(ams, "--with fra --no-wait", 0).await;
+    fra.create_bucket("shared").await;
     replicate(fra, "--with ams --history-window none --no-wait", 0).await;
     until_reason(fra, &api, GROUP, "HistoryBounded", "NoHistoryWindow").await;
     until_reason(fra, &api, GROUP, "Ready", "Replicating").await;
+    until_reason(fra, &api, GROUP, "Consistent", "Unordered").await;
+    replicate(fra, "--ordering commit-order", 0).await;
+    until_reason(fra, &api, GROUP, "Consistent", "Consistent").await;
 
     api.put(GROUP.0, "twice", json!({"siteRef": {"name": "fra"}, "peers": [{"name": "ams"}]}));
     until_reason(fra, &api, (GROUP.0, "twice"), "Ready", "PeerInUse").await;

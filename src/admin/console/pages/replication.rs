@@ -44,13 +44,18 @@ pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
     })?;
     let histories = histories(visit, &shown).await?;
     let by_link: HashMap<_, _> = histories.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
+    let replicas: HashMap<_, _> = snapshot.consistency.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
     let relations = sites::relations(&links, view.as_ref());
     let incoming = |peer: &str| view.as_ref().and_then(|view| view.incoming(peer));
     let row = |link: &&LinkReport| {
         let receives = relations[&link.bucket][&link.peer].receives;
         let (tone, state) = lag::link_state(link);
         let chart = by_link.get(&(&link.rule, &link.peer)).copied().map(lag::chart);
-        json!({ "link": link, "receives": receives, "tone": tone, "state": state, "why": verdict::why(link), "chart": chart })
+        let replica = replicas.get(&(&link.rule, &link.peer));
+        json!({
+            "link": link, "receives": receives, "tone": tone, "state": state, "why": verdict::why(link), "chart": chart,
+            "replica": replica.map(|it| it.phrase()), "blocker": replica.map(|it| &it.blocker),
+        })
     };
     let rows: Vec<Json> = shown.iter().map(row).collect();
     let step_seconds = histories.iter().map(|history| history.step_seconds).fold(1, u64::max);
@@ -157,6 +162,12 @@ pub async fn retry(visit: &Visit<'_>) -> Result<Reply> {
     let query = ["rule", "key", "version"].map(|name| (name, visit.params.text(name)));
     let report = visit.client.call(api::RETRY_VERSIONS, &query).await?;
     Ok(Reply::done("/attention", format!("Retrying {}.", count(report.versions, "version"))))
+}
+
+pub async fn skip(visit: &Visit<'_>) -> Result<Reply> {
+    let query = ["rule", "peer", "key", "version"].map(|name| (name, visit.params.text(name)));
+    let report = visit.client.call(api::SKIP_VERSIONS, &query).await?;
+    Ok(Reply::done("/", format!("Skipped {}.", count(report.versions, "version"))))
 }
 
 pub async fn release(visit: &Visit<'_>) -> Result<Reply> {

@@ -12,6 +12,7 @@ use isthmus_support::words::some_of;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, HashMap};
+use storage_core::clock::{Clock, SystemClock};
 
 /// The most messages about unsent versions on the overview.
 const MESSAGES_MAX: usize = 10;
@@ -45,6 +46,7 @@ pub fn values(view: &SitesReport) -> Json {
         let figures = Flow { buckets: Vec::new(), ..flow.clone() };
         json!({ "flow": figures, "buckets": flow.buckets.len(), "tone": lag::flow_state(flow.state).0 })
     };
+    let senders = view.received.iter().flat_map(|received| &received.peers);
     let unsent = protection.lasting().filter(|it| !it.is_fault()).map(Unsent::message);
     let unchecked = protection.unchecked.iter().filter(|it| it.is_likely).map(Unchecked::message);
     let messages = unsent.chain(unchecked.map(|what| format!("It is not known {what}")));
@@ -55,6 +57,8 @@ pub fn values(view: &SitesReport) -> Json {
         "unsent": Vec::from_iter(messages.take(MESSAGES_MAX)),
         "history": some_of(protection.unbounded_history.as_deref().unwrap_or_default(), ", "),
         "mass_deletes": some_of(&protection.mass_deletes, ", "),
+        "at_limit": view.recoverable.remark(),
+        "replicas": Vec::from_iter(senders.flat_map(|peer| peer.bucket_lines(SystemClock.now_millis()))),
         "is_unknown": protection.unknown.is_some(),
     })
 }

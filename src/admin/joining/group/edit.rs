@@ -6,6 +6,7 @@ use crate::joining::documents::free_name;
 use crate::joining::error::Error;
 use crate::joining::message::is_site;
 use crate::joining::stored::{Inventory, StoredResource, merge};
+use isthmus_rule::resource::replication_rule::Ordering;
 use isthmus_rule::resource::shared::Switch;
 use isthmus_rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
 use isthmus_rule::site_replication::recovery;
@@ -15,9 +16,9 @@ use std::collections::BTreeSet;
 /// Checks the parts of a request that the resource's schema does not cover.
 pub(super) fn check(request: &SiteRequest) -> Result<(), Error> {
     let peers = &request.peers;
-    let is_window = peers.is_empty() && !request.on_join && request.spec.keys().eq([window::FIELD]);
+    let is_window = peers.is_empty() && !request.on_join && window::suits(request);
     let why = if peers.is_empty() && !is_window || peers.len() > PEERS_MAX {
-        format!("name from 1 to {PEERS_MAX} peers; only the recovery window can be set without one")
+        format!("name from 1 to {PEERS_MAX} peers; only the recovery window and the ordering can be set without one")
     } else if request.bucket.is_some() && !is_window {
         "name either a bucket or peers".into()
     } else if BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len() {
@@ -66,7 +67,7 @@ pub(super) fn plan(
     }
     if request.peers.is_empty() {
         let planned = window::plan(stored, &own, site, request);
-        let why = || Error::NotFound("there is no such recovery window; `isthmus status` lists the windows".into());
+        let why = || Error::NotFound("no such recovery window or ordering is set; see `isthmus status`".into());
         return Some(planned).filter(|planned| !planned.is_empty()).ok_or_else(why);
     }
     own.retain(|it| !parse(&it.spec).is_some_and(|spec| window::is_alone(&it.name, &spec)));
@@ -162,10 +163,13 @@ format!(
              after {history}d."
 )
 });
+    let ordering = spec.template.ordering.as_ref().map(|ordering| {
+        let order = if *ordering == Ordering::None { "any" } else { "commit" };
+        format!("Site replication sends all buckets{matching}{except} in {order} order. For other rules, use isthmus rule set.")
+    });
     if peers.is_empty() {
-        return vec![
-            recovery.unwrap_or_else(|| "The recovery window is removed. What it has kept expires as planned.".into()),
-        ];
+        let none = "This resource sets no recovery window. What an earlier one has kept expires as planned.";
+        return ordering.into_iter().chain([recovery.unwrap_or_else(|| none.into())]).collect();
     }
     let mut notes = vec![format!(
         "This site agrees to replicate all present and future buckets{matching}{except} {}.",
@@ -193,6 +197,7 @@ format!(
         ),
     ];
     notes.extend(switches.map(|(switch, on, off)| String::from(if *switch == Switch::Enabled { on } else { off })));
+    notes.extend(ordering);
     if introduces(spec) {
         notes.push("These peers may introduce further sites, which get the same access.".into());
     }

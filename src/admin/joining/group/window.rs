@@ -1,10 +1,10 @@
-//! Chooses the SiteReplication resources for a recovery window that is set without naming a peer. Pure.
+//! Chooses the SiteReplication resources for a recovery window or an ordering that is set without naming a peer. Pure.
 use super::{KIND, SiteRequest, edit};
 use crate::joining::documents::free_name;
 use crate::joining::folder::PATCHED;
 use crate::joining::stored::{Inventory, StoredResource, manifest, merge, to_yaml};
 use isthmus_rule::resource::site_replication::SiteReplicationSpec;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 pub(super) const FIELD: &str = "recoveryWindow";
 /// The name of the resource for a whole site, and the beginning of the name of that for one bucket.
@@ -16,9 +16,16 @@ pub fn file(site: &str, days: u32) -> String {
     format!("{PATCHED}{}", to_yaml(&manifest(KIND, NAME, &spec)))
 }
 
-/// Whether a resource has no purpose but its window.
+/// Whether a resource has no purpose but its window and its ordering.
 pub(super) fn is_alone(name: &str, spec: &SiteReplicationSpec) -> bool {
-    (name == NAME || spec.recovery_window.is_some()) && spec.peers.is_empty() && !edit::introduces(spec)
+    let has_setting = spec.recovery_window.is_some() || spec.template.ordering.is_some();
+    (name == NAME || has_setting) && spec.peers.is_empty() && !edit::introduces(spec)
+}
+
+/// Whether a request has only the settings that need no peer.
+pub(super) fn suits(SiteRequest { spec, .. }: &SiteRequest) -> bool {
+    let is_ordering = |template: &Json| template.as_object().is_some_and(|it| it.keys().eq(["ordering"]));
+    !spec.is_empty() && spec.iter().all(|(name, it)| name == FIELD || name == "template" && is_ordering(it))
 }
 
 /// Removes everything from a resource that concerns its peers.
@@ -45,7 +52,8 @@ pub(super) fn plan(
 ) -> Vec<StoredResource> {
     let bucket = request.bucket.as_deref();
     let mut planned = Vec::from_iter(own.iter().copied().filter(|it| bucket_of(it) == bucket).cloned());
-    if planned.is_empty() && !request.spec[FIELD].is_null() {
+    let patch = json!(request.spec);
+    if planned.is_empty() && !(patch[FIELD].is_null() && patch["template"]["ordering"].is_null()) {
         let name = bucket.map_or(NAME.into(), |bucket| format!("{NAME}-{}", bucket.replace('.', "-")));
         let name = free_name(&name, |name| stored.find(KIND, name).is_some());
         let mut spec = json!({"siteRef": {"name": site}});
@@ -53,6 +61,6 @@ pub(super) fn plan(
         let managed_by = stored.managed_by.clone();
         planned.push(StoredResource { kind: KIND.into(), name, managed_by, spec, ..StoredResource::default() });
     }
-    planned.iter_mut().for_each(|resource| merge(&mut resource.spec, &json!(request.spec)));
+    planned.iter_mut().for_each(|resource| merge(&mut resource.spec, &patch));
     planned
 }

@@ -2,8 +2,9 @@
 //! This module uses no I/O.
 use crate::status::replication::View;
 use isthmus_report::Kind;
-use isthmus_report::LinkReport;
 use isthmus_report::cause::Causes;
+use isthmus_report::consistency::{Consistency, ReplicaState, summary};
+use isthmus_report::{LinkReport, SiteSnapshot};
 use isthmus_rule::watch_kube::{Object, ObjectId, Objects};
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -31,6 +32,7 @@ struct Computed {
 #[derive(Default)]
 struct Inputs<'a> {
     links: Vec<&'a LinkReport>,
+    replicas: Vec<&'a Consistency>,
     hasher: DefaultHasher,
 }
 
@@ -40,34 +42,38 @@ impl Unsettled {
     pub fn select<'a>(
         &mut self,
         view: &View<'a>,
-        causes: &Causes,
+        state: &'a SiteSnapshot,
         objects: &'a Objects,
         is_written: impl Fn(&ObjectId) -> bool,
-    ) -> Vec<(&'a Object, Vec<&'a LinkReport>)> {
+    ) -> Vec<(&'a Object, Vec<&'a LinkReport>, Option<(ReplicaState, String)>)> {
         self.pass += 1;
+        let causes = &state.causes;
         let mut by_rule = inputs_by_rule(view, causes);
+        state.consistency.iter().for_each(|it| by_rule.entry(it.rule.as_str()).or_default().replicas.push(it));
         let mut due = Vec::new();
         let mut before = std::mem::take(&mut self.computed);
         self.computed.reserve(before.len());
         for (id, object) in
             objects.iter().filter(|(id, o)| id.0 == Kind::Rule.word() && !o.is_deleting && view.is_ours(o))
         {
-            let Inputs { links, mut hasher } = by_rule.remove(object.name.as_str()).unwrap_or_default();
+            let Inputs { links, replicas, mut hasher } = by_rule.remove(object.name.as_str()).unwrap_or_default();
+            let consistency = summary(replicas);
+            consistency.hash(&mut hasher);
             let active = view.rules.rules.get(&object.name).map(|rule| (rule.generation, rule.destinations.len()));
             (active, &view.report.store_error, causes.journal.as_ref().map(|it| &it.message)).hash(&mut hasher);
             let now = Computed { inputs: hasher.finish(), generation: object.generation, pass: self.pass };
             let last = before.remove_entry(&object.uid).filter(|(_, last)| last.generation == now.generation);
             if last.as_ref().is_none_or(|(_, last)| last.inputs != now.inputs) || !is_written(id) {
-                due.push((last.as_ref().map(|(_, last)| last.pass), now, &**object, links));
+                due.push((last.as_ref().map(|(_, last)| last.pass), now, &**object, links, consistency));
             }
             self.computed.extend(last);
         }
         self.has_more = due.len() > BATCH;
         due.sort_by_key(|(last_pass, ..)| *last_pass);
         let mut selected = Vec::new();
-        for (_, now, object, links) in due.into_iter().take(BATCH) {
+        for (_, now, object, links, consistency) in due.into_iter().take(BATCH) {
             self.computed.insert(object.uid.clone(), now);
-            selected.push((object, links));
+            selected.push((object, links, consistency));
         }
         selected
     }

@@ -188,12 +188,12 @@ impl Contact {
     }
 }
 
-/// A figure is saved at once if it is the first, if one of its times has stopped holding, or if it may be the peer's last.
+/// A figure is saved at once if it is the first, if one of its times or states has stopped holding, or if it may be the peer's last.
 fn is_worth_saving(saved: &Figure, new: &Figure, has_answered: bool) -> bool {
     let is_due = new.heard_at.abs_diff(saved.heard_at) >= SAVE_MILLIS;
     let is_lowered = |(name, entry): (&String, &Entry)| {
-        let earlier = saved.table.buckets.get(name).and_then(|earlier| saved.table.time_of(earlier));
-        new.table.time_of(entry) < earlier
+        let Some(earlier) = saved.table.buckets.get(name) else { return false };
+        new.table.time_of(entry) < saved.table.time_of(earlier) || entry.state != earlier.state
     };
     let has_fallen = new.until < saved.until || new.table.buckets.iter().any(is_lowered);
     let is_first = saved.until.is_none() && new.until.is_some();

@@ -1,15 +1,14 @@
 //! Summarizes a site's links to one peer. It does no I/O.
 use super::catch_up::Flow;
-use super::table::{Cause, Table};
+use super::table::{Cause, Entry, Table};
 use isthmus_drill::is_canary;
+use isthmus_report::consistency::{NOTABLE_MILLIS, ReplicaState};
 use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_report::{Code, LinkReport, LinkState};
 use isthmus_rule::Rule;
 use serde::{Deserialize, Serialize};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// A lag below this is ordinary, and needs no explanation.
-const NOTABLE_MILLIS: u64 = 5_000;
 /// A change that is committed during a measurement can be dated this much after its beginning.
 const MEASURING_MILLIS: u64 = 1_000;
 
@@ -65,17 +64,18 @@ impl Progress {
         self.table.forget_times();
     }
 
-    /// Adds a link that writes to `bucket` at the peer. The local store has reported its changes until `reported`.
-    pub fn add_link(&mut self, link: &LinkReport, rule: &Rule, bucket: &str, reported: Option<u64>) {
+    /// Adds a link that writes to the bucket `to` at the peer. The local store has reported its changes until `reported`.
+    pub fn add_link(&mut self, link: &LinkReport, rule: &Rule, to: &str, reported: Option<u64>, state: ReplicaState) {
         let oldest = link.oldest_pending.unwrap_or(link.measured_at);
         let until = link.lag_seconds.map(|_| oldest.min(link.measured_at));
         let certain = until.filter(|_| oldest <= link.measured_at + MEASURING_MILLIS);
-        let only = match self.table.buckets.get(bucket) {
+        let only = match self.table.buckets.get(to) {
             Some(entry) => entry.only.as_ref().zip(selection(rule, link)).map(|(a, b)| format!("{a}, and {b}")),
             None => selection(rule, link),
         };
-        self.table.buckets.entry(bucket.into()).or_default().only = only;
-        self.limit_bucket(bucket, certain.min(reported), cause(link, certain, reported));
+        let entry = self.table.buckets.entry(to.into()).or_insert(Entry { state, ..Entry::default() });
+        (entry.only, entry.state) = (only, entry.state.max(state));
+        self.limit_bucket(to, certain.min(reported), cause(link, certain, reported));
         let flow = &mut self.flow;
         flow.links += 1;
         if is_stopped(link) {

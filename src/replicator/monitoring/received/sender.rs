@@ -105,8 +105,9 @@ impl Sender {
         LinkReport::complete_all(&mut links, &others);
         links.retain(|link| !link.is_import && !is_canary(&link.bucket));
         let mut all = BTreeMap::new();
+        let replicas = self.status.consistency(&links);
         let snapshot = self.status.rules.borrow();
-        for link in &links {
+        for (link, replica) in links.iter().zip(replicas) {
             let progress = all.entry(link.peer.clone()).or_insert_with(|| Progress::complete(now));
             // The rule may have changed since the link reported.
             let rule =
@@ -114,7 +115,7 @@ impl Sender {
             let destination = rule.and_then(|rule| rule.destinations.iter().find(|to| to.peer == link.peer));
             let reported = self.status.store.external().map_or(Some(now), |store| store.reported_until(&link.bucket));
             match rule.zip(destination) {
-                Some((rule, to)) => progress.add_link(link, rule, &to.bucket, reported),
+                Some((rule, to)) => progress.add_link(link, rule, &to.bucket, reported, replica.state),
                 None => progress.add_pending(&link.bucket),
             }
         }

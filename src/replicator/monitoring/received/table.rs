@@ -1,6 +1,7 @@
 //! Until when a site has one peer's writes to each bucket. The peer sends this table, and the site saves it. It does no I/O.
 //!
 //! The buckets that keep up share one time, so the entries change, and are sent again, only when a bucket falls behind.
+use isthmus_report::consistency::ReplicaState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -57,6 +58,8 @@ impl Cause {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {
+    /// The worst state among the bucket's links. An older release sends none.
+    pub state: ReplicaState,
     /// What the rules send, unless that is the whole bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<String>,
@@ -113,7 +116,7 @@ impl Table {
         }
     }
 
-    /// Replaces unknown times with those of the `last` table that still hold. A peer whose store has failed can tell nothing
+    /// Replaces unknown times and states with those of the `last` table that still hold. A peer whose store has failed can tell nothing
     /// new, and that is when they are needed. `now` is the sender's clock.
     pub fn keeping(mut self, last: &Table, now: u64) -> Table {
         // After the clock is set back, new writes are dated before an earlier time.
@@ -125,7 +128,7 @@ impl Table {
                 self.buckets.entry(name.clone()).or_insert_with(unknown);
             }
         }
-        for (name, Entry { only, behind }) in &mut self.buckets {
+        for (name, Entry { only, behind, state }) in &mut self.buckets {
             let Some((until @ None, cause)) = behind else { continue };
             *until = past(match last.buckets.get(name) {
                 _ if cause.voids_earlier_time() => None,
@@ -133,6 +136,9 @@ impl Table {
                 // A bucket that was left out may have writes of any age.
                 None => last.listed_at.filter(|_| last.has_all_buckets),
             });
+            if *state == ReplicaState::Unknown && until.is_some() {
+                *state = last.buckets.get(name).map(|earlier| earlier.state).unwrap_or_default();
+            }
         }
         self
     }
@@ -147,9 +153,23 @@ mod tests {
     }
 
     #[test]
+    fn an_earlier_state_is_kept_only_together_with_its_time() {
+        use ReplicaState::{Backfill, Consistent, Unknown};
+        let last = table(10, "b", Entry { state: Consistent, ..Entry::default() });
+        let kept =
+            |state, behind| table(20, "b", Entry { state, only: None, behind }).keeping(&last, 20).buckets["b"].state;
+        assert_eq!(kept(Unknown, Some((None, Cause::Unknown))), Consistent, "the sender's store has failed");
+        assert_eq!(kept(Backfill, Some((None, Cause::Unknown))), Backfill);
+        assert_eq!(kept(Unknown, Some((None, Cause::Lost))), Unknown);
+        assert_eq!(kept(Unknown, None), Unknown, "the sender was downgraded");
+    }
+
+    #[test]
     fn an_earlier_time_is_kept_only_while_it_holds() {
         let kept = |last: &Table, name, cause, now| {
-            table(now, name, Entry { only: None, behind: Some((None, cause)) }).keeping(last, now).until(|_| true)
+            table(now, name, Entry { behind: Some((None, cause)), ..Entry::default() })
+                .keeping(last, now)
+                .until(|_| true)
         };
         let last = table(10, "old", Entry::default());
         assert_eq!(kept(&last, "old", Cause::Unknown, 20), Some(10));
@@ -157,7 +177,7 @@ mod tests {
         assert_eq!(kept(&last, "old", Cause::Lost, 20), None);
         assert_eq!(kept(&last, "new", Cause::Pending, 20), None, "it may have been excluded");
         assert_eq!(kept(&Table { has_all_buckets: true, ..last.clone() }, "new", Cause::Pending, 20), Some(10));
-        let filtered = table(10, "old", Entry { only: Some("some keys".into()), behind: None });
+        let filtered = table(10, "old", Entry { only: Some("some keys".into()), ..Entry::default() });
         assert_eq!(kept(&filtered, "old", Cause::Unknown, 20), None, "the rule was widened");
         let unlisted = Table::default().keeping(&last, 20);
         assert_eq!((unlisted.until(|_| true), unlisted.buckets.len()), (Some(10), 1));

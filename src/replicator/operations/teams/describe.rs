@@ -1,5 +1,6 @@
 //! Builds the report on the teams' buckets from the store's answers and the state of the links. Pure.
 use super::plan::{self, Answers, Input, Verdict};
+use isthmus_report::consistency::{Consistency, summary};
 use isthmus_report::site_replication::{MemberState, SiteReplicationReport};
 use isthmus_report::teams::{ClaimReport, ClaimState, Replicated, TeamAccess, TeamBucket, TeamUsage, TeamsReport};
 use isthmus_report::{Code, LinkReport};
@@ -28,7 +29,10 @@ pub(super) fn buckets(
     answers: &Answers,
     members: &SiteReplicationReport,
     links: &[LinkReport],
+    replicas: &[Consistency],
 ) -> TeamsReport {
+    let mut by_bucket = BTreeMap::<&String, Vec<&Consistency>>::new();
+    replicas.iter().for_each(|it| by_bucket.entry(&it.bucket).or_default().push(it));
     let peers = Peers::new(members, links);
     let mut totals = BTreeMap::new();
     let mut rows = Vec::new();
@@ -41,7 +45,10 @@ pub(super) fn buckets(
             .class_for(&stored.team.class, &stored.team.namespace)
             .err()
             .map(|verdict| Replicated { is_healthy: false, reason: verdict.reason.into(), message: verdict.message });
+        let (consistency, consistency_message) = by_bucket.remove(&stored.bucket).and_then(summary).unzip();
         let row = TeamBucket {
+            consistency,
+            consistency_message,
             claim: with_exposure(of_stored(input, answers, stored, is_ours), &stored.bucket, &answers.maybe_public),
             class: stored.team.class.clone(),
             bucket: Some(stored.bucket.clone()),
@@ -214,7 +221,7 @@ mod tests {
             granted: BTreeMap::new(),
             endpoint: Default::default(),
         };
-        let report = buckets(&input, &answers, &SiteReplicationReport::default(), &[]);
+        let report = buckets(&input, &answers, &SiteReplicationReport::default(), &[], &[]);
         assert_eq!(report.unready(), [("web", 1)].into());
         assert_eq!(
             report.buckets[0].claim.message,

@@ -190,10 +190,12 @@ impl Exchange {
         }
     }
 
-    /// Records which permanent deletes a member accepts, before its message lets the links send.
+    /// Records what a member accepts, before its message lets the links send.
     fn note_acceptance(&self, peer: &str, there: Allowed, windows: Vec<Window>) {
-        let now = Acceptance { is_general: there.version_deletes, windows };
+        let publishes = self.channel.publishes(peer);
         let matters = self.members.with(peer, |member, known| {
+            let publishes = publishes.unwrap_or(known.acceptance.as_ref().is_none_or(|last| last.publishes));
+            let now = Acceptance { is_general: there.version_deletes, windows, publishes };
             known.acceptance.replace(now.clone()) != Some(now) && !member.windows.is_empty()
         });
         if matters == Some(true) {

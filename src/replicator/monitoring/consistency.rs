@@ -1,0 +1,53 @@
+//! Judges the replica that a link of this process writes.
+use crate::outbound::send::far_end::FarEnd;
+use crate::outbound::send::link_watch::LinkWatch;
+use isthmus_link::order::{Disorder, Wait};
+use isthmus_report::LinkReport;
+use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
+use isthmus_rule::Rule;
+
+/// A smaller version that is being sent is only the first of a backlog, and skipping it would gain nothing.
+const BLOCKER_BYTES_MIN: u64 = 1 << 20;
+
+/// Sets the state and the blocker of a `replica` that has been dated.
+pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, watch: &LinkWatch) {
+    let order = watch.route.borrow().as_ref().and_then(|route| route.limits.order.state());
+    let Some(order) = order.filter(|_| rule.commit_order) else {
+        // Such a rule acknowledges a write only once the peer has it.
+        let is_synchronous = rule.synchronous.is_some_and(|it| it.needs_all && !it.continues);
+        let has_drained = replica.as_of.is_some() && !replica.is_behind && link.existing_versions == Some(0);
+        replica.state = match &*watch.far_end.borrow() {
+            _ if is_synchronous && has_drained => ReplicaState::Consistent,
+            _ if is_synchronous || rule.commit_order => ReplicaState::Unknown,
+            Some(FarEnd::Site(connection)) if connection.publishes() => ReplicaState::Unordered,
+            Some(_) => ReplicaState::OlderPeer,
+            None => ReplicaState::Unordered,
+        };
+        return;
+    };
+    replica.is_serial = order.is_serial;
+    replica.state = match order.disorder {
+        _ if link.refills_peer() => ReplicaState::Resync,
+        // The rule has changed, or the peer has lost the bucket.
+        None if replica.as_of.is_none() => ReplicaState::Unknown,
+        None => ReplicaState::Consistent,
+        Some(Disorder::Backfill) => ReplicaState::Backfill,
+        Some(Disorder::Resync) => ReplicaState::Resync,
+        Some(Disorder::Skipped) => ReplicaState::Skipped,
+        Some(Disorder::Settling) => ReplicaState::Settling,
+        Some(Disorder::OlderStore) => ReplicaState::OlderStore,
+    };
+    let is_slow = replica.is_behind && link.is_running();
+    let blocker = order.blocker.filter(|it| match it.cause {
+        Wait::Transfer => is_slow && it.bytes >= BLOCKER_BYTES_MIN,
+        Wait::Retry => is_slow,
+        Wait::Parked | Wait::Brake => true,
+    });
+    replica.blocker = blocker.map(|it| Blocker {
+        version_id: it.version_id.to_string(),
+        bytes: it.bytes,
+        has_failed: matches!(it.cause, Wait::Retry | Wait::Parked),
+        is_braked: matches!(it.cause, Wait::Brake),
+        key: Some(it.key),
+    });
+}
