@@ -73,6 +73,12 @@ pub struct GroupReport {
     pub confirms_start: bool,
     /// The IDs of the other members.
     pub peers: Vec<String>,
+    /// The members that do not answer.
+    pub silent: Vec<String>,
+    /// The members that answer, but whose stores are full or read-only.
+    pub sick: Vec<String>,
+    /// At a standby, the time until which it has the writes of the active site, in Unix milliseconds; absent if unknown.
+    pub received_until: Option<u64>,
     /// The names and patterns of the group's buckets, and of those that it leaves out.
     pub include: Vec<String>,
     pub exclude: Vec<String>,
@@ -105,6 +111,8 @@ pub struct OutageReport {
     pub returned_at: Option<u64>,
     /// Whether this site forced the failover. Other sites cannot tell exactly which writes were late.
     pub is_forced_here: bool,
+    /// Whether the site says that it lost data before it returned, so that its unsent writes may be gone.
+    pub has_lost_data: bool,
 }
 
 /// A page of the writes that a lost site delivered after a forced failover.
@@ -151,6 +159,10 @@ impl GroupReport {
             missing_since: it.missing_since,
             returned_at: it.returned_at,
             is_forced_here: it.feed_end.is_some(),
+            has_lost_data: others.iter().any(|other| {
+                other.site == *site
+                    && (it.missing_since.unwrap_or(1)..=it.returned_at.unwrap_or(u64::MAX)).contains(&other.loss)
+            }),
         });
         let mut report = GroupReport {
             group: name.into(),
@@ -194,11 +206,14 @@ impl GroupReport {
                 "spec.buckets can change only while all sites are active; undo the edit, and switch with --skip".into(),
             );
         }
-        for OutageReport { site, missing_since, returned_at, .. } in &self.outages {
+        for OutageReport { site, missing_since, returned_at, has_lost_data, .. } in &self.outages {
             let since = missing_since.map_or("an unknown time".into(), utc);
             match returned_at {
                 None => self.problems.push(format!("what {site} wrote since {since} may be missing until it returns")),
                 Some(at) if *at < own.term.at || now.saturating_sub(*at) >= RETURN_NOTED_MILLIS => {}
+                Some(_) if *has_lost_data => self
+                    .notes
+                    .push(format!("{site} has returned after a data loss; what it wrote since {since} may be gone")),
                 Some(_) => self
                     .notes
                     .push(format!("{site} has returned after a forced failover; see `isthmus failover late-writes`")),
@@ -212,6 +227,32 @@ impl GroupReport {
         self.notes.extend(undone.map(|why| format!("the last switch was undone, because {why}")));
     }
 
+    /// Adds what to do if the active site accepts no writes. `silent`, `sick` and `received_until` must be set.
+    pub fn advise(&mut self) {
+        let others = self.silent.iter().filter(|site| Some(*site) != self.active_site.as_ref());
+        self.notes.extend(others.map(|site| format!("{site} does not answer")));
+        let Some(active) = self.active_site.clone().filter(|site| !self.is_usable(site)) else { return };
+        let group = if self.group == DEFAULT_GROUP { String::new() } else { format!(" --group {}", self.group) };
+        let lost = BTreeSet::from_iter(self.silent.iter().chain([&active]));
+        let lost = String::from_iter(lost.iter().map(|site| format!(" --lost {site}")));
+        let cost = match self.received_until {
+            Some(until) => format!("A forced failover may lose what it wrote since {}", utc(until)),
+            None => "It is unknown which of its writes a forced failover would lose".into(),
+        };
+        let (state, condition) = if self.silent.contains(&active) {
+            ("does not answer", "If it is lost, and not just cut off from this site")
+        } else {
+            ("is full or read-only", "If it cannot be repaired, and a planned switch fails")
+        };
+        let command = format!("isthmus failover force{lost}{group}");
+        self.problems.insert(0, format!("the active site {active} {state}. {cost}. {condition}, run `{command}`"));
+    }
+
+    /// Whether a member is not known to be silent or sick.
+    pub fn is_usable(&self, site: &str) -> bool {
+        self.silent.iter().chain(&self.sick).all(|other| other != site)
+    }
+
     pub fn has_bucket(&self, bucket: &str) -> bool {
         storage_core::bucket_pattern::selects(&self.include, &self.exclude, bucket)
     }
@@ -221,6 +262,7 @@ impl GroupReport {
         let roles: String = match (self.role, &self.active_site) {
             (Role::Active, None) => "all sites are active".into(),
             (Role::Active, Some(site)) => format!("{site} is active, and the other sites are standbys"),
+            (Role::Standby, Some(site)) if !self.is_usable(site) => "no site is known to accept writes".into(),
             (Role::Standby, Some(site)) => format!("{site} is active, and this site is a standby"),
             (Role::Leaving | Role::Arriving, _) => "the roles are being switched".into(),
             _ => "this site's role is not confirmed".into(),
@@ -238,5 +280,43 @@ impl GroupReport {
         let resource = format!("FailoverGroup/{}", self.group);
         let messages = self.problems.iter().map(|problem| format!("failover group {}: {problem}", self.group));
         messages.map(|message| Condition::new(&resource, Code::FailoverProblem, message)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn standby(silent: &[&str], sick: &[&str], received_until: Option<u64>) -> GroupReport {
+        let [silent, sick] = [silent, sick].map(|sites| Vec::from_iter(sites.iter().map(|it| it.to_string())));
+        let (group, role, active_site) = ("shop".into(), Role::Standby, Some("fra".into()));
+        let mut report =
+            GroupReport { group, role, active_site, silent, sick, received_until, ..GroupReport::default() };
+        report.advise();
+        report
+    }
+
+    #[test]
+    fn only_the_loss_of_the_active_site_is_a_problem_and_its_remedy_names_every_silent_site() {
+        assert!(standby(&["waw"], &[], None).problems.is_empty());
+        let command = "`isthmus failover force --lost fra --lost waw --group shop`";
+        let dead = standby(&["fra", "waw"], &[], Some(60_000)).problems.concat();
+        assert!(dead.contains(&format!("since {}", utc(60_000))) && dead.ends_with(command), "{dead}");
+        let full = standby(&["waw"], &["fra"], None).problems.concat();
+        assert!(full.contains("is full or read-only. It is unknown") && full.ends_with(command), "{full}");
+    }
+
+    #[test]
+    fn a_site_that_returned_empty_is_not_said_to_have_delivered() {
+        let mut own = Group::default();
+        let outage = own.outages.entry("fra".into()).or_default();
+        (outage.missing_since, outage.returned_at) = (Some(10), Some(30));
+        for (loss, has_lost_data) in [(0, false), (5, false), (20, true), (40, false)] {
+            let fra = Group { site: "fra".into(), loss, ..Group::default() };
+            assert_eq!(
+                GroupReport::new("site", &own, Role::Active, &[&fra], 50).outages[0].has_lost_data,
+                has_lost_data
+            );
+        }
     }
 }

@@ -854,6 +854,81 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusTwoLeaders", alertstate="firing"}) or vector(0)'
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusNoActiveSite fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="fra", role="active"}', values: '0x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusNoActiveSite", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusNoActiveSite fires while the active site waits
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_role{site="fra", group="site", role="unconfirmed"}', values: '1x20'}
+      - {series: 'isthmus_failover_member_up{site="fra", group="site", peer="ams", role="standby"}', values: '0x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusNoActiveSite", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusNoActiveSite is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="fra", role="active"}', values: '1x20'}
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="waw", role="standby"}', values: '0x20'}
+      - {series: 'isthmus_failover_role{site="ams", group="site", role="unconfirmed"}', values: '0x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusNoActiveSite", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusTwoActiveSites fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_role{site="fra", group="site", role="active"}', values: '1x20'}
+      - {series: 'isthmus_failover_role{site="ams", group="site", role="active"}', values: '1x20'}
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="fra", role="standby"}', values: '0x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusTwoActiveSites", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusTwoActiveSites is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_role{site="fra", group="site", role="active"}', values: '0x20'}
+      - {series: 'isthmus_failover_role{site="ams", group="site", role="active"}', values: '1x20'}
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="fra", role="standby"}', values: '1x20'}
+      - {series: 'isthmus_failover_role{site="waw", group="site", role="active"}', values: '1x20'}
+      - {series: 'isthmus_failover_role{site="nyc", group="site", role="active"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusTwoActiveSites", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusStandbyBehind fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="fra", role="active"}', values: '1x20'}
+      - {series: 'isthmus_failover_received_until_timestamp_seconds{site="ams", group="site"}', values: '0x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusStandbyBehind", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusStandbyBehind fires if the time is unknown
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="fra", role="active"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusStandbyBehind", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusStandbyBehind is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_member_up{site="ams", group="site", peer="fra", role="active"}', values: '1x20'}
+      - {series: 'isthmus_failover_received_until_timestamp_seconds{site="ams", group="site"}', values: '0+60x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusStandbyBehind", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusDrillFailed fires
     interval: 1m
     input_series:

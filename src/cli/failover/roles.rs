@@ -271,11 +271,13 @@ async fn status(request: &RequestArgs, group: Option<&str>) -> Result<u8, Error>
     Ok(if reports.iter().all(is_fine) { exit::OK } else { exit::DEGRADED })
 }
 
-/// Prints a group once `verdict` has one for it, or the time is up. The site may restart meanwhile.
+/// Prints a group once `verdict` has one for it, or the time is up. The site may restart meanwhile. `is_shared` says
+/// that all sites are to become active, which ends a group that has no resource.
 async fn follow(
     request: &RequestArgs,
     group: &str,
     limit: Duration,
+    is_shared: bool,
     verdict: impl Fn(&GroupReport) -> Option<(&'static str, u8)>,
 ) -> Result<u8, Error> {
     let deadline = Instant::now() + limit;
@@ -290,6 +292,7 @@ async fn follow(
                 }
                 output::progress(report.switch.as_deref().unwrap_or("waiting for the active site to confirm its role"));
             }
+            Ok(None) if !is_shared => return Err(Error::refused(format!("group {group} was removed meanwhile"))),
             Ok(None) => {
                 return Ok(output::done(request.output, &format!("group {group} no longer exists at this site")));
             }
@@ -306,22 +309,34 @@ async fn switch(
     options: Vec<(&str, &str)>,
     timeout_millis: u64,
 ) -> Result<u8, Error> {
+    let is_shared = options.contains(&("to", "*"));
     let timeout = timeout_millis.to_string();
     let query = [vec![("group", group), ("timeout_millis", &*timeout)], options].concat();
     let id = call(&request.socket, api::START_SWITCH).query(&query).within(START_TIMEOUT).send().await?;
     let verdict = |report: &GroupReport| {
-        Some(if report.outcome(id)?.undone.is_some() { ("UNDONE", exit::DEGRADED) } else { ("SWITCHED", exit::OK) })
+        let ended = report.outcome(id)?;
+        Some(match ended.undone {
+            Some(_) => ("UNDONE", exit::DEGRADED),
+            // Another operator has moved the role again.
+            None if ended.to != report.active_site => ("SUPERSEDED", exit::DEGRADED),
+            None if report.switch.is_some() => return None,
+            None => ("SWITCHED", exit::OK),
+        })
     };
-    follow(request, group, Duration::from_millis(timeout_millis) + SETTLE_TIMEOUT, verdict).await
+    follow(request, group, Duration::from_millis(timeout_millis) + SETTLE_TIMEOUT, is_shared, verdict).await
 }
 
 async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) -> Result<u8, Error> {
     consent(request, group).await?;
     let query = [("group", group), ("lost", lost), ("active_active", word(is_shared))];
     let forced = call(&request.socket, api::FORCE_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
-    let verdict =
-        |report: &GroupReport| (report.is_settled && report.role == Role::Active).then_some(("FORCED", exit::OK));
-    let code = follow(request, group, SETTLE_TIMEOUT, verdict).await?;
+    let verdict = |report: &GroupReport| match report.role {
+        Role::Standby => Some(("SUPERSEDED", exit::DEGRADED)),
+        Role::Active if report.active_site.is_none() != is_shared => Some(("SUPERSEDED", exit::DEGRADED)),
+        Role::Active if report.is_settled => Some(("FORCED", exit::OK)),
+        _ => None,
+    };
+    let code = follow(request, group, SETTLE_TIMEOUT, is_shared, verdict).await?;
     if !forced.restores.is_empty() {
         eprintln!(
             "WARNING  these buckets were not replicated in order, so a backup or table in them may refer to missing files.\n\
@@ -355,13 +370,17 @@ async fn late_writes(request: &RequestArgs, group: &str, accept: Option<&str>) -
         }
     }
     let awaited = Vec::from_iter(outages.iter().filter(|it| it.returned_at.is_none()).map(|it| &*it.site)).join(", ");
+    let emptied = outages.iter().find(|outage| outage.has_lost_data);
     if request.output.is_data() {
         output::data(request.output, &serde_json::json!({"outages": outages, "writes": writes}));
     } else if let Some(target) = accept {
         say!("ACCEPTED  {} changed in {target}; the earlier contents remain as versions", count(writes.len(), "key"));
     } else {
         let found = count(writes.len(), "late write");
-        if awaited.is_empty() {
+        if let Some(outage) = emptied {
+            let since = outage.missing_since.map_or("an unknown time".into(), utc);
+            say!("LOST  {found}; {} has lost data, so what it wrote since {since} may be gone", outage.site);
+        } else if awaited.is_empty() {
             say!("COMPLETE  {found}; the lost sites have sent all that they still had");
         } else {
             say!("INCOMPLETE  {found} so far; more may come from {awaited}");
@@ -379,7 +398,7 @@ async fn late_writes(request: &RequestArgs, group: &str, accept: Option<&str>) -
             say_all!(format_args!("\n{}\n", output::table(&head, writes.into_iter().map(row).collect())));
         }
     }
-    Ok(if awaited.is_empty() { exit::OK } else { exit::UNKNOWN })
+    Ok(if awaited.is_empty() && (emptied.is_none() || accept.is_some()) { exit::OK } else { exit::UNKNOWN })
 }
 
 fn row(write: LateWrite) -> Vec<String> {

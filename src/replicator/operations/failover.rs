@@ -77,7 +77,14 @@ impl Failover {
 
     /// Describes each group from memory, except those of drills.
     pub fn reports(&self) -> Vec<GroupReport> {
-        self.groups.reports().into_iter().filter(|report| !is_canary(&report.group)).collect()
+        let mut reports = self.groups.reports();
+        reports.retain(|report| !is_canary(&report.group));
+        for report in &mut reports {
+            let active = report.active_site.as_ref().and_then(|site| self.groups.peer_name(site));
+            report.received_until = active.and_then(|peer| self.received.until(&peer, |it| report.has_bucket(it)));
+            report.advise();
+        }
+        reports
     }
 
     /// Describes each group after asking the store.

@@ -73,6 +73,16 @@ pub(super) const SITE: Section = Section {
             "1 for this site's [role](guides/failover.md#roles) in a failover group, and 0 for the other roles",
         ),
         gauge(
+            &["failover_member_up"],
+            &["group", "peer", "role"],
+            "In a group with one active site: 1 if this member answers and its store can write. `role` is the one it should have",
+        ),
+        gauge(
+            &["failover_received_until_timestamp_seconds"],
+            &["group"],
+            "At a standby, the time until which it has the active site's writes; absent if unknown",
+        ),
+        gauge(
             &["failover_term", "failover_problems"],
             &["group"],
             "The group's term, which increases with each change of the roles, and the number of its problems",

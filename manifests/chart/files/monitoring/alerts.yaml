@@ -304,6 +304,30 @@ spec:
           for: 2m
           labels: {severity: critical}
           annotations: {summary: "{{ $value }} replicators of site {{ $labels.site }} claim to be the leader", runbook: docs/runbooks/IsthmusTwoLeaders.md}
+        - alert: IsthmusNoActiveSite
+          expr: >-
+            max by (site, group) (isthmus_failover_member_up{role="active"}) == 0
+            or (min by (site, group) (isthmus_failover_role{role="unconfirmed"}) == 1
+            and on (site, group) isthmus_failover_member_up)
+          for: 1m
+          labels: {severity: critical}
+          annotations: {summary: "Site {{ $labels.site }} knows of no site that accepts the writes of failover group {{ $labels.group }}", runbook: docs/runbooks/IsthmusNoActiveSite.md}
+        - alert: IsthmusTwoActiveSites
+          expr: >-
+            max by (site, group) (isthmus_failover_role{role="active"}) == 1
+            and on (site, group) label_replace(
+            isthmus_failover_member_up{role="standby"} and on (site, group) isthmus_failover_role{role="active"} == 1,
+            "site", "$1", "peer", "(.*)")
+          for: 1m
+          labels: {severity: critical}
+          annotations: {summary: "Site {{ $labels.site }} accepts writes, but another active site of failover group {{ $labels.group }} takes it for a standby", runbook: docs/runbooks/IsthmusTwoActiveSites.md}
+        - alert: IsthmusStandbyBehind
+          expr: >-
+            max by (site, group) (isthmus_failover_member_up{role="active"}) == 1
+            unless on (site, group) time() - isthmus_failover_received_until_timestamp_seconds < 60
+          for: 10m
+          labels: {severity: warning}
+          annotations: {summary: "Standby {{ $labels.site }} of failover group {{ $labels.group }} is over a minute behind, or cannot tell", runbook: docs/runbooks/IsthmusStandbyBehind.md}
         - alert: IsthmusDrillFailed
           expr: >-
             max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="fail"})

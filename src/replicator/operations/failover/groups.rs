@@ -58,6 +58,8 @@ pub(super) struct Known {
     second_writers: BTreeMap<String, Vec<String>>,
     /// The state at each peer that answers, by group and site ID. It is `None` if the peer has not consented.
     peers: BTreeMap<(String, String), Option<Group>>,
+    /// The IDs of the sites whose stores were full or read-only at their last reply.
+    sick: BTreeSet<String>,
     /// What has failed in the last pass over a group.
     troubles: BTreeMap<String, String>,
     /// Why the last attempt to get ready after a forced failover has failed.
@@ -203,6 +205,11 @@ impl Groups {
         Ok(own)
     }
 
+    pub(super) fn note_sickness(&self, site: &str, is_sick: bool) {
+        self.known
+            .send_if_modified(|known| if is_sick { known.sick.insert(site.into()) } else { known.sick.remove(site) });
+    }
+
     pub(super) fn note_silence(&self, name: &str, site: &str) {
         self.known.send_if_modified(|known| known.peers.remove(&(name.to_owned(), site.to_owned())).is_some());
     }
@@ -305,7 +312,8 @@ impl Groups {
                 list.extend(obstacles::disagreement(name, own, site, state.as_ref()));
             }
             let silent = own.consent.peers.iter().filter(|site| heard().all(|((_, other), _)| other != *site));
-            report.notes.extend(silent.map(|site| format!("{site} does not answer")));
+            report.silent = silent.cloned().collect();
+            report.sick = heard().map(|((_, site), _)| site.clone()).filter(|site| known.sick.contains(site)).collect();
             report.problems.extend(known.troubles.get(name).cloned());
             report.problems.extend(obstacles::withheld(name, own, known.delays.get(name).and_then(Option::as_deref)));
             reports.push(report);

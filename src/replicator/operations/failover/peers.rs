@@ -100,6 +100,7 @@ impl Peers {
                 });
             }
         };
+        self.groups.note_sickness(site, reply.is_sick);
         reply.obstacle = reply.obstacle.map(|text| text.chars().take(OBSTACLE_CHARS_MAX).collect());
         self.groups.hear(name, site, reply.state.clone()).await?;
         Ok(reply)
