@@ -74,7 +74,7 @@ release-check *STEPS:
 
 # The simulator over many seeds of one simulated hour each, and what went wrong in them: `just world 10000`.
 world seeds="2000":
-    SIM_SEEDS={{seeds}} cargo test --workspace --locked --test simulation sim_links:: -- --include-ignored --nocapture --skip _replay
+    SIM_SEEDS={{seeds}} cargo test --workspace --locked --test simulation -- --include-ignored --nocapture sim_links:: sim_ordered:: --skip _replay
 
 # One seed again: `just replay 0x5eed`.
 replay seed:

@@ -1,11 +1,14 @@
 //! Tests replication while a rule is created, changed and deleted, with one replicator sending to another site over
 //! real TLS.
 mod handover;
+mod ordered;
 
 use crate::wait::until;
 use async_trait::async_trait;
 use isthmus::journal::Journal;
 use isthmus::journal::memory::MemoryJournal;
+use isthmus::link::{Reason, Why};
+use isthmus::peer::frame::reconcile::{Answer, Question};
 use isthmus::peer::{Ack, Incoming, Receiver};
 use isthmus::replicator::compare::proof::Pace;
 use isthmus::replicator::receive::SiteReceiver;
@@ -13,10 +16,12 @@ use isthmus::replicator::{Replicator, accepted_documents};
 use isthmus::rule::watch_directory::{self, LoadedFolder, Snapshot};
 use isthmus::store::Interest;
 use isthmus::store::bundled::BundledStore;
+use isthmus_peer::ordered::Slot;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use storage_engine::object::{ListQuery, NewObject, Objects, Versioning};
+use storage_engine::wire::Fields;
 use test_support::pair;
 use test_support::pair::{Folder, body, document, objects_with};
 use tokio::net::TcpListener;
@@ -36,15 +41,50 @@ struct Gate {
     inner: Arc<SiteReceiver>,
     heard: AtomicUsize,
     open: watch::Sender<bool>,
+    /// Whether it stages changes, unlike an earlier release.
+    stages: AtomicBool,
+    /// The key that it does not take.
+    blocked: parking_lot::Mutex<&'static str>,
+}
+
+impl Gate {
+    async fn pass(&self, incoming: Incoming, slot: Option<Slot>) -> Ack {
+        if *self.blocked.lock() == incoming.version.key {
+            return Ack::Retry { after_ms: 0, why: Why::new(Reason::Unavailable, "the key is blocked") };
+        }
+        let ack = match slot {
+            Some(slot) => self.inner.stage(incoming, slot).await,
+            None => self.inner.receive(incoming).await,
+        };
+        self.heard.fetch_add(1, Ordering::SeqCst);
+        let _ = self.open.subscribe().wait_for(|open| *open).await;
+        ack
+    }
 }
 
 #[async_trait]
 impl Receiver for Gate {
     async fn receive(&self, incoming: Incoming) -> Ack {
-        let ack = self.inner.receive(incoming).await;
-        self.heard.fetch_add(1, Ordering::SeqCst);
-        let _ = self.open.subscribe().wait_for(|open| *open).await;
-        ack
+        self.pass(incoming, None).await
+    }
+    async fn stage(&self, incoming: Incoming, slot: Slot) -> Ack {
+        self.pass(incoming, Some(slot)).await
+    }
+    fn publishes(&self) -> bool {
+        self.stages.load(Ordering::SeqCst)
+    }
+    fn takes_pieces(&self) -> bool {
+        self.publishes()
+    }
+    async fn call(&self, site: &str, peer: &str, request: Fields) -> Fields {
+        if self.publishes() { self.inner.call(site, peer, request).await } else { Fields::default() }
+    }
+    async fn answer(&self, site: &str, peer: &str, question: Question) -> Answer {
+        if self.publishes() {
+            self.inner.answer(site, peer, question).await
+        } else {
+            Answer::Refused("no comparisons".into())
+        }
     }
     async fn highest_epoch(&self, site: &str, link: &str) -> u64 {
         self.inner.highest_epoch(site, link).await
@@ -88,11 +128,19 @@ impl World {
         let folder = Folder::new();
         let (fra, ams) = (objects_with("fra", &[LOGS]).await, objects_with("ams", &[LOGS, COPIES]).await);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        folder
-            .write_sites(listener.local_addr().unwrap().port(), &format!("[{{bucket: {LOGS}}}, {{bucket: {COPIES}}}]"));
+        folder.write_sites(
+            listener.local_addr().unwrap().port(),
+            &format!("[{{bucket: {LOGS}, versionDeletes: Enabled}}, {{bucket: {COPIES}}}]"),
+        );
         let at_ams = folder.read("ams");
         let receiving = replicator(&folder, "ams", &ams, Arc::default(), at_ams.subscribe()).await;
-        let gate = Gate { inner: receiving.receiver(), heard: 0.into(), open: watch::channel(true).0 };
+        let gate = Gate {
+            inner: receiving.receiver(),
+            heard: 0.into(),
+            open: watch::channel(true).0,
+            stages: false.into(),
+            blocked: "".into(),
+        };
         let gate = Arc::new(gate);
         folder.listen(listener, gate.clone()).await;
         World { folder, fra, ams, gate, journal: MemoryJournal::default(), _ams_rules: at_ams }

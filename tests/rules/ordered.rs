@@ -1,0 +1,163 @@
+//! A rule in commit order, from the source's feed to what clients read at the peer, while the peer does not take one key.
+use super::{LOGS, Life, World};
+use crate::wait::until;
+use futures::TryStreamExt;
+use isthmus::link::RetryRequest;
+use isthmus_report::consistency::ReplicaState;
+use std::sync::atomic::Ordering::SeqCst;
+use storage_engine::object::{ListQuery, NewObject};
+use storage_engine::version::VersionId;
+use test_support::pair::body;
+
+impl World {
+    async fn ordered(stages: bool, options: &str) -> (World, Life) {
+        let world = World::new().await;
+        world.gate.stages.store(stages, SeqCst);
+        world.write_ordered(options);
+        let life = world.start().await;
+        life.is(ReplicaState::Consistent).await;
+        (world, life)
+    }
+
+    fn write_ordered(&self, options: &str) {
+        self.write_rule(&format!("  destinations: [{{peer: ams}}]\n  ordering: CommitOrder\n  {options}"));
+    }
+
+    async fn block(&self, life: &Life, key: &'static str) {
+        *self.gate.blocked.lock() = key;
+        life.replicator.retry(None, RetryRequest::default()).await.unwrap();
+    }
+
+    async fn put_bytes(&self, key: &str, bytes: usize) -> VersionId {
+        self.fra.put(LOGS, key, NewObject::default(), body(vec![7; bytes])).await.unwrap().version.id
+    }
+
+    async fn purge(&self, key: &str, id: VersionId) {
+        self.fra.delete(LOGS, key, Some(id), Default::default(), false).await.unwrap();
+    }
+
+    async fn shows(&self, keys: &[&str]) {
+        until(&format!("the peer shows {keys:?}"), async || {
+            let page = self.ams.list(LOGS, ListQuery { limit: 1_000, ..ListQuery::default() }).await.unwrap();
+            page.entries.iter().map(|entry| entry.version.key.as_str()).eq(keys.iter().copied())
+        })
+        .await;
+    }
+}
+
+impl Life {
+    async fn is(&self, state: ReplicaState) {
+        until(state.phrase(), async || self.replicator.snapshot().consistency.iter().any(|it| it.state == state)).await;
+    }
+
+    /// Waits until one version has failed, and the link has sent all that it may.
+    async fn is_stalled(&self, backlog: u64) {
+        until("the link waits for one version", async || {
+            self.replicator
+                .report()
+                .links
+                .iter()
+                .any(|link| (link.retry_versions, link.backlog_versions) == (1, Some(backlog)))
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_appears_with_its_data_although_that_was_tagged_and_purged_since() {
+    for (stages, bytes) in [(true, 17 << 20), (true, 10), (false, 10)] {
+        let options = "replicate: {versionDeletes: Enabled}";
+        let (world, life) = World::ordered(stages, options).await;
+        world.block(&life, "gap").await;
+        life.end().await;
+        let data = world.put_bytes("data", bytes).await;
+        world.put("commit").await;
+        world.put("gap").await;
+        world.fra.set_tags(LOGS, "data", None, [("old".into(), "yes".into())].into()).await.unwrap();
+        world.delete("commit").await;
+        world.purge("data", data).await;
+
+        let life = world.start().await;
+        life.is_stalled(4).await;
+        world.shows(&["commit", "data"]).await;
+        let read = world.ams.version_range(LOGS, "data", data, 0..bytes as u64).await.unwrap();
+        assert!(read.try_collect::<Vec<_>>().await.unwrap().concat() == vec![7; bytes]);
+        let replica = life.replicator.snapshot().consistency.remove(0);
+        assert_eq!((replica.state, replica.is_serial), (ReplicaState::Consistent, !stages));
+        world.block(&life, "").await;
+        world.shows(&["gap"]).await;
+        life.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_that_was_erased_in_a_backlog_stays_hidden() {
+    let (world, life) = World::ordered(true, "").await;
+    world.block(&life, "gap").await;
+    world.put("gap").await;
+    let data = world.put_bytes("erased", 10).await;
+    let marker = world.fra.delete(LOGS, "erased", None, Default::default(), false).await.unwrap();
+    world.purge("erased", data).await;
+    world.purge("erased", marker.version_id.unwrap()).await;
+    world.put("last").await;
+    until("the substitute is staged too", async || world.gate.heard.load(SeqCst) >= 5).await;
+    world.block(&life, "").await;
+    world.shows(&["gap", "last"]).await;
+    life.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backfill_leaves_the_replica_inconsistent_until_the_link_has_passed_it() {
+    let (world, mut life) = World::ordered(true, "filter: {prefix: a/}").await;
+    world.put("b/old").await;
+    world.put("a/old").await;
+    until("the link has saved its position", async || world.behind().await == Some(0)).await;
+    world.block(&life, "b/old").await;
+    world.write_ordered("filter: {prefix: ''}");
+    world.read_again(&mut life);
+    life.is_stalled(1).await;
+    life.is(ReplicaState::Backfill).await;
+    life.end().await;
+
+    world.put("a/gap").await;
+    *world.gate.blocked.lock() = "a/gap";
+    for _ in 0..2 {
+        let life = world.start().await;
+        world.shows(&["a/old", "b/old"]).await;
+        life.is_stalled(1).await;
+        life.is(ReplicaState::Settling).await;
+        life.end().await;
+    }
+    *world.gate.blocked.lock() = "";
+    let life = world.start().await;
+    life.is(ReplicaState::Consistent).await;
+    assert_eq!(world.arrived(LOGS).await, ["a/gap", "a/old", "b/old"]);
+    life.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn neither_a_repair_nor_a_synchronous_write_gets_past_a_gap() {
+    let (world, mut life) = World::ordered(true, "").await;
+    world.block(&life, "gap").await;
+    world.put("gap").await;
+    world.put("later").await;
+    life.is_stalled(2).await;
+    life.replicator.verify(LOGS, true).unwrap();
+    until("both are left to the link", async || life.replicator.verified(LOGS).unwrap().links[0].pending == 2).await;
+
+    world.write_ordered("synchronous: {peers: One, timeout: 1s, onTimeout: Fail}");
+    world.read_again(&mut life);
+    let write = async || world.fra.put(LOGS, "waits", NewObject::default(), body("bytes")).await;
+    until("a write that is only staged is not confirmed", async || {
+        let staged = world.gate.heard.load(SeqCst);
+        write().await.is_err() && world.gate.heard.load(SeqCst) > staged
+    })
+    .await;
+    assert!(world.arrived(LOGS).await.is_empty());
+    assert!(world.retained().await >= 3);
+    world.block(&life, "").await;
+    until("a published write is confirmed", async || write().await.is_ok()).await;
+    assert_eq!(world.arrived(LOGS).await[..3], ["gap", "later", "waits"]);
+    life.end().await;
+}
