@@ -4,6 +4,7 @@ mod twin;
 
 use super::bundled::BundledStore;
 use super::bundled::network::tests::Served;
+use super::ordered::Ordered;
 use super::{Applied, Cursor, Error, Interest, PieceLayout, Store};
 use crate::fixture::{BUCKET, body, objects, within};
 use bytes::Bytes;
@@ -285,6 +286,26 @@ async fn errors_say_what_they_are(store: &dyn Store, expires: bool) {
         assert!(matches!(store.changes(BUCKET, Some(&foreign), 1).await, Err(Error::Expired)));
         assert!(matches!(store.backlog(BUCKET, Some(&foreign), &Interest::default()).await, Err(Error::Expired)));
     }
+}
+
+#[tokio::test]
+async fn the_ordered_feed_crosses_the_network_and_other_stores_refuse_it() {
+    let refused = Ordered(&twin::StoreTwin::new(BUCKET)).set(BUCKET, "rule/ams", true).await;
+    assert!(matches!(refused, Err(Error::Invalid(_))), "{refused:?}");
+    let (served, peer) = (Served::start().await, peer().await);
+    let store: Arc<dyn Store> = served.connect().await;
+    store.register(BUCKET, "rule/ams", true).await.unwrap();
+    let since = Ordered(&*store).set(BUCKET, "rule/ams", true).await.unwrap();
+    let mut sent = all_changes(&peer).await;
+    sent.retain(Version::is_live);
+    for version in &sent {
+        copy(&*store, &peer, version).await.unwrap();
+    }
+    let read = within(Ordered(&*store).changes(BUCKET, "rule/ams", None, 100)).await.unwrap();
+    assert_eq!(read.batch.events.into_iter().map(|event| event.version).collect::<Vec<_>>(), sent);
+    assert_eq!(read.cuts.iter().map(|cut| cut.events).collect::<Vec<_>>(), [1, 2, 3, 4, 5, 6]);
+    assert!(read.ordered_from == since && read.cuts[0].through > since);
+    assert!(Ordered(&*store).restart(BUCKET, "rule/ams").await.unwrap() > read.cuts[5].through);
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ mod history;
 mod lag;
 mod lifecycle;
 mod lock;
+mod ordered;
 mod publication;
 mod replica;
 mod restore;

@@ -133,6 +133,18 @@ async fn dates_keep_rising_across_keys_after_a_restart_with_a_slower_clock() {
 }
 
 #[tokio::test]
+async fn a_write_after_a_restart_with_a_slower_clock_is_dated_after_the_last_purge() {
+    let set = Set::new();
+    let objects = start(&set.drives, NOW);
+    objects.create_bucket("bucket", Versioning::Enabled).await.expect("W");
+    let id = put_as(&objects, "lock").await.id;
+    let later = start(&set.drives, NOW + 30_000);
+    later.delete("bucket", "lock", Some(id), Conditions::default(), false).await.expect("W");
+    let purged = later.stat("bucket", "lock", id).await.expect("R").expect("a tombstone");
+    assert!(date(&put_as(&restart(&set.drives, NOW), "commit").await) > purged.max_hlc());
+}
+
+#[tokio::test]
 async fn a_version_dated_ahead_is_retained_as_long_as_any_other() {
     let set = Set::new();
     let ahead = start(&set.drives, NOW + 400 * DAY);

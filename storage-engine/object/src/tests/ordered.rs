@@ -1,0 +1,157 @@
+//! Tests of the ordered change feed in particular situations. `tests/growth/ordered.rs` has the seeded simulation.
+use super::*;
+use crate::ordered::{OrderedBatch, Setting};
+use crate::recovery::WITH_KEPT;
+use std::time::Duration;
+use storage_core::feed::Cursor;
+use storage_model::version::Hlc;
+
+async fn follow(objects: &Objects, consumer: &str) -> Hlc {
+    objects.register("bucket", consumer, true).await.expect("W");
+    objects.0.feed.set_order("bucket", consumer, Setting::Ordered).await.expect("W")
+}
+
+async fn write(objects: &Objects, key: &str) -> VersionId {
+    let written = objects.put("bucket", key, NewObject::default(), body("bytes")).await.expect("W");
+    objects.settle().await;
+    written.version.id
+}
+
+async fn purge(objects: &Objects, key: &str, id: VersionId) {
+    objects.delete("bucket", key, Some(id), Conditions::default(), false).await.expect("W");
+    objects.settle().await;
+}
+
+async fn tag(objects: &Objects, key: &str) {
+    objects.set_tags("bucket", key, None, [("a".into(), "b".into())].into()).await.expect("W");
+    objects.settle().await;
+}
+
+async fn read(objects: &Objects, cursor: Option<&Cursor>, limit: usize) -> OrderedBatch {
+    let reading = Box::pin(objects.0.feed.ordered_changes("bucket", "peer", cursor, limit));
+    tokio::time::timeout(Duration::from_secs(60), reading).await.expect("a change waits").expect("R")
+}
+
+/// Reads in batches of one until there are `count` cuts, and describes the changes between them.
+async fn cuts(objects: &Objects, count: usize) -> Vec<String> {
+    let describe = |version: &Version| match version {
+        _ if !version.purges.is_empty() => format!("purge {}", version.key),
+        _ if !version.later_guards.is_empty() => format!("lock {}", version.key),
+        _ if version.tags.as_ref().is_some_and(|tags| !tags.set.is_empty()) => format!("tag {}", version.key),
+        _ => version.key.clone(),
+    };
+    let (mut found, mut cursor) = (Vec::new(), None::<Cursor>);
+    while found.len() < count {
+        let OrderedBatch { batch, cuts, .. } = read(objects, cursor.as_ref(), 1).await;
+        let names: Vec<_> = batch.events.iter().map(|event| describe(&event.version)).collect();
+        let mut from = 0;
+        for cut in cuts.iter().filter(|cut| cut.events > 0) {
+            found.push(names[from..cut.events].join(" + "));
+            from = cut.events;
+        }
+        cursor = Some(batch.cursor);
+    }
+    found
+}
+
+/// Frees all that may be freed, and returns whether a link can still read the version of `data`.
+async fn is_kept(objects: &Objects, id: VersionId, memory_bytes: usize) -> bool {
+    Box::pin(objects.0.feed.free_sent(memory_bytes)).await.expect("W");
+    Box::pin(objects.0.windows.expire(Duration::from_secs(60))).await.expect("W");
+    objects.settle().await;
+    Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.expect("all drives answer");
+    match objects.version_range(&format!("bucket{WITH_KEPT}"), "data", id, 0..5).await {
+        Err(Error::NoSuchVersion) => return false,
+        body => assert_eq!(body.expect("R").try_collect::<Vec<Bytes>>().await.expect("k shards").concat(), b"bytes"),
+    }
+    true
+}
+
+async fn commit_all(objects: &Objects, consumer: &str) {
+    objects.commit("bucket", consumer, &objects.end(), &objects.end()).await.expect("W");
+}
+
+#[tokio::test]
+async fn a_tag_or_lock_does_not_move_data_behind_its_commit() {
+    let set = Set::new();
+    let objects = set.start();
+    objects.create_locked_bucket("bucket").await.expect("W");
+    follow(&objects, "peer").await;
+    write(&objects, "data").await;
+    write(&objects, "commit").await;
+    tag(&objects, "data").await;
+    write(&objects, "next").await;
+    objects.set_hold("bucket", "data", None, true).await.expect("W");
+    objects.settle().await;
+    assert_eq!(cuts(&set.start(), 5).await, ["data", "commit", "tag data", "next", "lock data"]);
+}
+
+#[tokio::test]
+async fn purged_data_is_kept_until_every_ordered_consumer_has_passed_it_or_left() {
+    let (set, objects) = store(Versioning::Enabled).await;
+    follow(&objects, "peer").await;
+    follow(&objects, "other").await;
+    objects.register("bucket", "unordered", true).await.expect("W");
+    let id = write(&objects, "data").await;
+    write(&objects, "commit").await;
+    purge(&objects, "data", id).await;
+    let objects = set.start();
+    assert!(is_kept(&objects, id, usize::MAX).await);
+    assert_eq!(cuts(&objects, 3).await, ["data", "commit", "purge data"]);
+    commit_all(&objects, "peer").await;
+    assert!(is_kept(&objects, id, usize::MAX).await);
+    objects.deregister("bucket", "other").await.expect("W");
+    assert!(!is_kept(&objects, id, usize::MAX).await);
+
+    let id = write(&objects, "data").await;
+    commit_all(&objects, "peer").await;
+    purge(&objects, "data", id).await;
+    assert_eq!(objects.0.system.documents("unsent/").await.expect("R").len(), 1, "a sent version needs no note");
+}
+
+#[tokio::test]
+async fn only_the_slowest_consumer_loses_its_order_when_the_budget_runs_out() {
+    let (set, objects) = store(Versioning::Enabled).await;
+    follow(&objects, "peer").await;
+    let since = follow(&objects, "fast").await;
+    let id = write(&objects, "data").await;
+    write(&objects, "commit").await;
+    purge(&objects, "data", id).await;
+    commit_all(&objects, "fast").await;
+    assert!(!is_kept(&objects, id, 0).await);
+    let objects = set.start();
+    assert_eq!(follow(&objects, "fast").await, since);
+    let OrderedBatch { cuts, ordered_from, .. } = read(&objects, None, 10).await;
+    let consistent: Vec<_> = cuts.iter().map(|cut| cut.through >= ordered_from).collect();
+    assert_eq!(consistent, [false, true], "the commit without its data, and then the purge");
+}
+
+#[tokio::test]
+async fn a_batch_from_another_site_is_never_cut() {
+    let (set, objects) = store(Versioning::Enabled).await;
+    follow(&objects, "peer").await;
+    let id = write(&objects, "before").await;
+    let begun = objects.0.sets.clock.tick(Hlc::ZERO);
+    write(&objects, "commit").await;
+    purge(&objects, "before", id).await;
+    write(&objects, "data").await;
+    objects.0.feed.note_batch(objects.bucket("bucket").await.expect("R").id, begun).await.expect("W");
+    tag(&objects, "data").await;
+    objects.0.feed.free_sent(usize::MAX).await.expect("W");
+    assert_eq!(cuts(&set.start(), 3).await, ["before", "commit + purge before + data", "tag data"]);
+}
+
+#[tokio::test]
+async fn a_state_is_delivered_while_all_drives_that_located_it_are_offline() {
+    let (set, objects) = store(Versioning::Enabled).await;
+    follow(&objects, "peer").await;
+    write(&set.start_without(&[0]), "data").await;
+    write(&set.start(), "commit").await;
+    tag(&set.start_without(&[1]), "data").await;
+    // Drive 1 gets the tag by a repair, which moves its entry too.
+    let objects = set.start();
+    let tagged = objects.open("bucket", "data", None).await.expect("R").record.clone();
+    objects.0.sets.first().join_components(tagged.bucket, tagged.version.clone(), |_| 0).await.expect("W");
+    objects.settle().await;
+    assert_eq!(cuts(&set.start_without(&[2, 3]), 2).await, ["data", "commit"]);
+}
