@@ -1,5 +1,5 @@
 //! [`Ordered`]: typed calls for the change feed in its true order.
-use crate::recovery::{Request, Response, ask};
+use crate::recovery::{Request, Response, ask, unsupported};
 use crate::{Cursor, Error, Store};
 use storage_model::version::Hlc;
 pub use storage_object::ordered::*;
@@ -7,10 +7,6 @@ pub use storage_object::ordered::*;
 /// The ordered change feed of a store. An external or older store answers [`Error::Invalid`].
 #[derive(Clone, Copy)]
 pub struct Ordered<'a>(pub &'a dyn Store);
-
-fn unsupported() -> Error {
-    Error::Invalid("this store has no ordered change feed, because it is external or runs an earlier release".into())
-}
 
 impl Ordered<'_> {
     /// Sets whether the store keeps every state until the consumer's floor has passed it. Returns since when it does.

@@ -17,10 +17,9 @@ macro_rules! ask {
         }
     };
 }
-
 pub(crate) use ask;
 
-fn unsupported() -> Error {
+pub(crate) fn unsupported() -> Error {
     Error::Invalid("this store keeps no recoverable data, because it is external or runs an earlier release".into())
 }
 

@@ -8,13 +8,12 @@ use crate::set::ErasureSet;
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
 use crate::{Bucket, Error, Versioning};
-use futures::future::BoxFuture;
+use futures::FutureExt;
 use std::sync::Arc;
 use storage_core::trace;
 use storage_model::quorum::participant::later_components;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, Origin, Stamp, Version, VersionId, merge};
-use tokio::sync::MutexGuard;
 
 const LOG_TARGET: &str = "storage_engine::object::operation::writer";
 
@@ -53,7 +52,7 @@ impl VersionWriter {
         traceparent: Option<String>,
     ) -> Result<(), Error> {
         merge::join(&mut version, &later_components(held));
-        let _turn = self.before_change(bucket, &version.key, version.id, false).await?;
+        let _turn = self.feed.before_change(bucket, &version.key, version.id, false).boxed().await?;
         let traced = trace::commit(version.id, traceparent.as_deref());
         // A purge must not fail because the floors of consumers are unknown: its version may then look older than it is,
         // never younger.
@@ -68,17 +67,6 @@ impl VersionWriter {
             }
         }
         joined.map(drop)
-    }
-
-    /// Calls [`Feed::before_change`]. The future is boxed, because that of every change would contain it.
-    fn before_change<'a: 'k, 'k>(
-        &'a self,
-        bucket: BucketId,
-        key: &'k str,
-        id: VersionId,
-        keeps_data: bool,
-    ) -> BoxFuture<'k, Result<(Option<MutexGuard<'a, ()>>, bool), Error>> {
-        Box::pin(self.feed.before_change(bucket, key, id, keeps_data))
     }
 
     /// Commits a client's write, as `ErasureSet::write` does, and handles the null version that it may overwrite.
@@ -153,7 +141,7 @@ impl VersionWriter {
             test: Some(&unchanged),
             traceparent,
         };
-        let _turn = self.before_change(bucket.id, seen.key(), VersionId::NULL, false).await?;
+        let _turn = self.feed.before_change(bucket.id, seen.key(), VersionId::NULL, false).boxed().await?;
         match self.sets.rewrite(draft).await {
             Ok(_) => Ok(true),
             Err(Error::PreconditionFailed(_)) => Ok(false),

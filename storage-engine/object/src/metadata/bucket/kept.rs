@@ -103,8 +103,8 @@ pub(crate) mod in_base64 {
         to.serialize_str(&STANDARD.encode(version.to_bytes()))
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Version, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: From<Version>>(from: D) -> Result<T, D::Error> {
         let bytes = STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)?;
-        Version::from_bytes(&bytes).map_err(D::Error::custom)
+        Version::from_bytes(&bytes).map(T::from).map_err(D::Error::custom)
     }
 }

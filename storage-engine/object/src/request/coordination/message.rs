@@ -229,24 +229,11 @@ pub struct SynchronousStatus {
 
 /// Serde adapters that put the binary encoding of a value into a base64 string.
 pub(crate) mod encoded {
+    pub(crate) use crate::metadata::bucket::kept::in_base64 as version;
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(crate) mod version {
-        use super::*;
-        use storage_model::version::Version;
-
-        pub fn serialize<S: Serializer>(version: &Version, to: S) -> Result<S::Ok, S::Error> {
-            STANDARD.encode(version.to_bytes()).serialize(to)
-        }
-
-        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Version>, D::Error> {
-            let bytes = STANDARD.decode(String::deserialize(from)?).map_err(Error::custom)?;
-            Version::from_bytes(&bytes).map(Box::new).map_err(Error::custom)
-        }
-    }
 
     pub(crate) mod id {
         use super::*;

@@ -8,6 +8,7 @@ use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
 use crate::set::union::order;
 use crate::{Bucket, Error};
+use futures::FutureExt;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, Stamp, Version, VersionId};
 
@@ -18,7 +19,7 @@ impl VersionWriter {
     /// Keeps a version that `purge` is about to delete, if the bucket has a recovery window or an ordered link lacks it.
     pub(crate) async fn keep(&self, bucket: &Bucket, version: &Version, purge: &Stamp) -> Result<(), Error> {
         let window = self.buckets.recovery_window(&bucket.name).await?;
-        if window.is_none() && !self.before_change(bucket.id, &version.key, version.id, true).await?.1 {
+        if window.is_none() && !self.feed.before_change(bucket.id, &version.key, version.id, true).boxed().await?.1 {
             return Ok(());
         }
         let _turn = self.buckets.shadows.keys.take(&version.key).await;
@@ -44,7 +45,8 @@ impl VersionWriter {
         dated: Option<Hlc>,
     ) -> Result<Record, Error> {
         let window = self.buckets.recovery_window(&bucket.name).await?;
-        let (_version, is_unsent) = self.before_change(bucket.id, draft.key, VersionId::NULL, window.is_none()).await?;
+        let (_version, is_unsent) =
+            self.feed.before_change(bucket.id, draft.key, VersionId::NULL, window.is_none()).boxed().await?;
         if window.is_none() && !is_unsent {
             return self.sets.write(draft).await;
         }
