@@ -155,3 +155,20 @@ async fn a_state_is_delivered_while_all_drives_that_located_it_are_offline() {
     objects.settle().await;
     assert_eq!(cuts(&set.start_without(&[2, 3]), 2).await, ["data", "commit"]);
 }
+
+#[tokio::test]
+async fn a_long_backlog_is_as_old_as_its_first_change_even_if_that_was_tagged_last() {
+    let (_set, objects) = store(Versioning::Enabled).await;
+    follow(&objects, "peer").await;
+    write(&objects, "k").await;
+    let since = record(&objects).await.pending_since;
+    while objects.0.sets.clock.now_millis() <= since {
+        tokio::task::yield_now().await;
+    }
+    for number in 0..260 {
+        write(&objects, &number.to_string()).await;
+    }
+    tag(&objects, "k").await;
+    let backlog = objects.backlog("bucket", None, &Default::default()).await.expect("R");
+    assert_eq!(backlog.oldest_pending_since, Some(since));
+}

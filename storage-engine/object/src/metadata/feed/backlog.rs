@@ -4,6 +4,8 @@
 //! For a long backlog, the oldest part is counted and the rest is estimated.
 use super::Feed;
 use super::end::Resumed;
+use super::ordered::page::State;
+use super::unsent::notes::{Notes, Places};
 use crate::Error;
 use crate::set::ErasureSet;
 use futures::future::try_join_all;
@@ -34,7 +36,23 @@ impl Feed {
         let parts = positions
             .iter()
             .map(|(set, start)| backlog_in(set, bucket, start.clone(), interest, has_pools && rest.first_rounds > 0));
-        Ok(try_join_all(parts.collect::<Vec<_>>()).await?.into_iter().fold(Backlog::default(), Backlog::and))
+        let backlog = try_join_all(parts.collect::<Vec<_>>()).await?.into_iter().fold(Backlog::default(), Backlog::and);
+        let Some(oldest) = backlog.oldest_pending_since else { return Ok(backlog) };
+        // The entry of the oldest change may have moved beyond the part that was counted.
+        let places: Places = positions.iter().flat_map(|(_, at)| at.places()).collect();
+        let since = |state: State| match state {
+            State::Committed { record, .. } if !record.is_moved() && interest.covers(&record.version) => {
+                Some(record.pending_since)
+            }
+            _ => None,
+        };
+        let earliest = |notes: &mut Notes| {
+            places
+                .keys()
+                .filter_map(|drive| since(notes.replaced(*drive, &places).next()?.state))
+                .fold(oldest, u64::min)
+        };
+        Ok(Backlog { oldest_pending_since: Some(self.with_notes(bucket, earliest).await?), ..backlog })
     }
 }
 

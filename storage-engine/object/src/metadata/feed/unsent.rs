@@ -10,7 +10,7 @@ use crate::metadata::bucket::kept::{Kept, source_id};
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::metadata::system::turns::Turns;
 use crate::{Consumer, Error};
-use futures::future::join_all;
+use futures::future::{FutureExt, join_all};
 use notes::{Image, Note, Notes, has_passed};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_drive::LogPlaces;
@@ -210,7 +210,7 @@ impl Feed {
     }
 
     pub(crate) async fn notes(&self) -> Result<&AllNotes, Error> {
-        self.unsent.notes.get_or_try_init(|| Box::pin(self.load_notes())).await
+        self.unsent.notes.get_or_try_init(|| self.load_notes().boxed()).await
     }
 
     async fn load_notes(&self) -> Result<AllNotes, Error> {
