@@ -194,7 +194,7 @@ impl Objects {
         let coordinator = shared! { Coordinator::new(sets, system, buckets, feed, encryptor, packs, reader, replicas) };
         let operations =
             shared! { Operations { sets, system, buckets, encryptor, quotas, leftovers, reader, writer, coordinator } };
-        let publisher = shared! { Publisher::new(replicas) };
+        let publisher = shared! { Publisher::new(replicas, feed) };
         let copies = shared! { Copies::new(replicas, operations, publisher) };
         let migrations = shared! { Migrations::new(sets, system, cluster, buckets, encryptor, bucket_admin) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, operations } };

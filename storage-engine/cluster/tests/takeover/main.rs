@@ -8,7 +8,8 @@
 //!
 //! `cluster` runs the nodes over `network`, and `client` records their answers in a `history`. `random` injects faults by a
 //! seed, and `directed` has fixed schedules that must expose injected bugs. `wire` tests the encoding of the drive protocol.
-//! `low_parity` has the schedules for a parity of one node's drives.
+//! `low_parity` has the schedules for a parity of one node's drives, and `batch` interrupts a batch of replicas.
+mod batch;
 mod client;
 mod cluster;
 mod directed;

@@ -14,6 +14,7 @@ pub use queue::STAGED_CHANGES_MAX;
 
 use super::replica::Replicas;
 use super::replica::apply::BytesSource;
+use crate::metadata::feed::Feed;
 use crate::{Applied, Body, Error, PieceLayout};
 use batch::{Batches, Target};
 use change::{Change, Holders};
@@ -105,9 +106,9 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    pub(crate) fn new(replicas: Arc<Replicas>) -> Self {
+    pub(crate) fn new(replicas: Arc<Replicas>, feed: Arc<Feed>) -> Self {
         Publisher {
-            batches: Batches::new(replicas.clone()),
+            batches: Batches::new(replicas.clone(), feed),
             holders: Arc::new(Holders::new(replicas.clone())),
             runs: Mutex::default(),
             buffer: Arc::new(Semaphore::new(BUFFER_BYTES)),

@@ -6,6 +6,7 @@ use super::change::{Change, Holder};
 use super::log::{self, Entry};
 use super::message::Conflicting;
 use crate::metadata::bucket::gate::{BatchGate, BucketLocks, log_key};
+use crate::metadata::feed::Feed;
 use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::document::DocumentContent;
 use crate::request::replica::Replicas;
@@ -18,14 +19,15 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Ballot, Version, VersionId, merge};
+use storage_model::version::{Ballot, Hlc, Version, VersionId, merge};
 
 /// The keys that are written at once, so that they share the drives' syncs.
 const KEYS_AT_ONCE: usize = 256;
 /// A batch is only decided if this multiple of its log is free, because its keys would stay closed on full drives.
 const SPACE_FACTOR: u64 = 4;
-/// The field of the log that has the bucket's name.
+/// The fields of a log: the bucket's name, and a clock reading from before the batch's first write.
 const BUCKET: &str = "bucket";
+const BEGUN: &str = "begun";
 
 /// The bucket that a batch changes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,13 +38,14 @@ pub(super) struct Target {
 
 pub(super) struct Batches {
     replicas: Arc<Replicas>,
+    feed: Arc<Feed>,
     /// A bucket has one log, so its batches take turns.
     turns: BucketLocks,
 }
 
 impl Batches {
-    pub(super) fn new(replicas: Arc<Replicas>) -> Self {
-        Batches { replicas, turns: BucketLocks::default() }
+    pub(super) fn new(replicas: Arc<Replicas>, feed: Arc<Feed>) -> Self {
+        Batches { replicas, feed, turns: BucketLocks::default() }
     }
 
     fn gate(&self) -> &BatchGate {
@@ -54,14 +57,15 @@ impl Batches {
         let _turn = self.turns.of(target.id).write_owned().await;
         Box::pin(self.redo(target.id)).await?;
         // A single change is atomic by itself.
-        let has_log = changes.len() > 1;
-        if has_log {
-            Box::pin(self.write_log(target, changes)).await?;
+        if changes.len() <= 1 {
+            return self.apply(target, changes).await;
         }
+        let begun = self.replicas.sets.clock.tick(Hlc::ZERO);
+        Box::pin(self.write_log(target, changes, begun)).await?;
         let conflicts = self.apply(target, changes).await?;
-        if has_log {
-            Box::pin(self.delete_log(target.id)).await?;
-        }
+        // A relay must not pass on a part of the batch.
+        Box::pin(self.feed.note_batch(target.id, begun)).await?;
+        Box::pin(self.delete_log(target.id)).await?;
         Ok(conflicts)
     }
 
@@ -71,7 +75,7 @@ impl Batches {
         Box::pin(self.redo(bucket)).await
     }
 
-    async fn write_log(&self, target: &Target, changes: &[Arc<Change>]) -> Result<(), Error> {
+    async fn write_log(&self, target: &Target, changes: &[Arc<Change>], begun: Hlc) -> Result<(), Error> {
         let (key, log) = (log_key(target.id), log::encode(target.id, changes));
         let size_bytes = log.len() as u64;
         let set = self.replicas.sets.place(BucketId::SYSTEM, &key, Some(size_bytes)).await?;
@@ -79,8 +83,9 @@ impl Batches {
         if capacity.free_bytes < capacity.usable_bytes.min(SPACE_FACTOR * size_bytes) {
             return Err(Error::Full);
         }
-        let (fields, data) = (BTreeMap::from([(BUCKET.to_owned(), target.name.clone())]), store(&set, log).await?);
-        let content = DocumentContent { fields, size_bytes, data, ..DocumentContent::default() };
+        let fields = BTreeMap::from([(BUCKET.into(), target.name.clone()), (BEGUN.into(), begun.bits().to_string())]);
+        let content =
+            DocumentContent { fields, size_bytes, data: store(&set, log).await?, ..DocumentContent::default() };
         // Even a write that fails may leave a log.
         self.gate().open(target.id);
         self.replicas.system.put_document(&key, &content).await.map(drop)
@@ -100,9 +105,11 @@ impl Batches {
         }
         if let Some(log) = self.replicas.system.document(&log_key(id)).await? {
             let target = Target { id, name: log.content.fields.get(BUCKET).cloned().unwrap_or_default() };
+            let begun = log.content.fields.get(BEGUN).and_then(|bits| bits.parse().ok()).unwrap_or_default();
             let replay = async { self.apply(&target, &self.read_log(log.content).await?).await };
             match Box::pin(replay).await {
-                Ok(_) | Err(Error::NoSuchBucket(_)) => {}
+                Ok(_) => self.feed.note_batch(id, Hlc::from_bits(begun)).await?,
+                Err(Error::NoSuchBucket(_)) => {}
                 // Waiting would not bring the data back, and the link has not been told that the batch is published.
                 Err(error @ Error::Corrupt(_)) => {
                     storage_core::error!(bucket = target.name, %error, "Cannot complete a batch of replicated changes.");
