@@ -95,7 +95,7 @@ fn every_alert_is_tested_both_ways_and_has_a_page_on_what_to_do() {
 /// The names under which metrics are registered; a counter's is without its ending.
 fn registered() -> BTreeSet<String> {
     let name = regex::Regex::new(
-        r#"(?:register|encode_descriptor|describe|counter|gauges?)\(\s*(?:(?:&mut )?to,)?\s*"([a-z_]+)","#,
+        r#"(?:set|add|family|describe|histograms|gauges?)\(\s*(?:(?:&mut )?[a-z.]+,)?\s*"([a-z_]+)","#,
     )
     .expect("it is one");
     let pages = fs::read_dir(root().join("src/telemetry")).expect("the metrics have a folder");

@@ -44,6 +44,7 @@ use isthmus_rule::SiteDoc;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::{Cursor, Destinations, Store};
+use isthmus_telemetry::service_gauges;
 use monitoring::link_status::LinkStatus;
 use operations::consumers::Consumers;
 use operations::coordination::Coordination;
@@ -614,13 +615,13 @@ impl Replicator {
             &monitoring::transport::reports(&self.connections, &self.links, &snapshot.report.links),
             &self.members.report(),
             |gauges| {
-                isthmus_telemetry::failover::register(gauges, &self.failover.reports());
+                service_gauges::failover(gauges, &self.failover.reports());
                 if let Some(protection) = &*self.protection.published.borrow() {
-                    isthmus_telemetry::protection::register(gauges, protection);
+                    service_gauges::protection(gauges, protection);
                 }
-                isthmus_telemetry::recoverable::register(gauges, &self.protection.recoverable.lock());
-                isthmus_telemetry::teams::register(gauges, &self.teams.report());
-                isthmus_telemetry::received::register(gauges, &self.received.all(), self.received.is_catching_up());
+                service_gauges::recoverable(gauges, &self.protection.recoverable.lock());
+                service_gauges::teams(gauges, &self.teams.report());
+                service_gauges::received(gauges, &self.received.all(), self.received.is_catching_up());
             },
         )
     }

@@ -4,7 +4,9 @@ mod links;
 mod site;
 mod store;
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::sync::LazyLock;
 
 storage_core::word_enum! {
     /// Type of a metric.
@@ -73,6 +75,22 @@ pub fn all() -> impl Iterator<Item = Described> {
     })
 }
 
+pub(crate) fn lookup(name: &str) -> Option<&'static Described> {
+    static BY_NAME: LazyLock<BTreeMap<&str, Described>> = LazyLock::new(|| all().map(|it| (it.name, it)).collect());
+    BY_NAME.get(name)
+}
+
+/// Returns the first sentence of a metric's description as plain text, with the names of all metrics that it describes.
+pub(crate) fn help(name: &str) -> String {
+    let found = SECTIONS.into_iter().flat_map(|section| section.metrics).find(|metric| metric.names.contains(&name));
+    let Some(Metric { names, meaning, .. }) = found else { return String::new() };
+    let mut parts = meaning.split(". ").take(1).flat_map(|sentence| sentence.split("]("));
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    text.extend(parts.filter_map(|link| Some(link.split_once(')')?.1)));
+    text.retain(|letter| !matches!(letter, '[' | '`' | '"'));
+    if names.len() == 1 { text } else { format!("{text} ({})", names.join(", ")) }
+}
+
 /// Returns the metrics reference page as Markdown.
 pub fn page() -> String {
     let mut page = include_str!("catalogue/head.md").to_owned();
@@ -98,6 +116,12 @@ mod tests {
     fn the_page_is_the_one_in_the_tree() {
         let there = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md")).unwrap();
         assert!(there == page(), "docs/metrics.md is not what `isthmus tools metrics-reference` writes");
+    }
+
+    #[test]
+    fn a_help_text_is_one_plain_sentence() {
+        assert_eq!(help("process_crashed"), "1 for an hour after a failed task has ended the process");
+        assert!(help("link_epoch").ends_with("ownership (link_owned, link_epoch)"));
     }
 
     #[test]

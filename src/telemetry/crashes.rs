@@ -1,8 +1,8 @@
 //! The metric that reports a recent crash of this process. Every role registers it.
+use super::samples::Samples;
 use isthmus_support::crash;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use prometheus_client::metrics::MetricType;
 use std::fmt;
 
 /// Source of the metric `process_crashed`.
@@ -10,9 +10,9 @@ use std::fmt;
 pub struct CrashMetrics;
 
 impl Collector for CrashMetrics {
-    fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        let help = "1 for an hour after a failed task has ended the process";
-        let mut gauge = to.encode_descriptor("process_crashed", help, None, MetricType::Gauge)?;
-        gauge.encode_gauge(&i64::from(crash::recent().is_some()))
+    fn encode(&self, to: DescriptorEncoder) -> fmt::Result {
+        let mut all = Samples::default();
+        all.set("process_crashed", &[], crash::recent().is_some());
+        all.encode(to)
     }
 }

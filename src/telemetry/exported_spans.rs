@@ -1,6 +1,6 @@
 //! Metric of spans that were exported or dropped, read at each scrape. It exists only if traces are exported.
 //! Registered by the roles.
-use super::metrics::{add, counter};
+use super::samples::Samples;
 use super::trace::SpanCounts;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -12,12 +12,10 @@ use std::sync::Arc;
 pub struct SpanMetrics(pub Arc<SpanCounts>);
 
 impl Collector for SpanMetrics {
-    fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        let help = "Finished spans, by whether they were exported or dropped";
-        let mut spans = counter(&mut to, "trace_spans", help)?;
-        for (result, count) in [("exported", self.0.exported()), ("dropped", self.0.dropped())] {
-            add(&mut spans, &[("result", result)], count)?;
-        }
-        Ok(())
+    fn encode(&self, to: DescriptorEncoder) -> fmt::Result {
+        let mut all = Samples::default();
+        all.set("trace_spans", &["exported"], self.0.exported());
+        all.set("trace_spans", &["dropped"], self.0.dropped());
+        all.encode(to)
     }
 }

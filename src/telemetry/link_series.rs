@@ -1,6 +1,7 @@
 //! Encodes the series of links. A row is one link or, in compact mode, a group whose gauges are totals and worst values.
+use super::catalogue::help;
 use super::link_records::{CONFLICT_KINDS, Counters, Gauges, OUTCOMES, Transfers, empty_histogram};
-use super::metrics::{IN_TIME, LATE, TransferLabels, add};
+use super::metrics::{IN_TIME, LATE, TransferLabels};
 use super::report_gauges::{FEED_STATES, LINK_STATES};
 use isthmus_link::{Op, Reason};
 use isthmus_report::LinkReport;
@@ -234,7 +235,7 @@ impl Scrape {
     }
 }
 
-fn describe<'s>(
+pub(super) fn describe<'s>(
     to: &'s mut DescriptorEncoder<'_>,
     name: &'s str,
     kind: MetricType,
@@ -278,42 +279,7 @@ fn gauges(
     Ok(())
 }
 
-/// Returns the help text of a metric of links.
-pub(super) fn help(name: &str) -> &'static str {
-    match name {
-        "link_oldest_pending_timestamp_seconds" => "Everything committed before this time has reached the peer",
-        "link_backlog_versions" => "Versions not yet durable at the peer",
-        "link_backlog_bytes" => "Bytes not yet durable at the peer",
-        "link_parked_versions" => "Versions that need a manual retry",
-        "link_clock_ahead_versions" => {
-            "Versions with timestamps ahead of the peer's clock; they replicate once it catches up"
-        }
-        "link_braked_versions" => "Deletes held by the mass-delete brake until an operator releases them",
-        "link_verified_timestamp_seconds" => {
-            "Start time of the last full verification that found every version at the peer"
-        }
-        "link_tombstones" => "Tombstones of deleted versions, as of the last full verification",
-        "link_tombstones_unacked" => "Tombstones that were missing at the peer in the last full verification",
-        "link_oldest_tombstone_timestamp_seconds" => "Creation time of the oldest tombstone; absent if there is none",
-        "link_differences" => "Versions that background verification found missing or different at the peer",
-        "link_throttled_seconds" => {
-            "Time that versions waited for a bandwidth or concurrency limit, summed over versions"
-        }
-        "link_commit_to_ack_seconds" => "Time from the local commit until the peer acknowledges the version as durable",
-        "link_slo_versions" => "Versions by whether the peer acknowledged them within 60 s of their commit",
-        "link_versions" => "Versions acknowledged by the peer",
-        "link_bytes" => "Bytes of versions acknowledged by the peer",
-        "link_attempts_failed" => "Failed replication attempts",
-        "conflicts" => "Concurrent writes to the same key at different sites",
-        "link_owned" => "1 if this process owns the link",
-        "link_epoch" => "Epoch (fencing token) of this process's ownership of the link",
-        "link_state" => "1 for the link's current state",
-        "link_feed_state" => "1 for the current state of the link's change feed",
-        "link_rpo_seconds" => "The rule's recovery point objective",
-        "link_retry_versions" => "Failed versions that will be retried automatically",
-        "link_existing_versions" => "Existing versions that the backfill has not replicated yet",
-        "peer_links" => "Links to the peer",
-        "peer_links_owned" => "Links to the peer that this process owns",
-        _ => "See the metrics reference",
-    }
+/// Encodes one series of a counter.
+fn add(to: &mut MetricEncoder<'_>, labels: &[(&str, &str)], count: u64) -> fmt::Result {
+    to.encode_family(&labels)?.encode_counter::<NoLabelSet, u64, u64>(&count, None)
 }

@@ -2,13 +2,14 @@
 //!
 //! Times are exported as timestamps instead of ages, so that they stay correct when scraping stops. No label contains an
 //! object key. Gauges computed from the status report at each scrape are in `telemetry/report_gauges.rs`.
+use super::catalogue::help;
 use super::link_records::{Gauges, LagSample, LinkRecords, OUTCOMES, Tombstones, empty_histogram};
-use super::link_series::{Member, help};
-use super::redundancy::RedundancyGauges;
-use super::report_gauges;
+use super::link_series::Member;
+use super::samples::{Samples, seconds};
+use super::{redundancy, report_gauges, service_gauges};
 use isthmus_drill::Plan;
 use isthmus_drill::machine::Step;
-use isthmus_drill::report::Report;
+use isthmus_drill::report::{Report, Verdict};
 use isthmus_link::{Op, Outcome, Reason};
 use isthmus_peer::client::meter::Totals;
 use isthmus_report::labels::{LIMITS, LinkLabels};
@@ -16,10 +17,10 @@ use isthmus_report::lateness::IN_TIME_MS;
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::transport::TransportReport;
 use isthmus_report::{LinkReport, SiteReport, SiteSnapshot};
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::exemplar::HistogramWithExemplars;
 use prometheus_client::metrics::family::Family;
@@ -27,7 +28,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 use std::collections::{BTreeMap, HashSet};
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use storage_core::clock::Clock;
@@ -175,7 +175,8 @@ pub struct Metrics {
     pub link_owned: Family<LinkLabels, Gauge>,
     pub link_epoch: Family<LinkLabels, Gauge>,
     pub frames_refused: Family<RefusedLabels, Counter>,
-    drills: super::drill::Drills,
+    /// The gauges of drills, which keep their values between scrapes.
+    drills: Mutex<Samples>,
 }
 
 impl Metrics {
@@ -208,28 +209,15 @@ impl Metrics {
             link_owned: Family::default(),
             link_epoch: Family::default(),
             frames_refused: Family::default(),
-            drills: super::drill::Drills::default(),
+            drills: Mutex::default(),
         };
-        metrics.register();
+        family(&mut metrics.registry, "journal_commit_seconds", metrics.journal_commit.clone());
+        family(&mut metrics.registry, "peer_frames_refused", metrics.frames_refused.clone());
         metrics
-    }
-
-    fn register(&mut self) {
-        let r = &mut self.registry;
-        r.register("journal_commit_seconds", "Time to commit a checkpoint to the journal", self.journal_commit.clone());
-        r.register(
-            "peer_frames_refused",
-            "Frames from an authenticated peer that were rejected, by reason",
-            self.frames_refused.clone(),
-        );
-        self.drills.register(r);
     }
 
     /// Registers the public families of links and conflicts.
     fn register_families(&self, r: &mut Registry) {
-        fn family(to: &mut Registry, name: &str, metric: impl Metric) {
-            to.register(name, help(name), metric);
-        }
         family(r, "link_oldest_pending_timestamp_seconds", self.oldest_pending.clone());
         family(r, "link_backlog_versions", self.backlog_versions.clone());
         family(r, "link_backlog_bytes", self.backlog_bytes.clone());
@@ -450,13 +438,25 @@ impl Metrics {
 
     /// Records the step that a drill has started.
     pub fn drills_at(&self, plan: &Plan, step: Step) {
-        self.drills.at(plan, Some(step));
+        self.drills.lock().set("drill_step", &[&plan.peer, plan.kind.name()], step.number());
     }
 
     /// Records the results of a finished drill.
     pub fn drilled(&self, report: &Report) {
-        self.drills.at(&report.plan, None);
-        self.drills.show(report);
+        let mut all = self.drills.lock();
+        let (peer, kind) = (report.plan.peer.as_str(), report.plan.kind.name());
+        all.set("drill_step", &[peer, kind], 0);
+        all.set("drill_rpo_seconds", &[peer, kind], report.figures.at_risk.as_ref().map(|risk| risk.seconds));
+        all.set("drill_rto_seconds", &[peer, kind], report.figures.rto_seconds);
+        all.set("drill_rpo_objective_seconds", &[peer, kind], report.rpo_objective_seconds());
+        all.set("drill_rto_objective_seconds", &[peer, kind], seconds(report.plan.objectives.rto_millis));
+        let result = match report.verdict {
+            Verdict::Pass => "pass",
+            Verdict::Aborted => "aborted",
+            _ => "fail",
+        };
+        let ended_at = report.ended_at.unwrap_or(report.began_at);
+        all.set("drill_last_timestamp_seconds", &[peer, kind, result], seconds(ended_at));
     }
 
     /// Removes every series of a link whose bucket was permanently deleted, such as a drill's canary bucket.
@@ -499,7 +499,7 @@ impl Metrics {
         snapshot: &SiteSnapshot,
         transports: &[(TransportReport, Totals)],
         members: &SiteReplicationReport,
-        more: impl FnOnce(&mut Registry),
+        more: impl FnOnce(&mut Samples),
     ) -> String {
         let report = &snapshot.report;
         // A link does not know that its external bucket may have older, undetected changes. The report does.
@@ -526,14 +526,16 @@ impl Metrics {
             self.register_families(&mut links);
             report_gauges::with_links(snapshot)
         };
-        super::transport::register(&mut gauges, transports);
-        super::members::register(&mut gauges, members);
+        let mut all = self.drills.lock().clone();
+        service_gauges::transport(&mut all, transports);
+        service_gauges::members(&mut all, members);
         let is_compact = self.records.as_ref().is_some_and(|records| records.is_compact);
-        super::consistency::register(&mut gauges, &snapshot.consistency, is_compact);
-        more(&mut gauges);
+        service_gauges::consistency(&mut all, &snapshot.consistency, is_compact);
+        more(&mut all);
         if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
-            gauges.register_collector(Box::new(RedundancyGauges(store.clone())));
+            redundancy::add(&mut all, store);
         }
+        gauges.register_collector(Box::new(all));
         text(&[&self.registry, &links, &gauges])
     }
 
@@ -558,6 +560,10 @@ pub(super) fn parked_by_reason(by: &BTreeMap<String, u64>) -> [u64; Reason::PARK
         others -= count;
         count
     })
+}
+
+fn family(to: &mut Registry, name: &str, metric: impl Metric) {
+    to.register(name, help(name), metric);
 }
 
 fn transfer_labels(link: &LinkLabels) -> TransferLabels {
@@ -588,20 +594,6 @@ fn failed_labels(link: &LinkLabels, reason: Reason) -> FailedLabels {
 fn parked_labels(link: &LinkLabels, reason: Reason) -> ParkedLabels {
     let LinkLabels { rule, bucket, peer } = link.clone();
     ParkedLabels { rule, bucket, peer, reason: reason.word() }
-}
-
-/// Starts a counter that is read at each scrape; [`add`] adds its values.
-pub(super) fn counter<'s>(
-    to: &'s mut DescriptorEncoder<'_>,
-    name: &'s str,
-    help: &str,
-) -> Result<MetricEncoder<'s>, fmt::Error> {
-    to.encode_descriptor(name, help, None, MetricType::Counter)
-}
-
-/// Adds a value to a [`counter`].
-pub(super) fn add(to: &mut MetricEncoder<'_>, labels: &[(&str, &str)], count: u64) -> fmt::Result {
-    to.encode_family(&labels)?.encode_counter::<NoLabelSet, u64, u64>(&count, None)
 }
 
 #[cfg(test)]

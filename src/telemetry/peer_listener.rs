@@ -1,6 +1,6 @@
 //! The metric of connections and frames that the peer listener rejected, read at each scrape. Every reason has a series
 //! from the start, at 0. Registered by `role/replication.rs`.
-use super::metrics::{add, counter};
+use super::samples::Samples;
 use isthmus_peer::server::{Counters, Refusal};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -12,12 +12,11 @@ use std::sync::Arc;
 pub struct PeerListenerMetrics(pub Arc<Counters>);
 
 impl Collector for PeerListenerMetrics {
-    fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        let help = "Connections and frames rejected by the peer listener";
-        let mut refused = counter(&mut to, "peer_listener_refused", help)?;
+    fn encode(&self, to: DescriptorEncoder) -> fmt::Result {
+        let mut all = Samples::default();
         for why in Refusal::ALL {
-            add(&mut refused, &[("reason", why.label())], self.0.refused(why))?;
+            all.set("peer_listener_refused", &[why.label()], self.0.refused(why));
         }
-        Ok(())
+        all.encode(to)
     }
 }

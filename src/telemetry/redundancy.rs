@@ -1,45 +1,22 @@
 //! Gauges of how safe a store's data is. A process with a store reads them from it at each scrape (`store.rs`), and a
 //! separate replicator exports the same names from its store's last report (`metrics.rs`).
+use super::samples::Samples;
 use isthmus_report::StoreReport;
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::DescriptorEncoder;
-use prometheus_client::metrics::MetricType::Gauge;
-use std::fmt;
 
-/// The redundancy gauges of one report.
-#[derive(Debug)]
-pub(super) struct RedundancyGauges(pub StoreReport);
-
-impl Collector for RedundancyGauges {
-    fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        encode(&self.0, &mut to)
-    }
-}
-
-/// Encodes the gauges. An older store reports none of them.
-pub(super) fn encode(store: &StoreReport, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let Some(redundancy) = &store.redundancy else { return Ok(()) };
-    if let Some(tolerated) = redundancy.tolerated_failures {
-        let help = "How many more drives may fail before an acknowledged version is lost; absent while unknown";
-        to.encode_descriptor("store_tolerated_drive_failures", help, None, Gauge)?
-            .encode_gauge(&i64::from(tolerated))?;
-    }
-    let help = "How many drives may fail when redundancy is full";
-    to.encode_descriptor("store_parity_drives", help, None, Gauge)?.encode_gauge(&i64::from(redundancy.parity))?;
+/// Adds the gauges. An older store reports none of them.
+pub(super) fn add(all: &mut Samples, store: &StoreReport) {
+    let Some(redundancy) = &store.redundancy else { return };
+    all.set("store_tolerated_drive_failures", &[], redundancy.tolerated_failures.map(i64::from));
+    all.set("store_parity_drives", &[], i64::from(redundancy.parity));
     // Only a primary tracks damage and slow drives, so the zeros in another node's report mean unknown.
     if store.cluster.as_ref().is_some_and(|cluster| cluster.primary.is_none()) {
-        return Ok(());
+        return;
     }
-    let (help, lost) = ("Versions that the drives cannot reconstruct", redundancy.lost_versions.cast_signed());
-    to.encode_descriptor("store_lost_versions", help, None, Gauge)?.encode_gauge(&lost)?;
-    let (help, damaged) = ("Readable versions that await repair", redundancy.damaged_versions.cast_signed());
-    to.encode_descriptor("store_damaged_versions", help, None, Gauge)?.encode_gauge(&damaged)?;
-    let mut slow = to.encode_descriptor("store_drive_slow", "1 if the drive is online but slow", None, Gauge)?;
+    all.set("store_lost_versions", &[], redundancy.lost_versions);
+    all.set("store_damaged_versions", &[], redundancy.damaged_versions);
     for drive in &store.drives {
-        let slot = drive.drive.to_string();
-        slow.encode_family(&[("drive", slot.as_str())])?.encode_gauge(&i64::from(drive.is_slow()))?;
+        all.set("store_drive_slow", &[&drive.drive.to_string()], drive.is_slow());
     }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,18 +4,13 @@
 //! Called by `telemetry/metrics.rs`.
 use super::compact;
 use super::link_series::{Member, Reported, Row};
-use super::metrics::{PeerLabels, registry};
-use isthmus_report::{BucketReport, LinkReport, SiteReport, SiteSnapshot};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use super::metrics::registry;
+use super::samples::{Samples, seconds};
+use isthmus_report::guarantee::GuaranteeReport;
+use isthmus_report::{BucketReport, LinkReport, ScanReport, SiteReport, SiteSnapshot};
 use prometheus_client::registry::Registry;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-
-type Seconds = Gauge<f64, AtomicU64>;
-/// The name and value of the only label of a series.
-type Label<Value = &'static str> = [(&'static str, Value); 1];
 
 /// All link states. The gauge of a link's current state is 1, and the others are 0.
 pub const LINK_STATES: [&str; 8] =
@@ -39,125 +34,90 @@ pub(super) fn with_links(snapshot: &SiteSnapshot) -> Registry {
 /// Builds the gauges of a report, except those of its links.
 pub(super) fn without_links(snapshot: &SiteSnapshot, is_compact: bool) -> Registry {
     let report = &snapshot.report;
-    let mut all = registry(&report.site);
-    add_build_info(&mut all);
-    add_reasons(&mut all, snapshot);
+    let mut all = Samples::default();
+    all.set("build_info", &[storage_core::release::name()], 1);
+    for finding in snapshot.findings() {
+        all.set("site_degraded", &[finding.code.word()], finding.count);
+    }
+    let accepted: BTreeSet<&str> = report.links.iter().map(|link| link.rule.as_str()).collect();
+    all.set("rules", &["accepted"], accepted.len());
+    all.set("rules", &["rejected"], report.rejected_documents());
+    if let Some(journal) = &report.journal {
+        journal.rows.iter().for_each(|(table, count)| all.set("journal_rows", &[table], *count));
+        all.set("journal_free_bytes", &[], journal.free_bytes);
+    }
     add_peers(&mut all, report);
     add_certificates(&mut all, report);
-    add_journal(&mut all, report);
-    add_documents(&mut all, report);
     let buckets = report.store.as_ref().map(|store| &store.buckets[..]).unwrap_or_default();
     if is_compact {
         add_buckets(&mut all, &compact::buckets(buckets));
-        super::guarantees::add(&mut all, &report.site, &compact::guarantees(&report.site, &report.guarantees));
-        super::scans::add(&mut all, &compact::scans(&report.scans));
+        add_guarantees(&mut all, &report.site, &compact::guarantees(&report.site, &report.guarantees));
+        add_scans(&mut all, &compact::scans(&report.scans));
     } else {
         add_buckets(&mut all, buckets);
-        super::guarantees::add(&mut all, &report.site, &report.guarantees);
-        super::scans::add(&mut all, &report.scans);
+        add_guarantees(&mut all, &report.site, &report.guarantees);
+        add_scans(&mut all, &report.scans);
     }
-    all
+    let mut registry = registry(&report.site);
+    registry.register_collector(Box::new(all));
+    registry
 }
 
-fn add_build_info(all: &mut Registry) {
-    let info = Family::<Label, Gauge>::default();
-    info.get_or_create(&[("version", storage_core::release::name())]).set(1);
-    all.register("build_info", "Always 1; the label is the running version and commit", info);
-}
-
-/// A reason that is gone has no series, because the gauges are built anew for each scrape.
-fn add_reasons(all: &mut Registry, snapshot: &SiteSnapshot) {
-    let reasons = Family::<Label, Gauge>::default();
-    for finding in snapshot.findings() {
-        reasons.get_or_create(&[("reason", finding.code.word())]).set(finding.count.cast_signed());
-    }
-    all.register("site_degraded", "Number of items affected by each reason why the site is degraded", reasons);
-}
-
-fn add_documents(all: &mut Registry, report: &SiteReport) {
-    let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-    let rules = Family::<Label, Gauge>::default();
-    let accepted: BTreeSet<&str> = report.links.iter().map(|l| l.rule.as_str()).collect();
-    rules.get_or_create(&[("state", "accepted")]).set(count(accepted.len()));
-    rules.get_or_create(&[("state", "rejected")]).set(count(report.rejected_documents()));
-    all.register("rules", "Accepted rules and rejected resources", rules);
-}
-
-fn add_certificates(all: &mut Registry, report: &SiteReport) {
-    let seconds = |millis: u64| {
-        let gauge = Seconds::default();
-        gauge.set(millis as f64 / 1000.0);
-        gauge
-    };
+fn add_certificates(all: &mut Samples, report: &SiteReport) {
     if let Some(own) = report.certificate {
-        let issued = "Start of the validity of the peer listener's certificate";
-        all.register("certificate_issued_timestamp_seconds", issued, seconds(own.issued_at));
-        all.register(
-            "certificate_expiry_timestamp_seconds",
-            "Expiry time of the peer listener's certificate",
-            seconds(own.expires_at),
-        );
+        all.set("certificate_issued_timestamp_seconds", &[], seconds(own.issued_at));
+        all.set("certificate_expiry_timestamp_seconds", &[], seconds(own.expires_at));
     }
     if let Some(first) = report.authorities {
-        let issued = "Start of the validity of the trusted CA bundle that expires first";
-        all.register("certificate_authority_issued_timestamp_seconds", issued, seconds(first.issued_at));
-        let expiry = "Expiry time of the trusted CA bundle that expires first";
-        all.register("certificate_authority_expiry_timestamp_seconds", expiry, seconds(first.expires_at));
+        all.set("certificate_authority_issued_timestamp_seconds", &[], seconds(first.issued_at));
+        all.set("certificate_authority_expiry_timestamp_seconds", &[], seconds(first.expires_at));
     }
 }
 
-fn add_journal(all: &mut Registry, report: &SiteReport) {
-    let Some(journal) = &report.journal else { return };
-    let rows = Family::<Label<String>, Gauge>::default();
-    for (table, count) in &journal.rows {
-        rows.get_or_create(&[("table", table.clone())]).set(count.cast_signed());
-    }
-    all.register("journal_rows", "Rows in the journal, counted once a minute", rows);
-    if let Some(bytes) = journal.free_bytes {
-        let free = Gauge::<i64>::default();
-        free.set(bytes.cast_signed());
-        all.register("journal_free_bytes", "Free space on the journal's file system", free);
+fn add_buckets(all: &mut Samples, buckets: &[BucketReport]) {
+    for it in buckets {
+        all.set("bucket_objects", &[&it.bucket], it.objects as f64);
+        all.set("bucket_bytes", &[&it.bucket], it.bytes as f64);
+        all.set("bucket_quota_used_ratio", &[&it.bucket], it.used());
     }
 }
 
-fn add_buckets(all: &mut Registry, buckets: &[BucketReport]) {
-    let [objects, bytes, used] = [(); 3].map(|()| Family::<Label<String>, Seconds>::default());
-    for bucket in buckets {
-        let labels = [("bucket", bucket.bucket.clone())];
-        objects.get_or_create(&labels).set(bucket.objects as f64);
-        bytes.get_or_create(&labels).set(bucket.bytes as f64);
-        if let Some(part) = bucket.used() {
-            used.get_or_create(&labels).set(part);
-        }
-    }
-    all.register("bucket_objects", "Number of versions in the bucket, excluding delete markers", objects);
-    all.register("bucket_bytes", "Total size of all versions in the bucket", bytes);
-    all.register("bucket_quota_used_ratio", "Used fraction of the bucket's quota", used);
-}
-
-fn add_peers(all: &mut Registry, report: &SiteReport) {
-    let (up, rtt) = (Family::<PeerLabels, Gauge>::default(), Family::<PeerLabels, Seconds>::default());
-    let [seen, clock, until] = [(); 3].map(|()| Family::<PeerLabels, Seconds>::default());
+fn add_peers(all: &mut Samples, report: &SiteReport) {
     for peer in &report.peers {
-        let labels = PeerLabels { peer: peer.peer.clone() };
-        up.get_or_create(&labels).set(i64::from(peer.is_up));
-        if let Some(ms) = peer.rtt_ms {
-            rtt.get_or_create(&labels).set(ms / 1000.0);
+        let labels = &[peer.peer.as_str()];
+        all.set("peer_up", labels, peer.is_up);
+        all.set("peer_rtt_seconds", labels, peer.rtt_ms.map(|millis| millis / 1000.0));
+        all.set("peer_clock_offset_seconds", labels, peer.clock_offset_ms.map(|millis| millis as f64 / 1000.0));
+        all.set("peer_last_seen_timestamp_seconds", labels, peer.last_seen.map(seconds));
+        all.set("peer_certificate_expiry_timestamp_seconds", labels, peer.certificate_until.map(seconds));
+    }
+}
+
+/// Adds the gauges of the rules that have a deciding site or replicate synchronously.
+fn add_guarantees(all: &mut Samples, site: &str, rules: &[GuaranteeReport]) {
+    for rule in rules {
+        let labels = &[rule.rule.as_str(), rule.bucket.as_str()];
+        if let Some(works) = rule.conditional_writes.as_ref().and_then(|state| state.works) {
+            all.set("rule_conditional_writes_available", labels, works);
+            all.set("rule_deciding", labels, works && rule.deciding_site.as_deref() == Some(site));
         }
-        if let Some(millis) = peer.clock_offset_ms {
-            clock.get_or_create(&labels).set(millis as f64 / 1000.0);
-        }
-        for (gauge, millis) in [(&seen, peer.last_seen), (&until, peer.certificate_until)] {
-            if let Some(millis) = millis {
-                gauge.get_or_create(&labels).set(millis as f64 / 1000.0);
-            }
+        all.set("rule_synchronous_available", labels, rule.synchronous.as_ref().and_then(|state| state.works));
+        all.set("rule_synchronous_degraded", labels, rule.is_degraded);
+    }
+}
+
+/// Adds the series of external buckets. The label `peer` is empty for the site's own store.
+fn add_scans(all: &mut Samples, scans: &[ScanReport]) {
+    for scan in scans {
+        let labels = &[scan.peer.as_deref().unwrap_or_default(), scan.bucket.as_str()];
+        all.set("external_scan_timestamp_seconds", labels, scan.scanned_at.map(seconds));
+        all.set("external_scan_duration_seconds", labels, scan.duration_millis.map(seconds));
+        all.set("external_scan_failing", labels, scan.is_failing());
+        if scan.events.is_some() || scan.events_error.is_some() {
+            all.set("external_events_up", labels, scan.has_events());
+            all.add("external_events", labels, scan.events_received);
         }
     }
-    all.register("peer_up", "1 if the peer is reachable", up);
-    all.register("peer_rtt_seconds", "Round-trip time of the last ping; absent while the peer is down", rtt);
-    all.register("peer_last_seen_timestamp_seconds", "When the peer was last connected", seen);
-    all.register("peer_clock_offset_seconds", "How far the peer's clock is ahead of this site's", clock);
-    all.register("peer_certificate_expiry_timestamp_seconds", "Expiry time of the peer's certificate", until);
 }
 
 #[cfg(test)]

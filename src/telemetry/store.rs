@@ -1,8 +1,10 @@
 //! Metrics of a store node, `isthmus_store_*`, read at each scrape. Registered by `role/site.rs` and `role/store.rs`.
-use super::metrics::{TraceLabels, add, counter};
-use super::{nodes, pools, redundancy};
+use super::link_series::describe;
+use super::metrics::TraceLabels;
+use super::samples::{Samples, seconds};
+use super::{pools, redundancy};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::HistogramWithExemplars;
 use prometheus_client::metrics::family::Family;
@@ -15,7 +17,7 @@ use storage_core::metrics::{Distribution, Metrics, Times};
 use storage_drive::{DriveStatus, HealingStage};
 use storage_node::StoreNode;
 use storage_object::Objects;
-use storage_object::pools::PoolStatus;
+use storage_object::cluster::NodeRole::{Down, Follower, Primary, ReadOnly, Refused, Removed, Unknown, Waiting};
 
 /// Upper bounds of the request histogram in seconds; the last bucket has none.
 const SECONDS: [f64; 12] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
@@ -80,230 +82,143 @@ impl fmt::Debug for StoreMetrics {
 
 impl Collector for StoreMetrics {
     fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        let snapshot = self.metrics.snapshot();
-        let mut requests = counter(&mut to, "store_requests", "Requests, by operation and HTTP status")?;
-        for (operation, by_code) in &snapshot.requests {
-            for (code, count) in by_code {
-                add(&mut requests, &[("operation", operation), ("code", &code.to_string())], *count)?;
-            }
+        self.seconds.0.encode(describe(&mut to, "store_request_seconds", MetricType::Histogram)?)?;
+        let mut all = Samples::default();
+        self.add_counters(&mut all);
+        self.add_listeners(&mut all);
+        self.cluster.iter().for_each(|cluster| add_nodes(&mut all, cluster));
+        let objects = self.cluster.as_ref().map_or_else(|| Some(self.objects.clone()), ClusterHandle::primary_objects);
+        if let Some(objects) = objects {
+            let report = objects.store_health().into();
+            redundancy::add(&mut all, &report);
+            pools::add(&mut all, &report);
+            let kept = self.metrics.kept.sum();
+            all.set("store_kept_dead_bytes", &["lock"], kept.for_locks);
+            all.set("store_kept_dead_bytes", &["reader"], kept.for_readers);
+            let drives = add_drives(&mut all, &objects);
+            histograms(&mut to, "store_log_fsync_seconds", &drives, |it| it.fsync_seconds.as_ref())?;
+            histograms(&mut to, "store_group_commit_records", &drives, |it| it.group_commit_records.as_ref())?;
         }
-        let help = "Time until the response headers are sent";
-        self.seconds.0.encode(to.encode_descriptor("store_request_seconds", help, None, MetricType::Histogram)?)?;
-        // These counters cover all erasure sets. Their label stays, because queries rely on it.
-        let mut failures =
-            counter(&mut to, "store_quorum_failures", "Requests that failed to reach a quorum of drives")?;
-        let kinds = [
-            ("read", snapshot.reads_without_quorum),
-            ("write", snapshot.writes_without_quorum),
-            ("resolve", snapshot.attempts_unresolved),
-        ];
-        for (kind, count) in kinds {
-            add(&mut failures, &[("set", "0"), ("kind", kind)], count)?;
-        }
-        let help = "Writes acknowledged before every drive had stored them";
-        let mut below = counter(&mut to, "store_commits_below_target", help)?;
-        add(&mut below, &[("set", "0")], snapshot.commits_below_target)?;
-        let help = "Permanent deletes overridden by a concurrent retention period or legal hold";
-        let mut voided = counter(&mut to, "store_purges_voided", help)?;
-        add(&mut voided, &[], snapshot.purges_voided)?;
-        let help = "Objects, versions and uploads removed or transitioned by lifecycle rules";
-        let mut removed = counter(&mut to, "store_lifecycle_removals", help)?;
-        for (kind, count) in &snapshot.removed_by_lifecycle {
-            add(&mut removed, &[("kind", kind)], *count)?;
-        }
-        let mut repaired = counter(&mut to, "store_scrub_repairs", "Corruption found by scrubbing, by repair result")?;
-        for (result, count) in [("mended", snapshot.pieces_mended), ("failed", snapshot.shards_lost)] {
-            add(&mut repaired, &[("result", result)], count)?;
-        }
-        let help = "Failed TLS handshakes on the S3 listener";
-        let mut handshakes = counter(&mut to, "store_handshakes_failed", help)?;
-        add(&mut handshakes, &[], snapshot.handshakes_failed)?;
-        let mut logins = counter(&mut to, "store_logins_failed", "S3 requests that failed authentication")?;
-        for (reason, count) in &snapshot.logins_failed {
-            add(&mut logins, &[("reason", reason)], *count)?;
-        }
-        let help = "Bucket notification events that were delivered (taken) or failed and will be retried (refused)";
-        let mut events = counter(&mut to, "store_events", help)?;
-        for (receiver, counts) in &snapshot.events {
-            for (result, count) in [("taken", counts.taken), ("refused", counts.refused)] {
-                add(&mut events, &[("receiver", receiver), ("result", result)], count)?;
-            }
-        }
-        let help = "1 if events are queued because the notification target rejects them";
-        let mut refuses = to.encode_descriptor("store_event_receiver_refuses", help, None, MetricType::Gauge)?;
-        for (receiver, counts) in &snapshot.events {
-            refuses.encode_family(&[("receiver", receiver.as_str())])?.encode_gauge(&i64::from(counts.refuses))?;
-        }
-        self.encode_filters(&mut to)?;
-        self.encode_memory(&mut to)?;
-        let mut limited = counter(&mut to, "store_rate_limited_requests", "S3 requests that a rate limit refused")?;
-        for (limit, count) in self.metrics.rate_limited() {
-            add(&mut limited, &[("limit", limit)], count)?;
-        }
-        self.encode_certificates(&mut to)?;
-        let mut refused = counter(&mut to, "store_callers_refused", "Clients rejected by the private API")?;
-        for (reason, count) in &snapshot.callers_refused {
-            add(&mut refused, &[("reason", reason)], *count)?;
-        }
-        let objects = match &self.cluster {
-            Some(cluster) => {
-                nodes::encode(cluster, &mut to)?;
-                cluster.primary_objects()
-            }
-            None => Some(self.objects.clone()),
-        };
-        let Some(objects) = objects else { return Ok(()) };
-        let report = objects.store_health().into();
-        redundancy::encode(&report, &mut to)?;
-        pools::encode(&report, &mut to)?;
-        self.encode_drives(&objects.pools(), &mut to)
+        all.encode(to)
     }
 }
 
 impl StoreMetrics {
-    /// The memory budget of the S3 listener.
-    fn encode_memory(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn add_counters(&self, all: &mut Samples) {
+        let snapshot = self.metrics.snapshot();
+        for (operation, by_code) in &snapshot.requests {
+            for (code, count) in by_code {
+                all.set("store_requests", &[operation, &code.to_string()], *count);
+            }
+        }
+        // These counters cover all erasure sets. Their label stays, because queries rely on it.
+        all.set("store_quorum_failures", &["0", "read"], snapshot.reads_without_quorum);
+        all.set("store_quorum_failures", &["0", "write"], snapshot.writes_without_quorum);
+        all.set("store_quorum_failures", &["0", "resolve"], snapshot.attempts_unresolved);
+        all.set("store_commits_below_target", &["0"], snapshot.commits_below_target);
+        all.set("store_purges_voided", &[], snapshot.purges_voided);
+        all.set("store_scrub_repairs", &["mended"], snapshot.pieces_mended);
+        all.set("store_scrub_repairs", &["failed"], snapshot.shards_lost);
+        all.set("store_handshakes_failed", &[], snapshot.handshakes_failed);
+        for (kind, count) in &snapshot.removed_by_lifecycle {
+            all.set("store_lifecycle_removals", &[kind], *count);
+        }
+        for (reason, count) in &snapshot.logins_failed {
+            all.set("store_logins_failed", &[reason], *count);
+        }
+        for (reason, count) in &snapshot.callers_refused {
+            all.set("store_callers_refused", &[reason], *count);
+        }
+        for (receiver, counts) in &snapshot.events {
+            all.set("store_events", &[receiver, "taken"], counts.taken);
+            all.set("store_events", &[receiver, "refused"], counts.refused);
+            all.set("store_event_receiver_refuses", &[receiver], counts.refuses);
+        }
+        for ((bucket, filter), count) in &self.metrics.filters.read() {
+            for ((operation, code), count) in &count.requests {
+                all.set("store_bucket_requests", &[bucket, filter, operation, &code.to_string()], *count);
+            }
+            all.set("store_bucket_transferred_bytes", &[bucket, filter, "up"], count.uploaded_bytes);
+            all.set("store_bucket_transferred_bytes", &[bucket, filter, "down"], count.downloaded_bytes);
+        }
+    }
+
+    /// Adds the limits of the S3 listener, and the validity of each listener's certificate, if it has one.
+    fn add_listeners(&self, all: &mut Samples) {
         let memory = &self.metrics.memory;
         let read = |value: &AtomicU64| value.load(Ordering::Relaxed);
-        let set = |mut gauge: MetricEncoder<'_>, value: &AtomicU64| gauge.encode_gauge(&read(value).cast_signed());
-        let help = "Memory budget of the S3 listener";
-        set(to.encode_descriptor("store_memory_budget_bytes", help, None, MetricType::Gauge)?, &memory.budget_bytes)?;
-        let help = "Part of the memory budget that transfers can reserve";
-        let reservable = to.encode_descriptor("store_memory_reservable_bytes", help, None, MetricType::Gauge)?;
-        set(reservable, &memory.reservable_bytes)?;
-        let help = "Memory that transfers have reserved";
-        let reserved = to.encode_descriptor("store_memory_reserved_bytes", help, None, MetricType::Gauge)?;
-        set(reserved, &memory.reserved_bytes)?;
-        let help = "S3 requests currently waiting for memory";
-        let waiting = to.encode_descriptor("store_memory_waiting_requests", help, None, MetricType::Gauge)?;
-        set(waiting, &memory.waiting_requests)?;
-        let help = "S3 requests that got 503 SlowDown for lack of memory";
-        add(&mut counter(to, "store_memory_refusals", help)?, &[], read(&memory.refused_requests))?;
-        let help = "Stalled S3 connections that were closed to serve another client";
-        add(&mut counter(to, "store_stalled_connections_closed", help)?, &[], read(&memory.stalled_connections_closed))
-    }
-
-    /// The request metrics that buckets ask for.
-    fn encode_filters(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let filters = self.metrics.filters.read();
-        let mut requests =
-            counter(to, "store_bucket_requests", "Requests that match a bucket's request metrics filter")?;
-        for ((bucket, filter), count) in &filters {
-            for ((operation, code), count) in &count.requests {
-                let code = code.to_string();
-                add(
-                    &mut requests,
-                    &[("bucket", bucket), ("filter", filter), ("operation", operation), ("code", &code)],
-                    *count,
-                )?;
-            }
+        all.set("store_memory_budget_bytes", &[], read(&memory.budget_bytes));
+        all.set("store_memory_reservable_bytes", &[], read(&memory.reservable_bytes));
+        all.set("store_memory_reserved_bytes", &[], read(&memory.reserved_bytes));
+        all.set("store_memory_waiting_requests", &[], read(&memory.waiting_requests));
+        all.set("store_memory_refusals", &[], read(&memory.refused_requests));
+        all.set("store_stalled_connections_closed", &[], read(&memory.stalled_connections_closed));
+        for (limit, count) in self.metrics.rate_limited() {
+            all.set("store_rate_limited_requests", &[limit], count);
         }
-        let mut bytes = counter(
-            to,
-            "store_bucket_transferred_bytes",
-            "Request and response bytes that match a bucket's request metrics filter",
-        )?;
-        for ((bucket, filter), count) in &filters {
-            for (direction, count) in [("up", count.uploaded_bytes), ("down", count.downloaded_bytes)] {
-                add(&mut bytes, &[("bucket", bucket), ("filter", filter), ("direction", direction)], count)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// From when and until when the certificate of each listener is valid. A listener without one has no series.
-    fn encode_certificates(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let s3 = self.certificate.as_ref().map(|certificate| ("s3", certificate.valid_millis()));
         let api = self.api.as_ref().and_then(|identity| Some(("api", identity.valid_millis()?)));
-        let valid: Vec<(&str, (u64, u64))> = s3.into_iter().chain(api).collect();
-        let help = "Start of the validity of the listener's certificate";
-        let mut issued =
-            to.encode_descriptor("store_certificate_issued_timestamp_seconds", help, None, MetricType::Gauge)?;
-        for (listener, (from, _)) in &valid {
-            issued.encode_family(&[("listener", *listener)])?.encode_gauge(&(*from as f64 / 1000.0))?;
+        for (listener, (from, until)) in s3.into_iter().chain(api) {
+            all.set("store_certificate_issued_timestamp_seconds", &[listener], seconds(from));
+            all.set("store_certificate_expiry_timestamp_seconds", &[listener], seconds(until));
         }
-        let help = "Expiry time of the listener's certificate";
-        let mut expiry =
-            to.encode_descriptor("store_certificate_expiry_timestamp_seconds", help, None, MetricType::Gauge)?;
-        for (listener, (_, until)) in &valid {
-            expiry.encode_family(&[("listener", *listener)])?.encode_gauge(&(*until as f64 / 1000.0))?;
-        }
-        Ok(())
-    }
-
-    fn encode_drives(&self, pools: &[PoolStatus], to: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let sets = pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);
-        let all: Vec<_> = sets.flat_map(|set| (set.first_drive..).zip(&set.drives)).collect();
-        let drives: Vec<(String, DriveStatus, (u64, u64))> =
-            all.iter().map(|(number, d)| (number.to_string(), d.health(), d.space())).collect();
-        let help = "1 for the drive's current state; filled means rebuilding";
-        let mut states = to.encode_descriptor("store_drive_state", help, None, MetricType::Gauge)?;
-        for (drive, health, _) in &drives {
-            let is_filled = health.healing.is_some_and(|healing| healing.stage == HealingStage::Filled);
-            let is_offline = health.offline.is_some() && !is_filled;
-            let states_held = [("online", health.offline.is_none()), ("offline", is_offline), ("filled", is_filled)];
-            for (state, holds) in states_held {
-                let labels = [("drive", drive.as_str()), ("state", state)];
-                states.encode_family(&labels)?.encode_gauge(&i64::from(holds))?;
-            }
-        }
-        let help = "Completed fraction of the drive's rebuild or catch-up; absent if the drive is in sync";
-        let mut healed = to.encode_descriptor("store_drive_healed_ratio", help, None, MetricType::Gauge)?;
-        for (drive, health, _) in &drives {
-            let Some(healing) = health.healing.filter(|healing| healing.stage != HealingStage::Compared) else {
-                continue;
-            };
-            healed
-                .encode_family(&[("drive", drive.as_str())])?
-                .encode_gauge(&(f64::from(healing.permille) / 1000.0))?;
-        }
-        let help = "Start time of the drive's last complete scrub";
-        let mut scrubbed =
-            to.encode_descriptor("store_drive_scrubbed_timestamp_seconds", help, None, MetricType::Gauge)?;
-        for (number, drive) in all {
-            let at = drive.standing().scrub.whole_millis;
-            if at > 0 {
-                let slot = number.to_string();
-                scrubbed.encode_family(&[("drive", slot.as_str())])?.encode_gauge(&(at as f64 / 1000.0))?;
-            }
-        }
-        let mut free =
-            to.encode_descriptor("store_drive_free_bytes", "Free space on the drive", None, MetricType::Gauge)?;
-        // A size of 0 means unknown, as for the drives of a node that is down. They must not look full.
-        for (drive, _, (bytes, _)) in drives.iter().filter(|(_, _, (_, total))| *total > 0) {
-            free.encode_family(&[("drive", drive.as_str())])?.encode_gauge(&bytes.cast_signed())?;
-        }
-        let help = "Estimated bytes of garbage in the commit log";
-        let mut dead = to.encode_descriptor("store_log_dead_bytes", help, None, MetricType::Gauge)?;
-        for (drive, health, _) in &drives {
-            let bytes = health.dead_log_bytes.cast_signed();
-            dead.encode_family(&[("drive", drive.as_str())])?.encode_gauge(&bytes)?;
-        }
-        let (help, kept) = ("Bytes of deleted versions that cannot be reclaimed yet", self.metrics.kept.sum());
-        let mut staying = to.encode_descriptor("store_kept_dead_bytes", help, None, MetricType::Gauge)?;
-        for (reason, bytes) in [("lock", kept.for_locks), ("reader", kept.for_readers)] {
-            staying.encode_family(&[("reason", reason)])?.encode_gauge(&bytes.cast_signed())?;
-        }
-        let help = "Duration of each commit log fsync";
-        let mut fsync = to.encode_descriptor("store_log_fsync_seconds", help, None, MetricType::Histogram)?;
-        for (drive, health, _) in &drives {
-            let Some(seconds) = &health.fsync_seconds else { continue };
-            encode_histogram(&mut fsync.encode_family(&[("drive", drive.as_str())])?, seconds)?;
-        }
-        let help = "Records committed per commit log fsync";
-        let mut group = to.encode_descriptor("store_group_commit_records", help, None, MetricType::Histogram)?;
-        for (drive, health, _) in &drives {
-            let Some(records) = &health.group_commit_records else { continue };
-            encode_histogram(&mut group.encode_family(&[("drive", drive.as_str())])?, records)?;
-        }
-        Ok(())
     }
 }
 
-fn encode_histogram(to: &mut MetricEncoder<'_>, values: &Distribution) -> fmt::Result {
-    let bounds = values.bounds.iter().copied().chain([f64::INFINITY]);
-    let buckets: Vec<(f64, u64)> = bounds.zip(values.counts.iter().copied()).collect();
-    to.encode_histogram::<NoLabelSet>(values.sum, values.counts.iter().sum(), &buckets, None)
+/// Adds the nodes as this one sees them. The label is `member`, because Kubernetes scrape configurations often set `node`.
+fn add_nodes(all: &mut Samples, cluster: &ClusterHandle) {
+    let report = cluster.report();
+    for node in &report.nodes {
+        for role in [Primary, Follower, ReadOnly, Waiting, Refused, Down, Removed, Unknown] {
+            all.set("store_node_role", &[&node.name, role.name()], node.role == role);
+        }
+        all.set("store_node_problems", &[&node.name], node.problems.len());
+    }
+    all.set("store_cluster_problems", &[], report.problems.len());
+    all.set("store_has_primary", &[], report.primary.is_some());
+    all.set("store_term", &[], report.term);
+    all.set("store_forwarded_requests", &[], cluster.forwarded_requests());
+}
+
+/// Adds the gauges of the drives, and returns the label and status of each.
+fn add_drives(all: &mut Samples, objects: &Objects) -> Vec<(String, DriveStatus)> {
+    let pools = objects.pools();
+    let sets = pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);
+    let mut drives = Vec::new();
+    for (number, drive) in sets.flat_map(|set| (set.first_drive..).zip(&set.drives)) {
+        let (slot, health) = (number.to_string(), drive.health());
+        let is_filled = health.healing.is_some_and(|healing| healing.stage == HealingStage::Filled);
+        all.set("store_drive_state", &[&slot, "online"], health.offline.is_none());
+        all.set("store_drive_state", &[&slot, "offline"], health.offline.is_some() && !is_filled);
+        all.set("store_drive_state", &[&slot, "filled"], is_filled);
+        let healing = health.healing.filter(|healing| healing.stage != HealingStage::Compared);
+        all.set("store_drive_healed_ratio", &[&slot], healing.map(|healing| f64::from(healing.permille) / 1000.0));
+        let scrubbed_at = drive.standing().scrub.whole_millis;
+        all.set("store_drive_scrubbed_timestamp_seconds", &[&slot], (scrubbed_at > 0).then(|| seconds(scrubbed_at)));
+        // A size of 0 means unknown, as for the drives of a node that is down. They must not look full.
+        let (free, total) = drive.space();
+        all.set("store_drive_free_bytes", &[&slot], (total > 0).then_some(free));
+        all.set("store_log_dead_bytes", &[&slot], health.dead_log_bytes);
+        drives.push((slot, health));
+    }
+    drives
+}
+
+/// Encodes a histogram for each drive that has it.
+fn histograms(
+    to: &mut DescriptorEncoder<'_>,
+    name: &str,
+    drives: &[(String, DriveStatus)],
+    of: fn(&DriveStatus) -> Option<&Distribution>,
+) -> fmt::Result {
+    let mut family = describe(to, name, MetricType::Histogram)?;
+    for (drive, values) in drives.iter().filter_map(|(drive, health)| Some((drive, of(health)?))) {
+        let bounds = values.bounds.iter().copied().chain([f64::INFINITY]);
+        let buckets: Vec<(f64, u64)> = bounds.zip(values.counts.iter().copied()).collect();
+        let count = values.counts.iter().sum();
+        family.encode_family(&[("drive", drive)])?.encode_histogram::<NoLabelSet>(values.sum, count, &buckets, None)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
