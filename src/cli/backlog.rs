@@ -3,7 +3,7 @@
 use super::RequestArgs;
 use super::client::{api, call, measured_status};
 use super::long_list;
-use super::output::{self, Format};
+use super::output;
 use super::socket;
 use super::watch::Watch;
 use isthmus_report::LinkReport;
@@ -45,20 +45,17 @@ async fn links(args: &Args) -> Result<u8, socket::Error> {
     let report = measured_status(&args.request.socket).send().await?;
     let links = report.links;
     let (headline, code) = verdict(&links);
-    match args.request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &links),
-        Format::Table | Format::Wide => {
-            let row = |l: &LinkReport| {
-                let existing = l.existing_versions.map_or("unknown".into(), |n| n.to_string());
-                let numbers = [l.retry_versions, l.parked_versions, l.braked_versions].map(|n| n.to_string());
-                let names = [l.rule.clone(), l.bucket.clone(), l.peer.clone(), l.state.clone()];
-                [names.to_vec(), vec![output::backlog(l), existing], numbers.to_vec()].concat()
-            };
-            let head = ["RULE", "BUCKET", "PEER", "STATE", "BACKLOG", "EXISTING", "RETRY", "PARKED", "BRAKED"];
-            say!("{headline}\n");
-            say_all!(long_list::links(args.request.output, &head, &links, row) + "\n");
-        }
-    }
+    output::data_or(args.request.output, &links, || {
+        let row = |l: &LinkReport| {
+            let existing = l.existing_versions.map_or("unknown".into(), |n| n.to_string());
+            let numbers = [l.retry_versions, l.parked_versions, l.braked_versions].map(|n| n.to_string());
+            let names = [l.rule.clone(), l.bucket.clone(), l.peer.clone(), l.state.clone()];
+            [names.to_vec(), vec![output::backlog(l), existing], numbers.to_vec()].concat()
+        };
+        let head = ["RULE", "BUCKET", "PEER", "STATE", "BACKLOG", "EXISTING", "RETRY", "PARKED", "BRAKED"];
+        say!("{headline}\n");
+        say_all!(long_list::links(args.request.output, &head, &links, row) + "\n");
+    });
     Ok(code)
 }
 
@@ -89,9 +86,7 @@ fn verdict(links: &[LinkReport]) -> (String, u8) {
 async fn deletes(args: &Args) -> Result<u8, socket::Error> {
     let deletes =
         call(&args.request.socket, api::LIST_HELD_DELETES).query(&[("limit", &args.limit.to_string())]).send().await?;
-    if args.request.output.is_data() {
-        output::data(args.request.output, &deletes);
-    } else {
+    output::data_or(args.request.output, &deletes, || {
         match deletes.len() {
             0 => say!("EMPTY  no deletes are held by a mass-delete brake"),
             n => {
@@ -108,7 +103,7 @@ async fn deletes(args: &Args) -> Result<u8, socket::Error> {
         };
         let head = ["RULE", "PEER", "OBJECT", "VERSION", "TYPE", "SINCE"];
         say!("\n{}", output::table(&head, deletes.iter().map(row).collect()));
-    }
+    });
     Ok(if deletes.is_empty() { exit::OK } else { exit::DEGRADED })
 }
 
@@ -118,9 +113,7 @@ async fn rows(args: &Args) -> Result<u8, socket::Error> {
         .send()
         .await?;
     rows.retain(|row| args.failed || row.is_parked);
-    if args.request.output.is_data() {
-        output::data(args.request.output, &rows);
-    } else {
+    output::data_or(args.request.output, &rows, || {
         let parked = rows.iter().filter(|row| row.is_parked).count();
         match (rows.len(), parked) {
             (0, _) => say!("EMPTY  no matching versions"),
@@ -131,7 +124,7 @@ async fn rows(args: &Args) -> Result<u8, socket::Error> {
         }
         let head = ["RULE", "PEER", "OBJECT", "VERSION", "SINCE", "ATTEMPTS", "NEXT", "REASON"];
         say!("\n{}", output::table(&head, rows.iter().map(row).collect()));
-    }
+    });
     Ok(if rows.is_empty() { exit::OK } else { exit::DEGRADED })
 }
 

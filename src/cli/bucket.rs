@@ -301,11 +301,7 @@ impl Bucket {
             quota.objects = objects.unwrap_or(quota.objects);
             quota = request(api::SET_QUOTA).json(&quota).send().await?;
         }
-        if self.request.output.is_data() {
-            output::data(self.request.output, &quota);
-        } else {
-            say!("QUOTA  bucket {}: {}", self.name, limits(&quota));
-        }
+        output::data_or(self.request.output, &quota, || say!("QUOTA  bucket {}: {}", self.name, limits(&quota)));
         Ok(exit::OK)
     }
 }

@@ -18,12 +18,9 @@ pub struct Args {
 
 /// Prints the conflicts. Exit code: 0 with or without conflicts; 2 if they are unknown.
 pub async fn run(args: &Args) -> u8 {
-    let pairs =
-        match call(&args.request.socket, api::LIST_CONFLICTS).query(&[("limit", &args.limit.to_string())]).send().await
-        {
-            Ok(pairs) => pairs,
-            Err(e) => return e.report(),
-        };
+    let pairs = or_report!(
+        call(&args.request.socket, api::LIST_CONFLICTS).query(&[("limit", &args.limit.to_string())]).send().await
+    );
     if args.request.output.is_data() {
         output::data(args.request.output, &pairs);
         return exit::OK;

@@ -1,7 +1,7 @@
 //! `isthmus bucket consumers` lists the consumers of the store's change feeds with their backlog. `isthmus bucket
 //! drop-consumer` removes one that is no longer needed.
 use super::client::{api, call};
-use super::output::{self, Format};
+use super::output;
 use super::{RequestArgs, heal};
 use isthmus_report::ConsumerReport;
 use isthmus_support::exit;
@@ -26,17 +26,11 @@ pub struct DropArgs {
 /// if one is unused, 2 if the store cannot be queried.
 pub async fn run(args: &heal::Args) -> u8 {
     let request = &args.request;
-    let consumers = match call(&request.socket, api::LIST_CONSUMERS).send().await {
-        Ok(consumers) => consumers,
-        Err(e) => return e.report(),
-    };
-    match request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &consumers),
-        Format::Table | Format::Wide => {
-            let head = ["BUCKET", "RULE", "PEER", "WAITING", "SIZE", "SINCE", "LAST PROGRESS", "CONSUMER"];
-            say!("{}", output::table(&head, consumers.iter().map(row).collect()));
-        }
-    }
+    let consumers = or_report!(call(&request.socket, api::LIST_CONSUMERS).send().await);
+    output::data_or(request.output, &consumers, || {
+        let head = ["BUCKET", "RULE", "PEER", "WAITING", "SIZE", "SINCE", "LAST PROGRESS", "CONSUMER"];
+        say!("{}", output::table(&head, consumers.iter().map(row).collect()));
+    });
     if consumers.iter().any(|c| c.rule.is_none() && c.receiver.is_none()) { exit::DEGRADED } else { exit::OK }
 }
 
@@ -44,14 +38,10 @@ pub async fn run(args: &heal::Args) -> u8 {
 pub async fn drop_one(args: &DropArgs) -> u8 {
     let mut query = vec![("bucket", args.bucket.as_str()), ("consumer", args.consumer.as_str())];
     query.extend(args.confirm.as_deref().map(|bucket| ("confirm", bucket)));
-    let answer = match call(&args.request.socket, api::DROP_CONSUMER).query(&query).send().await {
-        Ok(answer) => answer,
-        Err(e) => return e.report(),
-    };
-    match args.request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &answer),
-        _ => say!("DROPPED  consumer {} of bucket {}", answer.dropped.consumer, answer.dropped.bucket),
-    }
+    let answer = or_report!(call(&args.request.socket, api::DROP_CONSUMER).query(&query).send().await);
+    output::data_or(args.request.output, &answer, || {
+        say!("DROPPED  consumer {} of bucket {}", answer.dropped.consumer, answer.dropped.bucket)
+    });
     exit::OK
 }
 

@@ -36,21 +36,18 @@ pub async fn run(a: &Path, b: &Path, bucket: &str, format: Format) -> u8 {
             return exit::UNKNOWN;
         }
     };
-    match format {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &difference),
-        Format::Table | Format::Wide => {
-            say!(
-                "{}  {} versions in A, {} in B: {} only in A, {} only in B, {} different",
-                difference.verdict.to_uppercase(),
-                difference.versions_a,
-                difference.versions_b,
-                difference.only_a,
-                difference.only_b,
-                difference.different
-            );
-            difference.samples.iter().for_each(|s| say!("{s}"));
-        }
-    }
+    output::data_or(format, &difference, || {
+        say!(
+            "{}  {} versions in A, {} in B: {} only in A, {} only in B, {} different",
+            difference.verdict.to_uppercase(),
+            difference.versions_a,
+            difference.versions_b,
+            difference.only_a,
+            difference.only_b,
+            difference.different
+        );
+        difference.samples.iter().for_each(|s| say!("{s}"));
+    });
     if difference.is_equal() { exit::OK } else { exit::DEGRADED }
 }
 

@@ -217,17 +217,11 @@ fn code(report: &Report) -> u8 {
 }
 
 fn print(format: Format, report: &Report) {
-    match format {
-        format @ (Format::Json | Format::Yaml) => output::data(format, report),
-        Format::Table | Format::Wide => say_all!(output::escaped(report).text()),
-    }
+    output::data_or(format, report, || say_all!(output::escaped(report).text()));
 }
 
 async fn list(request: &RequestArgs) -> u8 {
-    let all = match call(&request.socket, api::LIST_DRILLS).send().await {
-        Ok(all) => all,
-        Err(e) => return e.report(),
-    };
+    let all = or_report!(call(&request.socket, api::LIST_DRILLS).send().await);
     if request.output.is_data() {
         output::data(request.output, &all);
         return exit::OK;
@@ -259,10 +253,7 @@ async fn list(request: &RequestArgs) -> u8 {
 
 async fn report(args: &ReportArgs) -> u8 {
     let query: Vec<(&str, &str)> = args.id.iter().map(|id| ("id", id.as_str())).collect();
-    let report = match call(&args.request.socket, api::GET_DRILL).query(&query).send().await {
-        Ok(report) => report,
-        Err(e) => return e.report(),
-    };
+    let report = or_report!(call(&args.request.socket, api::GET_DRILL).query(&query).send().await);
     match args.markdown {
         true => say_all!(output::escaped(&report).markdown()),
         false => print(args.request.output, &report),
@@ -271,13 +262,7 @@ async fn report(args: &ReportArgs) -> u8 {
 }
 
 async fn abort(request: &RequestArgs) -> u8 {
-    let answer = match call(&request.socket, api::ABORT_DRILL).send().await {
-        Ok(answer) => answer,
-        Err(e) => return e.report(),
-    };
-    match request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &answer),
-        Format::Table | Format::Wide => say!("ABORTED  {answer}"),
-    }
+    let answer = or_report!(call(&request.socket, api::ABORT_DRILL).send().await);
+    output::data_or(request.output, &answer, || say!("ABORTED  {answer}"));
     exit::OK
 }

@@ -68,21 +68,15 @@ pub(super) async fn object(request: &RequestArgs, named: &str) -> u8 {
     };
     let mut query = vec![("bucket", bucket), ("key", key)];
     query.extend(version.map(|version| ("version", version)));
-    let explained = match call(&request.socket, api::EXPLAIN_OBJECT).query(&query).send().await {
-        Ok(explained) => explained,
-        Err(e) => return e.report(),
-    };
+    let explained = or_report!(call(&request.socket, api::EXPLAIN_OBJECT).query(&query).send().await);
     let (headline, code) = verdict(&explained);
-    match request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &explained),
-        Format::Table | Format::Wide => {
-            let rows = explained.versions.iter().flat_map(|version| rows(&explained.site, version)).collect();
-            say!("{headline}\n\n{}", output::table(&["VERSION", "ORIGIN", "CREATED", "SITE", "STATE", "WHY"], rows));
-            for problem in &explained.not_in_force {
-                say!("\nNOT APPLIED  {problem}");
-            }
+    output::data_or(request.output, &explained, || {
+        let rows = explained.versions.iter().flat_map(|version| rows(&explained.site, version)).collect();
+        say!("{headline}\n\n{}", output::table(&["VERSION", "ORIGIN", "CREATED", "SITE", "STATE", "WHY"], rows));
+        for problem in &explained.not_in_force {
+            say!("\nNOT APPLIED  {problem}");
         }
-    }
+    });
     code
 }
 
@@ -152,12 +146,10 @@ async fn measure(request: &RequestArgs, name: &str, seconds: u64) -> Result<u8, 
         }
         answer => answer?,
     };
-    if request.output.is_data() {
-        output::data(request.output, &report);
-    } else {
+    output::data_or(request.output, &report, || {
         let rate = report.sent_bytes_per_second.map_or("an unknown rate".into(), mbit);
         say!("MEASURED  {rate} to {name}\n\n{}", output::table(&FACTS_HEAD, fact_rows(report.network_facts())));
-    }
+    });
     Ok(exit::OK)
 }
 

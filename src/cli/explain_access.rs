@@ -89,10 +89,7 @@ pub async fn run(args: &Args) -> u8 {
             return exit::USAGE;
         }
     };
-    match args.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &explained),
-        Format::Table | Format::Wide => say!("{}", explained.why),
-    }
+    output::data_or(args.output, &explained, || say!("{}", explained.why));
     if explained.allowed { exit::OK } else { exit::DEGRADED }
 }
 

@@ -165,10 +165,7 @@ pub async fn plan(args: &PlanArgs) -> u8 {
 }
 
 async fn print_plan(request: &RequestArgs, peer: &str, is_strict: bool) -> u8 {
-    let report = match measured_status(&request.socket).send().await {
-        Ok(report) => report,
-        Err(e) => return e.report(),
-    };
+    let report = or_report!(measured_status(&request.socket).send().await);
     let cost = match cost(&report, peer, request.output) {
         Ok(cost) => cost,
         Err(why) => return socket::Error::refused(why).report(),

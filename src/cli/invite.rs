@@ -121,20 +121,14 @@ pub async fn join(args: &JoinArgs) -> u8 {
         );
         return exit::UNKNOWN;
     }
-    let consent = match consent(&args.request, &args.options, &token.from).await {
-        Ok(consent) => consent,
-        Err(error) => return error.report(),
-    };
+    let consent = or_report!(consent(&args.request, &args.options, &token.from).await);
     // Proxies log URLs, so the token crosses the network in the body.
     let answer = if is_remote {
         call(socket, api::JOIN_SITE).json(&serde_json::json!({ "token": args.token })).within(TIMEOUT).send().await
     } else {
         call(socket, api::JOIN_SITE).query(&[("token", &args.token)]).within(TIMEOUT).send().await
     };
-    let joined: Joined = match answer {
-        Ok(joined) => joined,
-        Err(e) => return e.report(),
-    };
+    let joined: Joined = or_report!(answer);
     let is_up = connected(args, &joined.peer).await;
     if args.request.output.is_data() {
         output::data(args.request.output, &joined);
@@ -182,11 +176,9 @@ async fn connected(args: &JoinArgs, peer: &str) -> bool {
 /// site is unreachable, 64 if the request was refused.
 pub async fn leave(args: &LeaveArgs) -> u8 {
     let members = all::members(&args.request).await;
-    let left =
-        match call(&args.request.socket, api::LEAVE_PEER).query(&[("peer", &args.peer)]).within(TIMEOUT).send().await {
-            Ok(left) => left,
-            Err(e) => return e.report(),
-        };
+    let left = or_report!(
+        call(&args.request.socket, api::LEAVE_PEER).query(&[("peer", &args.peer)]).within(TIMEOUT).send().await
+    );
     let code = if left.trouble.is_some() { exit::DEGRADED } else { exit::OK };
     if args.request.output.is_data() {
         output::data(args.request.output, &left);

@@ -3,7 +3,7 @@
 use super::RequestArgs;
 use super::client::measured_status;
 use super::long_list;
-use super::output::{self, Format};
+use super::output;
 use isthmus_report::LinkReport;
 use isthmus_support::exit;
 
@@ -11,21 +11,15 @@ pub use super::heal::Args;
 
 /// Prints the lags. Exit code: 0 if every link is within its objective, 1 if one is not, 2 if a lag is unknown.
 pub async fn run(request: &RequestArgs) -> u8 {
-    let report = match measured_status(&request.socket).send().await {
-        Ok(report) => report,
-        Err(e) => return e.report(),
-    };
+    let report = or_report!(measured_status(&request.socket).send().await);
     let mut links = report.links;
     links.sort_by(|a, b| b.by_lag(a));
     let (headline, code) = verdict(&links);
-    match request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &links),
-        Format::Table | Format::Wide => {
-            let head = ["RULE", "BUCKET", "PEER", "STATE", "LAG", "OBJECTIVE", "OLDEST", "BACKLOG"];
-            say!("{headline}\n");
-            say_all!(long_list::table(request.output, &head, &links, |a, b| b.is_late().cmp(&a.is_late()), row) + "\n");
-        }
-    }
+    output::data_or(request.output, &links, || {
+        let head = ["RULE", "BUCKET", "PEER", "STATE", "LAG", "OBJECTIVE", "OLDEST", "BACKLOG"];
+        say!("{headline}\n");
+        say_all!(long_list::table(request.output, &head, &links, |a, b| b.is_late().cmp(&a.is_late()), row) + "\n");
+    });
     code
 }
 

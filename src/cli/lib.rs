@@ -9,6 +9,16 @@
 #[macro_use]
 extern crate isthmus_support;
 
+/// Works like `?` in a command that returns an exit code: prints the error, and returns its code.
+macro_rules! or_report {
+    ($result:expr) => {
+        match $result {
+            Ok(value) => value,
+            Err(error) => return error.report(),
+        }
+    };
+}
+
 /// Prints a line to standard output, and escapes the interpolated values (`words/terminal.rs`).
 ///
 /// A value cannot span lines. The exception is a call of `output::table` as the only argument, for a `{}` that ends the

@@ -51,10 +51,7 @@ pub async fn run(args: &Args) -> u8 {
     let mut question = LifecycleQuestion { bucket: args.bucket.clone(), rules, place: None, sets: false };
     let mut whole: Option<LifecycleAnswer> = None;
     loop {
-        let part = match call(&args.request.socket, api::PREVIEW_LIFECYCLE).json(&question).send().await {
-            Ok(part) => part,
-            Err(e) => return e.report(),
-        };
+        let part = or_report!(call(&args.request.socket, api::PREVIEW_LIFECYCLE).json(&question).send().await);
         question.place = part.forecast.next.clone();
         match &mut whole {
             Some(whole) => add(&mut whole.forecast, part.forecast),

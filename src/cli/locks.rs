@@ -27,10 +27,7 @@ pub async fn run(args: &Args) -> u8 {
     loop {
         let mut query = vec![("bucket", &args.bucket[..]), ("prefix", args.prefix.as_deref().unwrap_or_default())];
         query.extend(after.as_deref().map(|after| ("after", after)));
-        let page = match call(&args.request.socket, api::LIST_LOCKS).query(&query).send().await {
-            Ok(page) => page,
-            Err(e) => return e.report(),
-        };
+        let page = or_report!(call(&args.request.socket, api::LIST_LOCKS).query(&query).send().await);
         if is_table && after.is_none() {
             line(["RETENTION", "UNTIL", "HOLD", "WRITTEN", "VERSION", "KEY"]);
         }

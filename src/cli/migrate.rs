@@ -125,11 +125,7 @@ impl ChangeArgs {
 async fn show_plan(selection: &Selection, source: &SourceArgs, format: Format) -> Result<u8, socket::Error> {
     let old = source.connect(selection.from.as_deref().unwrap_or_default()).await?;
     let plan = plan::plan(&old.rest, &selection.buckets, old.iam_export.as_deref()).await.map_err(source::failed)?;
-    if format.is_data() {
-        output::data(format, &plan);
-    } else {
-        say_all!(output::escaped(&plan));
-    }
+    output::data_or(format, &plan, || say_all!(output::escaped(&plan)));
     Ok(if plan.has_blockers() { exit::DEGRADED } else { exit::OK })
 }
 

@@ -172,11 +172,7 @@ impl OneVersion {
     async fn share(self, lifetime: Duration) -> Result<u8, Error> {
         about!(self, connect(&self.request).await?.head_object()).send().await.map_err(failed)?;
         let url = Remote::of_site(&self.request.socket)?.presign(&self.encoded(), lifetime).map_err(Error::refused)?;
-        if self.request.output.is_data() {
-            output::data(self.request.output, &serde_json::json!({ "url": url }));
-        } else {
-            say!("{url}");
-        }
+        output::data_or(self.request.output, &serde_json::json!({ "url": url }), || say!("{url}"));
         Ok(exit::OK)
     }
 

@@ -105,6 +105,11 @@ pub fn data<T: Serialize>(format: Format, value: &T) {
     say_all!(format_args!("---\n{}", if is_safe { yaml } else { json() }));
 }
 
+/// Prints a value as JSON or YAML if `format` asks for that, and otherwise calls `print_text`.
+pub(crate) fn data_or<T: Serialize>(format: Format, value: &T, print_text: impl FnOnce()) {
+    if format.is_data() { data(format, value) } else { print_text() }
+}
+
 /// Confirms a change, and returns the exit code for success.
 pub(super) fn done(format: Format, what: &str) -> u8 {
     if format.is_data() {

@@ -16,10 +16,7 @@ pub struct Args {
 pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
     let send = async |rule: &str| call(site, api::RELEASE_DELETES).query(&[("rule", rule)]).send().await;
-    let report = match for_rule(site, args.rule.name(), send).await {
-        Ok(report) => report,
-        Err(e) => return e.report(),
-    };
+    let report = or_report!(for_rule(site, args.rule.name(), send).await);
     match (args.rule.request.output, report.deletes) {
         (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
         (_, 0) => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule.name()),

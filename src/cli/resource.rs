@@ -92,11 +92,9 @@ pub(super) async fn show(request: &RequestArgs, kind: Kind, name: &str) -> Resul
     let resource = list(&request.socket, kind).await?.into_iter().find(|resource| resource.name == name);
     let resource = resource
         .ok_or_else(|| Error::Refused(format!("{} {name:?} not found; run `list` to see what exists", kind.word())))?;
-    if request.output.is_data() {
-        output::data(request.output, &resource);
-    } else {
+    output::data_or(request.output, &resource, || {
         say!("# {}, managed by {}", resource.place, manager(&resource));
         say_all!(resource.yaml);
-    }
+    });
     Ok(exit::OK)
 }

@@ -42,10 +42,7 @@ pub async fn run(args: &Args) -> u8 {
         Some(name) => for_rule(site, name, async |rule| send(&[("rule", rule)]).await).await,
         None => send(&[]).await,
     };
-    let report = match answer {
-        Ok(report) => report,
-        Err(e) => return e.report(),
-    };
+    let report = or_report!(answer);
     match (args.request.output, report.versions) {
         (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
         (_, 0) => say!("NONE  no failed version matches. Next: isthmus rule backlog --failed"),

@@ -39,10 +39,7 @@ impl Args {
 /// Pauses replication; changes stay in the change feed. Exit code: 0 on success, 2 on failure, 64 if the rule or peer
 /// does not exist.
 pub async fn suspend(args: &Args) -> u8 {
-    let links = match ask(args, api::SUSPEND_REPLICATION).await {
-        Ok(links) => links,
-        Err(e) => return e.report(),
-    };
+    let links = or_report!(ask(args, api::SUSPEND_REPLICATION).await);
     let resume = match (args.rule(), args.peer.as_deref()) {
         (Some(rule), Some(peer)) => format!("isthmus rule resume {rule} --peer {peer}"),
         (Some(rule), None) => format!("isthmus rule resume {rule}"),
@@ -74,10 +71,7 @@ pub(super) fn detour_lines(detours: &[Detour], format: Format) -> String {
 /// Resumes replication. Exit code: 0 on success, 1 if a link remains suspended for another reason, 2 on failure, 64 if
 /// the rule or peer does not exist.
 pub async fn resume(args: &Args) -> u8 {
-    let links = match ask(args, api::RESUME_REPLICATION).await {
-        Ok(links) => links,
-        Err(e) => return e.report(),
-    };
+    let links = or_report!(ask(args, api::RESUME_REPLICATION).await);
     let suspended = links.iter().filter(|l| l.suspended.is_some()).count();
     let headline = match suspended {
         0 => format!("RESUMED  {}", output::count(links.len(), "link")),

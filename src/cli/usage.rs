@@ -1,5 +1,5 @@
 //! `isthmus bucket list`: shows the object count, size and quota usage of each bucket.
-use super::output::{self, Format};
+use super::output;
 use super::{RequestArgs, heal};
 use isthmus_report::BucketReport;
 use isthmus_support::exit;
@@ -13,13 +13,10 @@ pub async fn run(request: &RequestArgs) -> u8 {
     if let Some(why) = &store.usage_error {
         return heal::unknown(Some(format!("cannot determine the usage of the buckets: {why}")));
     }
-    match request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &store.buckets),
-        Format::Table | Format::Wide => {
-            let head = ["BUCKET", "OBJECTS", "SIZE", "QUOTA", "USED"];
-            say!("{}", output::table(&head, store.buckets.iter().map(row).collect()));
-        }
-    }
+    output::data_or(request.output, &store.buckets, || {
+        let head = ["BUCKET", "OBJECTS", "SIZE", "QUOTA", "USED"];
+        say!("{}", output::table(&head, store.buckets.iter().map(row).collect()));
+    });
     if store.buckets.iter().any(is_full) { exit::DEGRADED } else { exit::OK }
 }
 

@@ -1,7 +1,7 @@
 //! `isthmus rule verify RULE [--repair [--existing]]`: starts a comparison in a running process
 //! (`replicator/outbound/compare/verify.rs`), shows its progress, and prints the verdict.
 use super::client::{api, call};
-use super::output::{self, Format};
+use super::output;
 use super::resource::{OneRule, for_rule};
 use super::socket;
 use isthmus_report::verification::{DifferenceKind, Outcome};
@@ -45,15 +45,9 @@ struct Comparison {
 /// unknown.
 pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
-    let report = match for_rule(site, args.rule.name(), async |rule| compare(site, rule, &args.comparison).await).await
-    {
-        Ok(report) => report,
-        Err(e) => return e.report(),
-    };
-    match args.rule.request.output {
-        format @ (Format::Json | Format::Yaml) => output::data(format, &report),
-        Format::Table | Format::Wide => say_all!(text(&output::escaped(&report))),
-    }
+    let report =
+        or_report!(for_rule(site, args.rule.name(), async |rule| compare(site, rule, &args.comparison).await).await);
+    output::data_or(args.rule.request.output, &report, || say_all!(text(&output::escaped(&report))));
     code(&report).max(if args.strict { strict_code(&report) } else { exit::OK })
 }
 

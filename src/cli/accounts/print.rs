@@ -7,10 +7,7 @@ use storage_services::account::{AccountList, ListedKey, ListedUser};
 
 /// Prints rows for people, or the values themselves for programs.
 fn rows<T: Serialize>(format: Format, values: &[T], head: &[&str], row: impl Fn(&T) -> Vec<String>) {
-    match format.is_data() {
-        true => output::data(format, &values),
-        false => say!("{}", output::table(head, values.iter().map(row).collect())),
-    }
+    output::data_or(format, &values, || say!("{}", output::table(head, values.iter().map(row).collect())));
 }
 
 fn place(declared_in: &Option<String>) -> String {
@@ -128,9 +125,6 @@ pub fn keys(accounts: &AccountList, format: Format) {
 pub fn key(accounts: &AccountList, access_key: &str, format: Format) -> bool {
     let mut keys = accounts.users.iter().flat_map(keys_of);
     let Some(key) = keys.find(|key| key.key.access_key == access_key) else { return false };
-    match format.is_data() {
-        true => output::data(format, &key),
-        false => say!("{}", output::table(&KEY_HEAD, vec![key.row()])),
-    }
+    output::data_or(format, &key, || say!("{}", output::table(&KEY_HEAD, vec![key.row()])));
     true
 }

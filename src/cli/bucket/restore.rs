@@ -69,11 +69,7 @@ impl Args {
         let Args { undelete, force, yes: apply, .. } = *self;
         let request = RestoreRequest { bucket, to, prefix, from, into, undelete, force, apply };
         let report = self.follow(call(site, api::START_RESTORE).json(&request).send().await?).await?;
-        if format.is_data() {
-            output::data(format, &report);
-        } else {
-            self.print(&report);
-        }
+        output::data_or(format, &report, || self.print(&report));
         Ok(if matches!(report.state, RestoreState::Planned | RestoreState::Restored) {
             exit::OK
         } else {

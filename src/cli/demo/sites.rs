@@ -87,11 +87,8 @@ impl Sites {
             let (name, dir, page) = ((*name).into(), dir.path().join(name), format!("http://127.0.0.1:{}/", port(2)));
             sites.push(Site { name, dir, endpoint, page, secret_key: secret, client });
         }
-        let mut started =
-            Sites { dir, children: sites.iter().map(|_| None).collect(), sites, _ports: ports, away: Arc::default() };
-        for i in 0..started.sites.len() {
-            started.spawn(i)?;
-        }
+        let children = sites.iter().map(|site| spawn("site", &site.dir).map(Some)).collect::<anyhow::Result<_>>()?;
+        let mut started = Sites { dir, children, sites, _ports: ports, away: Arc::default() };
         for i in 0..started.sites.len() {
             started.until_ready(i).await?;
         }
@@ -129,7 +126,7 @@ impl Sites {
     /// Fails if the site does not become ready.
     pub async fn restart_last(&mut self) -> anyhow::Result<()> {
         let last = self.sites.len() - 1;
-        self.spawn(last)?;
+        self.children[last] = Some(spawn("site", &self.sites[last].dir)?);
         self.until_ready(last).await
     }
 
@@ -197,22 +194,6 @@ impl Sites {
         say!("Press Ctrl-C to stop the sites and remove {}", self.dir.path().display());
         tokio::signal::ctrl_c().await.context("cannot wait for Ctrl-C")?;
         self.stop(is_clean).await
-    }
-
-    fn spawn(&mut self, i: usize) -> anyhow::Result<()> {
-        let site = &self.sites[i];
-        let log = std::fs::OpenOptions::new().create(true).append(true).open(site.dir.join("log"))?;
-        let child = Command::new(std::env::current_exe().context("cannot find the isthmus executable")?)
-            .args(["site", "--config"])
-            .arg(site.dir.join("site.yaml"))
-            .stdin(std::process::Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .kill_on_drop(true)
-            .spawn()
-            .with_context(|| format!("cannot start site {}", site.name))?;
-        self.children[i] = Some(child);
-        Ok(())
     }
 
     async fn until_ready(&mut self, i: usize) -> anyhow::Result<()> {
@@ -306,6 +287,20 @@ fn peer_document(name: &str, port: u16) -> String {
     format!(
         "apiVersion: replication.isthmus.dev/v1alpha1\nkind: Peer\nmetadata: {{name: {name}}}\nspec:\n  type: Replicator\n  replicator:\n    siteID: {name}\n    endpoint: \"https://127.0.0.1:{port}\"\n    tls:\n      caRef: {{kind: Secret, name: own-tls}}\n      identities: [\"spiffe://{TRUST_DOMAIN}/site/{name}/replicator\"]\n    inbound:\n      - {{bucket: {BUCKET}, origins: [\"*\"], versionDeletes: Enabled}}\n"
     )
+}
+
+/// Starts a process with the configuration `ROLE.yaml` in `dir`, where it also logs.
+pub(super) fn spawn(role: &str, dir: &Path) -> anyhow::Result<Child> {
+    let log = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("log"))?;
+    Command::new(std::env::current_exe().context("cannot find the isthmus executable")?)
+        .args([role, "--config"])
+        .arg(dir.join(format!("{role}.yaml")))
+        .stdin(std::process::Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .kill_on_drop(true)
+        .spawn()
+        .with_context(|| format!("cannot start the {role} in {}", dir.display()))
 }
 
 /// The last lines of a log.

@@ -30,15 +30,10 @@ struct Outcome {
 }
 
 pub(super) async fn run(request: &RequestArgs, peer: &str, rule: Option<&str>, how: RoleMove) -> u8 {
-    let outcomes = match move_roles(request, peer, rule, how).await {
-        Ok(outcomes) => outcomes,
-        Err(error) => return error.report(),
-    };
-    if request.output.is_data() {
-        output::data(request.output, &outcomes);
-    } else {
-        outcomes.iter().flat_map(lines).for_each(|line| say!("{}", printable(&line)));
-    }
+    let outcomes = or_report!(move_roles(request, peer, rule, how).await);
+    output::data_or(request.output, &outcomes, || {
+        outcomes.iter().flat_map(lines).for_each(|line| say!("{}", printable(&line)))
+    });
     match () {
         () if outcomes.iter().any(|it| it.role.refusal.is_some()) => exit::DEGRADED,
         () if outcomes.iter().all(|it| it.is_deciding) => exit::OK,

@@ -63,11 +63,9 @@ pub(super) async fn run(Args { ids, accept_data_loss, store }: &Args) -> Result<
         });
     }
     next.extend(node.is_none().then(|| "Start the store.".into()));
-    if store.output.is_data() {
-        output::data(store.output, &serde_json::json!({ "abandoned": ids }));
-    } else {
-        say!("ABANDONED  {names}. {} `isthmus status` shows the resync from peers.", next.join(" "));
-    }
+    output::data_or(store.output, &serde_json::json!({ "abandoned": ids }), || {
+        say!("ABANDONED  {names}. {} `isthmus status` shows the resync from peers.", next.join(" "))
+    });
     Ok(exit::OK)
 }
 

@@ -1,12 +1,11 @@
 //! Starts and stops the nodes of the demo's store. Each is a real process with its files in a temporary directory.
 use crate::demo::BUCKET;
 use crate::demo::ports::ReservedPorts;
-use crate::demo::sites::{ACCESS_KEY, TRUST_DOMAIN, client, tail};
+use crate::demo::sites::{ACCESS_KEY, TRUST_DOMAIN, client, spawn, tail};
 use anyhow::{Context, bail};
 use aws_sdk_s3::Client;
 use isthmus_support::certificate;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use storage_cluster::admin;
 use storage_core::durable;
@@ -14,7 +13,7 @@ use storage_core::identity::IdentityFiles;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::time::{Instant, sleep, timeout_at};
 
 const SITE: &str = "fra";
@@ -82,7 +81,7 @@ impl Nodes {
                 durable::create_dir_all(&dir.join(drive))?;
             }
             durable::write(&dir.join("store.yaml"), serde_saphyr::to_string(&config)?, durable::SECRET)?;
-            nodes.push(Node { child: spawn(&dir)?, dir, s3, admin, cluster });
+            nodes.push(Node { child: spawn("store", &dir)?, dir, s3, admin, cluster });
         }
         Ok(Nodes { nodes, secret_key, dir, _ports: ports })
     }
@@ -140,7 +139,7 @@ impl Nodes {
 
     /// Starts a killed node with its existing drives.
     pub fn restart(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes[node].child = spawn(&self.nodes[node].dir)?;
+        self.nodes[node].child = spawn("store", &self.nodes[node].dir)?;
         Ok(())
     }
 
@@ -166,19 +165,6 @@ impl Nodes {
         }
         Ok(())
     }
-}
-
-fn spawn(dir: &Path) -> anyhow::Result<Child> {
-    let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("log"))?;
-    Command::new(std::env::current_exe().context("cannot find the isthmus executable")?)
-        .args(["store", "--config"])
-        .arg(dir.join("store.yaml"))
-        .stdin(std::process::Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .kill_on_drop(true)
-        .spawn()
-        .with_context(|| format!("cannot start the node in {}", dir.display()))
 }
 
 async fn is_ready(admin: &str) -> std::io::Result<bool> {
