@@ -7,6 +7,7 @@ mod measure;
 mod switching;
 
 use super::client::Client;
+use super::participant::Participant;
 use super::peer::{DrillPeer, PEER_TIMEOUT};
 use super::site::DrillSite;
 use super::{DrillRunner, live, observer};
@@ -50,6 +51,7 @@ const GONE: Duration = Duration::from_secs(40);
 pub(super) struct Conductor {
     runner: Arc<DrillRunner>,
     site: Arc<DrillSite>,
+    participant: Arc<Participant>,
     plan: Plan,
     extent: Extent,
     switching: Option<switching::Switching>,
@@ -66,9 +68,9 @@ impl Conductor {
     /// Creates the driver of `plan`, which publishes its progress in `show`.
     pub(super) fn new(runner: Arc<DrillRunner>, plan: Plan, extent: Extent, show: watch::Sender<Report>) -> Self {
         let machine = Machine::new(plan.clone());
-        let site = runner.site.clone();
+        let (site, participant) = (runner.site.clone(), runner.participant.clone());
         let (switching, client, before, cost) = Default::default();
-        Conductor { runner, site, machine, plan, extent, switching, show, client, before, cost }
+        Conductor { runner, site, participant, machine, plan, extent, switching, show, client, before, cost }
     }
 
     /// Performs all steps of the drill, and saves its report. Cancelling `abort` skips to the cleanup.
@@ -100,9 +102,9 @@ impl Conductor {
             };
             order = self.machine.step(self.now(), event);
         }
-        let (machine, counted, now) = (self.machine.clone(), self.counted(), self.now());
+        let now = self.now();
         let mut report = self.show.borrow().clone();
-        report.conclude_with(&machine, counted, self.extent, self.runner.client_view(), now);
+        report.conclude_with(&self.machine, self.counted(), self.extent, self.runner.client_view(), now);
         if is_refused {
             report = Report::refused(report.plan, &report.site, now, report.reason.unwrap_or_default());
         }
@@ -198,15 +200,14 @@ impl Conductor {
         }
         let incoming = back.into_iter().map(|link| link.link).collect();
         let live = LivePart { links: own.into_iter().map(|own| own.drilled).collect(), incoming, places };
-        self.runner.participant.stage(id, peer, Duration::from_millis(ttl_millis), true, live).await?;
+        self.participant.stage(id, peer, Duration::from_millis(ttl_millis), true, live).await?;
         Ok(Found::Nothing)
     }
 
     async fn prepare_canary(&self) -> anyhow::Result<Found> {
         let (id, peer) = (&self.plan.id, &self.plan.peer);
         let ttl = Duration::from_millis(self.plan.deadline_millis);
-        self.runner
-            .participant
+        self.participant
             .make_canary(id, peer, ttl, true)
             .await
             .map_err(|e| anyhow!("cannot create the canary bucket at this site: {e}"))?;
@@ -250,7 +251,7 @@ impl Conductor {
         let fence = if self.plan.kind == Type::SiteLoss { Fence::All } else { Fence::None };
         let ttl = self.fault_ttl();
         let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
-        self.runner.participant.inject(&self.plan.id, cut, fence, ttl).await?;
+        self.participant.inject(&self.plan.id, cut, fence, ttl).await?;
         let ttl_millis = ttl.as_millis() as u64;
         self.peer().ask(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PEER_TIMEOUT).await?;
         Ok(Found::Fault { at, shown_lag_millis })
@@ -261,7 +262,7 @@ impl Conductor {
         if self.plan.is_live() {
             // Both sites are active, so a fence stands for the move of the clients. Draining takes an unknown time.
             let ttl = Duration::from_millis(self.plan.deadline_millis);
-            self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::Writes, ttl).await?;
+            self.participant.inject(&self.plan.id, Cut::NONE, Fence::Writes, ttl).await?;
         }
         self.start_switch(Some(self.plan.peer.clone())).await?;
         Ok(Found::Fault { at, shown_lag_millis })
@@ -349,7 +350,7 @@ impl Conductor {
         let has_roles = |bucket: &str| groups.iter().any(|it| it.active_site.is_some() && it.has_bucket(bucket));
         if self.plan.is_live() && places.iter().any(|place| has_roles(&place.bucket)) {
             // Only a partition runs on such buckets, and it leaves the clients at the active site.
-            return self.runner.participant.probe(&self.plan.id, &key).await.is_ok();
+            return self.participant.probe(&self.plan.id, &key).await.is_ok();
         }
         let served = self.peer().ask(Act::Probe { key }, PEER_TIMEOUT).await.is_ok();
         if let Some(client) = &self.client {
@@ -370,7 +371,7 @@ impl Conductor {
             if left == 0 {
                 break;
             }
-            self.runner.participant.check_fence(&self.plan.id)?;
+            self.participant.check_fence(&self.plan.id)?;
             if self.probe(number).await {
                 served_at = Instant::now();
             } else if let Some(rto) = &mut self.machine.figures.rto_seconds {
@@ -408,7 +409,7 @@ impl Conductor {
             self.start_switch(Some(self.site.site_id.clone())).await?;
             self.switched().await?;
         }
-        self.runner.participant.probe(&self.plan.id, "probes/here").await?;
+        self.participant.probe(&self.plan.id, "probes/here").await?;
         Ok(Found::ServedHere { millis: self.now().saturating_sub(began) })
     }
 
@@ -427,7 +428,7 @@ impl Conductor {
         if self.site.drills.with_part(&self.plan.id, |part| part.is_ending) != Some(false) {
             return Ok(());
         }
-        self.runner.participant.inject(&self.plan.id, Cut::NONE, Fence::None, Duration::ZERO).await
+        self.participant.inject(&self.plan.id, Cut::NONE, Fence::None, Duration::ZERO).await
     }
 
     /// Lifts the fault at both sites, first here.
@@ -488,7 +489,6 @@ impl Conductor {
                 self.count_cost().await;
             }
             cleared = self
-                .runner
                 .participant
                 .clear_places(&places)
                 .await
@@ -502,17 +502,13 @@ impl Conductor {
         };
         let there =
             timeout(GONE, there).await.unwrap_or_else(|_| Err(anyhow!("the peer has not finished cleaning up")));
-        let here = self
-            .runner
-            .participant
-            .remove_part(&self.plan.id)
-            .await
-            .map_err(|e| anyhow!("cleanup failed at this site: {e}"));
+        let here =
+            self.participant.remove_part(&self.plan.id).await.map_err(|e| anyhow!("cleanup failed at this site: {e}"));
         cleared.and(there).and(here)?;
         match places.is_empty() {
             true => Ok(Found::Nothing),
             false => {
-                let versions = self.runner.participant.left_in(&places).await?;
+                let versions = self.participant.left_in(&places).await?;
                 Ok(Found::Left { versions })
             }
         }

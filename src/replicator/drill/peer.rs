@@ -14,14 +14,6 @@ pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a step is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why one attempt to have the peer perform a step failed.
-enum AttemptError {
-    /// The peer is disconnected or temporarily unavailable, so the step is sent again.
-    Temporary(String),
-    /// Sending the step again would not help.
-    Permanent(String),
-}
-
 /// The peer of a drill, reached over whichever connection is open.
 pub(super) struct DrillPeer<'a> {
     connections: &'a Connections,
@@ -38,10 +30,16 @@ impl<'a> DrillPeer<'a> {
     pub(super) async fn ask(&self, act: Act, timeout: Duration) -> anyhow::Result<DrillState> {
         let by = Instant::now() + timeout;
         loop {
-            let failed = match self.ask_once(act.clone(), by).await {
-                Ok(state) => return Ok(state),
-                Err(AttemptError::Permanent(why)) => bail!(why),
-                Err(AttemptError::Temporary(why)) => why,
+            let ask = DrillAsk { id: self.plan.id.clone(), act: act.clone(), unknown: Default::default() };
+            let asked = async { timeout_at(by, self.connection()?.ask_drill(ask)).await.ok() };
+            let failed = match asked.await {
+                Some(Ok(Answer::Drill(state))) => return Ok(*state),
+                Some(Ok(Answer::Refused(why))) => bail!("the peer rejected the request: {why}"),
+                Some(Ok(Answer::Unavailable(why))) => why,
+                Some(Ok(_)) => bail!("the peer sent an unexpected response"),
+                Some(Err(error)) if error.is_peer_gone() => error.to_string(),
+                Some(Err(error)) => bail!(error),
+                None => "the peer is down".into(),
             };
             if Instant::now() + RETRY_PAUSE >= by {
                 bail!(failed);
@@ -53,19 +51,5 @@ impl<'a> DrillPeer<'a> {
     /// The connection to the peer, while it is open.
     pub(super) fn connection(&self) -> Option<Arc<client::Connection>> {
         self.connections.get(&self.plan.peer)?.connection()
-    }
-
-    async fn ask_once(&self, act: Act, by: Instant) -> Result<DrillState, AttemptError> {
-        let down = || AttemptError::Temporary("the peer is down".into());
-        let connection = self.connection().ok_or_else(down)?;
-        let ask = DrillAsk { id: self.plan.id.clone(), act, unknown: Default::default() };
-        match timeout_at(by, connection.ask_drill(ask)).await.map_err(|_| down())? {
-            Ok(Answer::Drill(state)) => Ok(*state),
-            Ok(Answer::Refused(why)) => Err(AttemptError::Permanent(format!("the peer rejected the request: {why}"))),
-            Ok(Answer::Unavailable(why)) => Err(AttemptError::Temporary(why)),
-            Ok(_) => Err(AttemptError::Permanent("the peer sent an unexpected response".into())),
-            Err(e) if e.is_peer_gone() => Err(AttemptError::Temporary(e.to_string())),
-            Err(e) => Err(AttemptError::Permanent(e.to_string())),
-        }
     }
 }

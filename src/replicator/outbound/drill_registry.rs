@@ -10,7 +10,7 @@ use isthmus_drill::{Cut, Fence, PREFIX, canary, is_canary};
 use isthmus_peer::frame::drill::{DrillAsk, DrillState};
 use isthmus_report::LinkReport;
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Brake, Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet};
+use isthmus_rule::{Direction, Grant, PeerDoc, Replicate, Rule, RuleSet};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -386,38 +386,9 @@ fn id_of(name: &str) -> Option<&str> {
 /// The rule of a canary: everything in its bucket to one peer, deletes included, without a brake.
 fn rule(id: &str, site: &str, peer: &str) -> Rule {
     let name = canary(id);
-    let destination = Destination { peer: peer.into(), bucket: name.clone(), bandwidth: None, suspend: false };
-    Rule {
-        uid: name.clone(),
-        name: name.clone(),
-        site: site.into(),
-        bucket: name,
-        active_active: true,
-        priority: 0,
-        filter: Filter::default(),
-        direction: Direction::Send,
-        destinations: vec![destination],
-        replicate: Replicate {
-            delete_markers: true,
-            version_deletes: false,
-            tags: true,
-            object_lock: false,
-            existing_objects: true,
-            bucket_documents: false,
-        },
-        forward_all: false,
-        read_from_peers: false,
-        is_bulk: false,
-        commit_order: false,
-        brake: Brake { percent: 100, window_millis: 1_000, versions_min: u64::MAX },
-        brake_release: 0,
-        bandwidth: None,
-        rpo_millis: None,
-        deciding_site: None,
-        synchronous: None,
-        suspend: false,
-        generation: 1,
-    }
+    let mirror = Rule::mirror(name.clone(), name.clone(), site, &name, peer);
+    let replicate = Replicate { version_deletes: false, object_lock: false, ..mirror.replicate };
+    Rule { active_active: true, direction: Direction::Send, replicate, ..mirror }
 }
 
 #[cfg(test)]
