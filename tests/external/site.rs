@@ -88,6 +88,10 @@ async fn replicates_and_passes_drills(store: &Endpoint, options: &str) {
     assert!(pair.fra.run(&live, 1).await.contains("cannot be blocked"));
     pair.fra.run(&format!("{drill} --peer ams"), 0).await;
     pair.ams.run(&format!("{drill} --peer fra"), 0).await;
+    for (site, peer) in [(&pair.fra, "ams"), (&pair.ams, "fra")] {
+        let text = site.run(&format!("drill run --type switchover --duration 1s --peer {peer}"), 1).await;
+        assert!(text.contains("REFUSED") && text.contains("a real switch is not possible"), "{text}");
+    }
 }
 
 /// The next scan is minutes away, so only events can bring the writes at `fra`.

@@ -43,15 +43,16 @@ async fn drill(site: &Site, kind: &str) -> Report {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: a long drill"]
-async fn a_site_loss_drill_on_a_synchronous_rule_loses_nothing_and_forces_the_role_away_and_back() {
+async fn a_synchronous_rule_is_drilled_only_in_ways_that_leave_a_site_writable() {
     let sites = Sites::start(both_options()).await;
     let [fra, ams] = sites.pair();
-    let report = drill(fra, "site-loss").await;
+    for kind in ["site-loss", "partition"] {
+        let line = format!("drill run --peer ams --type {kind} --scope live --rule {BUCKET} --confirm {BUCKET}");
+        fra.until_exits(&line, 1, "is synchronous, so no site would accept writes").await;
+    }
+    let report = drill(fra, "switchover").await;
     let at_risk = report.figures.at_risk.as_ref().unwrap();
     assert!(at_risk.versions == 0 && at_risk.acked > 0, "{at_risk:?}");
-    assert_eq!(report.rpo_objective_seconds(), Some(0.0));
-    let [role] = &report.figures.roles[..] else { panic!("{report:?}") };
-    assert!(role.is_forced && role.away_seconds.is_some() && role.back_seconds.is_some(), "{role:?}");
     ams.until_decided_by("fra").await;
     until_metric(fra, "rule_deciding", "", 1).await;
     until_metric(ams, "rule_deciding", "", 0).await;

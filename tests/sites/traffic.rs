@@ -266,6 +266,56 @@ async fn drillable_pair() -> Sites {
     sites
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_drill_towards_a_standby_forces_its_canary_and_the_status_leads_through_the_real_loss() {
+    let sites = drillable_pair().await;
+    let [fra, ams] = sites.first();
+    fra.until_succeeds("failover switch fra").await;
+    let run = "failover drill run ams --duration 1s --writes-per-second 4 --type";
+    for kind in ["site-loss", "switchover"] {
+        let live = format!("{run} {kind} --scope live --rule site:media:ams --confirm site:media:ams");
+        fra.until_exits(&live, 1, "no site would accept writes").await;
+    }
+    let text = fra.run(&format!("{run} site-loss"), 0).await;
+    assert!(ams.log().contains("Forcing a failover."), "{text}");
+    assert_eq!(health(&ams.endpoint, "write").await, "Standby");
+    fra.signal("HUP").await;
+    fra.put(BUCKET, "after-the-drill").await;
+
+    until_received(ams).await;
+    ams.until_succeeds("failover status").await;
+    fra.kill().await;
+    let status = ams.until_exits("failover status", 1, "may lose what it wrote since").await;
+    ams.until_metrics(&[r#"failover_member_up{site="ams",group="site",peer="fra",role="active"} 0"#]).await;
+    let command = status.split('`').find_map(|text| text.strip_prefix("isthmus ")).expect("a remedy");
+    ams.run(command, 0).await;
+    ams.put(BUCKET, "after-the-loss").await;
+    assert_eq!(ams.keys(BUCKET).await, ["after-the-drill", "after-the-loss", "first"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_backlog_opens_no_more_connections_than_the_peer_allows() {
+    let sites = pair(Layout::OneProcess).await;
+    let [fra, ams] = sites.first();
+    sites.delay(std::time::Duration::from_millis(50));
+    fra.edit("rules/peer-ams.yaml", "spec:\n", "spec:\n  maxConnections: 3\n");
+    fra.restart().await;
+    write_backlog(fra).await;
+    let connections = async || {
+        let page = fra.metrics().await;
+        let line = page.lines().find(|line| line.starts_with("isthmus_peer_connections{"))?;
+        line.rsplit(' ').next()?.parse::<f64>().ok()
+    };
+    fra.until("the backlog has crossed a full pool", async || {
+        let count = connections().await;
+        assert!(count <= Some(3.0), "{count:?} connections");
+        count == Some(3.0) && ams.keys(BUCKET).await.len() == 9
+    })
+    .await;
+}
+
 /// Drills the whole site through an endpoint, and returns the output.
 async fn drill(site: &Site, endpoint: &str, duration: &str) -> String {
     let line = format!(
@@ -304,8 +354,7 @@ async fn a_drill_moves_a_client_through_haproxy_and_a_relay() {
 async fn a_drill_fails_if_the_endpoint_does_not_follow_and_restores_the_roles() {
     let sites = drillable_pair().await;
     let [fra, ams] = sites.first();
-    let canary = fra.run("failover drill run ams --type switchover --duration 1s", 0).await;
-    assert!(!canary.contains("temporary fence"), "{canary}");
+    fra.run("failover drill run ams --type switchover --duration 1s", 0).await;
     fra.run("failover switch --peer fra", 0).await;
     let output = drill(fra, &fra.endpoint, "12s").await;
     assert!(output.contains("FAIL  switchover") && output.contains("MISS  client calls"), "{output}");

@@ -59,6 +59,33 @@ async fn one_object_uses_many_connections_which_close_afterwards() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pool_keeps_to_its_limit_and_leaves_ports_free_behind_a_nat() {
+    const PORTS: usize = 21;
+    for (limit, peak, last) in [(Some(6), 6, 6), (None, PORTS, 11)] {
+        let rig = Rig::new(accept_all()).await;
+        let network = Network::start(&rig, 1);
+        let (nat, identity) = (network.clone(), Arc::new(rig.identity("fra").await));
+        let open = move || {
+            let stream = (nat.open_connections() < PORTS).then(|| nat.open());
+            std::future::ready(stream.ok_or_else(|| std::io::Error::other("no port is free")))
+        };
+        let connection = PeerClient::connect_over(open(), &rig.target(), &identity, &rig.client_tasks).await.unwrap();
+        let connection = connection.with_more_streams(open).with_limited_pool(
+            limit,
+            rig.target(),
+            identity,
+            rig.client_tasks.clone(),
+        );
+        let mut most = 0;
+        let mut sending = std::pin::pin!(speedup(&connection, 12 * MIB));
+        while timeout(SECOND / 20, &mut sending).await.is_err() {
+            most = most.max(network.open_connections());
+        }
+        assert_eq!((most, network.open_connections()), (peak, last));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn urgent_versions_overtake_bulk_ones() {
     let (rig, _network, connection) = start(1).await;
     let bulk = [[3 * MIB; 4], [MIB; 4]].concat().into_iter().chain([20_000; 300]);
