@@ -163,6 +163,12 @@ impl Failover {
         if let Some(why) = obstacles::against_force(&group, &lost, &answering) {
             return Err(AdminError::Conflict(why));
         }
+        let ignores = |it: &&Group| it.has_roles() && !it.consent.peers.contains(&group.site);
+        if let Some(Group { site, .. }) = replies.iter().flatten().flat_map(|reply| &reply.state).find(ignores) {
+            return Err(AdminError::Conflict(format!(
+                "the group at {site} does not list this site; run the command there"
+            )));
+        }
         // A full or read-only site can still send.
         for (site, reply) in members.iter().zip(&replies) {
             if let (true, Ok(reply)) = (lost.contains(site), reply) {
@@ -215,13 +221,18 @@ impl Failover {
         if !is_member && !self.groups.inherit(&name, &state).await? {
             match self.groups.current(&name).await {
                 Ok(own) if own.consent.peers.contains(site) => {}
-                // A site outside the group learns only the term. Otherwise it would keep its role, or take this site for lost.
-                Ok(Group { site, term, switch: None, unheard, .. })
-                    if ask == Ask::Nothing
-                        && (term.active.is_some() || state.has_roles() && term > state.term)
-                        && unheard.is_empty() =>
+                // A site outside the group has no vote, but learns the term and its outages. Otherwise it would keep its role,
+                // or take this site for lost.
+                Ok(own @ Group { switch: None, .. })
+                    if matches!(ask, Ask::Nothing | Ask::Delivered)
+                        && (own.has_roles() || state.has_roles() && own.term > state.term)
+                        && own.unheard.is_empty() =>
                 {
-                    return Ok(Reply { state: Some(Group { site, term, ..Group::default() }), ..Reply::default() });
+                    let obstacle =
+                        if ask == Ask::Delivered { self.votes.undelivered(&name, &own, site).await } else { None };
+                    let state =
+                        Some(Group { site: own.site, term: own.term, outages: own.outages, ..Group::default() });
+                    return Ok(Reply { state, obstacle, now: self.groups.clock.now_millis(), ..Reply::default() });
                 }
                 // A peer that has lost its state must not conclude that there are no roles.
                 Ok(own) if own.has_roles() => {
