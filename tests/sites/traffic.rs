@@ -280,7 +280,7 @@ async fn a_drill_towards_a_standby_forces_its_canary_and_the_status_leads_throug
     let text = fra.run(&format!("{run} site-loss"), 0).await;
     assert!(ams.log().contains("Forcing a failover."), "{text}");
     assert_eq!(health(&ams.endpoint, "write").await, "Standby");
-    fra.signal("HUP").await;
+    fra.signal("-HUP").await;
     fra.put(BUCKET, "after-the-drill").await;
 
     until_received(ams).await;
