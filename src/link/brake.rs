@@ -82,7 +82,7 @@ struct Waiting {
 }
 
 /// The mass-delete brake of one link, which holds back a burst of deletes until an operator releases them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Brake {
     state: Option<BrakeState>,
     /// If set, only the deletes made at this site count.
@@ -161,14 +161,14 @@ impl Slots {
 
 impl Waiting {
     fn add(&mut self, slot: u64, version: &Version) {
-        let (_, sightings) = self.sightings.entry(row_id(version)).or_insert_with(|| {
+        let (_, sightings) = self.sightings.entry((version.key.clone(), version.id)).or_insert_with(|| {
             self.slots.add(slot, is_marker(version));
             (slot, 0)
         });
         *sightings += 1;
     }
     fn remove(&mut self, version: &Version) {
-        let row_id = row_id(version);
+        let row_id = (version.key.clone(), version.id);
         let Some((slot, sightings)) = self.sightings.get_mut(&row_id) else { return };
         *sightings -= 1;
         if *sightings == 0 {
@@ -178,28 +178,10 @@ impl Waiting {
     }
 }
 
-fn row_id(version: &Version) -> RowId {
-    (version.key.clone(), version.id)
-}
-
 impl Brake {
     /// Restores the brake from its saved state, which is `None` for a new link.
     pub(super) fn load(state: Option<BrakeState>) -> Self {
-        Brake {
-            state,
-            only_from: None,
-            only_alerts: false,
-            has_alert: false,
-            sent: Slots::default(),
-            waiting: Waiting::default(),
-            peak: (0, 0),
-            total: None,
-            objects: None,
-            count_asked_at: None,
-            held_versions: 0,
-            held_oldest: None,
-            is_holding: [false; 2],
-        }
+        Brake { state, ..Brake::default() }
     }
 
     /// Returns the brake state to save in the journal, or `None` if the link has not started yet.

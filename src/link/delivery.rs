@@ -1,7 +1,6 @@
 //! Summarizes which versions have reached the peer, so that the store can answer with `x-amz-replication-status`.
 //! `storage_core::feed::delivery` defines the summary and how the status is derived from it.
 use super::machine::Load;
-use super::retry::RowId;
 use super::{ExistingPass, Filter, Link, Millis, RowState, Scope};
 use std::collections::BTreeSet;
 use storage_core::feed::delivery::{Backfill, EXCEPTIONS_MAX, ObjectFilter, Progress, Selection, fingerprint};
@@ -34,8 +33,8 @@ impl Link {
     /// Summarizes which versions have reached the peer. The caller sets `destination` and `start`.
     pub fn delivered(&self, now: Millis) -> Progress {
         let rows = |state: RowState| {
-            let ids = self.rows.ids_in(state).chain(self.sequence.failures.ids_in(state)).take(EXCEPTIONS_MAX);
-            ids.map(|(key, id): &RowId| fingerprint(key, *id)).collect::<BTreeSet<u64>>()
+            let rows = self.failed().filter(|row| row.state == state).take(EXCEPTIONS_MAX);
+            rows.map(|row| fingerprint(&row.key, row.version_id)).collect::<BTreeSet<u64>>()
         };
         let backfill = self.existing.reach().existing.map(|pass| self.backfill(pass));
         let known = Progress { failed: rows(RowState::Parked), backfill, ..Progress::default() };

@@ -15,7 +15,7 @@ use storage_core::feed::Cursor;
 pub(super) const FIRST_PLACE: u64 = 1 << 62;
 
 /// A link's backfill state: which existing versions are already covered, and the scan that replicates the rest.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Existing {
     /// All versions in this scope are at the peer, on their way, or part of the pass; `None`: only what changed since
     /// the rule started.
@@ -57,26 +57,10 @@ impl Existing {
         let has_compared = existing.as_ref().is_some_and(|e| e.compares);
         // The journal does not say what a backfill skipped under an earlier rule.
         let has_skipped = existing.as_ref().is_some_and(|e| e.except.is_some() || e.cursor.is_some());
-        let pass = existing.map(|ExistingPass { until, except, compares, .. }| Pass {
-            until,
-            except,
-            is_read: false,
-            compares,
-        });
+        let pass =
+            existing.map(|it| Pass { until: it.until, except: it.except, is_read: false, compares: it.compares });
         let progress = Progress::numbered_from(FIRST_PLACE, cursor);
-        let (pending, in_flight, is_reading) = (Pending::default(), 0, false);
-        Existing {
-            covered,
-            since,
-            pass,
-            has_compared,
-            has_skipped,
-            progress,
-            pending,
-            in_flight,
-            is_reading,
-            rewinds: 0,
-        }
+        Existing { covered, since, pass, has_compared, has_skipped, progress, ..Existing::default() }
     }
 
     /// Returns the backfill state to save in the journal.
@@ -230,21 +214,16 @@ impl Existing {
     /// Decides whether reading for the backfill must start (`Some(Some(scan))`), stop (`Some(None)`) or stay as it is
     /// (`None`). `has_room` says whether the queue can accept more changes.
     pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<BackfillScan>> {
-        let wanted = self.pass.as_ref().filter(|p| !p.is_read && has_room);
-        if wanted.is_some() == self.is_reading {
-            return None;
-        }
-        self.is_reading = wanted.is_some();
-        Some(wanted.map(|p| self.backfill_of(p)))
+        let wanted = self.survey().filter(|_| has_room);
+        let was_reading = std::mem::replace(&mut self.is_reading, wanted.is_some());
+        (self.is_reading != was_reading).then_some(wanted)
     }
 
     /// Returns the backfill's read position while it has more to read, so that the caller can count the remaining versions.
     pub(super) fn survey(&self) -> Option<BackfillScan> {
         let pass = self.pass.as_ref().filter(|p| !p.is_read)?;
-        Some(self.backfill_of(pass))
-    }
-    fn backfill_of(&self, pass: &Pass) -> BackfillScan {
-        BackfillScan { cursor: self.progress.taken().cloned(), until: pass.until.clone(), compares: pass.compares }
+        let cursor = self.progress.taken().cloned();
+        Some(BackfillScan { cursor, until: pass.until.clone(), compares: pass.compares })
     }
     /// Returns the commit time up to which the backfill is complete. It is `Millis::MAX` if no backfill is running, and
     /// 0 if the backfill compares keys with the peer, because keys are not in commit order.

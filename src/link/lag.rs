@@ -40,8 +40,5 @@ impl Pending {
 
 /// Returns the earlier of two optional times, ignoring one that is `None`.
 pub(super) fn earliest(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
-    match (a, b) {
-        (Some(a), Some(b)) => Some(a.min(b)),
-        (a, b) => a.or(b),
-    }
+    a.into_iter().chain(b).min()
 }

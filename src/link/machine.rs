@@ -170,7 +170,6 @@ impl Link {
             (self.flights, self.queue, self.pending) = Default::default();
         }
         self.progress.shrink();
-        self.sequence.shrink();
     }
 
     /// Whether changes may be sent now, window and bandwidth aside.
@@ -285,7 +284,9 @@ impl Link {
         self.set_backfill(out);
         self.existing.close();
         self.record(now, out);
-        if self.is_draining && self.flights.is_empty() && !self.awaits_publication() && self.recorder.is_idle() {
+        // Without the confirmation, the next owner would repeat these changes.
+        let is_confirmed = || !self.stages() || !self.sequence.awaits_publication();
+        if self.is_draining && self.flights.is_empty() && is_confirmed() && self.recorder.is_idle() {
             self.is_stopped = true;
             out.push(Action::Stop);
         }

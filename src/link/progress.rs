@@ -11,7 +11,7 @@ use storage_core::feed::Cursor;
 pub(super) const LOADED: u64 = 0;
 
 /// Tracks the unfinished change batches and the retry rows that limit how far a link's checkpoint may advance.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Progress {
     /// Unfinished batches. One that finishes early is merged into the one before it, so there are never more batches
     /// than outstanding changes.
@@ -40,25 +40,14 @@ struct Hold {
 impl Progress {
     /// Restores progress from a checkpoint. `rows` is the number of retry rows loaded with it. Their order in the feed
     /// is unknown, so the low-water mark stays at `floor` until all of them are resolved.
-    pub(super) fn new(cursor: Option<Cursor>, floor: Option<Cursor>, committed_through: Millis, rows: usize) -> Self {
-        let mut holds = BTreeMap::new();
-        if rows > 0 {
-            holds.insert(LOADED, Hold { rows, before: floor });
-        }
-        let taken = cursor.clone();
-        Progress {
-            batches: BTreeMap::new(),
-            next: LOADED + 1,
-            taken,
-            folded: cursor,
-            newest_folded: committed_through,
-            holds,
-        }
+    pub(super) fn new(cursor: Option<Cursor>, floor: Option<Cursor>, newest_folded: Millis, rows: usize) -> Self {
+        let holds = BTreeMap::from_iter((rows > 0).then_some((LOADED, Hold { rows, before: floor })));
+        Progress { newest_folded, holds, ..Progress::numbered_from(LOADED + 1, cursor) }
     }
 
     /// Creates a tracker that starts at `cursor`, has no retry rows and numbers its batches from `first`.
     pub(super) fn numbered_from(first: u64, cursor: Option<Cursor>) -> Self {
-        Progress { next: first, ..Progress::new(cursor, None, 0, 0) }
+        Progress { next: first, taken: cursor.clone(), folded: cursor, ..Progress::default() }
     }
 
     /// Restarts at the beginning of the change feed. Existing retry rows then keep the low-water mark at the beginning

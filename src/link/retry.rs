@@ -89,11 +89,6 @@ impl Rows {
         self.rows.get(id).map(|e| &e.row)
     }
 
-    /// Returns the IDs of the retry rows in `state`.
-    pub(super) fn ids_in(&self, state: RowState) -> impl Iterator<Item = &RowId> {
-        self.rows.iter().filter(move |(_, entry)| entry.row.state == state).map(|(id, _)| id)
-    }
-
     /// Whether another version of this key has a retry row.
     pub(super) fn has_other_of_key(&self, key: &str, id: VersionId) -> bool {
         self.of_key(key).any(|entry| entry.row.version_id != id)
@@ -268,11 +263,10 @@ impl Rows {
     }
 
     /// Every change of a row goes through here, so that the counts and the due list always agree.
-    fn alter(&mut self, id: &RowId, change: impl FnOnce(&mut Entry)) -> bool {
-        let Some(mut entry) = self.take(id) else { return false };
+    fn alter(&mut self, id: &RowId, change: impl FnOnce(&mut Entry)) {
+        let Some(mut entry) = self.take(id) else { return };
         change(&mut entry);
         self.put(entry);
-        true
     }
     fn put(&mut self, entry: Entry) {
         let id = (entry.row.key.clone(), entry.row.version_id);
@@ -309,19 +303,14 @@ impl Rows {
             }
         }
     }
-    fn unpark(&mut self, reason: Reason) {
-        if let Some(count) = self.parked.get_mut(&reason) {
-            *count -= 1;
-            if *count == 0 {
-                self.parked.remove(&reason);
-            }
-        }
-    }
     fn take(&mut self, id: &RowId) -> Option<Entry> {
         let entry = self.rows.remove(id)?;
         self.pending.remove(entry.row.pending_since, entry.row.bytes);
         match entry.row.state {
-            RowState::Parked => self.unpark(entry.row.reason),
+            RowState::Parked => {
+                self.parked.entry(entry.row.reason).and_modify(|count| *count -= 1);
+                self.parked.retain(|_, count| *count > 0);
+            }
             RowState::Pending => self.clock_ahead -= u64::from(entry.row.reason == Reason::ClockAhead),
         }
         self.due.remove(&(entry.row.next_attempt, id.clone()));

@@ -39,7 +39,7 @@ pub(super) struct Entry {
 /// The unpublished changes of one run, by number.
 #[derive(Debug, Default)]
 pub(super) struct Sequence {
-    run: u64,
+    pub run: u64,
     next: u64,
     /// The peer has published every number below this.
     published: u64,
@@ -66,9 +66,6 @@ impl Sequence {
         *self = Sequence { run: now.max(self.run + 1), ..Sequence::default() };
     }
 
-    pub fn run(&self) -> u64 {
-        self.run
-    }
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -233,12 +230,5 @@ impl Sequence {
             self.ready.extend(self.entries.contains_key(&copy).then_some(copy));
         }
         item
-    }
-
-    /// Frees the memory that empty collections keep after use.
-    pub fn shrink(&mut self) {
-        if self.entries.is_empty() {
-            (self.entries, self.by_version, self.unstaged, self.ready) = Default::default();
-        }
     }
 }

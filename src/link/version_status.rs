@@ -65,7 +65,7 @@ impl Link {
         rows.into_iter().take(limit).cloned().collect()
     }
 
-    fn failed(&self) -> impl Iterator<Item = &Row> {
+    pub(crate) fn failed(&self) -> impl Iterator<Item = &Row> {
         self.sequence.failures.iter().chain(self.rows.iter())
     }
 }

@@ -91,13 +91,10 @@ impl Queue {
         }
         let Some(lane) = self.lanes.get_mut(key) else { return };
         lane.is_in_flight = false;
-        match lane.waiting.front() {
-            Some(first) => {
-                self.ready.insert(first.ticket, key.to_string());
-            }
-            None => {
-                self.lanes.remove(key);
-            }
+        if let Some(first) = lane.waiting.front() {
+            self.ready.insert(first.ticket, key.to_string());
+        } else {
+            self.lanes.remove(key);
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::brake::is_delete;
 use crate::planted::{self, Planted};
 use crate::retry::{CLOCK_AHEAD, ROWS_MAX, RowId};
 use crate::scope::{self, Item};
+use crate::sequence::Stage;
 use crate::{Action, Failure, Link, Millis, Outcome, PushId, Reason, Settings, Why};
 
 /// Pause after a push reported that the peer is gone, unless `PeerDown` comes first as it should.
@@ -104,11 +105,8 @@ impl Link {
 
     pub(super) fn has_room(&self, weight: u64) -> bool {
         let Settings { window_versions, window_bytes, .. } = self.settings;
-        let fits = || {
-            self.flights.len() < window_versions
-                && self.in_flight_bytes.saturating_add(scope::room(weight)) <= window_bytes
-        };
-        self.flights.is_empty() || fits()
+        let fits = self.in_flight_bytes.saturating_add(scope::room(weight)) <= window_bytes;
+        self.flights.is_empty() || (fits && self.flights.len() < window_versions)
     }
 
     pub(super) fn fly(&mut self, now: Millis, flight: Flight) -> PushId {
@@ -142,12 +140,10 @@ impl Link {
         };
         // A live change carries everything this site knows of its version, so the version's row is done too. A backfilled
         // change queues behind live ones, and may have been read before the change that failed.
-        let finished = if is_backfill {
+        if is_backfill {
             self.rows.make_due(&row);
-            None
-        } else {
-            self.rows.remove(&row)
-        };
+        }
+        let finished = if is_backfill { None } else { self.rows.remove(&row) };
         let row = finished.map(|entry| {
             self.progress_of(entry.place).release(entry.place);
             (entry.row.pending_since, entry.row.bytes)
@@ -168,16 +164,14 @@ impl Link {
         let Some(flight) = self.land(id) else { return };
         if failure == Failure::PeerGone {
             self.paused_until = now.saturating_add(PEER_GONE_PAUSE_MS);
-            let back = match flight.load {
-                Load::Change(item) => Some(item),
-                Load::Ordered(number) => return self.on_stalled(now, number, &failure),
+            return match flight.load {
+                Load::Change(item) => self.land_key(&flight.key, Some(item)),
+                Load::Ordered(number) => self.sequence.set(number, Stage::Waiting),
                 Load::Row(row) | Load::Outdated(row) => {
                     self.rows.land(&row);
-                    None
+                    self.land_key(&flight.key, None);
                 }
             };
-            self.land_key(&flight.key, back);
-            return;
         }
         let failure = match failure {
             Failure::ClockAhead { .. } if planted::has(Planted::ClockAheadParked) => {

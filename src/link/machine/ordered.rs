@@ -60,7 +60,7 @@ impl Link {
 
     /// Records the peer's answer to a poll of this run.
     pub fn polled(&mut self, run: u64, progress: Progress) {
-        if run == self.sequence.run() {
+        if run == self.sequence.run {
             self.sequence.publish(progress.published);
             self.sequence.error = progress.error;
             self.ordering.needs_rewind |= progress.is_lost;
@@ -115,7 +115,7 @@ impl Link {
 }
 
 impl Link {
-    fn stages(&self) -> bool {
+    pub(super) fn stages(&self) -> bool {
         self.ordering.stages == Some(true)
     }
 
@@ -210,9 +210,6 @@ impl Link {
 
     /// Schedules another attempt with the same state of the version, because its present state belongs to a later change.
     pub(super) fn on_stalled(&mut self, now: Millis, number: u64, failure: &Failure) {
-        if *failure == Failure::PeerGone {
-            return self.sequence.set(number, Stage::Waiting);
-        }
         if planted::has(Planted::CursorPastFailed) {
             return self.on_staged(number, Outcome::Superseded);
         }
@@ -241,11 +238,6 @@ impl Link {
             }
             self.clear_error();
         }
-    }
-
-    /// Whether a link that drains should wait for the peer's next answer, so that its successor need not repeat the changes.
-    pub(super) fn awaits_publication(&self) -> bool {
-        self.stages() && self.sequence.awaits_publication()
     }
 
     fn skip_change(&mut self, now: Millis, number: u64) {

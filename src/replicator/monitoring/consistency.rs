@@ -5,13 +5,14 @@ use isthmus_link::order::{Disorder, Wait};
 use isthmus_report::LinkReport;
 use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use isthmus_rule::Rule;
+use std::collections::BTreeSet;
 
 /// A smaller version that is being sent is only the first of a backlog, and skipping it would gain nothing.
 const BLOCKER_BYTES_MIN: u64 = 1 << 20;
 
 /// Sets the state and the blocker of a `replica` that has been dated.
 pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, watch: &LinkWatch) {
-    let order = watch.route.borrow().as_ref().and_then(|route| route.limits.order.state());
+    let order = watch.route.borrow().as_ref().and_then(|route| route.limits.order.shown.lock().clone());
     let Some(order) = order.filter(|_| rule.commit_order) else {
         // Such a rule acknowledges a write only once the peer has it.
         let is_synchronous = rule.synchronous.is_some_and(|it| it.needs_all && !it.continues);
@@ -50,4 +51,37 @@ pub(super) fn judge(replica: &mut Consistency, link: &LinkReport, rule: &Rule, w
         is_braked: matches!(it.cause, Wait::Brake),
         key: Some(it.key),
     });
+}
+
+/// Withdraws the claim of each replica that is behind, if another site may relay to it what it has received out of order.
+pub(super) fn doubt_relayed(replicas: &mut [Consistency], relays: impl Fn(&Consistency) -> bool) {
+    let is_doubtful = |it: &&Consistency| it.state != ReplicaState::Consistent && relays(it);
+    let buckets = BTreeSet::from_iter(replicas.iter().filter(is_doubtful).map(|it| it.bucket.clone()));
+    for replica in replicas.iter_mut().filter(|it| it.state == ReplicaState::Consistent && it.is_behind) {
+        if buckets.contains(&replica.bucket) && relays(replica) {
+            replica.state = ReplicaState::Settling;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skip_at_one_site_puts_in_doubt_only_the_replicas_that_its_relay_can_overtake() {
+        use ReplicaState::{Consistent, Settling, Skipped};
+        let replicas =
+            [("a", Skipped, true), ("a", Consistent, true), ("a", Consistent, false), ("b", Consistent, true)];
+        for (relays, overtaken) in [(true, Settling), (false, Consistent)] {
+            let mut replicas = replicas.map(|(bucket, state, is_behind)| Consistency {
+                bucket: bucket.into(),
+                state,
+                is_behind,
+                ..Consistency::default()
+            });
+            doubt_relayed(&mut replicas, |_| relays);
+            assert_eq!(replicas.map(|it| it.state), [Skipped, overtaken, Consistent, Consistent]);
+        }
+    }
 }

@@ -63,7 +63,12 @@ impl LinkStatus {
             }
             replica
         };
-        links.iter().filter(|link| !link.is_import && !is_canary(&link.bucket)).map(of_link).collect()
+        let outgoing = links.iter().filter(|link| !link.is_import && !is_canary(&link.bucket));
+        let mut replicas = Vec::from_iter(outgoing.map(of_link));
+        consistency::doubt_relayed(&mut replicas, |it| {
+            set.peers.contains_key(&it.peer) && set.rules.get(&it.rule).is_some_and(|rule| rule.forward_all)
+        });
+        replicas
     }
 
     /// Shares this process's observations while the site has other replicators, until the future is dropped.

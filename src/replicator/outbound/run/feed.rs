@@ -4,12 +4,14 @@ pub use super::batch::BATCH;
 use super::existing::{self, Surveyed};
 use crate::outbound::activity::Mode;
 use crate::outbound::compare::reconcile;
-use crate::outbound::send::push::Route;
+use crate::outbound::send::push::{Route, consumer_name};
 use futures::future::BoxFuture;
-use isthmus_link::BackfillScan;
-use isthmus_store::ordered::OrderedBatch;
+use isthmus_link::{BackfillScan, Settings};
+use isthmus_store::ordered::{Ordered, OrderedBatch};
 use isthmus_store::{self as store, Cursor};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use storage_model::version::Hlc;
 
 /// The result of one read of the change feed. An unordered read has no cuts.
 pub(super) type FeedRead = Result<OrderedBatch, FeedError>;
@@ -48,6 +50,18 @@ impl FeedError {
     }
 }
 
+/// Reads the next changes, in commit order if the rule asks for that and the store offers it.
+async fn read(route: &Route, settings: &Settings, cursor: Option<&Cursor>) -> Result<OrderedBatch, store::Error> {
+    let read = if settings.commit_order && route.limits.order.keeps_unsent.load(Ordering::Relaxed) {
+        Ordered(&*route.store).changes(&route.bucket, &consumer_name(&route.id), cursor, BATCH).await?
+    } else {
+        let batch = route.source.changes(&route.bucket, cursor, BATCH).await?;
+        OrderedBatch { batch, cuts: Vec::new(), ordered_from: Hlc::ZERO }
+    };
+    let batch = route.of_own_bucket(read.batch)?;
+    Ok(OrderedBatch { batch: Box::pin(route.with_erasures(settings, batch)).await?, ..read })
+}
+
 impl RunningLink<'_> {
     /// Starts the next change feed and backfill reads, if the link needs them and they are not already in progress.
     pub(super) fn start_reads(&mut self) {
@@ -61,18 +75,15 @@ impl RunningLink<'_> {
             let (route, cursor, settings) = (self.route.clone(), self.place.cursor.clone(), self.settings.clone());
             self.under_way.reading = Some(Box::pin(async move {
                 tokio::time::sleep(after).await;
-                let read = match reads {
+                let reading = read(&route, &settings, cursor.as_ref());
+                let result = match reads {
                     Some(reads) => {
                         let _permit = reads.acquire().await;
-                        route.live_changes(&settings, cursor.as_ref(), BATCH).await
+                        reading.await
                     }
-                    None => route.checking_bucket(route.live_changes(&settings, cursor.as_ref(), BATCH)).await,
+                    None => route.checking_bucket(reading).await,
                 };
-                let completed = async {
-                    let read = read?;
-                    Ok(OrderedBatch { batch: Box::pin(route.with_erasures(&settings, read.batch)).await?, ..read })
-                };
-                match completed.await {
+                match result {
                     Ok(batch) => Ok(batch),
                     Err(e) => Err(FeedError::of(&route, e).await),
                 }

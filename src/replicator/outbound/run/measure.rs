@@ -152,13 +152,11 @@ impl BacklogQuestion {
     }
 
     async fn backlog(&self, cursor: Option<&Cursor>, interest: &Interest) -> Option<Backlog> {
-        match self.route.source.backlog(&self.route.bucket, cursor, interest).await {
-            Ok(backlog) => Some(backlog),
-            Err(e) => {
-                storage_core::debug!(bucket = %self.route.bucket, error = %e, "Cannot measure the replication backlog.");
-                None
-            }
+        let backlog = self.route.source.backlog(&self.route.bucket, cursor, interest).await;
+        if let Err(e) = &backlog {
+            storage_core::debug!(bucket = %self.route.bucket, error = %e, "Cannot measure the replication backlog.");
         }
+        backlog.ok()
     }
 }
 

@@ -163,17 +163,13 @@ async fn finish<T: Send + 'static>(slot: &mut Option<BoxFuture<'static, T>>) {
 
 /// Waits for the future in the slot and empties the slot.
 async fn wait<T>(slot: &mut Option<BoxFuture<'static, T>>) -> T {
-    let output = match slot {
-        Some(future) => future.await,
-        None => std::future::pending().await,
-    };
+    let Some(future) = slot else { return std::future::pending().await };
+    let output = future.await;
     *slot = None;
     output
 }
 
 async fn until(clock: &dyn Clock, at: Option<u64>) {
-    match at {
-        Some(at) => tokio::time::sleep(Duration::from_millis(at.saturating_sub(clock.now_millis()))).await,
-        None => std::future::pending().await,
-    }
+    let Some(at) = at else { return std::future::pending().await };
+    tokio::time::sleep(Duration::from_millis(at.saturating_sub(clock.now_millis()))).await;
 }

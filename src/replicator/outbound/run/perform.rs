@@ -37,21 +37,12 @@ pub(super) struct Brought {
 pub(super) type Flight = BoxFuture<'static, Landed>;
 pub(super) type Recording = BoxFuture<'static, (u64, Result<(), journal::Error>)>;
 
-/// A version that failed before and is sent again in its present state.
-struct RowPush {
-    id: PushId,
-    key: String,
-    version_id: VersionId,
-    pending_since: u64,
-    traceparent: Option<String>,
-}
-
 impl RunningLink<'_> {
     pub(super) fn perform(&mut self, action: Action) {
         match action {
             Action::Push { id, change } => self.push_change(id, change),
             Action::PushRow { id, key, version_id, pending_since, traceparent } => {
-                self.push_row(RowPush { id, key, version_id, pending_since, traceparent });
+                self.push_row(id, key, version_id, pending_since, traceparent);
             }
             Action::Done { outcome, pending_since, bytes } => self.count_done(outcome, pending_since, bytes),
             Action::Record { seq, record } => self.under_way.recording = Some(self.start_recording(seq, record)),
@@ -110,11 +101,11 @@ impl RunningLink<'_> {
         }));
     }
 
-    fn push_row(&mut self, row: RowPush) {
-        let RowPush { id, key, version_id, pending_since, traceparent } = row;
+    /// Sends a version that failed before, in its present state.
+    fn push_row(&mut self, id: PushId, key: String, version_id: VersionId, since: u64, traceparent: Option<String>) {
         let (route, settings, destination) = self.push_context();
         let is_synchronous = self.view.rule.synchronous.is_some();
-        let cause = traceparent.as_deref().map(|cause| (cause, pending_since));
+        let cause = traceparent.as_deref().map(|cause| (cause, since));
         let attempt = self.attempts.again(&self.labels, (&key, version_id), cause, self.clock.now_millis());
         self.under_way.flights.push(Box::pin(async move {
             let Some(destination) = destination else { return landed(id, gone(), None, None) };

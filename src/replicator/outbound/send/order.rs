@@ -12,6 +12,7 @@ pub(crate) type Skip = (RetryRequest, oneshot::Sender<usize>);
 
 #[derive(Default)]
 pub(crate) struct LinkOrder {
+    /// The state as of the link's last report, or `None` if the link is unordered.
     pub shown: Mutex<Option<OrderState>>,
     pub skips: Mutex<Option<mpsc::Sender<Skip>>>,
     /// Whether the store keeps the data of the versions that were deleted or replaced before the link sent them.
@@ -21,11 +22,6 @@ pub(crate) struct LinkOrder {
 }
 
 impl LinkOrder {
-    /// Returns the state as of the link's last report, or `None` if the link is unordered.
-    pub fn state(&self) -> Option<OrderState> {
-        self.shown.lock().clone()
-    }
-
     /// Lets later changes overtake the selected versions. Returns their number, or `None` unless an ordered link runs here.
     pub async fn skip(&self, which: RetryRequest) -> Option<usize> {
         let (reply, answer) = oneshot::channel();

@@ -15,7 +15,6 @@ use isthmus_peer::client::{Connection, Error};
 use isthmus_peer::connection::INLINE_BYTES_MAX;
 use isthmus_peer::{Ack, Outgoing, Portion};
 use isthmus_report::cause::DestinationCause;
-use isthmus_store::ordered::{Ordered, OrderedBatch};
 use isthmus_store::recovery::{Recovery, source_id};
 use isthmus_store::source::Source;
 use isthmus_store::{self as store, Body, Cursor, FeedBatch, Store};
@@ -24,7 +23,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_model::version::{Hlc, Version, VersionId, VersionKind};
+use storage_model::version::{Version, VersionId, VersionKind};
 use tokio::sync::{Notify, watch};
 
 /// A read of the feed that waits this long has reached the store, and the link has time for one more question.
@@ -63,7 +62,7 @@ impl Route {
     /// # Errors
     /// Returns the store's errors, including [`store::Error::NoSuchBucket`] if the bucket was recreated.
     pub async fn changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
-        self.checking_bucket(self.next_changes(cursor, limit)).await
+        self.of_own_bucket(self.checking_bucket(self.source.changes(&self.bucket, cursor, limit)).await?)
     }
 
     /// Runs a read of the change feed, and ends it if the bucket was recreated.
@@ -84,27 +83,7 @@ impl Route {
         }
     }
 
-    /// Like [`Route::changes`], but may go on waiting at a bucket that was recreated and is empty.
-    pub(crate) async fn next_changes(&self, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, store::Error> {
-        self.of_own_bucket(self.source.changes(&self.bucket, cursor, limit).await?)
-    }
-
-    /// Like [`Route::next_changes`], but in commit order if the rule asks for that and the store offers it.
-    pub(crate) async fn live_changes(
-        &self,
-        settings: &Settings,
-        cursor: Option<&Cursor>,
-        limit: usize,
-    ) -> Result<OrderedBatch, store::Error> {
-        if !settings.commit_order || !self.limits.order.keeps_unsent.load(Ordering::Relaxed) {
-            let batch = self.next_changes(cursor, limit).await?;
-            return Ok(OrderedBatch { batch, cuts: Vec::new(), ordered_from: Hlc::ZERO });
-        }
-        let read = Ordered(&*self.store).changes(&self.bucket, &consumer_name(&self.id), cursor, limit).await?;
-        Ok(OrderedBatch { batch: self.of_own_bucket(read.batch)?, ..read })
-    }
-
-    fn of_own_bucket(&self, batch: FeedBatch) -> Result<FeedBatch, store::Error> {
+    pub(crate) fn of_own_bucket(&self, batch: FeedBatch) -> Result<FeedBatch, store::Error> {
         // An older store does not say which bucket the batch belongs to.
         if batch.bucket.is_empty() || batch.bucket == self.id.bucket { Ok(batch) } else { Err(self.bucket_gone()) }
     }
@@ -249,23 +228,18 @@ impl Route {
         if has_bytes {
             let permit = self.limits.open_reads.admit(size, passage.priority).await;
             let _reading = connection.reading();
-            match self
-                .live_or_kept(&version, 0..size, self.source.read_version(&self.bucket, &version.key, version.id))
-                .await
-            {
+            let live = self.source.read_version(&self.bucket, &version.key, version.id);
+            match self.live_or_kept(&version, 0..size, live).await {
                 Ok(bytes) => body = Some(holding(bytes, permit)),
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) if settings.commit_order => {
                     return self.dropped();
                 }
                 // Purged since the event was read: send its present state, without bytes.
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) => {
-                    match self.source.stat(&self.bucket, &version.key, version.id).await {
-                        Ok(Some(now)) => match to_send(settings, &now) {
-                            Some(now) => version = now,
-                            None => return Pushed::Done(Outcome::Superseded),
-                        },
-                        Ok(None) => return not_found(),
-                        Err(e) => return Pushed::Failed(Failure::Retryable(own_store_error(&e))),
+                    match self.current(&version.key, version.id).await.map(|now| to_send(settings, &now)) {
+                        Ok(Some(now)) => version = now,
+                        Ok(None) => return Pushed::Done(Outcome::Superseded),
+                        Err(pushed) => return pushed,
                     }
                 }
                 Err(e) => return Pushed::Failed(Failure::Retryable(own_store_error(&e))),
