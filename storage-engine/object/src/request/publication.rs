@@ -224,6 +224,10 @@ impl Publisher {
             let published = Box::pin(self.batches.publish(&run.target, &changes)).await;
             drop(changes);
             let mut state = run.state.lock();
+            // Full drives take no redo log, but they take the single deletes that free them.
+            if matches!(published, Err(Error::Full)) && state.queue.split(end) {
+                continue;
+            }
             state.error = published.as_ref().err().map(Error::to_string);
             let Ok(conflicts) = published else {
                 // The link stages everything again, which replaces data that was lost.

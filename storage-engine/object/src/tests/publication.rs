@@ -240,3 +240,22 @@ async fn wrong_data_is_refused_when_staged_and_a_conflict_is_reported_when_publi
     let (progress, conflicts) = peer.0.publisher.poll(poll()).await.unwrap();
     assert_eq!((progress.published, Vec::from_iter(conflicts.iter().map(|it| it.0.id))), (2, vec![first.0.id]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_store_publishes_the_deletes_that_free_it() {
+    let (source, (set, peer)) = (site("source").await, store(Versioning::Enabled).await);
+    let mut deletes = Vec::new();
+    for key in ["a", "b", "c"] {
+        let (version, data) = plain(&source, key, 10).await;
+        source.delete("bucket", key, Some(version.id), Conditions::default(), false).await.unwrap();
+        deletes.push((source.stat("bucket", key, version.id).await.unwrap().unwrap(), None));
+        peer.apply("bucket", version, data.map(body), None).await.unwrap();
+    }
+    set.drives.iter().for_each(|drive| drive.disk().set_free(Some(64 << 20)));
+    assert_eq!(peer.0.sets.first().capacity().free_bytes, 0);
+    for (number, delete) in deletes.iter().enumerate().rev() {
+        stage(&peer, ticket(number as u64, 1), delete).await.unwrap();
+    }
+    assert_eq!(until_published(&peer, 3).await, Progress { published: 3, ..Progress::default() });
+    assert!(listed(&peer).await.unwrap().is_empty());
+}

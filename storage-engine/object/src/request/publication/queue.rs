@@ -35,6 +35,8 @@ struct Place<C> {
 /// The unpublished changes of a run, by number.
 pub struct Queue<C> {
     places: BTreeMap<u64, Place<C>>,
+    /// The batches below this number are published one by one.
+    unjoined: u64,
     /// All lower numbers are published.
     pub published: u64,
     /// The end of the last batch that has no gap in or before it.
@@ -47,7 +49,7 @@ pub struct Queue<C> {
 
 impl<C> Default for Queue<C> {
     fn default() -> Self {
-        Queue { places: BTreeMap::new(), published: 0, complete: 0, first_gap: 0, bytes: 0 }
+        Queue { places: BTreeMap::new(), unjoined: 0, published: 0, complete: 0, first_gap: 0, bytes: 0 }
     }
 }
 
@@ -108,11 +110,18 @@ impl<C: Clone> Queue<C> {
                 *of_key += 1;
                 is_enough |= *of_key >= JOINED_PER_KEY || changes.len() as u64 >= JOINED_CHANGES;
             }
-            if place.ends_batch && (is_enough || number + 1 == self.complete) {
+            if place.ends_batch && (is_enough || *number < self.unjoined || number + 1 == self.complete) {
                 return Some((changes, number + 1));
             }
         }
         None
+    }
+
+    /// Stops joining the batches before `end`, and returns whether they were still joined.
+    pub(super) fn split(&mut self, end: u64) -> bool {
+        let was_joined = end > self.unjoined;
+        self.unjoined = self.unjoined.max(end);
+        was_joined
     }
 
     /// Discards everything that is not published.
