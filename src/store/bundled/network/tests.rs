@@ -197,3 +197,31 @@ async fn renewing_a_connection_fails_if_the_store_has_restarted_meanwhile() {
     assert!(dial(Some(second)).await.is_err());
     assert!(dial(None).await.is_ok());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_that_is_staged_over_the_network_appears_whole_and_keeps_its_legal_hold() {
+    use publication::{Poll, Slot, Stage, Ticket};
+    let served = Served::start().await;
+    let (store, objects) = (served.connect().await, &served.objects);
+    for name in ["source", "replica"] {
+        objects.create_locked_bucket(name).await.unwrap();
+    }
+    let written = objects.put("source", "k", NewObject::default(), body(b"bytes")).await.unwrap().version;
+    objects.set_hold("source", "k", None, true).await.unwrap();
+    let held = objects.stat("source", "k", written.id).await.unwrap().unwrap();
+    let stage = |number: u64, version: &Version| {
+        let slot = Slot { number, ends_batch: number == 1, ..Slot::default() };
+        let (ticket, version) = (Ticket { link: String::new(), epoch: 0, slot }, Box::new(version.clone()));
+        Stage { ticket, bucket: "replica".into(), version, piece_bytes: None, traceparent: None }
+    };
+    assert_eq!(store.stage_replica(stage(0, &written), None).await.unwrap(), Applied::NeedsBody);
+    store.stage_replica(stage(0, &written), Some(body(b"bytes"))).await.unwrap();
+    assert!(matches!(objects.open("replica", "k", None).await, Err(Error::NoSuchKey)));
+    store.stage_replica(stage(1, &held), Some(body(b"bytes"))).await.unwrap();
+    let poll = Poll { bucket: "replica".into(), ..Poll::default() };
+    within(async { while store.poll_publication(poll.clone()).await.unwrap().unwrap().0.published < 2 {} }).await;
+    let opened = objects.open("replica", "k", None).await.unwrap();
+    assert_eq!(opened.read(0..5).try_collect::<Vec<_>>().await.unwrap().concat(), b"bytes");
+    let deleted = objects.delete("replica", "k", Some(written.id), Default::default(), true).await;
+    assert!(matches!(deleted, Err(Error::Guarded(_))));
+}
