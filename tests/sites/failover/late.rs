@@ -121,6 +121,30 @@ async fn late_writes_become_current_at_no_site_until_they_are_accepted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn a_write_that_was_staged_before_the_failover_is_late_too() {
+    let sites = with_windows(2).await;
+    let [fra, ams] = sites.first();
+    fra.share(&["ams"], json!({"recoveryWindow": "30d", "template": {"bandwidthLimit": "32Ki"}}));
+    fra.create_bucket(BUCKET).await;
+    write(fra, "commit", "old").await;
+    make_fra_active(&sites).await;
+    fra.until_prints("status -o json", &[r#""Consistent""#]).await;
+    until_contents(ams, "commit=old").await;
+    write(fra, "data", &"x".repeat(8 << 20)).await;
+    write(fra, "commit", "late").await;
+    let carried = sites.carried();
+    wait::until("the commit has had its turn", async || sites.carried() > carried + (256 << 10)).await;
+    cut(&sites, fra, ams).await;
+    ams.run("failover force --lost fra", 0).await;
+    fra.share(&["ams"], json!({"recoveryWindow": "30d"}));
+    sites.heal();
+    assert!(ams.until_succeeds("failover late-writes").await.contains("2 late writes"));
+    assert_eq!(contents(ams).await.unwrap(), "commit=old");
+    until_contents(fra, "commit=old").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_bucket_that_the_lost_site_removed_stays() {
     let sites = with_windows(2).await;
     let [fra, ams] = sites.first();
