@@ -102,6 +102,15 @@ spec:
                   type: string
                 maxItems: 1024
                 type: array
+              ordering:
+                description: |-
+                  With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
+                  Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+                enum:
+                - None
+                - CommitOrder
+                - null
+                type: string
               peers:
                 description: |-
                   The Peers with which the buckets and their keys are replicated in both directions. Each needs a class of the same

@@ -221,8 +221,8 @@ spec:
               ordering:
                 default: None
                 description: |-
-                  None preserves order only within each key. CommitOrder sends one version at a time in commit order, so that, for
-                  example, a "backup complete" marker arrives after its data. Default: None.
+                  None preserves order only within each key. With CommitOrder, a client that sees a write at the peer also sees
+                  every write that was acknowledged before it began, such as the data of a backup. Default: None.
                 enum:
                 - None
                 - CommitOrder

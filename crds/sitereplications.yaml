@@ -223,6 +223,16 @@ spec:
                       Whether the brake holds mass deletes even in a bucket with a recovery window. Otherwise they only raise an alert.
                       Default: true if the brake's thresholds were changed.
                     type: boolean
+                  ordering:
+                    description: |-
+                      With CommitOrder, a client that sees a write at a peer also sees every write that was acknowledged before it began.
+                      A resource without peers sets the default for its buckets, and has the last word on those that it lists by name.
+                      Default: CommitOrder for a bucket with a recovery window, unless the peer runs an older release.
+                    enum:
+                    - None
+                    - CommitOrder
+                    - null
+                    type: string
                   readFromPeers:
                     default: Disabled
                     description: "Proxies a GET to the peers if the object has not arrived here yet. Default: Disabled."

@@ -74,6 +74,15 @@ spec:
                     minItems: 1
                     type: array
                 type: object
+              confirmStart:
+                description: |-
+                  Makes the site wait after each start until a member or `isthmus failover confirm` has confirmed its role. Otherwise it
+                  waits for 4 s, and can become active although a forced failover has replaced it. Default: Disabled.
+                enum:
+                - Enabled
+                - Disabled
+                - null
+                type: string
               peers:
                 description: Names of the Peers of all other members.
                 items:

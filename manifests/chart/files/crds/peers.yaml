@@ -59,6 +59,14 @@ spec:
                 maxLength: 20
                 pattern: ^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                 type: string
+              maxConnections:
+                description: |-
+                  Maximum number of connections that each replicator keeps open to a peer of type Replicator. Behind a NAT, use at
+                  most a third of the ports that it gives this machine. Default: 257.
+                format: int32
+                maximum: 257.0
+                minimum: 3.0
+                type: integer
               replicator:
                 description: |-
                   Settings for type Replicator. Such a peer is pinged every 2 s and counts as down after 4 s without a reply,

@@ -98,6 +98,24 @@ spec:
             isthmus_mass_delete_buckets > 0
           labels: {severity: critical}
           annotations: {summary: "Much of a bucket was deleted, which can be undone within its recovery window", runbook: docs/runbooks/IsthmusMassDelete.md}
+        - alert: IsthmusNotConsistent
+          expr: >-
+            max by (site, rule, bucket, peer) (isthmus_link_consistency{state=~"Settling|Resync|OlderStore|Skipped"}) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations: {summary: "Applications may be unable to open the replica of {{ $labels.bucket }} at {{ $labels.peer }}", runbook: docs/runbooks/IsthmusNotConsistent.md}
+        - alert: IsthmusOrderWaiting
+          expr: >-
+            max by (site, rule, bucket, peer) (isthmus_link_consistency{state="Waiting"}) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations: {summary: "One version holds back the later changes of {{ $labels.bucket }} to {{ $labels.peer }}", runbook: docs/runbooks/IsthmusNotConsistent.md}
+        - alert: IsthmusRecoverableFull
+          expr: >-
+            max by (site, bucket) (isthmus_bucket_recoverable_used_ratio) > 0.9
+          for: 15m
+          labels: {severity: warning}
+          annotations: {summary: "Bucket {{ $labels.bucket }} at site {{ $labels.site }} has used over 90% of its limit for recoverable data", runbook: docs/runbooks/IsthmusRecoverableFull.md}
         - alert: IsthmusClockAhead
           expr: >-
             isthmus_link_clock_ahead_versions > 0
