@@ -553,6 +553,7 @@ impl Replicator {
         let mut other_certificates = (self.other_certificates)();
         other_certificates.extend(store.iter().flat_map(|store| store.certificates.clone()));
         let of_group = self.members.group_conditions.borrow().clone();
+        let consistency = self.status.consistency(&links);
         let conditions = [
             self.health.crashes(&self.site),
             self.members.report().conditions(),
@@ -561,9 +562,9 @@ impl Replicator {
             self.protection.conditions(),
             self.resync.conditions(),
             self.received.conditions(&links),
+            consistency.iter().filter_map(|it| it.condition()).collect(),
         ];
-        let (guarantees, causes) = (self.coordination.reports(), self.causes());
-        let (conditions, consistency) = (conditions.concat(), self.status.consistency(&links));
+        let (conditions, guarantees, causes) = (conditions.concat(), self.coordination.reports(), self.causes());
         let snapshot = self.rules.borrow();
         let report = SiteReport {
             site: self.site_id.clone(),

@@ -1,5 +1,5 @@
 //! Says whether the replica of each bucket is a state that its source once had, as of when, and what holds it back.
-use super::LinkReport;
+use super::{Code, Condition, LinkReport};
 use isthmus_support::words::{bytes, shell_word, some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -106,6 +106,13 @@ impl Consistency {
         }
         let version = format!("--key={} --version {}", shell_word(blocker.key.as_ref()?), blocker.version_id);
         Some(format!("to give up consistency until it arrives: isthmus rule skip {rule} --peer {peer} {version}"))
+    }
+
+    /// Returns the condition with which a skipped version degrades the site.
+    pub fn condition(&self) -> Option<Condition> {
+        let Consistency { bucket, peer, state: state @ ReplicaState::Skipped, .. } = self else { return None };
+        let message = format!("{bucket} at {peer} is {}", state.phrase());
+        Some(Condition::new(&format!("Peer/{peer}"), Code::NotConsistent, message))
     }
 
     /// A key by which the replicas that need the most attention sort first.

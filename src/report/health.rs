@@ -3,7 +3,6 @@
 //! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
 //! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
 use super::answer::Suspended;
-use super::consistency::ReplicaState;
 use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
 use super::link::PEER_LOST_DATA;
@@ -95,11 +94,6 @@ impl SiteSnapshot {
         for code in BTreeSet::from_iter(self.conditions.iter().map(Condition::code)) {
             all.list(code, self.conditions.iter().filter(|it| it.code() == code).map(|it| &it.message));
         }
-        let skipped = self.consistency.iter().filter(|it| it.state == ReplicaState::Skipped);
-        all.list(
-            Code::NotConsistent,
-            skipped.map(|it| format!("{} at {} is {}", it.bucket, it.peer, it.state.phrase())),
-        );
         let problems = report.migrations.iter().filter_map(|migration| migration.problems().next());
         all.list(Code::MigrationProblem, problems.map(|problem| problem.to_string()));
         let rejected = report.rejected_documents();
