@@ -313,17 +313,20 @@ async fn switch(
     let timeout = timeout_millis.to_string();
     let query = [vec![("group", group), ("timeout_millis", &*timeout)], options].concat();
     let id = call(&request.socket, api::START_SWITCH).query(&query).within(START_TIMEOUT).send().await?;
-    let verdict = |report: &GroupReport| {
-        let ended = report.outcome(id)?;
-        Some(match ended.undone {
-            Some(_) => ("UNDONE", exit::DEGRADED),
-            // Another operator has moved the role again.
-            None if ended.to != report.active_site => ("SUPERSEDED", exit::DEGRADED),
-            None if report.switch.is_some() => return None,
-            None => ("SWITCHED", exit::OK),
-        })
-    };
+    let verdict = |report: &GroupReport| switch_verdict(report, id);
     follow(request, group, Duration::from_millis(timeout_millis) + SETTLE_TIMEOUT, is_shared, verdict).await
+}
+
+/// Returns the keyword and exit code of a switch, once it has ended.
+fn switch_verdict(report: &GroupReport, id: u64) -> Option<(&'static str, u8)> {
+    let ended = report.outcome(id)?;
+    Some(match ended.undone {
+        Some(_) => ("UNDONE", exit::DEGRADED),
+        // Another operator has moved the role again.
+        None if ended.to != report.active_site => ("SUPERSEDED", exit::DEGRADED),
+        None if report.switch.is_some() => return None,
+        None => ("SWITCHED", exit::OK),
+    })
 }
 
 async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) -> Result<u8, Error> {
@@ -406,4 +409,22 @@ fn row(write: LateWrite) -> Vec<String> {
     let latest = if write.is_latest { "yes" } else { "no" };
     let object = format!("{}/{}", write.bucket, write.key);
     vec![utc(write.written_at), write.site, object, write.version_id, change.into(), latest.into()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_switch_succeeds_only_while_its_target_is_the_active_site() {
+        let verdict = |active: &str, switch: Option<&str>| {
+            let ended = serde_json::json!([{"id": 7, "to": "ams"}]);
+            let report =
+                serde_json::json!({"active_site": active, "is_settled": true, "switch": switch, "ended": ended});
+            switch_verdict(&serde_json::from_value(report).unwrap(), 7)
+        };
+        assert_eq!(verdict("ams", None), Some(("SWITCHED", exit::OK)));
+        assert_eq!(verdict("ams", Some("switching to fra")), None);
+        assert_eq!(verdict("fra", None), Some(("SUPERSEDED", exit::DEGRADED)));
+    }
 }
