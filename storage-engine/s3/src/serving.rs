@@ -160,7 +160,7 @@ fn may_lack(objects: &Objects, bucket: &str) -> bool {
 fn behind() -> S3Error {
     s3_error!(
         ServiceUnavailable,
-        "This site lacks writes of another site; see `isthmus failover status`. Please try again."
+        "This site may lack writes of another site; see `isthmus failover status`. Please try again."
     )
 }
 

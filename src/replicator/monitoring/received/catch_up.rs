@@ -77,7 +77,7 @@ impl Gap {
     /// Whether the site lacks no more than ordinary lag explains. `before` stays true while a failing peer can tell nothing.
     pub fn is_complete(self, flow: &Flow, before: bool) -> bool {
         let is_stale = flow.versions > Some(0) && flow.lag_millis >= STALE_MILLIS;
-        !is_stale && (before || self == Gap::Closed && flow.until.is_some())
+        !is_stale && (before || self.is_owed(flow) == Some(false) && flow.until.is_some())
     }
 }
 

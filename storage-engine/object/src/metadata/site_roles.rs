@@ -90,6 +90,7 @@ impl Saved {
         is_resyncing && self.local.accepted_loss != Some(self.group.loss)
             || !self.local.awaited(&self.group).is_empty()
             || self.in_force().is_withheld()
+            || self.local.confirms_start && self.is_unconfirmed() && self.role(0) == Role::Unconfirmed
     }
 
     /// Whether the site is withheld, or has started and may have been replaced meanwhile.

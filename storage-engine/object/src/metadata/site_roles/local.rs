@@ -60,8 +60,7 @@ impl Local {
 
     /// Returns the members whose writes this site knows that it lacks. A forced failover has given up those of the lost sites.
     pub fn awaited(&self, own: &Group) -> Vec<String> {
-        let is_lost = |site: &String| own.outages.get(site).is_some_and(|outage| outage.returned_at.is_none());
-        self.owing.iter().filter(|site| own.consent.peers.contains(*site) && !is_lost(site)).cloned().collect()
+        self.owing.iter().filter(|site| own.consent.peers.contains(*site) && !own.awaits(site)).cloned().collect()
     }
 
     /// Whether an event shows that a site which has started was not replaced meanwhile. `own` is the state after the event.
