@@ -8,12 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_model::version::{Encryption, Origin};
+use tokio::time::{sleep, timeout};
 
 /// A state of a version, with its data.
 type Sent = (Version, Option<Vec<u8>>);
 
 /// Too large to stay in memory.
 const HELD_BYTES: usize = 140_000;
+const MOMENT: Duration = Duration::from_millis(10);
+
+/// The drives are threads, so a clock that stayed paused would run ahead of them.
+async fn skip_time(duration: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(duration).await;
+    tokio::time::resume();
+}
 
 async fn site(name: &str) -> Objects {
     let drives = Set::new().drives.into_iter().map(|drive| drive as Arc<dyn Drive>).collect();
@@ -52,7 +61,7 @@ fn poll() -> Poll {
 /// Polls until `count` changes are published, or publication has failed.
 async fn until_published(peer: &Objects, count: u64) -> Progress {
     let mut progress = Progress::default();
-    for _ in 0..10_000 {
+    for _ in 0..240 {
         progress = peer.0.publisher.poll(Poll { published: progress.published, ..poll() }).await.unwrap().0;
         if progress.published >= count || progress.error.is_some() {
             return progress;
@@ -82,7 +91,7 @@ async fn holders(peer: &Objects) -> usize {
     peer.0.system.documents("piece/staged/").await.unwrap().len()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_batch_is_whole_or_absent_wherever_the_receiver_dies() {
     let source = with_keys(&store(Versioning::Enabled).await.0, &[("key", 1)]).await;
     let encrypted = || NewObject { encryption: Some(Encryption::by_store()), ..NewObject::default() };
@@ -110,13 +119,23 @@ async fn a_batch_is_whole_or_absent_wherever_the_receiver_dies() {
         }
         let is_confirmed = is_staged && until_published(&dying, 5).await.published == 5;
 
-        let early = contents(&next).await;
-        assert_eq!(early.is_err(), matches!(next.open("bucket", "small", None).await, Err(Error::Unavailable(_))));
+        // The first request finds the log by itself, and must then wait.
+        let has_found_log = async {
+            while next.0.buckets.batches.unfinished().is_empty() {
+                sleep(MOMENT).await;
+            }
+            sleep(MOMENT).await;
+        };
+        let early = tokio::select! {
+            all = contents(&next) => Some(all.unwrap()),
+            () = has_found_log => None,
+        };
+        assert!(early.is_some() || timeout(MOMENT, next.open("bucket", "small", None)).await.is_err());
         next.0.publisher.maintain().await.unwrap();
         let seen = contents(&next).await.unwrap();
         assert!(seen == after || (seen == before && !is_confirmed), "after {calls} calls");
-        redone += usize::from(early.is_err());
-        assert!(early.ok().is_none_or(|early| early == seen), "after {calls} calls");
+        redone += usize::from(early.is_none());
+        assert!(early.is_none_or(|early| early == seen), "after {calls} calls");
         assert_eq!(holders(&next).await, 0);
         if is_confirmed {
             break;
@@ -147,10 +166,10 @@ async fn concurrent_readers_only_see_whole_batches() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), async { tokio::join!(sending, reading) }).await.unwrap();
+    timeout(Duration::from_secs(120), async { tokio::join!(sending, reading) }).await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn staged_chunks_outlast_eight_days_behind_a_gap_until_it_is_skipped() {
     let (source, peer) = (site("source").await, site("peer").await);
     let (version, data) = plain(&source, "large", 1_100_000).await;
@@ -166,9 +185,11 @@ async fn staged_chunks_outlast_eight_days_behind_a_gap_until_it_is_skipped() {
     let id = peer.bucket("bucket").await.unwrap().id;
     crate::request::replica::pieces::clean_applied(&peer.0.system, id, version.id).await.unwrap();
     for _ in 0..8 * 48 {
-        tokio::time::advance(Duration::from_secs(1_800)).await;
+        skip_time(Duration::from_secs(1_800)).await;
         peer.0.publisher.maintain().await.unwrap();
+        tokio::time::pause();
         let (progress, _) = peer.0.publisher.poll(poll()).await.unwrap();
+        tokio::time::resume();
         assert_eq!(progress, Progress { staged_bytes: 1_100_000, ..Progress::default() });
     }
     let collector = Collector::with_grace(peer.clone(), Duration::ZERO);
@@ -185,7 +206,7 @@ async fn staged_chunks_outlast_eight_days_behind_a_gap_until_it_is_skipped() {
     assert!(contents(&peer).await.unwrap() == contents(&source).await.unwrap());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn what_a_deposed_or_silent_sender_has_staged_is_freed_and_never_confirmed() {
     let (source, peer) = (site("source").await, site("peer").await);
     let (data, commit) = (plain(&source, "data", HELD_BYTES).await, plain(&source, "commit", 10).await);
@@ -196,7 +217,7 @@ async fn what_a_deposed_or_silent_sender_has_staged_is_freed_and_never_confirmed
     peer.0.publisher.maintain().await.unwrap();
     assert_eq!(holders(&peer).await, 1);
 
-    tokio::time::advance(Duration::from_secs(3_601)).await;
+    skip_time(Duration::from_secs(3_601)).await;
     peer.0.publisher.maintain().await.unwrap();
     assert_eq!(holders(&peer).await, 0);
     stage(&peer, Ticket { epoch: 2, ..ticket(1, 2) }, &commit).await.unwrap();
@@ -228,7 +249,7 @@ async fn a_reference_shares_published_data_but_not_staged_data() {
     assert!(contents(&peer).await.unwrap() == contents(&source).await.unwrap());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn wrong_data_is_refused_when_staged_and_a_conflict_is_reported_when_published() {
     let (source, peer) = (site("source").await, site("peer").await);
     let (first, second) = (plain(&source, "k", 10).await, plain(&source, "other", 10).await);
@@ -237,11 +258,16 @@ async fn wrong_data_is_refused_when_staged_and_a_conflict_is_reported_when_publi
     stage(&peer, ticket(0, 2), &first).await.unwrap();
     put(&peer, b"concurrent").await;
     stage(&peer, ticket(1, 2), &second).await.unwrap();
-    let (progress, conflicts) = peer.0.publisher.poll(poll()).await.unwrap();
+    let (progress, conflicts) = loop {
+        let polled = peer.0.publisher.poll(poll()).await.unwrap();
+        if polled.0.published > 0 || polled.0.error.is_some() {
+            break polled;
+        }
+    };
     assert_eq!((progress.published, Vec::from_iter(conflicts.iter().map(|it| it.0.id))), (2, vec![first.0.id]));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_full_store_publishes_the_deletes_that_free_it() {
     let (source, (set, peer)) = (site("source").await, store(Versioning::Enabled).await);
     let mut deletes = Vec::new();
