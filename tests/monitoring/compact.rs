@@ -7,6 +7,8 @@ use isthmus::report::guarantee::{GuaranteeReport, OptionState};
 use isthmus::report::labels::LinkLabels;
 use isthmus::report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteReport, StoreReport};
 use isthmus::telemetry::metrics::{CONDITIONAL_CONFLICT, Metrics};
+use isthmus_report::SiteSnapshot;
+use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +29,14 @@ fn labels(link: &LinkReport) -> LinkLabels {
 
 fn option(works: bool) -> Option<OptionState> {
     Some(OptionState { works: Some(works), ..OptionState::default() })
+}
+
+/// A link that [`fail`] has broken waits for a version, and one that compares has skipped one.
+fn replica(link: &LinkReport) -> Consistency {
+    let LinkLabels { rule, bucket, peer } = labels(link);
+    let state = if link.compares { ReplicaState::Skipped } else { ReplicaState::Consistent };
+    let blocker = (link.braked_versions > 0).then(Blocker::default);
+    Consistency { rule, bucket, peer, state, blocker, ..Consistency::default() }
 }
 
 impl Site {
@@ -71,7 +81,10 @@ impl Site {
             self.metrics.throttled(&labels(link), [0.0; 4]);
         }
         let mut all = BTreeMap::new();
-        for line in self.metrics.encode(&self.report).lines().filter(|line| !line.starts_with('#')) {
+        let consistency = self.report.links.iter().map(replica).collect();
+        let snapshot = SiteSnapshot { consistency, ..SiteSnapshot::of(&self.report) };
+        let text = self.metrics.encode_with(&snapshot, &[], &Default::default(), |_| ());
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
             let (series, value) = line.split_once("} ").expect("labels and a value");
             assert!(all.insert(format!("{series}}}"), value.to_owned()).is_none(), "twice: {line}");
         }
@@ -167,7 +180,7 @@ fn a_busy_link_is_named_for_a_while_and_no_count_is_lost() {
 }
 
 /// The alerts that [`fail`] causes, and the bucket that each names while there is room for names.
-const ALERTS: [(&str, &str); 21] = [
+const ALERTS: [(&str, &str); 23] = [
     ("BudgetBurnsFast", ""),
     ("BudgetBurns", ""),
     ("BudgetBurnsSlowly", ""),
@@ -179,6 +192,8 @@ const ALERTS: [(&str, &str); 21] = [
     ("Parked", "bad"),
     ("BrakeEngaged", "bad"),
     ("ClockAhead", "bad"),
+    ("OrderWaiting", "bad"),
+    ("NotConsistent", "strict"),
     ("Differences", "*"),
     ("ConditionalWriteConflict", "*"),
     ("NoDecidingSite", "bad"),
@@ -274,7 +289,8 @@ fn two_replicators() -> Json {
 fn every_alert_on_links_rules_and_buckets_fires_with_compact_metrics() {
     let combined = regex::Regex::new("isthmus_(link|rule|bucket|conflicts|external)_").expect("it is one");
     // PeerAwayLong is LagHigh with a longer time, and RedundancyUnknown only needs a series of ScanFailing to exist.
-    let others = ["LinkOwnedTwice", "PeerAwayLong", "RedundancyUnknown"];
+    // The series of RecoverableFull are never combined.
+    let others = ["LinkOwnedTwice", "PeerAwayLong", "RecoverableFull", "RedundancyUnknown"];
     for alert in super::alerts().iter().filter(|alert| combined.is_match(&alert["expr"].to_string())) {
         let name = super::name(alert).trim_start_matches("Isthmus");
         assert!(others.contains(&name) || ALERTS.iter().any(|(known, _)| *known == name), "no scenario causes {name}");

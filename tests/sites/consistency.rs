@@ -38,7 +38,8 @@ async fn a_window_selects_commit_order_unless_a_resource_or_a_command_says_other
     let remedy = "replicate a-1 --ordering commit-order";
     ams.until_prints("status", &["REPLICA  a-1, a-2 at fra: unordered", remedy]).await;
     ams.run(remedy, 0).await;
-    ams.run("rule set single --ordering none", 0).await;
+    let refusal = ams.run("replicate single --ordering none", 64).await;
+    ams.run(refusal.split_once("run: isthmus ").expect(&refusal).1.trim(), 0).await;
     until_states([ams, fra], &[("a-1", yes), ("a-2", no), ("single", no), ("team-ml-runs", yes)]).await;
     ams.run("replicate a-1 --ordering auto", 0).await;
     ams.until_prints("status", &["REPLICA  single, a-1, a-2 at fra: unordered"]).await;

@@ -142,6 +142,7 @@ impl Joining {
             return Err(Error::Unsupported(why.into()));
         }
         edit::check(request)?;
+        window::check_rules(request, &self.rules.borrow().rules)?;
         let _turn = self.turn.lock().await;
         let mut site_ids = Vec::new();
         for peer in &request.peers {

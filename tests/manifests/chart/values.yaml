@@ -1,5 +1,8 @@
 # Each value is set alone, on top of `given`. It must add its text to the output, or remove it if the text begins with "no ".
 effects:
+  - given: {recoveryWindow: 30d}
+    set:
+      ordering: [None, 'ordering: "None"']
   - given: {activeService: {enabled: true}, drills: {schedule: "@daily", args: [ams]}}
     set:
       activeService.check: [read, /_isthmus/health/read]
@@ -15,6 +18,7 @@ effects:
   - given: {}
     set:
       site: [ams, 'siteID: "ams"']
+      recoveryWindow: [30d, "recoveryWindow: 30d"]
       trustDomain: [example.org, spiffe://example.org/site/fra/replicator]
       image.repository: [other, 'image: "other:']
       image.tag: ["1.10", 'image: "isthmus:1.10"']
@@ -184,6 +188,7 @@ effects:
 
 # Each entry has a values file and a part of Helm's error.
 refusals:
+  - ["ordering: None", recoveryWindow]
   - ['drills: {schedule: "@daily"}', drills.args]
   - ["site: ''", site is required]
   - ["{teams: {enabled: true}, store: {config: {web_identities: [{name: cluster, issuer: 'https://a', audiences: [a]}]}}}", already defines]

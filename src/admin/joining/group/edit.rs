@@ -168,8 +168,9 @@ format!(
         format!("Site replication sends all buckets{matching}{except} in {order} order. For other rules, use isthmus rule set.")
     });
     if peers.is_empty() {
-        let none = "This resource sets no recovery window. What an earlier one has kept expires as planned.";
-        return ordering.into_iter().chain([recovery.unwrap_or_else(|| none.into())]).collect();
+        let notes = Vec::from_iter(recovery.into_iter().chain(ordering));
+        let removed = "The setting is removed. Whatever a recovery window has kept expires as planned.";
+        return if notes.is_empty() { vec![removed.into()] } else { notes };
     }
     let mut notes = vec![format!(
         "This site agrees to replicate all present and future buckets{matching}{except} {}.",

@@ -1,8 +1,10 @@
 //! Chooses the SiteReplication resources for a recovery window or an ordering that is set without naming a peer. Pure.
 use super::{KIND, SiteRequest, edit};
 use crate::joining::documents::free_name;
+use crate::joining::error::Error;
 use crate::joining::folder::PATCHED;
 use crate::joining::stored::{Inventory, StoredResource, manifest, merge, to_yaml};
+use isthmus_rule::RuleSet;
 use isthmus_rule::resource::site_replication::SiteReplicationSpec;
 use serde_json::{Value as Json, json};
 
@@ -26,6 +28,16 @@ pub(super) fn is_alone(name: &str, spec: &SiteReplicationSpec) -> bool {
 pub(super) fn suits(SiteRequest { spec, .. }: &SiteRequest) -> bool {
     let is_ordering = |template: &Json| template.as_object().is_some_and(|it| it.keys().eq(["ordering"]));
     !spec.is_empty() && spec.iter().all(|(name, it)| name == FIELD || name == "template" && is_ordering(it))
+}
+
+/// Refuses an ordering for a bucket that a written rule would go on sending in the other way.
+pub(super) fn check_rules(request: &SiteRequest, set: &RuleSet) -> Result<(), Error> {
+    let Some(ordering) = request.spec.get("template").and_then(|it| it["ordering"].as_str()) else { return Ok(()) };
+    let own = set.rules.values().filter(|it| request.bucket.as_ref() == Some(&it.bucket));
+    let mut written = own.filter(|it| !it.is_derived() && !it.is_import());
+    let Some(rule) = written.find(|it| it.commit_order == (ordering == "None")) else { return Ok(()) };
+    let (name, option) = (&rule.name, if rule.commit_order { "none" } else { "commit-order" });
+    Err(Error::Conflict(format!("rule {name} has its own ordering; run: isthmus rule set {name} --ordering {option}")))
 }
 
 /// Removes everything from a resource that concerns its peers.
