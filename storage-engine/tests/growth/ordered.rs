@@ -11,7 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::drive::memory::Loss;
+use storage_engine::drive::memory::{Loss, MemoryDisk};
 use storage_engine::feed::Cursor;
 use storage_engine::object::{Collector, Expirer, Versioning};
 use storage_model::version::{Hlc, Origin, Stamp, Tags, Version, VersionId, merge};
@@ -157,7 +157,8 @@ impl World {
         self.rig.objects.set_versioning(VERSIONED, versioning).await.unwrap();
         let bays: Vec<_> = self.rig.pools.values().flat_map(|pool| pool.sets.iter().flatten()).collect();
         let disk = bays[self.roll(bays.len())].0.disk();
-        disk.set_fault((self.roll(2) == 0).then_some(std::io::ErrorKind::Other));
+        let has_fault = self.roll(2) == 0;
+        disk.set_fault(has_fault.then_some(std::io::ErrorKind::Other));
         self.rig.pools.values().for_each(|pool| pool.path.jitter.store(2 * self.roll(1 << 30) as u64 + 1, Relaxed));
         let done = tokio_util::sync::CancellationToken::new();
         let writing = async {
@@ -172,8 +173,8 @@ impl World {
         };
         futures::join!(Box::pin(writing), Box::pin(reading));
         self.rig.pools.values().for_each(|pool| pool.path.jitter.store(0, Relaxed));
-        disk.set_fault(None);
-        if self.roll(2) == 0 {
+        // A disk that has failed is only tried again after a restart.
+        if has_fault || self.roll(3) == 0 {
             self.rig.clock.0.store(self.roll(2) as u64, Relaxed);
             self.rig.restart(Loss::All);
         }
@@ -226,6 +227,10 @@ fn no_cut_shows_a_change_before_an_earlier_one() {
         block_on(async {
             let mut world = World::new(seed, 1 + seed as usize % 3).await;
             for round in 0..5 {
+                if round == 1 && seed % 4 >= 2 {
+                    world.rig.pools[&1].sets[0][world.roll(4)].0.replace(MemoryDisk::default());
+                    world.rig.heal().await;
+                }
                 if round == 2 && seed % 2 == 1 {
                     world.drain_first_pool().await;
                 }
@@ -254,6 +259,7 @@ fn a_backlog_over_four_uneven_sets_keeps_its_order_through_an_outage_and_a_drain
         for fault in [Some(std::io::ErrorKind::Other), None] {
             world.rig.pools[&1].sets[1][0].0.disk().set_fault(fault);
             if fault.is_none() {
+                world.rig.restart(Loss::All);
                 world.drain_first_pool().await;
                 Box::pin(world.free()).await;
             }
