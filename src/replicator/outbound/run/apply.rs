@@ -157,7 +157,7 @@ impl RunningLink<'_> {
         match read {
             Ok(OrderedBatch { batch, cuts, ordered_from }) => {
                 if !cuts.is_empty() {
-                    self.order.exact_from(ordered_from);
+                    self.order.exact_from(ordered_from, self.clock.now_millis());
                 }
                 self.link.cut_next(cuts.iter().map(|cut| cut.events).collect());
                 self.errors.feed = None;

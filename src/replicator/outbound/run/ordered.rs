@@ -52,8 +52,8 @@ pub(super) enum OrderInput {
 #[derive(Default)]
 pub(super) struct Order {
     exact: Exact,
-    /// The last value of `exact` that the link has caught up with.
-    settled: Option<Exact>,
+    /// The time that the link has yet to catch up with, in Unix milliseconds.
+    settles_at: Option<u64>,
     wanted: Option<Mark>,
     marking: Option<Mark>,
     pub requests: FuturesUnordered<BoxFuture<'static, OrderInput>>,
@@ -81,8 +81,11 @@ impl Order {
         self.wanted.max(self.marking) == Some(Mark::Restart)
     }
 
-    pub fn exact_from(&mut self, from: Hlc) {
-        self.exact = Exact::From(if let Exact::From(known) = self.exact { known.max(from) } else { from });
+    pub fn exact_from(&mut self, from: Hlc, now: u64) {
+        if !matches!(self.exact, Exact::From(known) if known >= from) {
+            // The store's logical clock can be far ahead of the wall clock, which dates the changes.
+            (self.exact, self.settles_at) = (Exact::From(from), Some(from.millis().min(now)));
+        }
     }
 
     /// Waits for the next input. Cancel-safe.
@@ -172,7 +175,7 @@ impl RunningLink<'_> {
         let mark = self.order.marking.take().unwrap_or(Mark::Set);
         match result {
             Ok(_) if is_ordered != self.settings.commit_order => {}
-            Ok(from) if is_ordered => self.order.exact_from(from),
+            Ok(from) if is_ordered => self.order.exact_from(from, self.clock.now_millis()),
             // The next read of the feed finds out that the bucket is gone.
             Ok(_) | Err(Error::Invalid(_) | Error::NoSuchBucket(_)) => self.order.exact = Exact::Never,
             Err(error) => {
@@ -196,20 +199,15 @@ impl RunningLink<'_> {
 
     /// Updates the state that operators see, from the report that is about to be published.
     pub(super) fn show_order(&mut self, report: &LinkReport) {
-        if let Exact::From(from) = self.order.exact
-            && report.backlog_versions.is_some()
-            && report.measured_at >= from.millis()
-            && report.oldest_pending.is_none_or(|oldest| oldest > from.millis())
-        {
-            self.order.settled = Some(self.order.exact);
-        }
+        let has_passed = |at: u64| report.measured_at >= at && report.oldest_pending.is_none_or(|oldest| oldest > at);
+        self.order.settles_at.take_if(|at| report.backlog_versions.is_some() && has_passed(*at));
         *self.route.limits.order.shown.lock() = self.order_state();
     }
 
     /// Whether the replica becomes consistent without any further change to the bucket.
     pub(super) fn is_settling(&self) -> bool {
-        let has_passed = self.order.exact == Exact::Never || self.order.settled == Some(self.order.exact);
-        self.settings.commit_order && (!has_passed || self.order.is_restarting())
+        let order = &self.order;
+        self.settings.commit_order && (!order.is_known() || order.settles_at.is_some() || order.is_restarting())
     }
 
     fn order_state(&self) -> Option<OrderState> {
@@ -220,5 +218,19 @@ impl RunningLink<'_> {
             () => state.disorder.or(self.is_settling().then_some(Disorder::Settling)),
         };
         Some(OrderState { disorder, ..state })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reading_from_the_future_counts_from_when_it_was_first_heard() {
+        let mut order = Order::default();
+        for (from, now, expected) in [(5, 10, 5), (9_000, 20, 20), (9_000, 30, 20), (5, 40, 20)] {
+            order.exact_from(Hlc::from_millis(from), now);
+            assert_eq!(order.settles_at, Some(expected));
+        }
     }
 }
