@@ -293,7 +293,7 @@ impl Groups {
             let heard = || known.peers.iter().filter(|((group, _), _)| group == name);
             let others = Vec::from_iter(heard().flat_map(|(_, state)| state));
             let mut report = GroupReport::new(name, own, *role, &others, self.clock.now_millis());
-            let allow = format!("run `isthmus failover allow{}` at every site", obstacles::group_option(name));
+            let allow = format!("run `{}` at every site", obstacles::for_group("isthmus failover allow", name));
             let is_inherited =
                 !own.consent.peers.is_empty() && !is_canary(name) && declared.iter().all(|it| it.name != *name);
             if is_inherited {

@@ -30,13 +30,12 @@ pub(super) fn disagreement(name: &str, own: &Group, site: &str, theirs: Option<&
     if !exclude.is_empty() {
         command += &format!(" --exclude '{}'", list(exclude, ","));
     }
-    command += &group_option(name);
-    Some(format!("{site} {what}; to match {}, run there: {command}", own.site))
+    Some(format!("{site} {what}; to match {}, run there: {}", own.site, for_group(&command, name)))
 }
 
-/// Returns the option with which a command selects a group.
-pub(super) fn group_option(name: &str) -> String {
-    if name == DEFAULT_GROUP { String::new() } else { format!(" --group {name}") }
+/// Makes a command select a group.
+pub(super) fn for_group(command: &str, name: &str) -> String {
+    if name == DEFAULT_GROUP { command.into() } else { format!("{command} --group {name}") }
 }
 
 /// Says what this site waits for that an operator can do without.
@@ -53,7 +52,7 @@ pub(super) fn confirmable(name: &str, own: &Group, role: Role, local: &Local, is
     } else {
         return None;
     };
-    Some(format!("this site {what}, run `isthmus failover confirm{}`", group_option(name)))
+    Some(format!("this site {what}, run `{}`", for_group("isthmus failover confirm", name)))
 }
 
 /// Says how a switch to `to` can go on although `site` is unreachable.
