@@ -3,6 +3,7 @@
 //! A call and its response are additional fields of two Hello frames on a stream of their own. An older release answers
 //! without those fields, as this one does for an unknown topic. Callers are authenticated, and each handler authorizes them.
 use super::client::Connection;
+use super::ordered::{POLL_TOPIC, Poll, Progress};
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -23,6 +24,8 @@ pub const BODY_BYTES_MAX: usize = 7 << 20;
 const HANDLED_BYTES_MAX: usize = 64 << 20;
 /// How long a handler may take.
 const HANDLER_MAX: Duration = Duration::from_secs(120);
+/// How long a poll may take, which includes its wait behind the data on a slow link.
+const POLL_MAX: Duration = Duration::from_secs(60);
 /// A peer's error message is cut off after this many characters.
 const MESSAGE_CHARS_MAX: usize = 2_000;
 /// The topics that wait while a peer is held, and how long they wait before they fail.
@@ -203,6 +206,18 @@ pub async fn call_on<Q: Serialize + Sync, A: DeserializeOwned>(
     limit: Duration,
 ) -> Result<A, CallError> {
     decode(topic, &call_encoded(connection, topic, encode(request)?, limit).await?)
+}
+
+impl Connection {
+    /// Waits briefly until the peer has published more of a run, and returns how far it is.
+    ///
+    /// # Errors
+    /// Any [`CallError`]. [`CallError::TooOld`] means that the peer or its store cannot stage versions.
+    #[doc(hidden)]
+    pub async fn poll_publication(&self, poll: &Poll) -> Result<Progress, CallError> {
+        let _turn = self.poll_turn().await;
+        call_on(self, POLL_TOPIC, poll, POLL_MAX).await
+    }
 }
 
 async fn call_encoded(

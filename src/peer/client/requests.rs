@@ -3,7 +3,6 @@
 use super::dial::hello;
 use super::flow::Lane;
 use super::{Connection, Drilling, Error, Priority, Waiter};
-use crate::channel::{CallError, call_on};
 use crate::frame::bucket::BucketAsk;
 use crate::frame::content::ContentAsk;
 use crate::frame::drill::{Act, DrillAsk};
@@ -11,14 +10,9 @@ use crate::frame::read::{ReadAnswer, ReadRequest};
 use crate::frame::reconcile::{Answer, Question};
 use crate::frame::roles::RoleNews;
 use crate::frame::{FRAME_BYTES_MAX, Frame, Hello, Message, on_stream};
-use crate::ordered::{POLL_TOPIC, Poll, Progress};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use storage_model::wire::Fields;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
-
-/// How long a poll may take, which includes its wait behind the data on a slow link.
-const POLL_MAX: Duration = Duration::from_secs(60);
 
 impl Connection {
     /// Asks the peer for the highest epoch (fencing token) that it has seen for one of this site's links.
@@ -64,14 +58,9 @@ impl Connection {
         Ok(answered.await.map_err(|_| self.shared.gone())?.unknown)
     }
 
-    /// Waits briefly until the peer has published more of a run, and returns how far it is.
-    ///
-    /// # Errors
-    /// Any [`CallError`]. [`CallError::TooOld`] means that the peer or its store cannot stage versions.
-    #[doc(hidden)]
-    pub async fn poll_publication(&self, poll: &Poll) -> Result<Progress, CallError> {
-        let _turn = self.shared.flow.polls.acquire().await;
-        call_on(self, POLL_TOPIC, poll, POLL_MAX).await
+    /// Waits until another long poll may begin.
+    pub(crate) async fn poll_turn(&self) -> Option<OwnedSemaphorePermit> {
+        self.shared.flow.polls.clone().acquire_owned().await.ok()
     }
 
     /// Sends a comparison request for key ranges. Returns the response and the combined size of both frames in bytes.
