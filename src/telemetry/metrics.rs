@@ -3,6 +3,7 @@
 //! Times are exported as timestamps instead of ages, so that they stay correct when scraping stops. No label contains an
 //! object key. Gauges computed from the status report at each scrape are in `telemetry/report_gauges.rs`.
 use super::catalogue::help;
+use super::compact::NAMED_MAX;
 use super::link_records::{Gauges, LagSample, LinkRecords, OUTCOMES, Tombstones, empty_histogram};
 use super::link_series::Member;
 use super::samples::{Samples, seconds};
@@ -530,7 +531,7 @@ impl Metrics {
         service_gauges::transport(&mut all, transports);
         service_gauges::members(&mut all, members);
         let is_compact = self.records.as_ref().is_some_and(|records| records.is_compact);
-        service_gauges::consistency(&mut all, &snapshot.consistency, is_compact);
+        service_gauges::consistency(&mut all, &snapshot.consistency, is_compact.then_some(NAMED_MAX));
         more(&mut all);
         if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
             redundancy::add(&mut all, store);

@@ -1,5 +1,4 @@
 //! The series that come from the reports of the replicator's services, built at each scrape.
-use super::compact::NAMED_MAX;
 use super::samples::{Samples, seconds};
 use isthmus_peer::client::meter::Totals;
 use isthmus_report::consistency::{Consistency, ReplicaState};
@@ -12,12 +11,13 @@ use isthmus_report::teams::TeamsReport;
 use isthmus_report::transport::TransportReport;
 use storage_object::recovery::Recoverable;
 
-pub(crate) fn consistency(all: &mut Samples, replicas: &[Consistency], is_compact: bool) {
+/// Counts the links by the state of their replicas. With `named_max`, only that many troubled ones keep their names.
+pub(crate) fn consistency(all: &mut Samples, replicas: &[Consistency], named_max: Option<usize>) {
     let mut named = 0;
     for it in replicas {
         let is_troubled = it.blocker.is_some() || it.state == ReplicaState::Skipped;
         named += usize::from(is_troubled);
-        let is_named = !is_compact || is_troubled && named <= NAMED_MAX;
+        let is_named = named_max.is_none_or(|most| is_troubled && named <= most);
         let (rule, bucket) = if is_named { (&*it.rule, &*it.bucket) } else { (OTHERS, OTHERS) };
         let is_waiting = it.state == ReplicaState::Consistent && it.blocker.is_some();
         let state = if is_waiting { "Waiting".to_owned() } else { it.state.word() };
