@@ -13,6 +13,7 @@ use isthmus_journal as journal;
 use isthmus_link::{Action, Change, Failure, Op, Outcome, PushId, Record, Settings};
 use isthmus_peer::client::Priority;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use storage_model::version::VersionId;
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -59,6 +60,7 @@ impl RunningLink<'_> {
             Action::Rewind(cursor) => {
                 self.under_way.reading = None;
                 self.order.polls.clear();
+                self.route.limits.order.own_end.store(0, Relaxed);
                 self.place.cursor = cursor;
             }
             Action::Existing(backfill) => {
@@ -80,6 +82,9 @@ impl RunningLink<'_> {
         let is_synchronous = self.view.rule.synchronous.is_some();
         let now = self.clock.now_millis();
         let placement = self.link.placement(id);
+        if let Some(own) = placement.filter(|_| change.version.has_origin(&settings.own_origin)) {
+            route.limits.order.own_end.fetch_max(own.slot.number + 1, Relaxed);
+        }
         // In commit order, a new change gains nothing by taking bandwidth from the one that it waits for.
         let since = placement.and(self.link.blocked_since()).unwrap_or(change.pending_since);
         let is_new = now.saturating_sub(since) < URGENT_FOR_MS;

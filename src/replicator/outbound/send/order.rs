@@ -4,7 +4,7 @@ use isthmus_link::order::{OrderState, Placement};
 use isthmus_peer::client::Priority;
 use isthmus_peer::ordered::Slot;
 use parking_lot::Mutex;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::{mpsc, oneshot};
 
 /// A request to skip versions, which is answered with their number.
@@ -19,6 +19,8 @@ pub(crate) struct LinkOrder {
     pub keeps_unsent: AtomicBool,
     /// A transfer has left out a version whose data is gone.
     pub has_dropped: AtomicBool,
+    /// The number after the last change of this run that was made at this site, and not relayed.
+    pub own_end: AtomicU64,
 }
 
 impl LinkOrder {

@@ -6,6 +6,7 @@ use crate::sharing::members::clearance::Clearance;
 use isthmus_link::{Failure, Settings};
 use isthmus_peer::Ack;
 use isthmus_peer::client::Connection;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_model::version::{Birth, Version};
 use tokio::time::{Instant, sleep};
@@ -18,9 +19,11 @@ const BYTES_PER_MILLISECOND: u64 = 4_000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Returns how much longer a relay leaves a version to the site that wrote it.
-fn head_start(birth: &Birth, now: u64) -> Duration {
-    let allowed = (HEAD_START_MILLIS + birth.size_bytes / BYTES_PER_MILLISECOND).min(HEAD_START_MAX_MILLIS);
+/// Returns how much longer a relay leaves a version to the site that wrote it. If the relay's own writes wait behind it,
+/// it gets only the time for its data, because that site may be waiting for those writes in the same way.
+fn head_start(birth: &Birth, now: u64, delays_own: bool) -> Duration {
+    let fixed = if delays_own { 0 } else { HEAD_START_MILLIS };
+    let allowed = (fixed + birth.size_bytes / BYTES_PER_MILLISECOND).min(HEAD_START_MAX_MILLIS);
     Duration::from_millis(allowed.saturating_sub(now.abs_diff(birth.order.hlc.millis())))
 }
 
@@ -42,7 +45,7 @@ impl Route {
         if !version.is_live() || birth.size_bytes == 0 {
             return None;
         }
-        let deadline = Instant::now() + head_start(birth, clearance.now_millis());
+        let (began, now) = (Instant::now(), clearance.now_millis());
         let mut pause = FIRST_PAUSE;
         loop {
             self.limits.pass(HEAD_BYTES).await;
@@ -53,11 +56,26 @@ impl Route {
                 Ok(Ack::NeedsBody) => {}
                 answered => return Some(answered.map_or_else(push_error, push_result)),
             }
-            if Instant::now() >= deadline || !clearance.peer_hears(birth.order.origin.as_str()) {
+            let delays_own = passage.slot().is_some_and(|it| it.batch_start < self.limits.order.own_end.load(Relaxed));
+            let is_due = began.elapsed() >= head_start(birth, now, delays_own);
+            if is_due || !clearance.peer_hears(birth.order.origin.as_str()) {
                 return None;
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage_model::version::{Hlc, Order, Origin, VersionId, VersionKind};
+
+    #[test]
+    fn own_writes_wait_only_as_long_as_the_data_of_a_relayed_version_takes() {
+        let order = Order { hlc: Hlc::from_millis(1_000), origin: Origin::new("far"), version_id: VersionId::NULL };
+        let birth = Birth { size_bytes: 4_000_000, ..Birth::blank(order, VersionKind::Object) };
+        assert_eq!([false, true].map(|delays_own| head_start(&birth, 1_100, delays_own).as_millis()), [5_900, 900]);
     }
 }
