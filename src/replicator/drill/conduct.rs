@@ -214,8 +214,7 @@ impl Conductor {
         let ttl_millis = self.plan.deadline_millis;
         self.peer().ask(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
         let up = async {
-            while self
-                .shown()
+            while observer::link_reports(&self.site, &self.plan.id)
                 .is_none_or(|all| all.iter().any(|s| s.state() != LinkState::Live || s.lag_seconds.is_none()))
                 || self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions.is_none()
             {
@@ -227,18 +226,13 @@ impl Conductor {
         timeout(LINKS_UP, up).await.map_err(late)?.map(|()| Found::Nothing)
     }
 
-    /// Returns the reports of the drill's outgoing links, or `None` if one of them is not running.
-    fn shown(&self) -> Option<Vec<LinkReport>> {
-        observer::link_reports(&self.site, &self.plan.id)
-    }
-
     fn shown_lag_millis(&self) -> Option<u64> {
         // The lag at the last measurement, which is the one that was shown.
         let lag = |shown: &LinkReport| {
             let at = shown.oldest_pending.map_or(0, |since| shown.measured_at.saturating_sub(since));
             shown.lag_seconds.map(|_| at)
         };
-        let lags: Option<Vec<_>> = self.shown()?.iter().map(lag).collect();
+        let lags: Option<Vec<_>> = observer::link_reports(&self.site, &self.plan.id)?.iter().map(lag).collect();
         lags?.into_iter().max()
     }
 

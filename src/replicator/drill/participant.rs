@@ -268,19 +268,14 @@ impl Participant {
             }
         };
         timeout(LINK_END, ended).await.map_err(|_| Error::LinkRuns)?;
-        self.forget_links(&name).await?;
+        // A link that did not end properly has left its state in the journal and in the store.
+        for (link, _) in self.site.shared.journal.links(Some(&name)).await? {
+            claim_and_forget(&self.site.shared, &name, &link).await?;
+        }
         self.site.shared.store.client().ok_or(Error::NoClient)?.remove_bucket(&name).await?;
         self.site.verifications.forget(&name);
         let labels = LinkLabels { rule: name.clone(), bucket: name, peer: peer.into() };
         self.site.shared.metrics.forget_bucket(&labels);
-        Ok(())
-    }
-
-    /// Removes what a link that did not end properly left in the journal and in the store.
-    async fn forget_links(&self, rule_uid: &str) -> Result<(), Error> {
-        for (link, _) in self.site.shared.journal.links(Some(rule_uid)).await? {
-            claim_and_forget(&self.site.shared, rule_uid, &link).await?;
-        }
         Ok(())
     }
 

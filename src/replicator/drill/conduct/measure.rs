@@ -25,7 +25,8 @@ impl Conductor {
         let Some(fault_at) = self.machine.figures.fault_at else {
             bail!("cannot measure data loss: no fault was injected");
         };
-        let until = fault_at.max(self.acked_until());
+        // With a planned fence, writes begun before it may still be answered; an unplanned fault waits for nobody.
+        let until = if self.plan.kind.is_planned() { self.now() } else { fault_at };
         if self.plan.is_live() {
             // Only while the fault lasts does nothing of what is missing arrive.
             let passed = Duration::from_millis(self.now().saturating_sub(fault_at));
@@ -39,11 +40,6 @@ impl Conductor {
             .map_err(|_| anyhow!("the comparison with the peer timed out"))??;
         let client = self.client.as_ref().context("the drill's workload did not start")?;
         Ok(Found::AtRisk(client.ledger().at_risk(until, &missing)))
-    }
-
-    /// With a planned fence, writes begun before it may still be answered; an unplanned fault waits for nobody.
-    fn acked_until(&self) -> u64 {
-        if self.plan.kind.is_planned() { self.now() } else { 0 }
     }
 
     /// All versions in the scope of the links, whoever wrote them, that were stamped before the fault and are not at
