@@ -166,7 +166,7 @@ await run({
     assert.ok(fs.existsSync(fra.site.file(file)));
   },
 
-  async "held deletes are released, and a failed version is retried"() {
+  async "held deletes are released, and failed versions are retried and skipped"() {
     for (let n = 0; n < 6; n++) await fra.put(bucket, `old/${n}`, "old");
     const listed = async () => (await (await ams.send("GET", "/browse", { bucket, prefix: "old/" })).text()).split('name="selected"').length - 1;
     await until("the objects", async () => (await listed()) === 6);
@@ -185,13 +185,21 @@ await run({
     await fra.follow("Retry", fra.row("secret.txt"));
     await fra.sees(/Retrying \d+ version/);
     await fra.confirm("Release deletes");
+    await until("the deletes", async () => (await listed()) === 0);
+    const untilOverview = (visitor, text) => until(text, async () => (await (await visitor.go("/")).text()).includes(text));
+    fra.site.edit(resource(fra, /kind: ReplicationRule/), (text) => `${text}  ordering: CommitOrder\n`);
+    await untilOverview(fra, "The replica is not consistent");
+    await fra.put(bucket, "blocker.txt", "ams still has no master key");
+    await untilOverview(fra, "later changes wait for blocker.txt");
+    await fra.confirm("Skip");
+    await fra.sees("Skipped 1 version");
     await ams.site.enableEncryption();
     await ams.logIn();
-    await until("the deletes", async () => (await listed()) === 0);
     await until("the version", async () => {
       await fra.send("POST", "/links/retry");
       return (await (await ams.send("GET", "/browse", { bucket })).text()).includes("secret.txt");
     });
+    await untilOverview(ams, "photos from fra: consistent as of");
   },
 
   async "the overview follows a peer that fails, and a page that cannot refresh says so"() {
