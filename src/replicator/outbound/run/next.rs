@@ -4,7 +4,7 @@ use super::count::BucketSize;
 use super::existing::Surveyed;
 use super::feed::{BackfillError, FeedRead};
 use super::measure::Measurement;
-use super::ordered::OrderInput;
+use super::ordered::{Order, OrderInput};
 use super::perform::{Flight, Landed, Recording};
 use super::{Command, RunningLink};
 use crate::state::signals::{Turn, Updates};
@@ -118,14 +118,15 @@ impl RunningLink<'_> {
         }
         // Boxed because it runs rarely: the memory of a thousand links is mostly that of their futures.
         let measurement = Box::pin(self.backlog_question().answer());
-        LinkInput::Measured(Box::pin(self.under_way.keep_running_during(measurement)).await)
+        LinkInput::Measured(Box::pin(self.under_way.keep_running_during(measurement, &mut self.order)).await)
     }
 }
 
 impl UnderWay {
     /// Waits for `work` while the operations continue, and keeps their results for later. The backlog of an external store
     /// is in the journal, so an operation that was paused while it used the journal would block the measurement forever.
-    async fn keep_running_during<T>(&mut self, mut work: impl Future<Output = T> + Unpin) -> T {
+    /// So would a request of `order` for which the store is loading its before-images.
+    async fn keep_running_during<T>(&mut self, mut work: impl Future<Output = T> + Unpin, order: &mut Order) -> T {
         let UnderWay { reading, flights, recording, reporting, backfill_read, counting, .. } = self;
         let mut others = std::pin::pin!(async {
             tokio::join!(
@@ -137,17 +138,21 @@ impl UnderWay {
             );
             std::future::pending::<()>().await
         });
-        let mut landed = Vec::new();
+        let (mut landed, mut inputs) = (Vec::new(), Vec::new());
         let output = loop {
             tokio::select! {
                 biased;
                 output = &mut work => break output,
                 () = &mut others => {}
                 Some(flight) = flights.next() => landed.push(flight),
+                Some(input) = order.requests.next() => inputs.push(input),
             }
         };
         for flight in landed {
             flights.push(Box::pin(std::future::ready(flight)));
+        }
+        for input in inputs {
+            order.requests.push(Box::pin(std::future::ready(input)));
         }
         output
     }
