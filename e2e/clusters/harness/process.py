@@ -28,6 +28,6 @@ def run(*command: str | Path, stdin: str = "", check: bool = True, timeout: floa
     return output
 
 
-def parallel(function: Callable[[T], R], items: Iterable[T]) -> list[R]:
-    with ThreadPoolExecutor() as pool:
+def parallel(function: Callable[[T], R], items: Iterable[T], threads: int | None = None) -> list[R]:
+    with ThreadPoolExecutor(threads) as pool:
         return list(pool.map(function, items))

@@ -66,6 +66,7 @@ def parse_options() -> argparse.Namespace:
     add("--size", type=size, help="write objects of this size, such as 4k or 2g")
     add("--part-size", type=size, help="write multipart objects with parts of this size")
     add("--count", type=size, help="write so many objects")
+    add("--writers", type=size, help="write the backlog from so many clients at once")
     add("--repeat", type=size, default=1, help="measure so many times, with the systems taking turns")
     add("--data", type=Path, default=STATE, help="put the drives below this directory (default: target/wan)")
     add("--logs", type=Path, default=STATE / "logs", help="keep the servers' logs here (default: target/wan/logs)")
@@ -86,7 +87,8 @@ def measure(
         closing(Host("destination", "192.0.2.2", Path(data), logs)) as destination,
         closing(Network(source, destination, link, options.congestion)) as network,
     ):
-        objects = Objects("data", json_logs() if scenario.has_logs else noise(), scenario.size, scenario.part_size)
+        content = json_logs() if scenario.has_logs else noise()
+        objects = Objects("data", content, scenario.size, scenario.part_size, scenario.writers)
         system = SYSTEMS[name](network, binary, objects)
         system.prepare(scenario.backlog(link))
         meter = Meter(system, scenario)

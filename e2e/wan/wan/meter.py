@@ -64,7 +64,7 @@ class Meter:
         return Sample(time.monotonic() - self._started, arrived, network.counters, cpu, peaks)
 
     def run(self, verbose: bool) -> None:
-        """Samples until all objects have arrived or the time is up."""
+        """Samples until all objects have arrived or the time is up. Without a backlog, only the time counts."""
         system = self._system
         shown = self._samples[0]
         while True:
@@ -81,7 +81,7 @@ class Meter:
                     f"{cores(shown, last)}"
                 )
                 shown = last
-            if last.arrived >= system.objects.written or last.seconds >= self._scenario.seconds:
+            if 0 < system.objects.written <= last.arrived or last.seconds >= self._scenario.seconds:
                 return
 
     def _rate(self, objects_per_second: float) -> str:
@@ -103,9 +103,12 @@ class Meter:
         progress = [after.seconds for before, after in pairwise(self._samples) if after.arrived > before.arrived]
         gap = max(after - before for before, after in pairwise([0, *progress, last.seconds]))
         peaks = [max(sample.peak_mib[host] for sample in self._samples) for host in (0, 1)]
+        if written:
+            lines.append(
+                f"overall {self._rate(arrived / last.seconds)}: {arrived} of {written - first.arrived} objects "
+                f"in {last.seconds:.1f} s; longest wait for an object {gap:.1f} s"
+            )
         lines += [
-            f"overall {self._rate(arrived / last.seconds)}: {arrived} of {written - first.arrived} objects "
-            f"in {last.seconds:.1f} s; longest wait for an object {gap:.1f} s",
             traffic(steady[0].link, steady[-1].link),
             f"peak memory: source {peaks[0]} MiB, destination {peaks[1]} MiB; {cores(steady[0], steady[-1])}",
         ]

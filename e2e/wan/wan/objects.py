@@ -49,13 +49,16 @@ def json_logs() -> bytes:
 
 
 class Objects:
-    def __init__(self, prefix: str, content: bytes, size: int, part_size: int | None = None) -> None:
+    def __init__(
+        self, prefix: str, content: bytes, size: int, part_size: int | None = None, writers: int | None = None
+    ) -> None:
         self.size = size
         self.written = 0
         self.arrived: set[int] = set()
         self._prefix = prefix
         self._content = memoryview(content)
         self._part_size = part_size
+        self.writers = writers
         self._first_missing = 0
 
     def _key(self, number: int) -> str:
@@ -84,7 +87,7 @@ class Objects:
         request(host, "POST", f"{path}?uploadId={upload}", [body.encode()])
 
     def write(self, host: Host, count: int) -> None:
-        parallel(lambda number: self.put(host, number), range(self.written, self.written + count))
+        parallel(lambda number: self.put(host, number), range(self.written, self.written + count), self.writers)
         self.written += count
 
     def poll(self, host: Host) -> int:

@@ -11,6 +11,7 @@ REGIONAL = Link(30, 500, 0.01)
 LOSSY = Link(100, 500, 0.1)
 # The backlog of logs lasts even if they shrink by this factor.
 COMPRESSION_MAX = 8
+ORDERINGS = ("isthmus", "ordered")
 
 
 @dataclass(frozen=True)
@@ -22,6 +23,8 @@ class Scenario:
     size: int = 4 * MIB
     part_size: int | None = None
     count: int | None = None
+    # How many clients write the backlog at once. The default is four more than the number of cores.
+    writers: int | None = None
     # The time limit, which includes the warm-up.
     seconds: float = 35
     # Before this time, a hundred parallel objects are still on their way, and cubic is above its lasting rate.
@@ -32,8 +35,10 @@ class Scenario:
 
     def backlog(self, link: Link | None) -> int:
         """Returns the number of objects, by default a quarter more than the link can carry in the time."""
+        if self.count is not None:
+            return self.count
         carried = (link or CLEAN).mbit * 1e6 / 8 * self.seconds * (COMPRESSION_MAX if self.has_logs else 1)
-        return self.count or max(math.ceil(1.25 * carried / self.size), min(100, 400 * MIB // self.size))
+        return max(math.ceil(1.25 * carried / self.size), min(100, 400 * MIB // self.size))
 
 
 SCENARIOS = {
@@ -47,6 +52,10 @@ SCENARIOS = {
         measures_lag=True,
         watches_peers=True,
     ),
+    "order": Scenario("4 MiB objects, without and with CommitOrder", ORDERINGS),
+    "order-1": Scenario("4 KiB objects from one client", ORDERINGS, size=4 * KIB, count=30_000, writers=1, warm_up=2),
+    "order-64": Scenario("4 KiB objects from 64 clients", ORDERINGS, size=4 * KIB, count=30_000, writers=64, warm_up=2),
+    "order-lag": Scenario("Small writes on an idle link", ORDERINGS, count=0, seconds=60, measures_lag=True),
     "logs": Scenario("JSON logs of 256 KiB", ("isthmus", "minio"), (Link(100, 50, 0),), 256 * KIB, has_logs=True),
     "bad": Scenario("Objects of 64 KiB on a bad link", links=(Link(600, 2, 2),), size=64 * KIB, watches_peers=True),
     "loopback": Scenario("4 MiB objects without the link", links=(None,), count=500, warm_up=1),

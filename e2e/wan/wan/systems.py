@@ -161,6 +161,26 @@ class Isthmus(Peers):
         self.command(self.source, "resume", "--peer", "destination")
 
 
+class Ordered(Isthmus):
+    """The same, with a rule that has CommitOrder."""
+
+    def replicate(self, *options: str) -> None:
+        super().replicate("--ordering", "commit-order", *options)
+        wait("the first copy has ended", self.is_consistent, 60, 0.2)
+
+    def is_consistent(self) -> bool:
+        links = json.loads(self.command(self.source, "status", "-o", "json")).get("consistency", [])
+        return [link["state"] for link in links] == ["Consistent"]
+
+    def arrived(self) -> int:
+        """A listing is no snapshot, so a gap counts only if the next listing has it too."""
+        seen = max(self.objects.arrived, default=-1)
+        count = super().arrived()
+        if self.objects.writers == 1:
+            expect(self.objects.arrived.issuperset(range(seen)), f"object {seen} has overtaken an earlier one")
+        return count
+
+
 class Backfill(Peers):
     """A new rule replicates the existing objects to another site."""
 
@@ -428,6 +448,7 @@ class RclonePull(Import):
 
 OURS: dict[str, type[System]] = {
     "isthmus": Isthmus,
+    "ordered": Ordered,
     "backfill": Backfill,
     "resync": Resync,
     "resync-own": ResyncOwn,
