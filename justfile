@@ -105,10 +105,16 @@ kill-again seed test:
     SEED={{seed}} cargo test --workspace --locked --test system {{test}} -- --include-ignored --nocapture
 
 # Compare real sites with a model through cuts, wipes, restores and months: `just recovery 1-50`, `just recovery 17 --keep`.
-recovery *ARGS="1-5":
+recovery *ARGS="1-5 7":
     .ci/install clients
     cargo build --locked
     e2e/recovery/run.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}
+
+# Kill a site during a backlog, and let restic, Delta and others check their data (Debian, root): `just applications --kills 2`.
+applications *ARGS:
+    .ci/install debian everyday servers applications litestream
+    cargo build --locked
+    e2e/recovery/applications.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}
 
 # Code of one module (link, journal, version) changed at random; its unit tests must notice (cargo install --locked cargo-mutants).
 # Minutes for each change: `just mutants link --shard 0/50` does a fiftieth; what is changed stands in .cargo/mutants.toml.

@@ -4,5 +4,5 @@
 set -euo pipefail
 ROOT=$(realpath "$(dirname "$0")/../..")
 export PYTHONPATH=$ROOT/e2e/recovery:$ROOT/e2e/clusters PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
-export AWS_EC2_METADATA_DISABLED=true
+export AWS_EC2_METADATA_DISABLED=true PATH=$PATH:/usr/sbin
 exec "$ROOT/target/clients/bin/python" -m recovery "$@"

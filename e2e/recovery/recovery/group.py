@@ -1,12 +1,12 @@
 """Adds and removes sites with the commands of the README and the manual."""
 
 import re
-from functools import partial
 
 from harness.expect import expect
 
 from . import verdicts
 from .model import ARCHIVE, ARCHIVE_WINDOW_DAYS, WINDOW_DAYS
+from .network import Network
 from .sites import Answer, Site
 from .world import World
 
@@ -14,16 +14,16 @@ from .world import World
 def join(world: World, site: Site) -> None:
     """Makes a site a member, by an invitation from any other."""
     inviter = world.random.choice(world.members)
-    run_checked(world, site, inviter, _invite(inviter, site, _options(world, WINDOW_DAYS)))
+    run_checked(world, site, inviter, invite(inviter, site, _options(world, WINDOW_DAYS)))
     for member in world.members:
-        _route(world, member, site)
+        route(world.network, member, site)
     world.members.append(site)
 
 
 def make_peers(world: World, inviter: Site, site: Site) -> None:
     """Connects two sites, without any replication."""
-    site.do(_invite(inviter, site, ""))
-    _route(world, inviter, site)
+    site.do(invite(inviter, site, ""))
+    route(world.network, inviter, site)
 
 
 def add_archive(world: World) -> None:
@@ -70,7 +70,7 @@ def _options(world: World, days: int) -> str:
     return f"--all --{'recovery' if world.has_recovery_window else 'history'}-window {days}d"
 
 
-def _invite(inviter: Site, site: Site, options: str) -> str:
+def invite(inviter: Site, site: Site, options: str) -> str:
     """Returns the command that the invitation prints for the other site."""
     answer = inviter.do(f"peer invite {site} {options}")
     commands: list[str] = re.findall(r"^isthmus (peer join .*)", answer.text, re.MULTILINE)
@@ -82,13 +82,8 @@ def _has_peer(site: Site, peer: Site) -> bool:
     return any(line.split()[:1] == [peer.name] for line in site.ask("peer list").text.splitlines())
 
 
-def _route(world: World, one: Site, other: Site) -> None:
+def route(network: Network, one: Site, other: Site) -> None:
     """Leads both directions through proxies, once the sites have been introduced to each other."""
-
-    def set_address(site: Site, peer: Site, address: str) -> None:
-        answer = site.ask(f"peer set {peer} --address {address}")
-        expect(answer.code == 0, str(answer))
-
     for site, peer in ((one, other), (other, one)):
-        address = world.network.proxy((site.name, peer.name), peer.peer_port)
-        world.eventually(f"{site} knows {peer}", partial(set_address, site, peer, address))
+        address = network.proxy((site.name, peer.name), peer.peer_port)
+        site.until_succeeds(f"peer set {peer} --address {address}")

@@ -1,6 +1,7 @@
-"""Carries the connections between sites through loopback proxies, which can be cut."""
+"""Carries the connections between sites through loopback proxies, which can be cut or slowed down."""
 
 import asyncio
+import ssl
 import threading
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager, suppress
@@ -12,28 +13,26 @@ from harness.expect import log
 T = TypeVar("T")
 # The names of the site that connects, and of the site that accepts.
 Route = tuple[str, str]
-
-
-async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with suppress(OSError):
-        while data := await reader.read(65536):
-            writer.write(data)
-            await writer.drain()
-    writer.close()
+# Connections take turns on a slow line with this much data each.
+CHUNK_BYTES = 32 << 10
 
 
 class Network:
-    """The proxies run in one thread until the process exits, and only that thread uses their state."""
+    """The proxies run in one thread until the process exits, and only that thread uses their connections."""
 
     def __init__(self) -> None:
+        # The rate that all connections share, or None for no limit.
+        self.mbit: float | None = None
+        self.carried_bytes = 0
+        self._busy_until = 0.0
         self._loop = asyncio.new_event_loop()
         self._isolated: set[str] = set()
         self._connections: dict[asyncio.StreamWriter, Route] = {}
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
 
-    def proxy(self, route: Route, port: int) -> str:
+    def proxy(self, route: Route, port: int, tls: ssl.SSLContext | None = None) -> str:
         """Returns an address that leads to the port, unless a site of the route is isolated."""
-        server = self._call(asyncio.start_server(partial(self._connect, route, port), "127.0.0.1", 0))
+        server = self._call(asyncio.start_server(partial(self._connect, route, port), "127.0.0.1", 0, ssl=tls))
         return f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
     @contextmanager
@@ -54,6 +53,17 @@ class Network:
             if site in route:
                 writer.transport.abort()
 
+    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(OSError):
+            while data := await reader.read(CHUNK_BYTES):
+                if mbit := self.mbit:
+                    self._busy_until = max(self._busy_until, self._loop.time()) + len(data) * 8e-6 / mbit
+                    await asyncio.sleep(self._busy_until - self._loop.time())
+                self.carried_bytes += len(data)
+                writer.write(data)
+                await writer.drain()
+        writer.close()
+
     async def _connect(
         self, route: Route, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
@@ -61,6 +71,6 @@ class Network:
             self._connections[writer] = route
             with suppress(OSError):
                 far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
-                await asyncio.gather(_carry(reader, far_writer), _carry(far_reader, writer))
+                await asyncio.gather(self._carry(reader, far_writer), self._carry(far_reader, writer))
             del self._connections[writer]
         writer.close()

@@ -3,7 +3,7 @@
 from harness.expect import log
 from harness.s3 import translated_errors
 
-from . import checks, clients, events, group, undo
+from . import checks, clients, events, group, order, roles, undo
 from .clients import EVERYTHING, KEYS, PHOTOS, PLACES
 from .events import Event
 from .world import World
@@ -29,14 +29,24 @@ WEIGHTS: dict[Event, int] = {
     events.expiry: 2,
     events.mistaken_expiry: 1,
 }
-WITH_RECOVERY_WINDOW: dict[Event, int] = {undo.undo_writes: 5, undo.undo_removal: 4}
-# CI runs these seeds. Their events are fixed, so that a change of the weights cannot take a regression test away.
+WITH_RECOVERY_WINDOW: dict[Event, int] = {
+    undo.undo_writes: 5,
+    undo.undo_removal: 4,
+    order.backlog: 5,
+    order.forced_failover: 4,
+    roles.planned_switches: 1,
+    roles.frozen_site: 1,
+}
+# These events are fixed, so that a change of the weights cannot take a regression test away. CI runs those up to 7.
 FIXED: dict[int, list[Event]] = {
     1: [events.archive_reversed, events.cut],
     2: [events.wipe_and_write_unattended, events.archive_restore],
     3: [events.mistaken_expiry, events.kill],
     4: [events.old_snapshot, events.recreated_bucket],
     5: [undo.undo_writes, undo.undo_removal],
+    7: [order.unordered, order.backlog],
+    9: [order.forced_failover, events.new_member, order.backlog, order.forced_failover],
+    11: [roles.planned_switches, roles.frozen_site, roles.full_site],
 }
 
 

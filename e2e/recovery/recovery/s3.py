@@ -29,12 +29,14 @@ class Entry(NamedTuple):
 
 class S3:
     def __init__(self, port: int) -> None:
+        self.port = port
+        self.url = f"http://127.0.0.1:{port}"
         # The checks repeat their reads themselves.
         self.reader, self.writer = (
             boto3.client(
                 "s3",
                 "us-east-1",
-                endpoint_url=f"http://127.0.0.1:{port}",
+                endpoint_url=self.url,
                 aws_access_key_id=ACCESS_KEY,
                 aws_secret_access_key=SECRET_KEY,
                 config=Config(retries={"mode": "standard", "total_max_attempts": attempts}, proxies={}),

@@ -9,14 +9,14 @@ import signal
 import socket
 import subprocess
 import time
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from harness.expect import TIMEOUT_SECONDS, expect, log, wait
 from harness.process import run
 
-from .clock import Clock
 from .s3 import ACCESS_KEY, S3, SECRET_KEY
 
 # The documented exit codes of a result, and of a refused command. Any other one is a crash.
@@ -44,7 +44,12 @@ class Answer(NamedTuple):
 
 
 class Site:
-    def __init__(self, stack: ExitStack, binary: Path, directory: Path, clock: Clock, *options: str) -> None:
+    # The words before the server's command.
+    WRAPPER: tuple[str, ...] = ()
+
+    def __init__(
+        self, stack: ExitStack, binary: Path, directory: Path, environment: dict[str, str], *options: str
+    ) -> None:
         self.name = directory.name
         self._stack = stack
         self._binary = binary
@@ -54,7 +59,7 @@ class Site:
         self._ports: dict[str, int] = {}
         keys = {"ISTHMUS_ACCESS_KEY": ACCESS_KEY, "ISTHMUS_SECRET_KEY": SECRET_KEY}
         logging = {name: os.environ[name] for name in ("ISTHMUS_LOG", "RUST_BACKTRACE") if name in os.environ}
-        self._environment = {"HOME": str(directory.parent)} | keys | logging | clock.environment
+        self._environment = {"HOME": str(directory.parent)} | keys | logging | environment
         stack.callback(self._end)
         self.start("--listen", "127.0.0.1:0", "--address", "127.0.0.1", *options)
         addresses = re.findall(r'(\w*listen): "[\d.]+:(\d+)', (directory / "site.yaml").read_text())
@@ -69,7 +74,7 @@ class Site:
         log(f"  $ isthmus serve {self} {shlex.join(options)}")
         with self._log.open("a") as output:
             self._process = subprocess.Popen(
-                [self._binary, "serve", self.name, *options],
+                [*self.WRAPPER, self._binary, "serve", self.name, *options],
                 cwd=self._directory.parent,
                 env=self._environment,
                 stdin=subprocess.DEVNULL,
@@ -133,6 +138,16 @@ class Site:
             raise Violation(str(answer))
         return answer
 
+    def until_succeeds(self, command: str, timeout_seconds: float = TIMEOUT_SECONDS) -> Answer:
+        """Repeats a command until it exits with 0."""
+
+        def attempt() -> Answer:
+            answer = self.ask(command)
+            expect(answer.code == 0, str(answer))
+            return answer
+
+        return wait(f"`isthmus {command}` succeeds at {self}", attempt, timeout_seconds, interval=1)
+
     def report(self, command: str) -> Any:
         """Returns a command's JSON output."""
         answer = self.ask(f"{command} -o json")
@@ -151,15 +166,22 @@ class Site:
             raise Violation(str(answer))
         return answer
 
-    def snapshot(self) -> Path:
-        """Copies the running site's directory as it is at one moment, like the snapshot of a virtual machine."""
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
         assert self._process
-        log(f"  a snapshot of {self} is taken")
-        copy = self._directory.with_suffix(".snapshot")
+        log(f"  {self} freezes")
         self._process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-        run("cp", "-a", "--sparse=always", self._directory, copy)
+        yield
+        log(f"  {self} continues")
         self._process.send_signal(signal.SIGCONT)
+
+    def snapshot(self) -> Path:
+        """Copies the running site's directory as it is at one moment, like the snapshot of a virtual machine."""
+        log(f"  a snapshot of {self} is taken")
+        copy = self._directory.with_suffix(".snapshot")
+        with self.frozen():
+            run("cp", "-a", "--sparse=always", self._directory, copy)
         return copy
 
     def restore(self, snapshot: Path) -> None:
@@ -184,3 +206,24 @@ class Site:
         """Leaves nothing of the site but its log."""
         self.kill()
         shutil.rmtree(self._directory)
+
+
+class SmallSite(Site):
+    """A site whose drives are on a small file system. Only its process has that mounted, so it cannot restart."""
+
+    WRAPPER = ("unshare", "-rm", "sh", "-ec", 'mkdir -p disk; mount -t tmpfs -o size=512m tmpfs disk; exec "$@"', "-")
+
+    def start(self, *options: str) -> None:
+        super().start(*options, "--drives", f"{self._directory.parent}/disk/{{0...3}}")
+
+    @contextmanager
+    def full(self) -> Iterator[None]:
+        assert self._process
+        log(f"  the disk of {self} fills up")
+        ballast = Path(f"/proc/{self._process.pid}/cwd/disk/ballast")
+        with ballast.open("wb", buffering=0) as file, suppress(OSError):
+            for _ in range(512):
+                file.write(bytes(1 << 20))
+        yield
+        log(f"  the disk of {self} has room again")
+        ballast.unlink()

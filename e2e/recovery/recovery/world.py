@@ -5,6 +5,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random
+from typing import TypeVar
 
 from harness.expect import wait
 
@@ -13,6 +14,7 @@ from .model import Bucket
 from .network import Network
 from .sites import Site
 
+S = TypeVar("S", bound=Site)
 POLL_SECONDS = 1
 
 
@@ -32,7 +34,7 @@ class World:
         self.names = itertools.chain(("fra", "ams", "waw", "nyc"), (f"site{number}" for number in itertools.count(5)))
         self._stack = stack
         self._binary = binary
-        self._directory = directory
+        self.directory = directory
         self._timeout_seconds = timeout_seconds
         self._started: list[Site] = []
 
@@ -53,7 +55,10 @@ class World:
         return self.random.random() < probability
 
     def new_site(self, name: str, *options: str) -> Site:
-        site = Site(self._stack, self._binary, self._directory / name, self.clock, *options)
+        return self.new_site_of(Site, name, *options)
+
+    def new_site_of(self, kind: type[S], name: str, *options: str) -> S:
+        site = kind(self._stack, self._binary, self.directory / name, self.clock.environment, *options)
         self._started.append(site)
         self.forget_purges(site)
         return site

@@ -1,0 +1,154 @@
+"""Runs one trial, in which all workloads share one kill."""
+
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from enum import Enum
+from random import Random
+
+from harness.expect import expect, log, wait
+from recovery.s3 import S3
+
+from .systems import LOST, SURVIVOR, System
+from .workload import Workload
+
+# The first commit is replicated in full, the next ones form the backlog, and the last one is made at the survivor.
+FIRST, BACKLOG, LAST = 0, (1, 2), 3
+# The line is slower while the programs write, so that they build up a backlog on a slow machine too.
+WRITING_MBIT_PER_WORKLOAD = 1
+DRAINING_MBIT_PER_WORKLOAD = 8
+# How long the survivor gets to store what had crossed the line before the kill.
+ARRIVAL_SECONDS = 1
+
+
+class Stage(Enum):
+    KILL = "after the kill"
+    RETURN = "after the return"
+
+
+@dataclass
+class Outcome:
+    # Whether the survivor lacked some changes of the backlog, and whether it had some.
+    was_behind: bool = False
+    had_advanced: bool = False
+    errors: dict[Stage, str] = field(default_factory=dict)
+
+
+class Application:
+    """Drives one workload, and judges what it reads."""
+
+    def __init__(self, workload: Workload, system: System, random: Random, size_bytes: int) -> None:
+        self.bucket = workload.bucket
+        self.outcome = Outcome()
+        self._workload = workload
+        self._s3 = system.s3
+        self._data = [random.randbytes(int(size_bytes * random.uniform(0.25, 1.75))) for _ in range(LAST + 1)]
+        # A commit that a survivor has served must not disappear again.
+        self._required = {FIRST}
+
+    def begin(self) -> None:
+        self._workload.create(self._s3[LOST])
+        self._workload.commit(self._s3[LOST], FIRST, self._data[FIRST])
+        self._before_backlog = self._s3[LOST].objects(self.bucket)
+
+    def write_backlog(self) -> None:
+        for number in BACKLOG:
+            self._workload.commit(self._s3[LOST], number, self._data[number])
+        self._after_backlog = self._s3[LOST].objects(self.bucket)
+
+    def check_survivors(self) -> None:
+        for name in self._s3.keys() - {LOST}:
+            with self._judging(Stage.KILL, name):
+                numbers = self._read(self._s3[name], {FIRST})
+                expect(numbers == list(range(len(numbers))), f"the commits {numbers} have a gap")
+                self._required.update(numbers)
+        listing = self._s3[SURVIVOR].objects(self.bucket)
+        self.outcome.was_behind = listing != self._after_backlog
+        self.outcome.had_advanced = listing != self._before_backlog
+
+    def continue_at_survivor(self) -> None:
+        with self._judging(Stage.RETURN, SURVIVOR):
+            self._workload.move(self._s3[SURVIVOR])
+            self._workload.commit(self._s3[SURVIVOR], LAST, self._data[LAST])
+
+    def check_everywhere(self) -> None:
+        for name, site in self._s3.items():
+            if Stage.RETURN not in self.outcome.errors:
+                with self._judging(Stage.RETURN, name):
+                    self._read(site, self._required | {LAST})
+
+    def _read(self, site: S3, required: set[int]) -> list[int]:
+        """A reader may fail beside a prune at any store, so an error counts only if the bucket has not changed."""
+        before = site.objects(self.bucket)
+        try:
+            commits = sorted(self._workload.read(site))
+        except Exception:
+            if site.objects(self.bucket) == before:
+                raise
+            log(f"{self.bucket} changed during a read that failed, and is read again")
+            return self._read(site, required)
+        numbers = [number for number, _ in commits]
+        expect(len(set(numbers)) == len(numbers), f"the commits {numbers} have a duplicate")
+        expect(required.issubset(numbers), f"expected the commits {sorted(required)}, but found {numbers}")
+        for number, data in commits:
+            expect(data == self._data[number], f"commit {number} has the wrong data")
+        return numbers
+
+    @contextmanager
+    def _judging(self, stage: Stage, site: str) -> Iterator[None]:
+        """Records any exception, because each library has its own types."""
+        try:
+            yield
+        except Exception as error:
+            log(f"{self.bucket} failed {stage.value} at {site}: {error}")
+            self.outcome.errors[stage] = f"{site}: {error}"
+
+
+def run(system: System, applications: list[Application], share: float) -> None:
+    """Kills the first site once this share of the backlog's remaining bytes has crossed the line."""
+    network = system.network
+
+    def each(step: Callable[[Application], None]) -> None:
+        log(f"Step {step.__name__}")
+        with ThreadPoolExecutor(len(applications)) as pool:
+            list(pool.map(step, applications))
+
+    def due_bytes() -> int:
+        pages = (system.s3[LOST].reader.list_object_versions(Bucket=each.bucket) for each in applications)
+        return (len(system.s3) - 1) * sum(row["Size"] for page in pages for row in page["Versions"])
+
+    each(Application.begin)
+    system.converge()
+    overhead_bytes = network.carried_bytes - due_bytes()
+    network.mbit = WRITING_MBIT_PER_WORKLOAD * len(applications)
+    each(Application.write_backlog)
+    remaining_bytes = due_bytes() + overhead_bytes - network.carried_bytes
+    log(f"The kill comes after {share:.0%} of {remaining_bytes / 2**20:.1f} MiB")
+    network.mbit = DRAINING_MBIT_PER_WORKLOAD * len(applications)
+    _carry(system, network.carried_bytes + share * remaining_bytes)
+    # The cut discards what the kernel has buffered.
+    with network.isolating(LOST):
+        system.kill()
+        time.sleep(ARRIVAL_SECONDS)
+    network.mbit = None
+    each(Application.check_survivors)
+    log("Step force")
+    system.force()
+    each(Application.continue_at_survivor)
+    system.bring_back()
+    each(Application.check_everywhere)
+
+
+def _carry(system: System, total_bytes: float) -> None:
+    """Waits until the line has carried so much. With compression, the backlog can end before that."""
+
+    def is_time() -> bool:
+        for _ in range(200):
+            if system.network.carried_bytes >= total_bytes:
+                return True
+            time.sleep(0.01)
+        return not system.behind(SURVIVOR)
+
+    wait("the moment of the kill has come", is_time, interval=0)
