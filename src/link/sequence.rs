@@ -15,6 +15,8 @@ use storage_object::publication::{Poll, STAGED_CHANGES_MAX, Slot};
 const WAITING_COPY_BYTES_MIN: u64 = 1 << 20;
 /// The most empty slots that one poll lists behind the oldest batch.
 const OMISSIONS_MAX: usize = 1_024;
+/// The longest backoff of the change that all others wait for.
+const BLOCKER_PAUSE_MAX_MS: Millis = 5_000;
 
 /// How far a change has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +131,10 @@ impl Sequence {
 
     /// Makes the failed changes whose backoff has ended ready to be sent again.
     pub fn retry(&mut self, now: Millis) {
+        if let Some(blocker) = self.blocker().filter(|number| self.get(*number).stage == Stage::Failed) {
+            let id = self.get(blocker).item.row_id();
+            self.failures.hasten(&id, now.saturating_add(BLOCKER_PAUSE_MAX_MS));
+        }
         for id in self.failures.due(now, usize::MAX) {
             self.failures.take_off(&id);
             let failed = Vec::from_iter(self.of_version(&id).filter(|it| self.get(*it).stage == Stage::Failed));

@@ -201,8 +201,13 @@ impl Link {
     }
 
     pub(super) fn on_staged(&mut self, number: u64, outcome: Outcome) {
+        let id = self.sequence.get(number).item.row_id();
+        // The others have probably failed for the same reason, which has ended.
+        if self.sequence.blocker() == Some(number) && self.sequence.failures.get(&id).is_some() {
+            self.sequence.failures.hasten_all(self.seen_at);
+        }
         self.sequence.set(number, Stage::Staged(outcome));
-        self.sequence.forgive(&self.sequence.get(number).item.row_id());
+        self.sequence.forgive(&id);
         if !self.stages() {
             self.sequence.publish(number + 1);
         }
@@ -215,7 +220,12 @@ impl Link {
         }
         let item = &self.sequence.get(number).item;
         let (id, changed) = (item.row_id(), (item.change.pending_since, item.bytes(), item.change.traceparent.clone()));
+        // The changes of one version are retried together, and count as one attempt.
+        let is_counted = self.sequence.of_version(&id).any(|it| self.sequence.get(it).stage == Stage::Failed);
         self.sequence.set(number, Stage::Failed);
+        if is_counted {
+            return;
+        }
         let failures = &mut self.sequence.failures;
         if failures.get(&id).is_none() {
             failures.make(id.clone(), changed, 0, None);

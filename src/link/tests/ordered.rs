@@ -117,3 +117,16 @@ fn a_resync_is_not_consistent_and_its_end_disturbs_the_order() {
     link.step(11, Event::Existing { changes: Vec::new(), cursor: cursor(5), is_last: true });
     assert_eq!((link.order_state().unwrap().disorder, link.take_disturbance()), (None, true));
 }
+
+#[test]
+fn everything_follows_within_seconds_after_a_long_series_of_failures() {
+    let mut link = staging(settings());
+    let mut event = Event::Changed { changes: [1, 2, 2, 3].map(|it| change(it, "here")).into(), cursor: cursor(3) };
+    for round in 1..=20 {
+        for id in pushes(&link.step(round * 400_000, std::mem::replace(&mut event, Event::Tick))) {
+            link.step(round * 400_000, Event::PushFailed { id, failure: Failure::Retryable(why("503")) });
+        }
+    }
+    assert_eq!(Vec::from_iter(link.rows(9).iter().map(|row| row.attempts)), [20; 3]);
+    assert_eq!(acknowledge(&mut link, 20 * 400_000 + 5_000, Event::Tick, None).len(), 4);
+}
