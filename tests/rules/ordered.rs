@@ -50,14 +50,14 @@ impl Life {
         until(state.phrase(), async || self.replicator.snapshot().consistency.iter().any(|it| it.state == state)).await;
     }
 
-    /// Waits until one version has failed, and the link has sent all that it may.
+    /// Waits until one version has failed, and `backlog` changes wait. The feed may repeat some.
     async fn is_stalled(&self, backlog: u64) {
         until("the link waits for one version", async || {
             self.replicator
                 .report()
                 .links
                 .iter()
-                .any(|link| (link.retry_versions, link.backlog_versions) == (1, Some(backlog)))
+                .any(|link| link.retry_versions == 1 && link.backlog_versions >= Some(backlog))
         })
         .await;
     }
