@@ -76,13 +76,15 @@ impl Responder {
         }
     }
 
-    /// Forces a failover of the canary bucket's group. Real buckets are never forced, because that can lose writes.
+    /// Forces a failover of the canary bucket's group once it is cut off. Forcing a real bucket could lose writes.
     async fn take_over(&self, id: &str, peer: &PeerDoc, bucket: &str) -> anyhow::Result<()> {
         ensure!(
             bucket == canary(id),
             "clients could not write to bucket {bucket} during this drill; run a canary drill"
         );
-        self.site.failover.force(bucket, &[peer.site_id.clone()].into(), false).await?;
+        if self.site.drills.isolates(bucket) {
+            self.site.failover.force(bucket, &[peer.site_id.clone()].into(), false).await?;
+        }
         Ok(())
     }
 

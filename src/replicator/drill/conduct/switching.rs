@@ -15,7 +15,7 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The sites cannot move a role, so the drill has nothing to rehearse.
 #[derive(Debug, thiserror::Error)]
-#[error("a real switch is not possible; it needs the bundled store at both sites: {0}")]
+#[error("a real switch is not possible; it needs this release and the bundled store at both sites: {0}")]
 pub(super) struct Refusal(String);
 
 /// The failover group that a drill moves.
@@ -42,6 +42,8 @@ impl Conductor {
             return Ok(self.site.failover.separate_canary(&group).await?);
         }
         self.switching = Some(Switching { group, before: None, id: None });
+        // Before the fault, this only shows whether the peer can force a canary. An older release refuses.
+        self.force().await.map_err(|why| Refusal(why.to_string()))?;
         self.start_switch(Some(self.site.site_id.clone())).await.map_err(|why| Refusal(why.to_string()))?;
         self.switched().await
     }
@@ -67,11 +69,9 @@ impl Conductor {
         if let (Type::SiteLoss, Some(Switching { group, .. })) = (self.plan.kind, &self.switching) {
             let (peer, site) = (&self.plan.peer, &self.site.site_id);
             let act = Act::TakeOver { bucket: group.clone(), prefix: String::new() };
-            let forced = self.peer().ask(act, PEER_TIMEOUT).await;
-            forced.map_err(|why| anyhow!("{peer} did not force a failover, and may need an upgrade: {why}"))?;
-            self.machine.figures.manual_actions.push(format!(
-                "the RTO excludes the time until an operator runs `isthmus failover force --lost {site}` at {peer}"
-            ));
+            self.peer().ask(act, PEER_TIMEOUT).await?;
+            let command = format!("`isthmus failover force --lost {site}` at {peer}");
+            self.machine.figures.manual_actions = vec![format!("the RTO excludes the time to run {command}")];
         }
         Ok(())
     }
