@@ -106,7 +106,10 @@ fn verdicts() -> Vec<Panel> {
 fn matrix() -> Vec<Panel> {
     let links = |how: &str, of: &str| format!("{how} by ({LINK}) ({of})");
     let lag = links("max", &format!("time() - isthmus_link_oldest_pending_timestamp_seconds{{{BUCKET}}}"));
-    let states = format!("max by ({LINK}, state) (isthmus_link_consistency{{{BUCKET}}})");
+    let states = |only: &str| format!("max by ({LINK}, state) (isthmus_link_consistency{{{BUCKET}{only}}})");
+    let named = format!("0 * {} + on ({LINK}) group_left {lag}", states(r#",bucket!="*""#));
+    // Compact metrics combine other links in the two series, so a combined row shows the peer's highest lag.
+    let rest = format!("0 * {} + on (site, peer) group_left max by (site, peer) ({lag})", states(r#",bucket="*""#));
     vec![
         Panel::new(
             Chart::Table,
@@ -136,8 +139,8 @@ fn matrix() -> Vec<Panel> {
             "Applications can open a replica that is Consistent or Waiting. `isthmus status` names the version that a link \
              waits for, and explains the other states.",
         )
-        .asks("links", &states)
-        .asks_in(Some(Unit::Seconds), "complete until this long ago", format!("0 * {states} + on ({LINK}) group_left {lag}")),
+        .asks("links", states(""))
+        .asks_in(Some(Unit::Seconds), "complete until this long ago", format!("{named} or {rest}")),
         Panel::new(
             Chart::Lines,
             "How many links are in each state?",
