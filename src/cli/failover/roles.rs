@@ -393,7 +393,8 @@ async fn late_writes(request: &RequestArgs, group: &str, accept: Option<&str>) -
         }
         if let Some(LateWrite { bucket, .. }) = writes.iter().find(|write| !write.is_latest) {
             say!(
-                "NOTE  with a recovery window, they take effect only after: isthmus failover late-writes --group {group} --accept {bucket}"
+                "NOTE  with a recovery window, they take effect only if accepted, which can damage a repository or table \
+                 that has changed since. For independent objects, run: isthmus failover late-writes --group {group} --accept {bucket}"
             );
         }
         if !writes.is_empty() {
