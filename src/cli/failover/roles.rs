@@ -346,7 +346,10 @@ async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) 
              Before its application writes again, restore such a bucket to its last complete time. That undoes all later\n\
              writes, and ends with WAITING while {lost} is down:"
         );
-        forced.restores.iter().for_each(|command| eprintln!("  {command}"));
+        for line in &forced.restores {
+            let (command, comment) = line.split_at(line.find("  #").unwrap_or(line.len()));
+            eprintln!("  {command}{}{comment}", crate::target::option_for(&request.socket));
+        }
     }
     Ok(code)
 }
@@ -392,9 +395,10 @@ async fn late_writes(request: &RequestArgs, group: &str, accept: Option<&str>) -
             say!("NOTE  this list may include writes that arrived in time; ask the site that forced the failover");
         }
         if let Some(LateWrite { bucket, .. }) = writes.iter().find(|write| !write.is_latest) {
+            let at = crate::target::option_for(&request.socket);
             say!(
                 "NOTE  with a recovery window, they take effect only if accepted, which can damage a repository or table \
-                 that has changed since. For independent objects, run: isthmus failover late-writes --group {group} --accept {bucket}"
+                 that has changed since. For independent objects, run: isthmus failover late-writes --group {group} --accept {bucket}{at}"
             );
         }
         if !writes.is_empty() {

@@ -204,7 +204,7 @@ async fn survivors_collect_from_each_other_although_no_rule_relays_and_the_offer
     assert_eq!(contents(ams).await.unwrap(), "added=new kept=old");
 
     let restore = forced.lines().find_map(|line| line.strip_prefix("  isthmus ")).expect(&forced);
-    ams.run(&restore.replace("10s", "1s"), 1).await;
+    ams.run(&restore.split_once(" --site ").expect(restore).0.replace("10s", "1s"), 1).await;
     for site in [ams, waw] {
         until_contents(site, "deleted=old kept=old").await;
     }
