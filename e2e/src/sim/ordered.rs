@@ -344,6 +344,11 @@ impl World {
                 edge.link.polled(run, progress);
                 self.step(index, Event::Tick);
             }
+            // As in the replicator, a push that was skipped on its way fails like any other.
+            Message::Full(id) if edge.link.placement(id).is_none() => {
+                let failure = Failure::Retryable(Why::new(Reason::Other, "no room"));
+                self.step(index, Event::PushFailed { id, failure });
+            }
             Message::Full(id) => {
                 edge.link.defer(id);
                 self.step(index, Event::Tick);
