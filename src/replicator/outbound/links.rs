@@ -141,6 +141,8 @@ pub(crate) struct Links {
     state: Mutex<State>,
 }
 
+type NameLock = Arc<tokio::sync::Mutex<()>>;
+
 /// The fields share one lock because readers pair each link with its rule, and because a link that restarts moves from
 /// `ending` to `links` in one step.
 #[derive(Default)]
@@ -152,6 +154,8 @@ struct State {
     ending: BTreeMap<LinkName, JoinHandle<()>>,
     /// By Peer name.
     bucket_checks: BTreeMap<String, Arc<PeerSchedule>>,
+    /// By rule name and Peer name. A link holds its lock, because a recreated rule has a new UID but the same metrics.
+    names: BTreeMap<(String, String), NameLock>,
 }
 
 impl Links {
@@ -342,6 +346,7 @@ impl Links {
         let old = std::mem::replace(&mut self.state.lock().applied, set.clone());
         self.state.lock().ending.retain(|_, task| !task.is_finished());
         self.state.lock().bucket_checks.retain(|_, schedule| Arc::strong_count(schedule) > 1);
+        self.state.lock().names.retain(|_, lock| Arc::strong_count(lock) > 1);
         self.limits.set(&set, &self.site);
         self.sources.apply(plan::imports(&set, &self.site).values());
         let (changes, views) = plan::changes(&old, &set, &self.site);
@@ -424,6 +429,7 @@ impl Links {
         let (tell_route, route) = watch::channel(None);
         let mut state = self.state.lock();
         let former = state.ending.remove(&name);
+        let lock = state.names.entry((view.rule.name.clone(), name.peer.clone())).or_default().clone();
         storage_core::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparer.comparison(&view, watch.clone(), true)));
@@ -453,7 +459,7 @@ impl Links {
             may_start: self.may_start.subscribe(),
             is_successor,
         };
-        let task = tokio::spawn(run_after(former, Box::new(owner), importer));
+        let task = tokio::spawn(run_after(former, lock, Box::new(owner), importer));
         let _side_tasks = side_tasks.drop_guard();
         let handle =
             LinkHandle { commands, watch, bucket, failure, journal_failure, gate, task, compared, proof, _side_tasks };
@@ -481,12 +487,18 @@ impl Links {
 
 /// Runs a link once the former link of its name has ended, whose last record would fence this link, and whose clean-up would
 /// remove what belongs to this one.
-async fn run_after(former: Option<JoinHandle<()>>, mut owner: Box<Owner>, importer: Option<Arc<Importer>>) {
+async fn run_after(
+    former: Option<JoinHandle<()>>,
+    lock: NameLock,
+    mut owner: Box<Owner>,
+    importer: Option<Arc<Importer>>,
+) {
     if let Some(mut former) = former
         && timeout(END_MAX, &mut former).await.is_err()
     {
         former.abort();
     }
+    let _name = timeout(END_MAX, lock.lock()).await;
     owner.run().await;
     drop(owner);
     if let Some(importer) = importer {

@@ -36,6 +36,8 @@ pub(crate) struct Sources {
     memory: Arc<Memory>,
     /// By catalog name.
     peers: Mutex<BTreeMap<String, Peer>>,
+    /// The readers of each catalog outlive its store, so that a link which is ending sees those of the next store.
+    readers: Mutex<BTreeMap<String, watch::Sender<BTreeMap<String, (String, String)>>>>,
 }
 
 struct Peer {
@@ -58,7 +60,7 @@ fn source_of(view: &LinkView) -> Option<&ForeignDoc> {
 
 impl Sources {
     pub(crate) fn new(shared: SiteResources, refs: Refs, tasks: Tasks) -> Self {
-        Sources { shared, refs, tasks, memory: Arc::default(), peers: Mutex::default() }
+        Sources { shared, refs, tasks, memory: Arc::default(), peers: Mutex::default(), readers: Mutex::default() }
     }
 
     /// Opens, updates and closes stores to match these links.
@@ -96,8 +98,10 @@ impl Sources {
 
     fn start(&self, doc: &ForeignDoc, site_id: &str) -> Peer {
         let stop = self.tasks.stopping.child_token();
-        let peer =
-            Peer { remote: Arc::default(), doc: watch::Sender::new(doc.clone()), _tasks: stop.clone().drop_guard() };
+        self.readers.lock().retain(|_, readers| readers.sender_count() > 1);
+        let readers = self.readers.lock().entry(catalog_name(doc)).or_default().clone();
+        let remote = Arc::new(Remote { readers, ..Remote::default() });
+        let peer = Peer { remote, doc: watch::Sender::new(doc.clone()), _tasks: stop.clone().drop_guard() };
         let loader = Loader {
             shared: self.shared.clone(),
             refs: self.refs.clone(),

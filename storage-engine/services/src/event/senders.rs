@@ -137,6 +137,7 @@ impl EventSenders {
                 continue;
             };
             if let Some(sender) = running.remove(&(bucket.id, receiver.to_owned())) {
+                drop(sender.rules);
                 sender.stop.cancel();
             }
             self.objects.deregister(name, &consumer).await?;
