@@ -60,7 +60,7 @@ pub struct Options {
     #[arg(long)]
     rate_only: bool,
     /// Fail as soon as the drives of both sites take more space than this. Disk use rises with the rate.
-    #[arg(long, value_name = "N", default_value_t = 8)]
+    #[arg(long, value_name = "N", default_value_t = 16)]
     disk_gib_max: u32,
 }
 

@@ -337,8 +337,11 @@ pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
     let (rest, mut state) = (&mut head.strip_prefix(&[WHOLE])?, VersionState::empty(id));
     for _ in 0..count(rest)? {
         let (acked, bytes) = attempt(rest)?;
-        let record = EncodedRecord::from_bytes(bytes).ok()?;
-        state.records.extend((record.id() == id).then_some((record, acked)));
+        // Both encodings contain any other ID as it is, and searching for it takes far less time than decoding.
+        if id.is_null() || bytes.array_windows().any(|window| window == id.as_bytes()) {
+            let record = EncodedRecord::from_bytes(bytes).ok()?;
+            state.records.extend((record.id() == id).then_some((record, acked)));
+        }
     }
     for _ in 0..count(rest)? {
         let (of, ballot) = pair(rest)?;
@@ -445,6 +448,19 @@ mod tests {
     fn held_at(ballot: Ballot) -> IndexedKey {
         let view = KeyView { aborts: vec![(VersionId::NULL, ballot)], ..KeyView::default() };
         IndexedKey { view, ..IndexedKey::default() }
+    }
+
+    #[test]
+    fn a_version_is_read_without_those_that_merely_contain_its_id() {
+        let (ballot, mut held) = (Ballot::from_millis(5), IndexedKey::default());
+        for id in [0, b'k', 7].map(|byte| VersionId::from_bytes([byte; 16])) {
+            let record = Record::new(BucketId::SYSTEM, Version::blank(&"k".repeat(16), id), ballot);
+            held.encoded.push(RecordBytes { id, ballot, bytes: record.to_bytes().into() });
+            held.view.records.push(record.into());
+        }
+        for record in &held.view.records {
+            assert_eq!(read_version(&write_head(&held), record.id()).unwrap().records, [(record.clone(), false)]);
+        }
     }
 
     #[test]

@@ -67,7 +67,9 @@ pub struct KeyReader {
 
 impl KeyReader {
     /// Starts a quorum read from the replies of a read quorum of drives.
-    pub fn new(scope: ReadScope, views: Vec<KeyView>) -> Self {
+    pub fn new(scope: ReadScope, mut views: Vec<KeyView>) -> Self {
+        // No step counts replies, and they are usually equal.
+        views.dedup();
         KeyReader { scope, views, written_forward: BTreeMap::new(), fates: BTreeMap::new() }
     }
     /// Adds newer replies from the drives to the read.

@@ -27,6 +27,11 @@ const BLOBS_AT_ONCE: usize = 250;
 const AGAIN_EVERY: Duration = Duration::from_secs(600);
 /// How much longer that takes for each blob that Object Lock keeps. A drive can have millions of them.
 const AGAIN_PER_LOCKED: Duration = Duration::from_millis(10);
+/// A drive that logs more records than this in one grace period is busy.
+const BUSY_RECORDS: u64 = 10_000;
+/// The dead share at which a busy drive compacts a segment at once. The others wait up to [`AGAIN_EVERY`], because live
+/// records that are copied among new writes must soon be copied again.
+const BUSY_LEAST_DEAD: f64 = 0.8;
 
 pub(crate) struct ShardCollector {
     buckets: Arc<Buckets>,
@@ -46,6 +51,8 @@ struct DrivePlace {
     kept: KeptBytes,
     /// When that is looked at again.
     again_at: Instant,
+    /// When a pass last ended that left no segment for later.
+    compacted_at: Instant,
     /// The directory with shard files that is searched next.
     folder: u8,
     /// By directory, the files found there that no record names.
@@ -79,21 +86,27 @@ impl ShardCollector {
     pub(super) async fn collect_from(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), Error> {
         let Some(local) = drive.maintenance() else { return Ok(()) };
         let _freeing = self.set.backpressure.freeing();
+        let mut may_wait = true;
         // Freeing comes first, because what is freed need not be copied.
         loop {
             self.free_dropped(drive, local).await?;
-            if !self.compact_segment(drive, local).await? {
+            let space = Space::from(drive.space());
+            may_wait &= !space.is_short() && self.place(drive).may_wait();
+            if !self.compact_segment(drive, if may_wait { BUSY_LEAST_DEAD } else { space.least_dead() }).await? {
+                let mut place = self.place(drive);
+                place.compacted_at = if may_wait { place.compacted_at } else { Instant::now() };
                 return Ok(());
             }
         }
     }
 
     /// Compacts one log segment, if one qualifies. That can take minutes, so deleted data is freed meanwhile.
-    async fn compact_segment(&self, drive: &Arc<dyn StoreDrive>, local: &dyn DriveMaintenance) -> Result<bool, Error> {
+    async fn compact_segment(&self, drive: &Arc<dyn StoreDrive>, least_dead: f64) -> Result<bool, Error> {
+        let Some(local) = drive.maintenance() else { return Ok(false) };
         let ended = CancellationToken::new();
         let compact = async {
             let _ends = ended.drop_guard_ref();
-            local.compact(Space::from(drive.space()).least_dead()).await.map_err(unavailable)
+            local.compact(least_dead).await.map_err(unavailable)
         };
         let free = async {
             while timeout(LOOK_EVERY, ended.cancelled()).await.is_err() {
@@ -208,8 +221,13 @@ async fn measure(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>
 impl DrivePlace {
     fn new(incarnation: Option<Uuid>) -> Self {
         let (heads, strays) = (VecDeque::new(), BTreeMap::new());
-        let again_at = Instant::now() + AGAIN_EVERY;
-        DrivePlace { incarnation, heads, next: 0, kept: KeptBytes::default(), again_at, folder: 0, strays }
+        let (again_at, compacted_at, kept) = (Instant::now() + AGAIN_EVERY, Instant::now(), KeptBytes::default());
+        DrivePlace { incarnation, heads, next: 0, kept, again_at, compacted_at, folder: 0, strays }
+    }
+
+    fn may_wait(&self) -> bool {
+        let is_busy = self.heads.front().zip(self.heads.back()).is_some_and(|(old, new)| new.1 > old.1 + BUSY_RECORDS);
+        is_busy && self.compacted_at.elapsed() < AGAIN_EVERY
     }
 
     /// Between which places of the log blobs were dropped that can be freed now.
@@ -227,5 +245,22 @@ impl DrivePlace {
         }
         let through = self.heads.front().filter(|head| is_over(head)).map(|(_, lsn)| *lsn);
         through.map_or((1, 0), |through| (self.next, through))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn compaction_waits_only_on_a_busy_drive_and_only_for_a_while() {
+        let mut place = DrivePlace::new(None);
+        assert!(!place.may_wait());
+        place.heads.extend([BUSY_RECORDS, 2 * BUSY_RECORDS].map(|head| (Instant::now(), head)));
+        assert!(!place.may_wait());
+        place.heads.push_back((Instant::now(), 3 * BUSY_RECORDS));
+        assert!(place.may_wait());
+        sleep(AGAIN_EVERY).await;
+        assert!(!place.may_wait());
     }
 }
