@@ -2,17 +2,15 @@
 //! the drill (`replicator/drill.rs`), on a temporary canary bucket or on the named rules.
 mod endpoint;
 
-use super::RequestArgs;
 use super::client::{api, call};
 use super::output::{self, Format};
 use super::resource::OnePeer;
-use super::socket;
+use super::{RequestArgs, socket};
 use anyhow::anyhow;
 use clap::{Subcommand, ValueEnum};
 use isthmus_drill::machine::Step;
 use isthmus_drill::report::{Report, Verdict};
-use isthmus_drill::trend;
-use isthmus_drill::{BESIDE_MILLIS, Direction, Load, Type, canary, confirmed};
+use isthmus_drill::{BESIDE_MILLIS, Direction, Load, Type, canary, confirmed, trend};
 use isthmus_rule::accept::parse_duration;
 use isthmus_rule::resource::shared::Duration as DurationText;
 use isthmus_support::exit;

@@ -1,13 +1,12 @@
 //! `isthmus storage status`: shows how many drives may fail, the health of each drive and the progress of rebuilds.
 //!
 //! The store heals its drives automatically; this command only reports. Use `--watch` to follow a rebuild.
-use super::RequestArgs;
 use super::client::{api, call, fresh_status};
 use super::output::{self, Format};
 use super::socket::Error;
-use super::status;
 use super::unchecked::UncheckedSections;
 use super::watch::Watch;
+use super::{RequestArgs, status};
 use isthmus_report::health::node_findings;
 use isthmus_report::redundancy::Safety;
 use isthmus_report::{Code, DriveReport, StoreReport, locations};

@@ -1,9 +1,8 @@
 //! `isthmus bucket free` and `isthmus object erase`, and the line of `bucket show` about recoverable data.
-use crate::RequestArgs;
 use crate::client::{api, call};
-use crate::output;
 use crate::site::lines::quoted;
 use crate::socket::Error;
+use crate::{RequestArgs, output};
 use isthmus_report::recoverable::RemovalStep;
 use isthmus_rule::site_replication::recovery::parse_days;
 use isthmus_support::exit;

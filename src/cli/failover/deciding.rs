@@ -1,7 +1,6 @@
 //! `isthmus failover hand-over|take-over`: moves the role of the deciding site, and waits until the new site decides.
 use crate::client::{api, call};
-use crate::socket;
-use crate::{RequestArgs, output};
+use crate::{RequestArgs, output, socket};
 use isthmus_report::SiteReport;
 use isthmus_report::guarantee::{GuaranteeReport, MovedRole, RoleMove};
 use isthmus_support::exit;

@@ -6,10 +6,9 @@ use crate::outbound::drill_registry::DrilledLink;
 use crate::outbound::send::link_watch::LinkWatch;
 use anyhow::Context;
 use isthmus_peer::frame::drill::DrillState;
-use isthmus_report::LinkReport;
-use isthmus_report::LinkState;
 use isthmus_report::lateness::Judged;
 use isthmus_report::verification::Outcome;
+use isthmus_report::{LinkReport, LinkState};
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -2,9 +2,8 @@
 //! failed write is logged and does not stop the drill.
 use isthmus_drill::is_id;
 use isthmus_drill::report::Report;
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 use storage_core::durable;
 
 /// Most reports stored: nearly a year of weekly drills.

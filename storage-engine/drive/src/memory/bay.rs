@@ -1,7 +1,6 @@
 //! [`MemoryBay`]: a simulated drive bay. Tests can pull its disk, replace it, put an old disk back, or make it
 //! hang.
 use super::{MemoryDisk, Response, SimulatedTable};
-use crate::entropy;
 use crate::folder::SetLayout;
 use crate::interface::{LocalSource, SlotSource, StoreDrive};
 use crate::local::{LocalDrive, SharedByDrives};
@@ -9,7 +8,7 @@ use crate::open::members;
 use crate::slot::{DriveSlot, JoinPlan};
 use crate::superblock::{Superblock, Unreadable};
 use crate::sync::Mutex;
-use crate::{Members, OpenError};
+use crate::{Members, OpenError, entropy};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

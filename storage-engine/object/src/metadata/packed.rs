@@ -276,9 +276,6 @@ impl Packs {
     }
 
     /// Deletes the tombstone archives (packs) of a bucket that no longer exists.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn delete_packs(&self, bucket: BucketId) -> Result<(), Error> {
         let mut after = None;
         loop {

@@ -1,23 +1,18 @@
 //! The entry point for each S3 request. It runs the checks that precede `s3s`, throttles failed logins, corrects responses where `s3s`
 //! differs from S3, and records metrics and the audit log.
 use super::budget::{Account, NoMemory};
-use super::drill_client;
 use super::host::Domains;
 use super::listener::LocalConnector;
 use super::pace::{PACE_LIMIT, PacedBody};
-use super::preflight;
 use super::proxy::TrustedProxies;
 use super::rates::RateLimiter;
-use super::standby;
+use super::{drill_client, preflight, standby};
 use crate::admin::{self, AdminGate, RESERVED_PREFIX};
 use crate::bucket::provision::Provisioner;
 use crate::bucket::{listen, request_metrics};
-use crate::error;
-use crate::forward;
 use crate::handler::KEY_BYTES_MAX;
-use crate::minio::compatibility;
 use crate::minio::endpoints::{MINIO_PREFIX, MinioEndpoints};
-use crate::minio::unsupported;
+use crate::minio::{compatibility, unsupported};
 use crate::object::html_form::{FormHandler, is_form};
 use crate::object::list::ListRows;
 use crate::request::detour::NamedBucket;
@@ -30,6 +25,7 @@ use crate::security::auth::{self, RequestLabels};
 use crate::security::failures::{Failures, PENALTY};
 use crate::security::sts;
 use crate::serving::{self, Probe};
+use crate::{error, forward};
 use futures::FutureExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::HeaderValue;

@@ -24,9 +24,6 @@ pub(crate) struct UploadCleaner<'a> {
 
 impl UploadCleaner<'_> {
     /// Deletes the leftovers of all finished multipart uploads, and of uploads whose bucket is not in `buckets`.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn clean_uploads(&self, buckets: &BTreeSet<BucketId>) -> Result<(), Error> {
         let mut after: Option<String> = None;
         loop {

@@ -176,9 +176,6 @@ impl LifecyclePass {
     }
 
     /// Reads the saved state of a bucket's last lifecycle scan.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(super) async fn read(system: &SystemObjects, bucket: BucketId) -> Result<LifecyclePass, Error> {
         let held = system.document(&document_key(bucket)).await?;
         Ok(held.map_or_else(LifecyclePass::default, |held| LifecyclePass::from_document(bucket, &held)))
@@ -205,9 +202,6 @@ fn document_key(bucket: BucketId) -> String {
 }
 
 /// Deletes the saved scan state of buckets that no longer exist.
-///
-/// # Errors
-/// [`Error::Unavailable`].
 pub(crate) async fn clean_passes(system: &SystemObjects, buckets: &BTreeSet<BucketId>) -> Result<(), Error> {
     let kept: BTreeSet<String> = buckets.iter().map(|bucket| document_key(*bucket)).collect();
     for document in system.documents(DOCUMENTS).await?.iter().filter(|document| !kept.contains(&document.key)) {

@@ -191,9 +191,6 @@ impl Buckets {
     }
 
     /// Returns the last written value of a bucket configuration, or `None` if it was never set.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn bucket_document_of(
         &self,
         bucket: &Bucket,

@@ -222,9 +222,6 @@ impl Feed {
     }
 
     /// Deletes the change feed consumers of buckets that no longer exist.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn clean_consumers(&self) -> Result<(), Error> {
         // A consumer is registered after its bucket was made. So whoever is found before the buckets are has one, or
         // had one.
@@ -243,18 +240,12 @@ impl Feed {
     }
 
     /// Returns the change feed consumers of a bucket, sorted by name.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn consumers(&self, bucket: BucketId) -> Result<Vec<Consumer>, Error> {
         let documents = self.system.documents(&prefix(bucket)).await?;
         Ok(documents.iter().map(|d| from_document(bucket, d)).collect())
     }
 
     /// Whether any change feed consumer requires the bucket's versioning to stay enabled.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn needs_versioning(&self, bucket: BucketId) -> Result<bool, Error> {
         Ok(self.consumers(bucket).await?.iter().any(|c| c.keeps_versioning))
     }

@@ -55,9 +55,6 @@ impl OpenUploads {
     }
 
     /// Returns the total size of the parts in the bucket's incomplete multipart uploads.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(super) async fn bytes(&self, system: &SystemObjects, bucket: BucketId) -> Result<u64, Error> {
         let mut cached = self.sizes.lock().await;
         let changed = std::mem::take(&mut *self.changed.lock());

@@ -133,9 +133,6 @@ impl ColdCopy {
 
 impl Tiers {
     /// Returns the location of this data in a storage tier, if it has been moved there.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn cold_copy(&self, id: Option<ColdId>) -> Result<Option<ColdCopy>, Error> {
         let Some(id) = id else { return Ok(None) };
         // Boxed, so that the futures of reads in buckets without tiers stay small.
@@ -150,9 +147,6 @@ impl Tiers {
     }
 
     /// Whether a storage tier has this record's data, so that the drives no longer need its shards.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub(crate) async fn is_cold(&self, record: &Record) -> Result<bool, Error> {
         Ok(record.bucket != BucketId::SYSTEM && self.cold_copy(ColdId::of(record)).await?.is_some())
     }

@@ -7,9 +7,6 @@ use std::collections::BTreeMap;
 use storage_model::record::BucketId;
 
 /// Returns the bytes in the parts of each open upload of a bucket, by upload ID.
-///
-/// # Errors
-/// [`Error::Unavailable`].
 pub(crate) async fn open_upload_sizes(
     system: &SystemObjects,
     bucket: BucketId,
@@ -32,9 +29,6 @@ pub(crate) async fn open_upload_sizes(
 }
 
 /// Returns the bytes in the parts of one upload, or 0 if it has ended.
-///
-/// # Errors
-/// [`Error::Unavailable`].
 pub(crate) async fn open_upload_size(
     system: &SystemObjects,
     bucket: BucketId,

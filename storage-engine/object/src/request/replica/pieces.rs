@@ -126,9 +126,6 @@ fn is_applied(document: &SystemDocument) -> bool {
 }
 
 /// Deletes the transfer chunks of versions that were committed, and of buckets that are not in `buckets`.
-///
-/// # Errors
-/// [`Error::Unavailable`].
 pub(crate) async fn clean_pieces(system: &SystemObjects, buckets: &BTreeSet<BucketId>) -> Result<(), Error> {
     let before = system.sets.clock.now_millis().saturating_sub(APPLY_MILLIS_MAX);
     let is_over = |pieces: &[SystemDocument]| {
@@ -151,9 +148,6 @@ pub(crate) async fn erase_pieces(system: &SystemObjects, bucket: BucketId, key: 
 }
 
 /// Deletes the transfer chunks of a version that was committed.
-///
-/// # Errors
-/// [`Error::Unavailable`].
 pub(crate) async fn clean_applied(system: &SystemObjects, bucket: BucketId, version: VersionId) -> Result<(), Error> {
     for piece in system.documents(&version_prefix(bucket, version)).await? {
         system.delete_document(&piece).await?;
