@@ -49,12 +49,15 @@ struct Spy {
     answer: Mutex<Option<Ack>>,
     /// Whether senders may check their destination buckets.
     shows_buckets: AtomicBool,
+    /// Versions wait while this is locked.
+    gate: tokio::sync::Mutex<()>,
 }
 
 #[async_trait]
 impl Receiver for Spy {
     async fn receive(&self, incoming: Incoming) -> Ack {
         self.heard.lock().unwrap().push((incoming.link.clone(), incoming.epoch));
+        drop(self.gate.lock().await);
         if let Some(answer) = self.answer.lock().unwrap().clone() {
             return answer;
         }
@@ -133,6 +136,7 @@ impl World {
         let receiving = folder.replicator("ams", shared, at_ams.subscribe()).await;
         let spy = Arc::new(Spy {
             shows_buckets: false.into(),
+            gate: Default::default(),
             inner: receiving.receiver(),
             heard: Mutex::default(),
             answer: Mutex::default(),
@@ -302,6 +306,25 @@ async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_the
     let is_blocked = || other().is_some_and(|link| link.runs_at_owner == Some(false) && !link.is_running());
     until(&mut world, "it is blocked while its peer is up", || is_blocked() && one.replicator.report().peers[0].is_up)
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_rule_that_is_recreated_during_a_transfer_keeps_its_metrics() {
+    let mut world = World::new(in_memory()).await;
+    let (one, spy) = (world.start("one", Terms::default()), world.spy.clone());
+    let closed = spy.gate.lock().await;
+    world.write(1).await;
+    wait::until("both links are sending", async || spy.heard.lock().unwrap().len() >= 2).await;
+    world.rules.send_modify(|now| now.rules.rules.values_mut().for_each(|rule| rule.uid.push('2')));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    drop(closed);
+    world.all_arrive().await;
+    world.write(1).await;
+    world.all_arrive().await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let is_owned = |line: &&str| line.starts_with("isthmus_link_owned{") && line.ends_with(" 1");
+    assert_eq!(one.replicator.metrics_text().lines().filter(is_owned).count(), 2);
 }
 
 /// What the replicators of a site hold of jobs once all of them are over.

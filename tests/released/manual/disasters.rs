@@ -113,13 +113,25 @@ async fn the_standby_replaces_a_site_that_is_down() {
 #[ignore = "release: waits for a resync"]
 async fn a_site_on_empty_drives_gets_its_data_back() {
     let mut reader = Reader::with_two_sites().await;
+    reader.open("docs/guides/failover.md", "Prepare");
+    reader.finish().await;
+    let before = reader.shell("date -u +%FT%T.%3NZ", 0).await;
     reader.kill("fra");
     reader.shell("find fra/drives -mindepth 2 -delete", 0).await;
+    reader.open(PAGE, "A site is down");
+    reader.finish_after(2).await;
+    reader.upload("ams", "photos/owl.jpg").await;
+    reader.run(&format!("isthmus object remove {CAT} --site ams")).await;
 
     reader.open(PAGE, "A site has lost its drives");
     reader.finish().await;
+    reader.run("isthmus failover switch fra --site ams").await;
+    let restore = format!("isthmus bucket restore photos --prefix cat --to {}", before.trim());
+    reader.run(&format!("{restore} --from ams --yes --site fra")).await;
     reader.kill("ams");
-    assert_eq!(reader.download("fra", CAT).await, HELLO);
+    for object in [CAT, "photos/owl.jpg"] {
+        assert_eq!(reader.download("fra", object).await, HELLO);
+    }
 }
 
 async fn destroy_fra(reader: &mut Reader) {

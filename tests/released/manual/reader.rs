@@ -68,8 +68,7 @@ impl Reader {
     pub async fn with_two_sites() -> Reader {
         let mut reader = Reader::new();
         reader.open("README.md", "Try it");
-        reader.blocks.truncate(2);
-        reader.finish().await;
+        reader.finish_after(2).await;
         reader.until_recoverable(&["fra", "ams"]).await;
         reader.upload("fra", "photos/cat.jpg").await;
         reader.until("isthmus object list photos --site ams", "cat.jpg").await;
@@ -146,6 +145,12 @@ impl Reader {
     /// Runs the remaining blocks.
     pub async fn finish(&mut self) {
         self.run_blocks(self.blocks.len()).await;
+    }
+
+    /// Runs so many blocks, and skips the others.
+    pub async fn finish_after(&mut self, count: usize) {
+        self.blocks.truncate(count);
+        self.finish().await;
     }
 
     /// Runs a command that the page assumes, as if it were on the page.
