@@ -247,9 +247,6 @@ impl Outgoing {
 }
 
 /// Reads the first frame of a connection and not a byte more, because a pool's records may follow. Also returns the frame's size.
-///
-/// # Errors
-/// [`Ended`]: no valid frame came.
 pub(super) async fn read_first_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<(Frame, u64), Ended> {
     let mut buffer = BytesMut::new();
     loop {
@@ -264,9 +261,6 @@ pub(super) async fn read_first_frame(stream: &mut (impl AsyncRead + Unpin)) -> R
 }
 
 /// Writes the first frame of a connection.
-///
-/// # Errors
-/// [`Ended`]: the connection broke.
 pub(super) async fn write_first_frame(stream: &mut (impl AsyncWrite + Unpin), message: Message) -> Result<(), Ended> {
     stream.write_all(&Frame::connection(message).encode()?).await?;
     Ok(stream.flush().await?)

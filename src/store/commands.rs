@@ -7,15 +7,9 @@ use storage_s3::admin::relay::{Command, Relay, Reply};
 #[async_trait]
 pub trait CommandQueue: Send + Sync {
     /// Long-polls for a command, as the process named `replicator`.
-    ///
-    /// # Errors
-    /// The store cannot be reached.
     async fn next_command(&self, replicator: &str) -> Result<Option<Command>, Error>;
 
     /// Delivers the result of a command.
-    ///
-    /// # Errors
-    /// The store cannot be reached.
     async fn send_reply(&self, id: &str, reply: Reply) -> Result<(), Error>;
 }
 

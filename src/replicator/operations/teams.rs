@@ -25,6 +25,7 @@ use isthmus_report::LinkReport;
 use isthmus_report::teams::{ClaimState, TeamsReport};
 use isthmus_rule::accepted;
 use isthmus_rule::claims::{ClaimId, Claims};
+use isthmus_rule::watch_directory::teams::TeamFiles;
 use isthmus_store as store;
 use isthmus_store::recovery::Recovery;
 use plan::{Answers, Input, Verdict};
@@ -117,19 +118,20 @@ impl Teams {
 
     /// Runs until the future is dropped. Without `files`, the Kubernetes controller delivers the claims.
     pub async fn run(self: Arc<Self>, keys: Arc<TeamKeys>, files: Option<Directories>) {
-        let read = async {
-            if let Some(files) = &files {
-                files.watch(&self.claims).await;
-            }
-        };
-        tokio::join!(read, self.follow(&keys, files.as_ref()));
+        let Some(files) = &files else { return self.follow(&keys, None, None).await };
+        let read = Arc::new(TeamFiles::new(&files.rules).into());
+        tokio::join!(files.watch(&read, &self.claims), self.follow(&keys, Some(files), Some(&read)));
     }
 
-    async fn follow(&self, keys: &TeamKeys, files: Option<&Directories>) {
+    async fn follow(&self, keys: &TeamKeys, files: Option<&Directories>, read: Option<&files::SharedFiles>) {
         let (mut rules, mut claims) = (self.status.rules.clone(), self.claims.subscribe());
         let mut last: Last = None;
         let mut worker = None;
         loop {
+            // Another replicator may already have applied a change of the files, which older claims would undo.
+            if let Some(read) = read.filter(|_| self.shared.journal.catalogs().is_shared()) {
+                files::until_published(read).await;
+            }
             let begun = self.passes.begin();
             let input = self.input();
             // A site without teams asks its store once, in case it has had some, and then stays idle.

@@ -21,6 +21,7 @@ use super::send::link_watch::LinkWatch;
 use crate::sharing::members::clearance::Clearance;
 use crate::state::tasks::Tasks;
 use isthmus_report::cause::{Causes, Failure, JournalCause, PeerCause};
+use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
 use isthmus_rule::accepted::OptionsByRule;
 use isthmus_rule::plan::{self, Change, LinkName, LinkView};
@@ -30,7 +31,7 @@ use isthmus_store::external::ExternalStore;
 use isthmus_store::source::{self, Source};
 use isthmus_support::shutdown;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -154,8 +155,8 @@ struct State {
     ending: BTreeMap<LinkName, JoinHandle<()>>,
     /// By Peer name.
     bucket_checks: BTreeMap<String, Arc<PeerSchedule>>,
-    /// By rule name and Peer name. A link holds its lock, because a recreated rule has a new UID but the same metrics.
-    names: BTreeMap<(String, String), NameLock>,
+    /// A link holds the lock of its labels, because a recreated rule has a new UID but the same metrics.
+    names: HashMap<LinkLabels, NameLock>,
 }
 
 impl Links {
@@ -429,7 +430,7 @@ impl Links {
         let (tell_route, route) = watch::channel(None);
         let mut state = self.state.lock();
         let former = state.ending.remove(&name);
-        let lock = state.names.entry((view.rule.name.clone(), name.peer.clone())).or_default().clone();
+        let lock = state.names.entry(owner::labels(&view)).or_default().clone();
         storage_core::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparer.comparison(&view, watch.clone(), true)));

@@ -49,6 +49,13 @@ impl Detector {
         Some(before.into_iter().filter(is_same).map(|(path, _)| path).collect())
     }
 
+    /// Whether the files are as they were last loaded. If not, the next poll scans even a large directory.
+    pub fn is_current(&mut self, dir: &Path) -> bool {
+        let is_current = self.scan(dir) == self.loaded;
+        self.directory.take_if(|_| !is_current);
+        is_current
+    }
+
     /// Whether the directory is large, and neither it nor the next sample of its files has changed.
     fn is_quiet(&mut self, dir: &Path) -> bool {
         let Some(files) = self.loaded.as_ref().filter(|files| files.len() > SAMPLE_FILES) else { return false };

@@ -52,11 +52,8 @@ impl TeamFiles {
         TeamFiles { rules_dir: rules_dir.into(), namespaces: BTreeMap::new() }
     }
 
-    /// Reads the files that have changed, and returns whether the claims may differ.
-    ///
-    /// # Errors
-    /// The namespaces cannot be listed.
-    pub fn poll(&mut self) -> io::Result<bool> {
+    /// Adds the new namespaces, and returns the directory that has them all.
+    fn find_namespaces(&mut self) -> io::Result<PathBuf> {
         let root = self.rules_dir.join(DIRECTORY);
         match std::fs::read_dir(&root) {
             Ok(entries) => {
@@ -72,7 +69,22 @@ impl TeamFiles {
             Err(_) if is_absent(&root) && std::fs::read_dir(&self.rules_dir)?.next().is_some() => {}
             Err(error) => return Err(error),
         }
-        let mut has_changed = false;
+        Ok(root)
+    }
+
+    /// Whether a file has changed since it was read.
+    #[doc(hidden)]
+    pub fn is_stale(&mut self) -> bool {
+        let Ok(root) = self.find_namespaces() else { return false };
+        !self.namespaces.iter_mut().all(|(name, namespace)| namespace.detector.is_current(&root.join(name)))
+    }
+
+    /// Reads the files that have changed, and returns whether the claims may differ.
+    ///
+    /// # Errors
+    /// The namespaces cannot be listed.
+    pub fn poll(&mut self) -> io::Result<bool> {
+        let (root, mut has_changed) = (self.find_namespaces()?, false);
         self.namespaces.retain(|name, namespace| {
             let directory = root.join(name);
             let was_read = namespace.poll(&directory, name);
@@ -161,4 +173,28 @@ fn insert<S>(all: &mut BTreeMap<ClaimId, Claim<S>>, id: &ClaimId, mut claim: Cla
         claim.spec = Err(Invalid(format!("duplicate name: {} defines it again; remove one of the two", shown(path))));
     }
     all.insert(id.clone(), claim);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn the_claims_are_stale_from_a_change_until_it_is_read() {
+        let rules = tempfile::tempdir().unwrap();
+        let (mut files, team) = (TeamFiles::new(rules.path()), rules.path().join("teams/ml"));
+        let mut check = |change: io::Result<()>, polls| {
+            change.unwrap();
+            for _ in 0..polls {
+                assert!(files.is_stale());
+                files.poll().unwrap();
+            }
+            assert!(!files.is_stale());
+        };
+        check(fs::create_dir_all(&team), 1);
+        check(fs::write(team.join("a.yaml"), "# one"), 2);
+        check(fs::write(team.join("a.yaml"), "# another"), 2);
+        check(fs::remove_dir_all(&team), 2);
+    }
 }

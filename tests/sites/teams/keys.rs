@@ -44,7 +44,7 @@ async fn until_may(what: &str, secret: &Secret, sites: &[&Site], bucket: &str, e
         let client = secret.client(site);
         wait::eventually(async || {
             let found = statuses(&client, bucket).await;
-            ensure!(found == expected, "{what}: {found:?} in {bucket} at {}\n{:#}", site.name, site.teams().await?);
+            ensure!(found == expected, "{what}: {found:?} in {bucket} at {}\n{:#?}", site.name, site.teams().await);
             Ok(())
         })
         .await;
@@ -336,6 +336,8 @@ async fn two_replicators_issue_one_key_and_the_survivor_revokes_it() {
     let team = fra.team("team-ml");
     team.access("app", ALL_OF_DATA, json!({"rotation": {"serial": 1, "overlap": "0s"}}));
     let rotated = successor(team, &first).await;
+    // This starts a pass at the first replicator, which may not have read the file yet.
+    fra.teams().await.unwrap();
     until_may("the replaced key", &first, &both, DATA, NOTHING).await;
     until_may("the new key", &rotated, &both, DATA, READ_WRITE).await;
 

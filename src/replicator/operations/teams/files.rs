@@ -16,6 +16,16 @@ use tokio::task::spawn_blocking;
 /// Begins a generated file, followed by the name of its BucketAccess. No other file is ever replaced or removed.
 const HEADER: &str = "# Written by isthmus for the BucketAccess ";
 
+pub(super) type SharedFiles = Arc<parking_lot::Mutex<TeamFiles>>;
+
+/// Waits until the published claims are those of the files, but not for long, because a team may keep changing them.
+pub(super) async fn until_published(files: &SharedFiles) {
+    for files in std::iter::repeat_n(files.clone(), 8) {
+        let Ok(true) = spawn_blocking(move || files.lock().is_stale()).await else { return };
+        tokio::time::sleep(POLL / 2).await;
+    }
+}
+
 /// A replicator's `rules_dir` and `refs_dir`.
 #[derive(Clone)]
 pub struct Directories {
@@ -25,17 +35,11 @@ pub struct Directories {
 
 impl Directories {
     /// Publishes the claims after each change, until the future is dropped.
-    pub(super) async fn watch(&self, claims: &Sender<Option<Arc<Claims>>>) {
-        let mut files = TeamFiles::new(&self.rules);
+    pub(super) async fn watch(&self, files: &SharedFiles, claims: &Sender<Option<Arc<Claims>>>) {
         loop {
-            let (directories, claims) = (self.clone(), claims.clone());
-            let poll = spawn_blocking(move || {
-                directories.poll(&mut files, &claims);
-                files
-            });
+            let (directories, files, claims) = (self.clone(), files.clone(), claims.clone());
             // This fails only when the runtime ends, or by a panic.
-            let Ok(back) = poll.await else { return };
-            files = back;
+            let Ok(()) = spawn_blocking(move || directories.poll(&mut files.lock(), &claims)).await else { return };
             tokio::time::sleep(POLL).await;
         }
     }

@@ -90,9 +90,6 @@ impl Route {
 
     /// Returns the end of the change feed of the link's bucket. The bucket is checked afterwards, so that the link never adopts
     /// a position in a store that has replaced its own.
-    ///
-    /// # Errors
-    /// Returns the errors of [`Route::changes`].
     pub(crate) async fn head(&self) -> Result<Cursor, store::Error> {
         let head = self.source.head(&self.bucket).await?;
         self.check_bucket().await.map(|()| head)
