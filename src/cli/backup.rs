@@ -56,7 +56,7 @@ pub(super) fn run(Args { destination, target }: Args) -> Result<u8> {
     durable::rename(&partial, &destination)?;
     say!("DONE  {shown} has {} files, with secret keys; keep it safe on another machine.", files.len());
     say!("It lacks the journal and what the drives hold: objects, and the buckets and users that commands created.");
-    say!("To restore it, copy it to {}, and start the site.", dir.display());
+    say!("To restore it, copy it to {}, and start the site; add --new-store if its drives are lost.", dir.display());
     for path in files.keys().filter_map(|name| name.strip_prefix(OUTSIDE).ok()) {
         say!("Also copy {OUTSIDE}/{} to /{}", path.display(), path.display());
     }
@@ -67,6 +67,7 @@ pub(super) fn run(Args { destination, target }: Args) -> Result<u8> {
 fn read_site(dir: &Path, configs: &[PathBuf]) -> Result<Files> {
     let mut required = configs.to_vec();
     let mut optional = vec![dir.join(".gitignore"), record_in(dir)];
+    let mut files = Files::new();
     for file in configs {
         let config = read_yaml(file)?;
         ensure!(config["kubernetes"].is_null(), "on Kubernetes, back up the namespace's resources and Secrets instead");
@@ -79,11 +80,15 @@ fn read_site(dir: &Path, configs: &[PathBuf]) -> Result<Files> {
         let refs = dir.join(config["refs_dir"].as_str().unwrap_or("refs"));
         optional.extend(["secrets", "configmaps", "teams"].map(|name| refs.join(name)));
         optional.push(dir.join(config["rules_dir"].as_str().unwrap_or("rules")));
-        optional.push(file.with_added_extension("started"));
+        let marker = file.with_added_extension("started");
+        // A whole site remembers its store in the journal, without which the copy would take unmounted disks for new ones.
+        if config["store"].is_object() && config["origin"].is_null() {
+            files.insert(marker.strip_prefix(dir)?.into(), b"This site had a store.\n".into());
+        }
+        optional.push(marker);
     }
     // A path that cannot be examined is not absent.
     required.extend(optional.into_iter().filter(|path| path.try_exists().unwrap_or(true)));
-    let mut files = Files::new();
     while let Some(path) = required.pop() {
         let unreadable = || format!("cannot read {}", path.display());
         if path.is_dir() {

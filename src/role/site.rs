@@ -63,7 +63,8 @@ async fn serve(
     // The journal reveals the loss at once, so a member on replaced disks never passes for complete.
     let may_resync = replication.receives_from_members()
         && settings.store.all_drives().iter().all(|drive| mounts::is_whole_disk(drive));
-    settings.store.had_store = !new_store && !may_resync && replication.knows_store().await?;
+    let is_backup = file.with_added_extension("started").exists();
+    settings.store.had_store = !new_store && !may_resync && (is_backup || replication.knows_store().await?);
     storage_drive::index::home::place_in(settings.index_dir.clone());
     let open = Box::pin(StoreNode::open(&settings.store, clock.clone(), origin));
     let node = super::opening::with_probes(admin_listen, open).await;

@@ -86,7 +86,8 @@ async fn a_destroyed_site_comes_back_from_a_backup_that_was_taken_while_it_ran()
     fra.kill().await;
     fs::remove_dir_all(root.join("fra/site")).unwrap();
     fs::rename(root.join("saved"), root.join("fra/site")).unwrap();
-    let restored = start(root, "fra", "").await;
+    assert_contains(&said(root, "serve fra/site", 64), &["mount its disks", "--new-store"]);
+    let restored = start(root, "fra", "--new-store").await;
     assert_eq!((&restored.endpoint, &restored.secret_key), (&fra.endpoint, &fra.secret_key));
     until_prints(root, "object list photos -s fra", "cat").await;
     said(root, "object download photos/cat again -s fra", 0);
