@@ -171,10 +171,12 @@ impl KeyCommand {
                 let keys = revoke.query(&[("access_key", name.as_str())]).send().await?;
                 crate::output::data_or(request.output, &keys, || say!("DONE  disabled {} here", keys.join(", ")));
                 let site = crate::target::option_for(&request.socket);
-                eprintln!("NOTE  no peer was asked. Repeat this once each that shares accounts has the change");
+                eprintln!("NOTE  no peer was asked. Repeat this once each that shares accounts passes `peer verify`");
                 let group = call(&request.socket, api::GET_SITE_REPLICATION).send().await.unwrap_or_default();
-                for member in group.members.iter().filter(|it| it.here.accounts && !it.agreed().is_external) {
-                    eprintln!("To check that, run: isthmus peer verify {}{site}", member.peer);
+                let mut peers = call(&request.socket, api::GET_PEER_ACCESS).send().await.unwrap_or_default();
+                peers.retain(|it| group.members.iter().all(|of| of.peer != it.peer || !of.agreed().is_external));
+                for access in peers.iter().filter(|it| it.reads_users || it.provides_users) {
+                    eprintln!("To check that, run: isthmus peer verify {}{site}", access.peer);
                 }
                 return Ok(exit::OK);
             }
