@@ -100,7 +100,7 @@ pub mod watch_directory {
     pub use isthmus_rule::watch_directory::{AcceptedSpec, LoadedFolder, Snapshot, list, read, read_text, watch};
 }
 pub mod watch_folder {
-    pub use isthmus_rule::watch_folder::{AcceptedSpec, LoadedFolder, Snapshot, list, read, read_text, watch};
+    pub use isthmus_rule::watch_directory::{AcceptedSpec, LoadedFolder, Snapshot, list, read, read_text, watch};
 }
 pub mod watch_kube {
     pub use isthmus_rule::watch_kube::{Judge, Object, ObjectId, Objects, Outputs, Packed, watch};

@@ -226,6 +226,7 @@ impl Checked {
         }
         claims.admit(&drafts, source, self);
         let index = Index::of(&rules);
+        let groups = Vec::from_iter(drafts.iter().map(|it| &it.value).filter(|it| matches!(it, Doc::SiteGroup(_))));
         for (at, draft) in indices.into_iter().zip(&drafts) {
             if let Doc::Rule(rule, options) = &draft.value
                 && let Some(Objection { field, reason, message }) = options.objection(rule, &rules)
@@ -236,7 +237,7 @@ impl Checked {
             if is_served_class && let Some(message) = check_namespace(draft.namespace.as_deref(), &namespace) {
                 self.report(at, "metadata.namespace".into(), "InvalidSpec", message);
             }
-            self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules, &index));
+            self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules, &index, &groups));
         }
         for (at, named, request) in requests {
             if let Some(message) = check_namespace(named.as_deref(), &namespace) {

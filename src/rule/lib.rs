@@ -34,11 +34,6 @@ pub mod resource;
 pub mod site_replication;
 pub mod validate;
 pub mod watch_directory;
-/// The former name of [`watch_directory`].
-#[deprecated(note = "use `watch_directory`")]
-pub mod watch_folder {
-    pub use super::watch_directory::*;
-}
 pub mod watch_kube;
 
 pub use import::Direction;

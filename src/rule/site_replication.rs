@@ -136,6 +136,12 @@ impl SiteGroup {
         self.spec.peers.iter().any(|listed| listed.name == peer)
     }
 
+    /// Whether the resource lets any peer write to a bucket.
+    pub(crate) fn receives(&self, bucket: &str) -> bool {
+        self.spec.peers.iter().any(|listed| listed.direction != PeerDirection::Send)
+            && bucket_pattern::selects(&self.spec.buckets.include, &self.spec.buckets.exclude, bucket)
+    }
+
     /// Returns a listed Peer, or the reason code and message that say why it is left out.
     fn resolve<'a>(
         &self,

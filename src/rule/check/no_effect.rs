@@ -26,8 +26,8 @@ fn select<const N: usize>(rows: [(bool, &'static str, &str); N]) -> Vec<Warning>
 }
 
 /// Returns warnings for the fields of a Site, Peer, ReplicationRule or StoreUser that have no effect. `node` is the resource
-/// as it was written.
-pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Index) -> Vec<Warning> {
+/// as it was written, and `groups` has the SiteReplications.
+pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
     match value {
         Doc::Site(SiteDoc { external: Some(store), .. }) => select([path_style("spec.store.s3.pathStyle", store)]),
         Doc::Site(_) => select([(
@@ -44,7 +44,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
                 "no rule names this Peer as its source; remove the field",
             ),
         ]),
-        Doc::Rule(rule, _) => in_rule(rule, rules, index),
+        Doc::Rule(rule, _) => in_rule(rule, rules, index, groups),
         Doc::User(user) => {
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
         }
@@ -67,9 +67,10 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
     }
 }
 
-fn in_rule(rule: &Rule, rules: &RuleSet, index: &Index) -> Vec<Warning> {
+fn in_rule(rule: &Rule, rules: &RuleSet, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
     let is_only_to_s3 = rule.destinations.iter().all(|destination| rules.foreign.contains_key(&destination.peer));
-    let is_writable_by_peer = index.is_granted(rules, &rule.bucket);
+    let is_shared = groups.iter().any(|it| matches!(it, Doc::SiteGroup(group) if group.receives(&rule.bucket)));
+    let is_writable_by_peer = is_shared || index.is_granted(rules, &rule.bucket);
     select([
         (
             rule.active_active && !is_writable_by_peer,

@@ -207,3 +207,23 @@ fn a_field_without_effect_is_reported_at_its_line_and_stays_valid() {
         assert_eq!(warnings(object, &[cause, remedy]), [], "{field}");
     }
 }
+
+#[test]
+fn a_site_replication_that_receives_a_bucket_counts_as_its_grant() {
+    let rule = "{mode: ActiveActive, bucket: photos, destinations: [{peer: ams}]}";
+    for (group, is_warned) in [
+        ("{peers: [{name: ams}]}", false),
+        ("{peers: [{name: ams, direction: Send}]}", true),
+        ("{peers: [{name: ams}], buckets: {exclude: ['ph*']}}", true),
+    ] {
+        let group = json!({"apiVersion": "replication.isthmus.dev/v1alpha1", "kind": "SiteReplication",
+            "metadata": {"name": "all"}, "spec": merged("{siteRef: {name: fra}}", &[group])});
+        let dir = tempfile::tempdir().unwrap();
+        let text = format!("{}---\n{group}\n", resources("ReplicationRule/orders", &[rule]));
+        fs::write(dir.path().join("resources.yaml"), text).unwrap();
+        let output = crate::process::isthmus(dir.path(), &["check", "--without-files", "resources.yaml"]);
+        let said = crate::process::text(&output);
+        assert!(output.status.success(), "{said}");
+        assert_eq!(said.contains("spec.mode"), is_warned, "{group}: {said}");
+    }
+}
