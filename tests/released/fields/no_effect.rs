@@ -221,7 +221,7 @@ fn a_site_replication_that_receives_a_bucket_counts_as_its_grant() {
         let dir = tempfile::tempdir().unwrap();
         let text = format!("{}---\n{group}\n", resources("ReplicationRule/orders", &[rule]));
         fs::write(dir.path().join("resources.yaml"), text).unwrap();
-        let output = crate::process::isthmus(dir.path(), &["check", "--without-files", "resources.yaml"]);
+        let output = crate::process::isthmus(dir.path(), &["check", "resources.yaml"]);
         let said = crate::process::text(&output);
         assert!(output.status.success(), "{said}");
         assert_eq!(said.contains("spec.mode"), is_warned, "{group}: {said}");
