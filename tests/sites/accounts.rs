@@ -212,7 +212,6 @@ async fn copied_users_become_shared_and_outlive_their_site() {
     assert!(ams.try_run("user disable bob").await.1.contains("change it there"));
     assert!(fra.run("key revoke bob", 0).await.contains("peer verify ams"));
     until_reads(&[ams], &["bob"], false).await;
-    fra.until_succeeds("peer verify ams").await;
     fra.run("key enable bob", 0).await;
     until_reads(&[ams], &["bob"], true).await;
     share(fra, &["ams"]);
