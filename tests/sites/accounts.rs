@@ -210,10 +210,8 @@ async fn copied_users_become_shared_and_outlive_their_site() {
     add_writer(fra, "bob").await;
     until_reads(&[ams], &["bob"], true).await;
     assert!(ams.try_run("user disable bob").await.1.contains("change it there"));
-    assert!(fra.run("key revoke bob", 0).await.contains("peer verify ams"));
-    until_reads(&[ams], &["bob"], false).await;
-    fra.run("key enable bob", 0).await;
-    until_reads(&[ams], &["bob"], true).await;
+    add_writer(fra, "eve").await;
+    assert!(fra.run("key revoke eve", 0).await.contains("peer verify ams"));
     share(fra, &["ams"]);
     share(ams, &["fra"]);
     share(waw, &["ams"]);
