@@ -6,6 +6,7 @@
 use super::Error;
 use super::count::BucketCounts;
 use super::disk::{Disk, is_full};
+use super::floor::entry_bytes;
 use super::index::key::IndexedKey;
 use super::index::table::RowChanges;
 use super::index::{Index, Staged};
@@ -332,13 +333,18 @@ impl Committer {
             let entry = LogEntry { bucket: key.0, key: key.1, effect };
             let lsn = self.log.next() + batch.changes.len() as u64;
             self.index.add_next(&entry, held)?;
+            let id = entry.effect.version();
+            let may_delete = matches!(entry.effect, Effect::Join { .. }) && !held.view.tombstoned(id);
+            let place = may_delete.then(|| held.feed.get(&id).copied()).flatten();
             let staged = Index::stage(held, lsn, &entry, &mut batch.rows);
+            if let Some(place) = place.filter(|_| held.view.tombstoned(id)) {
+                self.log.usage().add_tombstone(place, entry_bytes(&held.view, id));
+            }
             self.encode(batch, entry, staged);
         }
         Ok(decision.verdict)
     }
 
-    /// Encodes a log entry and appends it to a batch.
     pub(super) fn encode(&self, batch: &mut CommitBatch, entry: LogEntry, staged: Staged) {
         let lsn = self.log.next() + batch.changes.len() as u64;
         let unsynced = u32::try_from(lsn - self.log.synced() - 1).expect("acks are synced within 100 ms");

@@ -9,12 +9,17 @@ use super::log::segment::LogEntry;
 use super::reclaim::ReclaimMessage;
 use std::sync::atomic::Ordering;
 use storage_model::quorum::forget::DeletedVersion;
-use storage_model::quorum::participant::{Effect, VersionState};
-use storage_model::version::Ballot;
+use storage_model::quorum::participant::{Effect, KeyView, VersionState};
+use storage_model::version::{Ballot, VersionId};
 use tokio::sync::oneshot;
 
 /// About the size of a log entry that forgets a version, without its key.
 const ENTRY_BYTES: u64 = 80;
+
+/// Estimates the size of a version's log entries, without its shards.
+pub(crate) fn entry_bytes(view: &KeyView, id: VersionId) -> u64 {
+    view.records.iter().filter(|r| r.id() == id).map(|r| ENTRY_BYTES + r.bytes().len() as u64).sum()
+}
 
 /// A step of tombstone garbage collection, sent to the drive's committer thread.
 pub enum FloorMessage {
@@ -86,7 +91,7 @@ impl Committer {
     fn log_forgotten(&mut self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, Error> {
         let mut batch = CommitBatch::default();
         batch.needs_sync = true;
-        let mut freed = Vec::new();
+        let (mut purged, mut others) = (Vec::new(), Vec::new());
         for DeletedVersion { bucket, key, id } in versions {
             let key = (bucket, key);
             let held = self.cache.load(&self.index, &key, id);
@@ -98,9 +103,8 @@ impl Committer {
             if !is_stored || !held.view.may_forget(bucket, id, floor) {
                 continue;
             }
-            let records = held.view.records.iter().filter(|r| r.id() == id);
-            let bytes = records.map(|r| r.bytes().len() as u64).sum::<u64>();
-            freed.extend(held.feed.get(&id).map(|lsn| (*lsn, bytes)));
+            let freed = if held.view.tombstoned(id) { &mut purged } else { &mut others };
+            freed.extend(held.feed.get(&id).map(|lsn| (*lsn, entry_bytes(&held.view, id))));
             let effect = Effect::Restate { state: VersionState::empty(id), shards: Vec::new() };
             self.state.forgotten_bytes.fetch_add(ENTRY_BYTES + key.1.len() as u64, Ordering::Relaxed);
             let entry = LogEntry { bucket: key.0, key: key.1, effect };
@@ -113,7 +117,8 @@ impl Committer {
         let count = batch.len();
         self.write(&mut batch)?;
         self.cache.trim(count);
-        freed.into_iter().for_each(|(lsn, bytes)| self.log.usage().add_at(lsn, bytes));
+        let noted = self.log.usage().forget_tombstones(purged.len());
+        purged.into_iter().skip(noted).chain(others).for_each(|(lsn, bytes)| self.log.usage().add_at(lsn, bytes));
         Ok(count)
     }
 }

@@ -327,7 +327,9 @@ impl Index {
         }
         out.extend(needed.difference(&needed_before).map(|blob| (rows::owner(*blob, &prefix, id), Some(Vec::new()))));
         let grown = Count { versions: count.versions - count_before.versions, bytes: count.bytes - count_before.bytes };
-        Staged { replaced: was.filter(|_| place != was), grown }
+        // A deleted version's entry is needed until it is forgotten, so compaction would only copy it before then.
+        let is_deleted = matches!(entry.effect, Effect::Join { .. }) && held.view.tombstoned(id);
+        Staged { replaced: was.filter(|_| place != was && !is_deleted), grown }
     }
 
     /// Adds the index rows that locate a log entry's inline shards. The positions in `placed` are relative to `at`,

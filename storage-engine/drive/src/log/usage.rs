@@ -1,7 +1,7 @@
 //! [`SegmentUsage`]: tracks the dead (obsolete) bytes in each log segment, so that compaction starts where it frees the
 //! most space.
 use super::Lsn;
-use super::segment::LogEntry;
+use super::segment::{HEADER, LogEntry};
 use crate::sync::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -26,9 +26,17 @@ struct Segments {
     /// The sum of the bytes in `ranked`.
     ranked_bytes: u64,
     newest: u64,
+    /// The bytes of tombstones by segment. They die when the drive forgets those. They are not saved.
+    deleted: BTreeMap<u64, u64>,
+    /// The number of those tombstones. Compaction may have left several copies of each.
+    tombstones: u64,
 }
 
 impl Segments {
+    fn containing(&self, lsn: Lsn) -> Option<u64> {
+        self.beginning.range(..=lsn).next_back().map(|(_, segment)| *segment)
+    }
+
     /// Updates the rank of a segment that had `before` dead bytes.
     fn rank(&mut self, segment: u64, before: u64) {
         if self.ranked.remove(&(before, segment)) {
@@ -67,8 +75,35 @@ impl SegmentUsage {
 
     /// Adds dead bytes to the segment that contains `lsn`.
     pub fn add_at(&self, lsn: Lsn, bytes: u64) {
-        let segment = self.0.lock().beginning.range(..=lsn).next_back().map(|(_, segment)| *segment);
+        let segment = self.0.lock().containing(lsn);
         segment.into_iter().for_each(|segment| self.add(segment, bytes));
+    }
+
+    /// Notes that the version whose entry of `bytes` is at `lsn` has become a tombstone.
+    pub(crate) fn add_tombstone(&self, lsn: Lsn, bytes: u64) {
+        let mut segments = self.0.lock();
+        let Some(segment) = segments.containing(lsn) else { return };
+        *segments.deleted.entry(segment).or_default() += bytes;
+        segments.tombstones += 1;
+    }
+
+    /// Counts the share of `count` forgotten tombstones as dead, and returns how many of them were noted. The index does not
+    /// say where their copies are, but tombstones are forgotten in about the order of the log.
+    pub(crate) fn forget_tombstones(&self, count: usize) -> usize {
+        let mut segments = self.0.lock();
+        let noted = segments.tombstones.min(count as u64);
+        let mut left = segments.deleted.values().sum::<u64>() * noted / segments.tombstones.max(1);
+        segments.tombstones -= noted;
+        let mut dying = Vec::new();
+        segments.deleted.retain(|segment, bytes| {
+            let part = left.min(*bytes);
+            (left, *bytes) = (left - part, *bytes - part);
+            dying.extend((part > 0).then_some((*segment, part)));
+            *bytes > 0
+        });
+        drop(segments);
+        dying.into_iter().for_each(|(segment, bytes)| self.add(segment, bytes));
+        noted as usize
     }
 
     /// Returns the range of LSNs that a segment contains.
@@ -111,6 +146,10 @@ impl SegmentUsage {
     /// size without shards. The entry at LSN `replaced` becomes obsolete, and is assumed to have the same size. An
     /// entry that only sets a flag or stages a record is itself obsolete at once.
     pub fn count(&self, segment: u64, entry: &LogEntry, bytes: u64, replaced: Option<Lsn>) {
+        let bytes = bytes + HEADER as u64;
+        if matches!(entry.effect, Effect::Restate { .. }) && entry.effect.brings(|it| it.version.purged().is_some()) {
+            *self.0.lock().deleted.entry(segment).or_default() += bytes;
+        }
         let is_obsolete = match &entry.effect {
             Effect::Ack { .. } => true,
             Effect::Join { record } => record.settled,
@@ -158,5 +197,6 @@ impl SegmentUsage {
         let dead = segments.dead.remove(&segment).unwrap_or(0);
         segments.rank(segment, dead);
         segments.news.remove(&segment);
+        segments.deleted.remove(&segment);
     }
 }

@@ -124,6 +124,44 @@ fn the_totals_of_dead_bytes_follow_every_change() {
     assert_eq!((usage.dead(), usage.most_dead(1)), (65, Some((1, 35))));
 }
 
+/// Compacts every complete segment, and returns by how much that has shrunk the log.
+async fn compact_all(drive: &MemoryDrive) -> u64 {
+    let segments = || (1..1_000).filter_map(|n| Some((n, drive.disk().len(&log::name(n)).unwrap()?)));
+    let before = Vec::from_iter(segments());
+    // The oldest comes last, so that the entries which forget versions stay. They are not garbage until then.
+    for (segment, _) in before.iter().rev() {
+        compact(drive, *segment).await;
+    }
+    before.iter().map(|(_, bytes)| bytes).sum::<u64>().saturating_sub(segments().map(|(_, bytes)| bytes).sum())
+}
+
+#[tokio::test]
+async fn tombstones_and_their_copies_count_as_dead_once_they_are_forgotten() {
+    for compactions in 0..3 {
+        let disk = MemoryDisk::default();
+        MemoryDrive::format(&disk, 0);
+        let shared = SharedByDrives { segment_bytes: 16 << 10, ..SharedByDrives::default() };
+        let drive = MemoryDrive::open_with(disk, shared).unwrap();
+        let mut deleted = Vec::new();
+        for n in 1..=1_000 {
+            ask(&drive, &n.to_string(), put(&n.to_string(), n, 0)).await.unwrap();
+        }
+        for n in (1..=1_000).filter(|n| n % 4 > 0) {
+            ask(&drive, &n.to_string(), purge(&n.to_string(), n, 2_000)).await.unwrap();
+            deleted.push(DeletedVersion { bucket: BUCKET, key: n.to_string(), id: id(n.into()) });
+        }
+        assert!(!drive.compact(0.25).await.unwrap(), "compaction would only copy the tombstones");
+        for _ in 0..compactions {
+            compact_all(&drive).await;
+        }
+        drive.raise_floor(at(2_000)).await.unwrap();
+        assert_eq!(drive.forget(at(2_000), deleted).await.unwrap(), 750);
+        let (counted, freed) = (drive.health().dead_log_bytes, compact_all(&drive).await);
+        let ratio = counted as f64 / freed as f64;
+        assert!((0.75..1.35).contains(&ratio), "{counted} bytes counted and {freed} freed after {compactions}");
+    }
+}
+
 #[tokio::test]
 async fn a_lost_index_is_not_reported_as_lost_data() {
     let drive = with_segments(3).await;
