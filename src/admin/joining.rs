@@ -263,7 +263,6 @@ fn read(answer: &[u8], from: &str) -> Result<Answer, Error> {
     }
 }
 
-/// The host of `host:port`.
 fn host_of(endpoint: &str) -> String {
     let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']').into()

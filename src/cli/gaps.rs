@@ -29,7 +29,6 @@ pub(super) fn why_unanswered(error: Error) -> String {
     super::socket::explain_old_site(error).reason()
 }
 
-/// Describes a gap and its remedy.
 pub(super) fn describe(gap: &Gap, peer: &str) -> String {
     let (kind, name) = (GapKind::parse(&gap.kind), &gap.name);
     let bucket = gap.bucket.as_ref().unwrap_or(name);

@@ -212,7 +212,6 @@ async fn status(selection: &Selection, request: &RequestArgs) -> Result<u8, sock
     Ok(show(selected(selection, &request.socket).await?, &coverage, selection, request).await)
 }
 
-/// Returns the reports on the selected buckets.
 async fn selected(selection: &Selection, socket: &Path) -> Result<Vec<MigrationReport>, socket::Error> {
     let mut reports = call(socket, api::LIST_MIGRATIONS).send().await?;
     reports.retain_mut(|report| {

@@ -117,7 +117,6 @@ pub(super) fn done(format: Format, what: &str) -> u8 {
     isthmus_support::exit::OK
 }
 
-/// Prints a value as indented JSON.
 pub(super) fn indented_json(value: &Value) {
     say_all!(format_args!("{}\n", escape_json(&format!("{value:#}"))));
 }

@@ -16,7 +16,6 @@ use layout::StoreLayout;
 use manifests::Files;
 use serde_json::{Value as Json, json};
 
-/// The port that peers connect to.
 const PEER_PORT: u16 = 8443;
 /// The default NodePort range of Kubernetes.
 const NODE_PORTS: std::ops::RangeInclusive<u16> = 30000..=32767;

@@ -94,13 +94,11 @@ pub trait Catalogs: Send + Sync {
     fn is_shared(&self) -> bool;
     /// Returns the catalog of a store's bucket, and creates it from `new` if there is none.
     async fn create(&self, new: &CatalogInfo) -> Result<CatalogInfo, Error>;
-    /// Lists all catalogs.
     async fn list(&self) -> Result<Vec<CatalogInfo>, Error>;
     /// Removes catalogs with everything in them, and finishes any removal that was interrupted.
     async fn remove(&self, catalogs: &[i64]) -> Result<(), Error>;
     /// Returns a catalog's counters, or `None` if it does not exist.
     async fn counters(&self, catalog: i64) -> Result<Option<Counters>, Error>;
-    /// Reads the rows in the scopes.
     async fn rows(&self, catalog: i64, scopes: &[Scope]) -> Result<RowMap, Error>;
     /// Reads up to `limit` rows whose key is `from` or higher, ordered by the key's bytes and the version ID.
     async fn rows_from(&self, catalog: i64, from: &str, limit: usize) -> Result<Vec<StoredRow>, Error>;
@@ -115,7 +113,6 @@ pub trait Catalogs: Send + Sync {
     async fn set_note(&self, catalog: i64, name: &str, value: Option<&str>) -> Result<(), Error>;
     /// Acquires or renews the lease on a key. Returns `false` if another holder has it.
     async fn lease(&self, catalog: i64, key: &str, holder: &str, ttl: Duration) -> Result<bool, Error>;
-    /// Ends a holder's lease on a key.
     async fn end_lease(&self, catalog: i64, key: &str, holder: &str) -> Result<(), Error>;
 }
 

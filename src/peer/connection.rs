@@ -260,7 +260,6 @@ pub(super) async fn read_first_frame(stream: &mut (impl AsyncRead + Unpin)) -> R
     }
 }
 
-/// Writes the first frame of a connection.
 pub(super) async fn write_first_frame(stream: &mut (impl AsyncWrite + Unpin), message: Message) -> Result<(), Ended> {
     stream.write_all(&Frame::connection(message).encode()?).await?;
     Ok(stream.flush().await?)

@@ -47,7 +47,6 @@ pub const FRAME_BYTES_MAX: usize = 8 << 20;
 /// Frames of these sizes get memory of their own, which spares a copy. Longer ones are rare, and their length word alone must
 /// not allocate that much.
 const LARGE_FRAME_BYTES: Range<usize> = (128 << 10)..(2 << 20);
-/// Bytes of the length word.
 const LENGTH_BYTES: usize = 4;
 /// Bytes of type, flags and stream.
 const HEADER_BYTES: usize = 6;

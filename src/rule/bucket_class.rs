@@ -27,7 +27,6 @@ pub struct Class {
     pub buckets_max: Option<u32>,
 }
 
-/// Converts a quota to bytes.
 pub(super) fn parse_quota(field: &'static str, quota: Option<&Bytes>) -> Result<Option<u64>, UnusableField> {
     match quota.map(parse_bytes).transpose() {
         Ok(Some(0)) => Err(UnusableField { field, message: "must be greater than 0".into() }),

@@ -30,7 +30,6 @@ impl Joining {
         reads.buffered(READS_AT_ONCE).boxed().try_collect().await
     }
 
-    /// Returns the settings of a peer's buckets, in order.
     pub(super) async fn remote_settings(&self, peer: &PeerDoc, buckets: Vec<String>) -> Result<Vec<Remote>, Error> {
         let answer = self.exchange(peer, bytes(&Request { describe_buckets: buckets.clone() })).await?;
         if is_unknown_question(&answer) {

@@ -334,7 +334,6 @@ impl Folder {
         Ok(files.iter().map(|file| shown(file)).collect())
     }
 
-    /// Finds the rule with this name.
     fn rule(&self, name: &str) -> Result<Place, Error> {
         let found = self.places_with(&[name])?.into_iter().find(|place| place.is(RULE, name));
         found.ok_or_else(|| self.not_found(&format!("the rule {name}")))

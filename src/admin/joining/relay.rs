@@ -139,7 +139,6 @@ impl Joining {
         }
     }
 
-    /// Answers a peer's offer to relay.
     pub(super) async fn answer_relay_offer(&self, peer: &str, offer: &Offer) -> Result<Option<Vec<String>>, Error> {
         let files = self.accept_relay(peer, offer).await?;
         // The next site of a chain must accept the new origins too.

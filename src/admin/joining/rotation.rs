@@ -146,7 +146,6 @@ impl Rotation {
 }
 
 impl Joining {
-    /// Answers a peer's announcement of its CA.
     pub(super) async fn answer_announcement(&self, peer: &str, announcement: &Announcement) -> Result<Answer, Error> {
         self.replace_ca(peer, &isthmus_report::endpoints::bundle([&*announcement.replace_ca])).await?;
         Ok(Answer::Done { files: Vec::new() })

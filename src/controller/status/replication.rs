@@ -223,7 +223,6 @@ impl View<'_> {
         verdict(kind, "False", reason, late.iter().map(message).collect::<Vec<_>>().join("; "))
     }
 
-    /// The status of a Peer.
     pub(crate) fn peer_status(&self, object: &Object, causes: &Causes) -> PeerStatus {
         let mut all = self.documents(object);
         let shown = self.report.peers.iter().find(|p| p.peer == object.name);
@@ -265,7 +264,6 @@ impl View<'_> {
         site == self.site || !self.rules.sites.contains_key(site)
     }
 
-    /// The status of a rule.
     pub(crate) fn rule_status(&self, object: &Object, causes: &Causes) -> ReplicationRuleStatus {
         let links = self.report.links.iter().filter(|l| l.rule == object.name).collect();
         self.status_with_links(object, links, None, causes)

@@ -17,7 +17,6 @@ pub(super) struct Failure {
     pub message: String,
 }
 
-/// Sends a request with a timeout.
 pub(super) async fn send<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, Failure> {
     match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(Ok(response)) => Ok(response),

@@ -156,7 +156,6 @@ pub(super) struct Greeting {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Greeted<S> {
-    /// Starts the tasks of a main connection.
     fn start(self, meter: Arc<Meter>, tasks: &TaskTracker) -> Connection {
         let connection = Connection::start(tokio::io::split(self.stream), self.greeting, meter, None, tasks);
         let shared = connection.shared.clone();

@@ -203,7 +203,6 @@ struct HistoryQuery {
     rules: Option<String>,
 }
 
-/// Returns the route `/lag-history`.
 pub(super) fn routes(replicator: Arc<Replicator>, history: Arc<History>) -> Router {
     let answer = move |Query(query): Query<HistoryQuery>| async move {
         let links = replicator.status.reports();

@@ -270,7 +270,6 @@ fn is_credible(identity: &Identity, entry: &Entry, context: &Context) -> bool {
     context.has_replicas && if has_its_id { is_old || entry.store_id != NULL } else { is_old && !context.keeps_ids }
 }
 
-/// Returns the provisional version for an entry.
 fn version_of(entry: &Entry, order: Order) -> Version {
     let kind = if entry.is_marker { VersionKind::DeleteMarker } else { VersionKind::Object };
     let id = order.version_id;

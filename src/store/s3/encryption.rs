@@ -43,7 +43,6 @@ fn headers(method: &str, key: Option<&str>) -> Headers {
 }
 
 impl Target {
-    /// Returns the encryption headers for a new object.
     pub(super) async fn encryption_headers(&self, birth: &Birth) -> Result<Headers, Error> {
         // An object that is written again brings the headers of its earlier copy. Azure and Google always encrypt.
         if birth.headers.contains_key(METHOD) || self.is_mirror() {

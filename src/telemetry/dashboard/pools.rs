@@ -4,7 +4,6 @@ use super::{Colour, Panel, Unit};
 
 const NOT_GROWING: (f64, &str, Colour) = (-2.0, "not growing", Colour::Blue);
 const NOT_DRAINING: (f64, &str, Colour) = (-2.0, "not draining", Colour::Blue);
-/// 1 for a pool that is draining, and 0 for the others.
 const IS_DRAINING: &str = r#"max by (site, pool) (isthmus_store_pool_state{state="draining"})"#;
 const POOL: &str = "{{site}} pool {{pool}}";
 

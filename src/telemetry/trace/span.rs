@@ -196,7 +196,6 @@ impl storage_core::trace::TracedWork for Work {
     }
 }
 
-/// The attribute that names the site.
 pub(super) fn site(name: &str) -> KeyValue {
     KeyValue::new(SITE, name.to_owned())
 }

@@ -179,7 +179,6 @@ pub trait Drive: Send + Sync + 'static {
     }
     /// Records that the drive missed a write, or may have, and which stage of healing it needs.
     fn note_miss(&self, _stage: HealingStage) {}
-    /// Returns the drive's status.
     fn health(&self) -> DriveStatus {
         DriveStatus::default()
     }

@@ -23,7 +23,6 @@ pub(super) struct Healers {
 }
 
 impl Healers {
-    /// Starts the watchdogs, and creates the healers.
     pub(super) fn start(objects: Objects, settings: &Settings, rebuild_rate: Arc<AtomicU64>) -> Healers {
         let sets = objects.0.sets.clone();
         let watchdogs = objects.workers().scope(async move { sets.for_each(|set| Watchdog::of_set(&set).run()).await });

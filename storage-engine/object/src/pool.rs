@@ -59,7 +59,6 @@ pub struct Pool<S> {
 }
 
 impl<S> Pool<S> {
-    /// Converts each set.
     pub(crate) fn map<T>(self, mut convert: impl FnMut(SetId, S) -> T) -> Pool<T> {
         let sets = (0..).zip(self.sets).map(|(index, set)| convert(SetId { pool: self.id, index }, set));
         Pool { id: self.id, sets: sets.collect() }
@@ -161,7 +160,6 @@ impl Sets {
         }
     }
 
-    /// Returns the first attached set.
     pub(crate) fn first(&self) -> Arc<ErasureSet> {
         self.view().attached[0].sets[0].clone()
     }

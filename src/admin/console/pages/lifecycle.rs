@@ -53,7 +53,6 @@ impl Elements {
     }
 }
 
-/// Returns the conditions of a rule's filter.
 fn conditions(rule: &Elements) -> Result<Elements> {
     let filter = rule.child("Filter")?;
     if filter.get("And").is_some() { filter.child("And") } else { Ok(filter) }

@@ -63,7 +63,6 @@ impl Joining {
         self.group_members().into_iter().find(|member| member.site_id == site)
     }
 
-    /// Returns the IDs of the other members of a member's group.
     fn others_in_group(&self, member: &Member) -> BTreeSet<String> {
         self.group_members().into_iter().filter(|it| it.is_in_group_of(member)).map(|it| it.site_id).collect()
     }

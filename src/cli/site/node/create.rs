@@ -48,7 +48,6 @@ pub(super) fn first(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<(V
     Ok((reserved, commands::for_others(args, &node, &[])?))
 }
 
-/// Creates a node from a token, and returns its bound listeners.
 pub(super) fn join(args: &Args, dir: &Path, token: &NodeToken, typed: &Typed) -> anyhow::Result<Vec<TcpListener>> {
     let lists = |list: &str, field: &str, value: &str| {
         let items = token.settings.get(list).and_then(|items| items.as_array());

@@ -18,7 +18,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Conductor {
-    /// The rules of a live drill.
     fn drilled_rules(&self) -> Vec<Rule> {
         let snapshot = self.site.rules.borrow();
         let named = self.plan.rules.iter().filter(|_| self.plan.is_live());

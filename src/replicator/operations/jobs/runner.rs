@@ -45,7 +45,6 @@ struct LinkPart {
 }
 
 impl LinkPart {
-    /// The progress that is due to be reported.
     fn due_report(&self) -> Option<LinkVerify> {
         let now = self.progress.borrow().links.first().cloned()?;
         let Some((at, last)) = &self.reported else { return Some(now) };

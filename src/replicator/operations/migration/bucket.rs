@@ -399,7 +399,6 @@ impl BucketTask {
     }
 }
 
-/// Returns the name of the link that copies a bucket.
 pub(super) fn link_name(doc: &MigrationDoc, bucket: &str) -> LinkName {
     LinkName { rule: doc.rule(bucket).uid, peer: doc.from.name.clone() }
 }

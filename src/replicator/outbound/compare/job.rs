@@ -19,7 +19,6 @@ const RESTORES: &str = "restore/";
 /// A link without progress for this long has no owner. Moving a claim and starting a replicator take less.
 const QUIET_MAX_MS: u64 = 60_000;
 
-/// The journal key of a job's request.
 pub(crate) fn request_key(job: &str) -> String {
     format!("{ROOT}{job}")
 }
@@ -81,7 +80,6 @@ impl JobEntries {
         serde_json::from_str(self.0.get(&request_key(job))?).ok()
     }
 
-    /// Every job with its request.
     pub(crate) fn all(&self) -> BTreeMap<String, JobRequest> {
         self.uids().into_iter().filter_map(|uid| Some((uid.to_string(), self.request(uid)?))).collect()
     }

@@ -390,7 +390,6 @@ impl Comparison {
         self.watch.route.borrow().as_ref().is_some_and(|route| route.claim.is_held())
     }
 
-    /// Waits while the job is paused.
     async fn wait_while_paused(&self) {
         if let Some(pause) = &self.pause {
             // An error means that the sender is gone; then this comparison is about to be stopped anyway.

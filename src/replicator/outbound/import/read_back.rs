@@ -13,7 +13,6 @@ fn store_id(receipt: &Receipt) -> &str {
     if receipt.version_id.is_empty() { NULL } else { &receipt.version_id }
 }
 
-/// Returns the ID that the version of a receipt has in the local bucket.
 pub(crate) fn local_id(receipt: &Receipt) -> VersionId {
     version_id_of(&receipt.key, store_id(receipt))
 }

@@ -25,7 +25,6 @@ pub(super) fn put(request: &DrillRequest, f: &mut Fields) {
     }
 }
 
-/// Decodes a request from `f`.
 pub(super) fn take(f: &mut Fields) -> Result<DrillRequest, wire::Error> {
     Ok(match f.need::<u8>(tag::ACT)? {
         1 => DrillRequest::Make,

@@ -33,7 +33,6 @@ pub trait DriveNetwork: Send + Sync + 'static {
     async fn connect(&self, node: usize) -> io::Result<Box<dyn Stream>>;
     /// Whether the node has shown signs of life recently. This is only a hint.
     fn is_up(&self, node: usize) -> bool;
-    /// Returns the node's name for messages.
     fn name(&self, node: usize) -> String;
     /// Takes the result of a speed test of the link to the node.
     fn note_speed(&self, _node: usize, _is_slow: bool) {}

@@ -15,7 +15,6 @@ pub struct BucketInfo {
     pub documents: Vec<BucketDocument>,
 }
 
-/// Implements [`Objects::bucket_info`].
 pub(super) async fn bucket_info(objects: &Objects, name: &str) -> Result<BucketInfo, Error> {
     let bucket = objects.bucket(name).await?;
     let versioned = bucket.versioning == Versioning::Enabled;

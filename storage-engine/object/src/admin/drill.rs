@@ -97,7 +97,6 @@ pub fn check_scope(bucket: &str, request: &DrillRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// Implements [`Objects::drill`].
 pub(super) async fn drill(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
     check_scope(bucket, &request)?;
     let path = |key: &str| format!("/{}/{}", encode_component(bucket), encode_path(key));

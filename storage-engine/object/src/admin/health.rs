@@ -92,7 +92,6 @@ pub struct DriveHealth {
     pub total_bytes: u64,
 }
 
-/// Implements [`Objects::health`].
 pub(super) async fn health(objects: &Objects) -> StoreHealth {
     let (buckets, usage_error) = match timeout(USAGE_WAIT_MAX, objects.last_usage()).await {
         Ok(Ok(buckets)) => (buckets, None),
@@ -104,7 +103,6 @@ pub(super) async fn health(objects: &Objects) -> StoreHealth {
     StoreHealth { buckets, usage_error, redundancy, ..store_health(objects) }
 }
 
-/// Implements [`Objects::store_health`].
 pub(super) fn store_health(objects: &Objects) -> StoreHealth {
     let pools = objects.pools();
     let sets = || pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);

@@ -34,7 +34,6 @@ impl From<LostVersion> for LostEntry {
     }
 }
 
-/// Implements [`Objects::lost_list`].
 pub(super) async fn lost_list(objects: &Objects, after: Option<&str>) -> Result<LostList, Error> {
     let page = objects.lost_versions(after, PAGE_VERSIONS_MAX).await?;
     let redundancy = objects.redundancy();

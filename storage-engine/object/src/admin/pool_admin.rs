@@ -32,7 +32,6 @@ pub struct PoolList {
     pub configuration_error: Option<WorkerError>,
 }
 
-/// Implements [`Objects::administer_pools`].
 pub(super) async fn administer_pools(objects: &Objects, request: PoolRequest) -> Result<PoolList, Error> {
     match request {
         PoolRequest::List => drop(Box::pin(objects.load_pools()).await?),

@@ -29,7 +29,6 @@ impl KeyHash {
     /// Selects the first set of each pool, so that a scan of system objects asks few drives.
     pub(super) const SYSTEM: KeyHash = KeyHash(0);
 
-    /// Returns the hash of an object key.
     pub(crate) fn of(key: &str) -> KeyHash {
         KeyHash(mix(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, key.as_bytes())))
     }

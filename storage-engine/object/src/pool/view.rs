@@ -105,7 +105,6 @@ impl View {
         self.with_data().cloned().collect()
     }
 
-    /// Returns the set that has a blob's shards.
     pub(crate) fn of_blob(&self, blob: Uuid) -> Result<&Arc<ErasureSet>, Error> {
         let id = SetId::of_blob(blob);
         let set = self.pool(id.pool).and_then(|pool| pool.sets.get(usize::from(id.index)));

@@ -144,7 +144,6 @@ impl Sets {
         Ok((set.join_traced(bucket, version, |slot| passed[slot], traceparent).await?, set.drives.len()))
     }
 
-    /// Returns the set that has a record's shards.
     pub(crate) fn of_data(&self, record: &Record) -> Option<Arc<ErasureSet>> {
         self.view().of_blob(record.blobs.first()?.id).ok().cloned()
     }

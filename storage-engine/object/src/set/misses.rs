@@ -114,7 +114,6 @@ impl Misses {
         closed.first().map(|(closed, _)| *closed)
     }
 
-    /// Returns the lag of the drive in `slot`.
     pub(crate) fn lag(&self, slot: usize) -> DriveLag {
         self.drives.lags.lock()[slot]
     }

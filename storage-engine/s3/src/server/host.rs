@@ -27,7 +27,6 @@ impl Domains {
         Domains(domains.iter().map(|domain| domain.to_ascii_lowercase()).collect())
     }
 
-    /// The bucket in a host name.
     fn bucket(&self, host: &str) -> Option<String> {
         let host = without_port(host).to_ascii_lowercase();
         if self.0.contains(&host) {

@@ -13,7 +13,6 @@ pub fn split_user(url: &str) -> (String, Option<&str>) {
     }
 }
 
-/// Whether a URL begins with `http://` or `https://`.
 pub(super) fn has_http_scheme(url: &str) -> bool {
     ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme))
 }

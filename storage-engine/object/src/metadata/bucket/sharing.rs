@@ -87,7 +87,6 @@ impl Buckets {
         Ok(sharing.is_some_and(|sharing| sharing.is_selected || sharing.recovery.is_some()))
     }
 
-    /// Returns the history window of a bucket.
     pub(crate) async fn history_window(&self, bucket: &Bucket) -> Result<Option<HistoryWindow>, Error> {
         let held = self.current(&bucket.name).await?.filter(|held| held.bucket.id == bucket.id);
         Ok(held.and_then(|held| held.sharing?.window))

@@ -256,7 +256,6 @@ impl Feed {
         cursors.into_iter().try_for_each(|cursor| Resumed::new(&view, Some(cursor)).map(drop))
     }
 
-    /// Moves a registered consumer on.
     async fn move_consumer(
         &self,
         bucket: BucketId,

@@ -190,7 +190,6 @@ impl Feed {
         Ok(())
     }
 
-    /// The reports of the consumers of a bucket.
     async fn reports(&self, bucket: BucketId) -> Result<Vec<Arc<Progress>>, Error> {
         if let Some(known) = self.deliveries.with_bucket(bucket, |known| known.is_loaded.then(|| known.reports())) {
             return Ok(known);

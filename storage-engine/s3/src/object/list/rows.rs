@@ -14,7 +14,6 @@ use std::fmt::Write;
 use storage_model::version::Birth;
 use storage_object::{ListEntry, ListPage, Restore};
 
-/// Bytes of a usual row.
 const ROW_BYTES: usize = 384;
 const DATES: DateTimePrinter = DateTimePrinter::new().precision(Some(3));
 

@@ -77,7 +77,6 @@ impl UploadTurns {
         Some(UploadTurns { memory, held: None })
     }
 
-    /// Returns the first stripe.
     pub(super) fn first<'a>(&'a mut self, reader: &'a mut StripeReader) -> BoxFuture<'a, Result<Bytes, Error>> {
         Box::pin(async move {
             if !reader.proves_large().await? {
