@@ -130,7 +130,7 @@ pub(super) fn unreplicated(set: &RuleSet, site: &str, peer: &str, buckets: &[&St
 }
 
 fn or_skip(buckets: &str) -> String {
-    format!("; to switch anyway, add --skip {buckets} to `isthmus failover switch`")
+    format!("; to switch anyway, add --skip {buckets}")
 }
 
 /// Returns why the links to `peer` are not nearly caught up or, with `must_be_empty`, have not delivered everything.
