@@ -10,6 +10,7 @@ mod batch;
 pub mod bucket_replication;
 mod by_file;
 mod cluster;
+pub mod compat;
 mod consent;
 mod decide;
 mod documents;
@@ -42,6 +43,7 @@ mod users;
 pub mod verdict;
 
 pub use cluster::Objects;
+use compat::Lock;
 pub use documents::{Documents, Mode, RuleChange};
 use error::Error;
 pub use folder::Folder;
@@ -50,8 +52,9 @@ use isthmus_config::setup::documents::trust_domain;
 use isthmus_peer::visit::{self, Host};
 use isthmus_report::SiteReport;
 use isthmus_report::capability::Capability;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::{PeerDoc, SiteDoc};
 use isthmus_store::audit::PendingEntry;
 use isthmus_store::{Administration, Provisioning, Store};
@@ -67,7 +70,6 @@ use storage_object::audit::AuditEntry;
 use storage_object::cluster::{NodeReport, NodeRole};
 pub use stored::{Inventory, StoredResource};
 use token::Secret;
-use tokio::sync::watch;
 
 /// How long to wait for a written resource to become active. It usually takes a second, but longer on a slow drive.
 const IN_FORCE_MAX: Duration = Duration::from_secs(10);
@@ -76,14 +78,14 @@ const IN_FORCE_MAX: Duration = Duration::from_secs(10);
 const UNKNOWN_QUESTION: &str = "this site does not know that question; upgrade it";
 
 /// The service that handles joining, leaving and replication setup at this site, for both local commands and peers.
-pub struct Joining {
+pub struct Joining<'a> {
     /// The name of the Site resource.
     pub site: String,
     /// Where new and changed resources are written.
     pub documents: Arc<dyn Documents>,
     /// The directory of pending invitations.
     pub invitations: PathBuf,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: Snapshots,
     pub refs: Refs,
     /// The certificate of the peer listener.
     pub identity: Arc<Identity>,
@@ -93,16 +95,16 @@ pub struct Joining {
     /// Reads the settings of the local store's buckets and creates buckets.
     pub provisioning: Option<Arc<dyn Provisioning>>,
     /// Returns the current status of the site's peers and links.
-    pub report: Box<dyn Fn() -> SiteReport + Send + Sync>,
+    pub report: Box<dyn Fn() -> SiteReport + Send + Sync + 'a>,
     /// The earliest time at which a peer's next request to compare users may be answered, or `None` for immediately.
-    pub comparing: tokio::sync::Mutex<Option<tokio::time::Instant>>,
+    pub comparing: Lock<'a, tokio::sync::Mutex<Option<tokio::time::Instant>>>,
     pub clock: Arc<dyn Clock>,
     /// The secret of the token that this site is currently joining with. The inviting site must prove that it knows
     /// this secret when it connects back.
-    pub expected: Mutex<Option<Secret>>,
+    pub expected: Lock<'a, Mutex<Option<Secret>>>,
     /// A lock that serializes joining and changes to this site's rules, peer write permissions (grants) and pending
     /// `isthmus replicate` approvals (consents).
-    pub turn: tokio::sync::Mutex<()>,
+    pub turn: Lock<'a, tokio::sync::Mutex<()>>,
 }
 
 /// Returns the same port on the primary's machine, if the endpoint is on that of a node that is gone.
@@ -113,7 +115,7 @@ fn on_running_node(endpoint: &str, nodes: &[NodeReport]) -> Option<String> {
     hosts().find(|(_, role)| *role == NodeRole::Primary).map(|(host, _)| format!("{host}:{port}"))
 }
 
-impl Joining {
+impl Joining<'_> {
     fn own(&self) -> Result<SiteDoc, Error> {
         let own = self.rules.borrow().rules.sites.get(&self.site).cloned();
         own.ok_or_else(|| Error::NotFound("the Site resource no longer exists".into()))
@@ -236,13 +238,14 @@ impl Joining {
     /// The wait timed out, usually because a written resource was rejected.
     async fn in_force(&self, is_so: impl Fn(&Snapshot) -> bool) -> Result<(), Error> {
         let mut rules = self.rules.clone();
-        let waiting = rules.wait_for(|snapshot| is_so(snapshot));
-        match tokio::time::timeout(IN_FORCE_MAX, waiting).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(Error::Conflict(
-                "the resources were written but did not become active; run `isthmus status` to see why".into(),
-            )),
+        let deadline = tokio::time::Instant::now() + IN_FORCE_MAX;
+        while !is_so(&rules.borrow_and_update()) {
+            if !matches!(tokio::time::timeout_at(deadline, rules.changed()).await, Ok(Ok(()))) {
+                let message = "the resources were written but did not become active; run `isthmus status` to see why";
+                return Err(Error::Conflict(message.into()));
+            }
         }
+        Ok(())
     }
 }
 

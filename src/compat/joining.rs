@@ -1,6 +1,7 @@
 //! The supported items of `isthmus_admin::joining`.
+pub use isthmus_admin::joining::compat::Joining;
 pub use isthmus_admin::joining::{
-    Documents, Folder, Inventory, Joining, Mode, Objects, RuleChange, StoredResource, is_endpoint, is_site,
+    Documents, Folder, Inventory, Mode, Objects, RuleChange, StoredResource, is_endpoint, is_site,
 };
 pub mod access {
     pub use isthmus_admin::joining::access::{PeerAccess, PendingConsent, Readable, Writable, of_peers};
@@ -17,7 +18,8 @@ pub mod readiness {
     pub use isthmus_admin::joining::readiness::{Gap, Readiness, TIMEOUT};
 }
 pub mod requests {
-    pub use isthmus_admin::joining::requests::{Invited, Joined, LeaveReport, Left, Replicated, routes};
+    pub use isthmus_admin::joining::compat::routes;
+    pub use isthmus_admin::joining::requests::{Invited, Joined, LeaveReport, Left, Replicated};
 }
 pub mod side {
     pub use isthmus_admin::joining::side::{GrantState, LinkState, Remote, RuleState, Side, grant, rules};

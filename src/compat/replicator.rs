@@ -77,7 +77,7 @@ pub mod read {
 pub mod receive {
     pub use isthmus_replicator::inbound::receive::SiteReceiver;
     pub mod stale_pieces {
-        pub use isthmus_replicator::inbound::receive::stale_pieces::forget;
+        pub use isthmus_replicator::compat::forget;
     }
 }
 pub mod refill {
@@ -142,5 +142,5 @@ pub mod send {
     }
 }
 pub mod store_users {
-    pub use isthmus_replicator::state::store_users::bring;
+    pub use isthmus_replicator::compat::bring;
 }

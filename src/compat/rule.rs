@@ -28,7 +28,8 @@ pub mod migration {
     pub use isthmus_rule::migration::{Desired, DesiredPhase, IAM_EXPORT, MigrationDoc};
 }
 pub mod plan {
-    pub use isthmus_rule::plan::{Change, LinkName, LinkView, generated_rules, links, plan};
+    pub use isthmus_rule::compat::snapshot::generated_rules;
+    pub use isthmus_rule::plan::{Change, LinkName, LinkView, links, plan};
 }
 pub mod refs {
     pub use isthmus_rule::refs::{BadName, CREDENTIALS, MISSING_REASONS, Refs, TlsFiles, named, unusable};
@@ -97,13 +98,16 @@ pub mod validate {
     pub use isthmus_rule::validate::{NAMESPACE, check_namespace, common_namespace, derive_uid};
 }
 pub mod watch_directory {
-    pub use isthmus_rule::watch_directory::{AcceptedSpec, LoadedFolder, Snapshot, list, read, read_text, watch};
+    pub use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot, read, watch};
+    pub use isthmus_rule::snapshot::AcceptedSpec;
+    pub use isthmus_rule::watch_directory::{list, read_text};
 }
 pub mod watch_folder {
-    pub use isthmus_rule::watch_directory::{AcceptedSpec, LoadedFolder, Snapshot, list, read, read_text, watch};
+    pub use super::watch_directory::{AcceptedSpec, LoadedFolder, Snapshot, list, read, read_text, watch};
 }
 pub mod watch_kube {
-    pub use isthmus_rule::watch_kube::{Judge, Object, ObjectId, Objects, Outputs, Packed, watch};
+    pub use isthmus_rule::compat::snapshot::{Outputs, watch_cluster as watch};
+    pub use isthmus_rule::watch_kube::{Judge, Object, ObjectId, Objects, Packed};
     pub mod cluster {
         pub use isthmus_rule::watch_kube::cluster::{Cluster, Error, KINDS, LEASE, Right, Settings, chain, rights};
     }

@@ -9,12 +9,10 @@ use super::status::{self, DueStatus, FINALIZER, WantedStatus, Writer};
 use async_trait::async_trait;
 use isthmus_report::{Kind, SiteSnapshot};
 use isthmus_rule::accept::parse_duration;
-use isthmus_rule::accepted;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::resource::shared::Duration as Ttl;
-use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::watch_kube::{Object, Objects};
 use serde::Serialize;
-use tokio::sync::watch;
 
 /// Acts on the resources of one kind, and computes their status.
 #[async_trait]
@@ -58,20 +56,20 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
         status_only(Kind::SiteReplication, move |pass, group| {
             let is_ours = pass.writer.may_write(Kind::SiteReplication) && pass.view.is_ours(group);
             is_ours.then(|| {
-                let groups = accepted::site_groups(&pass.snapshots.borrow(), pass.view.site);
+                let groups = pass.snapshots.borrow().site_groups(pass.view.site);
                 status::site_replication::status(&pass.view, group, &groups, &site.members.report(), pass.state)
             })
         }),
         status_only(Kind::FailoverGroup, move |pass, group| {
             let is_ours = pass.writer.may_write(Kind::FailoverGroup) && pass.view.is_ours(group);
             is_ours.then(|| {
-                let groups = accepted::failover_groups(&pass.snapshots.borrow(), pass.view.site);
+                let groups = pass.snapshots.borrow().failover_groups(pass.view.site);
                 status::failover_group::status(&pass.view, group, &groups, &failover.reports())
             })
         }),
         status_only(Kind::BucketClass, move |pass, class| {
             let is_ours = pass.writer.may_write(Kind::BucketClass) && pass.view.is_ours(class);
-            let classes = accepted::classes(&pass.snapshots.borrow(), pass.view.site);
+            let classes = pass.snapshots.borrow().classes(pass.view.site);
             status::team::class(&pass.view, class, &team_watches.borrow(), &classes).filter(|_| is_ours)
         }),
         Box::new(rule::RuleReconciler::new(services.site.clone())),
@@ -82,7 +80,7 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
 pub(super) struct Pass<'a> {
     pub view: View<'a>,
     pub state: &'a SiteSnapshot,
-    pub snapshots: &'a watch::Receiver<Snapshot>,
+    pub snapshots: &'a Snapshots,
     pub objects: &'a Objects,
     pub writer: &'a mut Writer,
     pub due: Vec<DueStatus>,

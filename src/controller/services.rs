@@ -5,7 +5,7 @@ use super::status::team::Watches;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::state::store_users::UserStates;
 use isthmus_report::Leadership;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::compat::snapshot::Snapshot;
 use isthmus_rule::watch_kube::Objects;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -38,6 +38,7 @@ impl Leader {
     /// Runs the controller until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let Leader { replicator, objects, rules, leadership, writer } = self;
-        Controller { services: Services::new(replicator, None), objects, rules, leadership, writer }.run(stop).await;
+        let (services, rules) = (Services::new(replicator, None), rules.into());
+        Controller { services, objects, rules, leadership, writer }.run(stop).await;
     }
 }

@@ -19,9 +19,8 @@ use assignment::{Assigned, Duty, Offer};
 use isthmus_replicator::Replicator;
 use isthmus_report::teams::ClaimReport;
 use isthmus_report::{Kind, Leadership};
-use isthmus_rule::accepted;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::claims::{self, Claims};
-use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::watch_kube::cluster::Cluster;
 use listing::Listing;
 use own_keys::OwnKeys;
@@ -45,7 +44,7 @@ pub struct TeamController {
     cluster: Cluster,
     site: Arc<Replicator>,
     watches: watch::Sender<Watches>,
-    rules: watch::Receiver<Snapshot>,
+    rules: Snapshots,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -96,7 +95,7 @@ impl TeamController {
         let buckets = Listing::new(Kind::Bucket, |object| claims::bucket(object).1);
         let accesses = Listing::new(Kind::BucketAccess, |object| claims::access(object).1);
         let changed = Notify::new();
-        let has_class = || !accepted::classes(&self.rules.borrow(), self.site.site_name()).is_empty();
+        let has_class = || !self.rules.borrow().classes(self.site.site_name()).is_empty();
         let serve = async {
             let site = format!("{}/{}", self.cluster.namespace, self.site.site_name());
             let mut outcomes = self.site.teams.outcome.subscribe();

@@ -17,6 +17,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod admin;
+pub mod compat;
 pub mod drill;
 pub mod inbound;
 pub mod monitoring;
@@ -41,8 +42,9 @@ use isthmus_report::cause::Causes;
 use isthmus_report::job::JobRequest;
 use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, SiteSnapshot, Validity, VerifyReport};
 use isthmus_rule::SiteDoc;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_store::{Cursor, Destinations, Store};
 use isthmus_telemetry::service_gauges;
 use monitoring::link_status::LinkStatus;
@@ -100,7 +102,7 @@ pub struct Replicator {
     listener: Arc<Identity>,
     /// Certificates of the other listeners of this process.
     other_certificates: OtherCertificates,
-    rules: watch::Receiver<Snapshot>,
+    rules: Snapshots,
     tasks: Tasks,
     /// Wakes [`Replicator::run`] to plan the links again: suspensions, drills or migrations have changed.
     replan: Arc<Notify>,
@@ -151,12 +153,13 @@ pub struct Replicator {
 
 impl Replicator {
     /// Creates a replicator without starting any task.
-    pub fn new(
+    #[doc(hidden)]
+    pub fn following(
         doc: &SiteDoc,
         shared: SiteResources,
         refs: Refs,
         listener: Arc<Identity>,
-        rules: watch::Receiver<Snapshot>,
+        rules: Snapshots,
     ) -> Self {
         let (site, site_id) = (doc.name.clone(), doc.site_id.clone());
         let SiteResources { store, journal, clock, metrics, .. } = shared.clone();
@@ -200,8 +203,9 @@ impl Replicator {
         let votes = with_clones!(operations::failover::Votes::new(groups, elsewhere, status, members));
         let failover = operations::failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
         let (epochs, conflicts, refused) = Default::default();
-        let receive = Arc::new(with_clones! {
-            SiteReceiver { site_id, rules, store, journal, clock, drills, refill; metrics, epochs, conflicts, refused }
+        let receive = Arc::new({
+            let rules = drills.grants.follow(&rules);
+            with_clones! { SiteReceiver { site_id, store, journal, clock, drills, refill; rules, metrics, epochs, conflicts, refused } }
         });
         inbound::receive::ordered::serve(&receive, &channel);
         inbound::receive::history::serve(&receive, received.clone(), &channel);
@@ -354,8 +358,7 @@ impl Replicator {
         let (drained, claims) = (CancellationToken::new(), self.shared.claims.clone());
         let until_drained = drained.clone();
         let renewals = tokio::spawn(worker::inherit(async move { claims.keep(until_drained).await }));
-        let forget_pieces =
-            stale_pieces::forget(self.shared.store.clone(), self.rules.clone(), self.shared.clock.clone());
+        let forget_pieces = stale_pieces::run(self.shared.store.clone(), self.rules.clone(), self.shared.clock.clone());
         self.tasks.spawn(forget_pieces);
         let watch_health = self.health.clone().watch(self.shared.store.clone(), self.shared.journal.clone());
         self.tasks.spawn(watch_health);
@@ -371,13 +374,13 @@ impl Replicator {
         stop.run_until_cancelled(reloader.first_suspensions()).await;
         self.refill.evaluate_start().await;
         while !stop.is_cancelled() {
-            let (Snapshot { rules: mut set, mut accepted, .. }, is_loading) = {
+            let (snapshot, is_loading) = {
                 let snapshot = rules.borrow_and_update();
                 (snapshot.clone(), self.members.is_loading())
             };
-            let unmet = isthmus_rule::requested::take_unmet(&mut accepted, &set, &self.site);
-            self.links.options.send_replace(isthmus_rule::accepted::rule_options(&accepted));
-            let limits = isthmus_rule::accepted::connection_limits(&accepted);
+            let unmet = snapshot.unmet(&self.site);
+            let Snapshot { rules: mut set, accepted, rule_options, connection_limits: limits, .. } = snapshot;
+            self.links.options.send_replace(rule_options);
             self.migrations.lay_over(&mut set);
             let has_all_suspensions = self.suspensions.is_restored();
             self.suspensions.current().lay_over(&mut set);

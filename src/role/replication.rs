@@ -7,6 +7,7 @@ use super::site_node::hooks::NodeHooks;
 use super::watching::Watching;
 use anyhow::{Context, anyhow};
 use isthmus_admin::api as admin_api;
+use isthmus_admin::joining::compat::Lock;
 use isthmus_admin::joining::{self, Folder, Joining};
 use isthmus_config as config;
 use isthmus_journal::{self as journal, Journal};
@@ -29,8 +30,10 @@ use isthmus_replicator::state::store_users::UserStates;
 use isthmus_replicator::state::{accepted_documents, store_users};
 use isthmus_replicator::{Replicator, admin};
 use isthmus_report::OtherCertificates;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::watch_directory::{self, LoadedFolder, Snapshot};
+use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::watch_directory::{self, LoadedFolder};
 use isthmus_rule::{SiteDoc, site_replication};
 use isthmus_store::commands::CommandQueue;
 use isthmus_store::external::{ExternalStore, Purpose};
@@ -290,7 +293,8 @@ impl Bound {
             Source::Folder(loaded) => watch::channel(loaded.snapshot.clone()),
             Source::Kubernetes(watching) => (watching.tell.clone(), watching.rules()),
         };
-        let (with_derived, rules) = watch::channel(as_written.borrow_and_update().clone());
+        let with_derived = watch::Sender::new(as_written.borrow_and_update().clone());
+        let rules = Snapshots::Own(with_derived.subscribe());
         if let Some(applied) = site.external.clone() {
             let journal = shared.journal.clone();
             let external =
@@ -298,7 +302,7 @@ impl Bound {
             tasks.spawn(workers.scope(ended.clone().run_until_cancelled_owned(external.run(store.clone()))));
         }
         let has_separate_store = store_end.is_none() && node.files.is_none() && site.external.is_none();
-        let replicator = Replicator::new(&site, shared, refs.clone(), identity.clone(), rules.clone());
+        let replicator = Replicator::following(&site, shared, refs.clone(), identity.clone(), rules.clone());
         let had_peers = matches!(&source, Source::Kubernetes(watching) if watching.has_seen_peers());
         let replicator = Arc::new(replicator.also_showing(other_certificates).having_had_peers(had_peers));
         if let Some(provisioning) = &provisioning {
@@ -367,9 +371,9 @@ impl Bound {
             clock: clock.clone(),
             provisioning,
             report: Box::new(move || reporting.report()),
-            comparing: tokio::sync::Mutex::default(),
-            expected: Default::default(),
-            turn: tokio::sync::Mutex::default(),
+            comparing: Lock::Own(Default::default()),
+            expected: Lock::Own(Default::default()),
+            turn: Lock::Own(Default::default()),
         });
         let following = joining.clone();
         tasks.spawn(
@@ -450,7 +454,7 @@ pub(super) async fn identity(site: &SiteDoc, refs: &Refs) -> anyhow::Result<Arc<
 }
 
 /// Finds the Peer that a certificate belongs to, under the present documents.
-fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> isthmus_peer::server::Resolver {
+fn resolver(rules: Snapshots, refs: Refs) -> isthmus_peer::server::Resolver {
     Arc::new(move |uri| {
         let snapshot = rules.borrow();
         let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;

@@ -26,7 +26,8 @@ use storage_core::access::{Owner, Policy};
 #[derive(Clone, Debug, PartialEq)]
 pub enum Doc {
     Site(SiteDoc),
-    Peer(PeerDoc),
+    /// A Peer of type Replicator, with its `maxConnections`.
+    Peer(PeerDoc, Option<usize>),
     Foreign(ForeignDoc),
     /// A ReplicationRule. Its `uid` is empty if the resource has none, and `rule/validate.rs` then derives one.
     Rule(Rule, RuleOptions),
@@ -42,7 +43,7 @@ impl Doc {
     pub fn id(&self) -> (&'static str, &str) {
         match self {
             Doc::Site(site) => ("Site", &site.name),
-            Doc::Peer(peer) => ("Peer", &peer.name),
+            Doc::Peer(peer, _) => ("Peer", &peer.name),
             Doc::Foreign(target) => ("Peer", &target.name),
             Doc::Rule(rule, _) => ("ReplicationRule", &rule.name),
             Doc::User(user) => ("StoreUser", &user.name),
@@ -132,7 +133,7 @@ pub(super) fn accept_peer(peer: &PeerResource) -> Result<Doc, UnusableField> {
         return accept_s3_target(name, s3, bandwidth, *suspend).map(Doc::Foreign);
     };
     let (endpoint, host) = parse_authority("spec.replicator.endpoint", endpoint)?;
-    Ok(Doc::Peer(PeerDoc {
+    let value = PeerDoc {
         name,
         site_id: site_id.clone(),
         endpoint,
@@ -148,7 +149,8 @@ pub(super) fn accept_peer(peer: &PeerResource) -> Result<Doc, UnusableField> {
         take_users: is_on(take_users),
         suspend: *suspend,
         bandwidth,
-    }))
+    };
+    Ok(Doc::Peer(value, peer.spec.max_connections.and_then(|max| usize::try_from(max).ok())))
 }
 
 fn file(kind: &CaKind, name: &str, key: &str) -> FileRef {

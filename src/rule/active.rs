@@ -2,12 +2,11 @@
 //! building and publishing of snapshots.
 use super::Problem;
 use super::accept::Doc;
-use super::accepted::rule_options;
 use super::judge::{Finding, Input, StoredDocument, ValidDocument, judge};
-use super::refs::{MISSING_REASONS, Refs};
-use super::requested::{self, Requested};
+use super::refs::{Refs, is_missing};
+use super::requested::Requested;
+use super::snapshot::{AcceptedSpec, Snapshot};
 use super::validate::{Draft, NAMESPACE, Objection, common_namespace, misplaced, namespaces, validate};
-use super::watch_directory::{AcceptedSpec, Snapshot};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,25 +91,28 @@ pub(super) fn snapshot(
     let (mut rules, mismatches) = validate(&drafts, Some(&previous.rules));
     problems.extend(mismatches);
     let namespace = common_namespace(namespaces(&drafts));
-    let mut accepted = BTreeMap::new();
-    let mut groups = BTreeSet::new();
+    let (mut snapshot, mut accepted, mut names) = (Snapshot::default(), BTreeMap::new(), BTreeSet::new());
     for document in documents {
-        let draft = &document.draft;
-        let is_group = draft.value.group_site().is_some();
-        if is_group && (misplaced(draft, namespace).is_some() || !groups.insert(document.id())) {
+        let (draft, (kind, name)) = (&document.draft, document.id());
+        // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
+        let counts = misplaced(draft, namespace).is_none() && names.insert((kind, name));
+        if !counts && draft.value.group_site().is_some() {
             continue;
         }
         // If the edit of a rule conflicts with other resources, its earlier version stays active, also after a restart.
-        let (kind, name) = document.id();
         let earlier = (rules.rules.get(name))
             .filter(|rule| kind == Kind::Rule.word() && rule.generation != document.stored.generation)
             .and_then(|rule| previous.accepted.get(&document.name).filter(|it| it.generation == rule.generation));
-        // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
         accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());
+        if counts && earlier.is_some() {
+            snapshot.rule_options.extend(previous.rule_options.get(name).map(|it| (name.to_owned(), it.clone())));
+        } else if counts {
+            snapshot.add(&draft.value);
+        }
     }
-    problems.extend(rule_options(&accepted).into_iter().filter_map(|(name, options)| {
-        let Objection { field, reason, message } = options.objection(rules.rules.get(&name)?, &rules)?;
-        rules.rules.get_mut(&name)?.suspend = true;
+    problems.extend(snapshot.rule_options.iter().filter_map(|(name, options)| {
+        let Objection { field, reason, message } = options.objection(rules.rules.get(name)?, &rules)?;
+        rules.rules.get_mut(name)?.suspend = true;
         let message = message + "; the rule is suspended until then";
         Some(Problem { document: format!("{}/{namespace}/{name}", Kind::Rule.word()), place: field, reason, message })
     }));
@@ -118,8 +120,8 @@ pub(super) fn snapshot(
         Doc::Rule(rule, _) => Requested::of_rule(rule),
         _ => None,
     }));
-    requested::add_unmet(&mut accepted, options, &rules);
-    Snapshot { rules, problems, accepted }
+    let unmet = options.into_iter().filter_map(|it| it.unmet_in(&rules)).collect();
+    Snapshot { rules, problems, accepted: accepted.into(), unmet, ..snapshot }
 }
 
 /// Adds the references that are missing, and sends the snapshot if it differs from the last one.
@@ -143,8 +145,4 @@ pub(super) fn update_missing(sender: &Sender<Snapshot>, refs: &Refs) {
             snapshot.problems.extend(missing);
         });
     }
-}
-
-fn is_missing(problem: &Problem) -> bool {
-    MISSING_REASONS.contains(&problem.reason)
 }

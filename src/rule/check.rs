@@ -362,7 +362,7 @@ fn plan_drill(drill: &FailoverDrill, namespace: &str) -> Result<Plan, Obstacle> 
 fn summary(value: &Doc) -> String {
     match value {
         Doc::Site(site) => format!("site {}, advertised at {}", site.site_id, site.advertised_endpoint),
-        Doc::Peer(peer) => format!("site {} at {}", peer.site_id, peer.endpoint),
+        Doc::Peer(peer, _) => format!("site {} at {}", peer.site_id, peer.endpoint),
         Doc::Foreign(target) => format!("S3 at {}", target.endpoint),
         Doc::Migration(migration) => format!("migration from {}", migration.from.endpoint),
         Doc::User(user) => {

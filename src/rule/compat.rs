@@ -1,5 +1,7 @@
 //! The released forms of a single resource, and the functions that take or return them. Programs can construct and match
 //! these types, so they cannot grow. The watchers and `isthmus check` use the crate's own types, which are converted here.
+pub mod snapshot;
+
 use crate::accept::{Doc as Own, UnusableField};
 use crate::judge::{Finding, StoredDocument, finding};
 use crate::migration::MigrationDoc;
@@ -144,7 +146,7 @@ impl Doc {
     fn of(own: Own) -> Doc {
         match own {
             Own::Site(it) => Doc::Site(it),
-            Own::Peer(it) => Doc::Peer(it),
+            Own::Peer(it, _) => Doc::Peer(it),
             Own::Foreign(it) => Doc::Foreign(it),
             Own::User(it) => Doc::User(it),
             Own::Migration(it) => Doc::Migration(it),
@@ -245,7 +247,7 @@ pub struct Mismatch<'a> {
 fn own_draft(Draft { place, namespace, value }: Draft) -> crate::validate::Draft {
     let value = match value {
         Doc::Site(it) => Own::Site(it),
-        Doc::Peer(it) => Own::Peer(it),
+        Doc::Peer(it) => Own::Peer(it, None),
         Doc::Foreign(it) => Own::Foreign(it),
         Doc::User(it) => Own::User(it),
         Doc::Migration(it) => Own::Migration(it),

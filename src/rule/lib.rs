@@ -9,11 +9,11 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod accept;
-pub mod accepted;
 mod active;
 pub mod allow;
 pub mod bucket_class;
 pub mod changes;
+pub mod channel;
 pub mod check;
 pub mod claims;
 pub mod compat;
@@ -32,6 +32,7 @@ pub mod request;
 pub mod requested;
 pub mod resource;
 pub mod site_replication;
+pub mod snapshot;
 pub mod validate;
 pub mod watch_directory;
 pub mod watch_kube;

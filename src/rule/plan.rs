@@ -5,7 +5,7 @@
 //! (`link/existing.rs`), because rules can also change while no process is running.
 use super::index::Index;
 use super::site_replication::members;
-use super::watch_directory::Snapshot;
+use super::snapshot::Snapshot;
 use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, higher_among, link_settings};
 use isthmus_link as link;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,11 +65,6 @@ impl LinkView {
 /// The links of a Site that should run.
 pub fn links(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
     views(set, &Index::of(set), site, |_| true)
-}
-
-/// Returns the rules that the SiteReplication resources of a Site give a bucket, once the peers have that bucket too.
-pub fn generated_rules(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Rule> {
-    members(snapshot, site).iter().filter_map(|member| member.rule(bucket, None)).collect()
 }
 
 /// Returns at least those links of a Site that import a bucket.

@@ -152,6 +152,10 @@ impl Refs {
 /// The reason codes of the problems that [`Refs::missing`] reports.
 pub const MISSING_REASONS: [&str; 2] = ["SecretNotFound", "ConfigMapNotFound"];
 
+pub(crate) fn is_missing(problem: &Problem) -> bool {
+    MISSING_REASONS.contains(&problem.reason)
+}
+
 /// Lists all Secrets and ConfigMaps that the resources refer to, as `(is_secret, name)`. This includes the Secret with the
 /// client certificate for the local store.
 pub fn named(set: &RuleSet) -> BTreeSet<(bool, String)> {

@@ -1,18 +1,12 @@
 //! Finds the rules that ask for `synchronous` or `conditionalWrites` without getting it, because they are invalid or lack a
 //! Peer. The store refuses the writes that they cover. Pure.
-//!
-//! The released `Snapshot` cannot get a new field, so the list travels as an entry of its accepted resources.
-use super::watch_directory::AcceptedSpec;
 use super::{Rule, RuleSet, Synchronous};
 use isthmus_report::Kind;
 use isthmus_support::document::{Node, section};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use storage_core::feed::delivery::ObjectFilter;
 
-/// The name of the entry. No resource has it, because it lacks slashes.
-const ENTRY: &str = "unmet-options";
 /// The length of the longest valid name of a resource.
 const NAME_MAX: usize = 253;
 
@@ -25,7 +19,7 @@ pub struct Requested {
     pub filter: ObjectFilter,
     pub synchronous: Option<Synchronous>,
     pub is_conditional: bool,
-    site: String,
+    pub(super) site: String,
     /// The names of the Peers of its destinations.
     peers: Vec<String>,
     is_malformed: bool,
@@ -97,7 +91,7 @@ impl Requested {
     }
 
     /// Removes the options that the active version of the rule provides, and returns the rest, if any.
-    fn unmet_in(mut self, set: &RuleSet) -> Option<Requested> {
+    pub(super) fn unmet_in(mut self, set: &RuleSet) -> Option<Requested> {
         let active =
             if self.is_malformed { set.rules.values().collect() } else { Vec::from_iter(set.rules.get(&self.rule)) };
         for rule in active.into_iter().filter(|rule| rule.bucket == self.bucket) {
@@ -113,19 +107,4 @@ impl Requested {
 /// Makes a name that was never validated fit for messages and for the labels of metrics. A valid name is unchanged.
 fn label(name: &str) -> String {
     name.chars().filter(|letter| letter.is_ascii_alphanumeric() || "._-".contains(*letter)).take(NAME_MAX).collect()
-}
-
-/// Adds the options that `set` does not provide to the accepted resources.
-pub(super) fn add_unmet(accepted: &mut BTreeMap<String, AcceptedSpec>, requested: Vec<Requested>, set: &RuleSet) {
-    let unmet = Vec::from_iter(requested.into_iter().filter_map(|it| it.unmet_in(set)));
-    if !unmet.is_empty() {
-        let spec = serde_json::to_string(&unmet).expect("the value serializes to JSON");
-        accepted.insert(ENTRY.into(), AcceptedSpec { generation: 0, spec });
-    }
-}
-
-/// Removes the unmet options from the accepted resources. Returns them, except those that belong to another Site than `site`.
-pub fn take_unmet(accepted: &mut BTreeMap<String, AcceptedSpec>, set: &RuleSet, site: &str) -> Vec<Requested> {
-    let unmet = accepted.remove(ENTRY).and_then(|entry| serde_json::from_str::<Vec<Requested>>(&entry.spec).ok());
-    unmet.into_iter().flatten().filter(|it| it.site == site || !set.sites.contains_key(&it.site)).collect()
 }

@@ -6,9 +6,9 @@ use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
 use super::bucket_class::Class;
 use super::resource::replication_rule::{Ordering, TransferClass};
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
+use super::snapshot::Snapshot;
 use super::validate::{Objection, derive_uid};
-use super::watch_directory::Snapshot;
-use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc, accepted};
+use super::{Destination, Direction, Filter, Grant, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
 use isthmus_drill as drill;
 use isthmus_report::Kind;
 use ordering::Choices;
@@ -265,7 +265,7 @@ pub struct Member {
 pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
     let rules = &snapshot.rules;
     let Some(own) = rules.sites.get(site) else { return Vec::new() };
-    let groups = accepted::site_groups(snapshot, site);
+    let groups = snapshot.site_groups(site);
     let windows = recovery::windows(snapshot, site).into();
     let mut members = Vec::new();
     for (position, group) in groups.iter().enumerate() {
@@ -283,8 +283,8 @@ pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
     let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
     let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
     let windows = recovery::windows(snapshot, site).into();
-    let groups = accepted::site_groups(snapshot, site);
-    for class in accepted::classes(snapshot, site).into_iter().filter(|_| own.external.is_none()).map(Arc::new) {
+    let groups = snapshot.site_groups(site);
+    for class in snapshot.classes(site).into_iter().filter(|_| own.external.is_none()).map(Arc::new) {
         for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
             if all.iter().all(|member| member.peer != peer.name) {
                 let member = Member::new(&defaults, PeerDirection::Both, own, peer, &windows, &groups);

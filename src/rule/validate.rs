@@ -197,7 +197,7 @@ impl<'a> Checker<'a, '_> {
             taken.insert(site.site_id.clone(), format!("Site {}", site.name));
         }
         for draft in candidates {
-            let Doc::Peer(peer) = &draft.value else { continue };
+            let Doc::Peer(peer, _) = &draft.value else { continue };
             // In a namespace with several Sites these may be each other's peers. A single Site cannot be its own peer.
             let is_other_site = self.set.sites.len() > 1 && self.set.sites.values().any(|s| s.site_id == peer.site_id);
             if let Some(holder) = taken.get(&peer.site_id).filter(|_| !is_other_site) {

@@ -7,13 +7,14 @@ mod file;
 mod stamps;
 pub mod teams;
 
+use super::Problem;
 use super::active::{self, Active};
-use super::refs::{MISSING_REASONS, Refs};
-use super::{Problem, RuleSet};
-use file::{Files, Reader};
+use super::refs::Refs;
+use super::snapshot::Snapshot;
+pub(crate) use file::Files;
+use file::Reader;
 use isthmus_support::document;
 use stamps::Detector;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,46 +27,15 @@ use tokio_util::sync::CancellationToken;
 /// still be writing it.
 pub const POLL: Duration = Duration::from_millis(500);
 
-/// The active rule set and any validation problems.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Snapshot {
-    pub rules: RuleSet,
-    pub problems: Vec<Problem>,
-    /// The active resources by `kind/namespace/name`, which are saved in the journal for restarts.
-    pub accepted: BTreeMap<String, AcceptedSpec>,
-}
-
-impl Snapshot {
-    /// Whether every resource could be read, so that one missing from the snapshot is known not to exist.
-    pub fn is_complete(&self) -> bool {
-        self.problems.iter().all(|problem| MISSING_REASONS.contains(&problem.reason))
-    }
-}
-
-/// The last valid version of a resource.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AcceptedSpec {
-    /// The generation, which increases with each change of the spec.
-    pub generation: u64,
-    /// The resource and its location as JSON (`StoredDocument` in `rule/judge.rs`).
-    pub spec: String,
-}
-
 /// The result of the last read of a rules directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LoadedFolder {
-    files: Files,
+    pub(crate) files: Files,
     pub snapshot: Snapshot,
 }
 
-/// Watches a rules directory until `token` is cancelled. It sends a snapshot immediately and after each change. `first`
-/// is the state loaded or restored earlier. `refs` locates Secrets and ConfigMaps, and missing ones are reported as
-/// problems.
-///
-/// Changes are debounced: they apply once two consecutive reads agree, because editors write files in several steps.
-/// `written` signals a complete write, which is read immediately.
-///
-/// It never fails, since errors are reported as problems, and it is cancel-safe.
+/// Sends a snapshot of a directory at once and after each change. A change applies once two consecutive reads agree,
+/// because editors write files in several steps, or as soon as `written` signals a complete write. Cancel-safe.
 pub async fn watch(
     dir: PathBuf,
     refs: Option<PathBuf>,
@@ -166,8 +136,7 @@ pub fn is_manifest(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") && !is_hidden
 }
 
-/// Loads a rules directory. If a file cannot be read, its resources from `previous` stay active. If the directory cannot be
-/// listed, all of `previous` stays active.
+/// Loads a rules directory. What cannot be read stays as it is in `previous`.
 pub fn read(dir: &Path, previous: Option<&LoadedFolder>) -> LoadedFolder {
     let empty = LoadedFolder::default();
     let previous = previous.unwrap_or(&empty);
@@ -222,7 +191,6 @@ impl LoadedFolder {
     }
 
     /// Returns the same resources as if their files had been in `dir`. The journal may come from another directory or node.
-    #[doc(hidden)]
     pub fn moved_to(self, dir: &Path) -> LoadedFolder {
         let mut files = Files::new();
         for (path, file) in self.files {

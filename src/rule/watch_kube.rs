@@ -17,7 +17,7 @@ use super::judge::{Finding, Input};
 use super::kinds::is_declared;
 use super::refs::Refs;
 use super::requested::Requested;
-use super::watch_directory::Snapshot;
+use super::snapshot::Snapshot;
 use cluster::Cluster;
 use futures::StreamExt;
 use isthmus_support::document::Node;
@@ -146,8 +146,7 @@ impl Judge {
         judge
     }
 
-    /// Returns the last valid version of every object, with the problems of any that have since become invalid.
-    pub fn snapshot(&mut self, objects: &Objects, namespace: &str) -> Snapshot {
+    pub(crate) fn validate(&mut self, objects: &Objects, namespace: &str) -> Snapshot {
         self.update(objects, namespace);
         let previous = self.last.take().unwrap_or_default();
         let snapshot = self.combine(&previous);
@@ -218,9 +217,7 @@ pub struct Outputs {
     pub rules: Sender<Snapshot>,
 }
 
-/// Watches the API server until `token` is cancelled. It never fails: invalid objects are reported as problems, and an
-/// unreachable server is retried indefinitely. If given, `secrets` writes the referenced Secrets and ConfigMaps to
-/// `refs_dir`.
+/// Watches the API server until `token` is cancelled, and retries while it is unreachable.
 pub async fn watch(
     cluster: Cluster,
     mut judge: Judge,

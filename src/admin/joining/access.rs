@@ -1,7 +1,7 @@
 //! What each peer may read and write at this site, for `isthmus status`. Pure.
 use super::consent::Consent;
 use isthmus_rule::site_replication::members_and_class_peers;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::{Grant, PeerDoc, RuleSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -23,7 +23,7 @@ pub(super) struct Request {
     pub(super) describe_buckets: Vec<String>,
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Returns the settings of local buckets, in order.
     pub(super) async fn all_settings(&self, buckets: Vec<String>) -> Result<Vec<Option<BucketSettings>>, Error> {
         let reads = stream::iter(buckets).map(|bucket: String| async move { self.settings(&bucket).await });

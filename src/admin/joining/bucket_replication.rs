@@ -27,11 +27,11 @@ use tokio::time::{Instant, sleep};
 const START_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the route for the local store's requests.
-pub fn routes(joining: Arc<Joining>) -> Router {
+pub fn routes(joining: Arc<Joining<'static>>) -> Router {
     Router::new().route(PATH, post(answer)).with_state(joining)
 }
 
-async fn answer(State(joining): State<Arc<Joining>>, Json(wanted): Json<WantedRules>) -> Response {
+async fn answer(State(joining): State<Arc<Joining<'static>>>, Json(wanted): Json<WantedRules>) -> Response {
     RouteGroup::Joining.respond(replace(&joining, wanted).await)
 }
 
@@ -93,7 +93,7 @@ fn filter_of(rule: &StoredResource) -> Filter {
 
 /// Returns the name of each rule's link, or [`IGNORED`]. Nothing is written here until every check has passed and every peer
 /// has agreed.
-async fn replace(joining: &Joining, wanted: WantedRules) -> Result<Vec<String>, Error> {
+async fn replace(joining: &Joining<'_>, wanted: WantedRules) -> Result<Vec<String>, Error> {
     let WantedRules { bucket, rules, .. } = wanted;
     let (old, taken) = own_rules(joining, &bucket).await?;
     let all = plan(joining, &bucket, rules)?;
@@ -146,7 +146,7 @@ async fn replace(joining: &Joining, wanted: WantedRules) -> Result<Vec<String>, 
 }
 
 /// Waits until the links have their starting positions. An object written before that would count as an existing one.
-async fn wait_for_links(joining: &Joining, names: &[String], planned: &[Planned]) -> Result<(), Error> {
+async fn wait_for_links(joining: &Joining<'_>, names: &[String], planned: &[Planned]) -> Result<(), Error> {
     let have_started = || {
         let links = (joining.report)().links;
         names.iter().zip(planned).all(|(name, Planned { rule, .. })| {
@@ -168,7 +168,7 @@ async fn wait_for_links(joining: &Joining, names: &[String], planned: &[Planned]
 }
 
 /// Returns the rules that the S3 API has written for a bucket, and the names of all rules.
-async fn own_rules(joining: &Joining, bucket: &str) -> Result<(Vec<StoredResource>, BTreeSet<String>), Error> {
+async fn own_rules(joining: &Joining<'_>, bucket: &str) -> Result<(Vec<StoredResource>, BTreeSet<String>), Error> {
     let members = site_replication::members(&joining.rules.borrow(), &joining.site);
     if let Some(member) = members.iter().find(|member| member.rule(bucket, None).is_some()) {
         let resource = &member.resource;
@@ -212,7 +212,7 @@ fn stem(bucket: &str, peer: &str) -> String {
 }
 
 /// Finds each rule's peer, and refuses an option that could not be honoured.
-fn plan(joining: &Joining, bucket: &str, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error> {
+fn plan(joining: &Joining<'_>, bucket: &str, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error> {
     let peers: Vec<String> = joining.rules.borrow().rules.peers.keys().cloned().collect();
     let receives = joining.rules.borrow().rules.peers.values().any(|peer| peer.grant(bucket).is_some());
     if receives && rules.iter().any(|rule| rule.skips_replica_changes) {

@@ -22,7 +22,7 @@ enum Attempt {
     Failed(String),
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Joins the site whose token is in the file. Retries until that site is a peer or the token has expired.
     pub async fn join_by_file(&self, file: &Path) {
         let worker = Worker::start("join");

@@ -19,7 +19,7 @@ pub(super) struct Request {
     pub(super) compare_endpoint: EndpointSettings,
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Returns the settings of this site's endpoint that the peer does not match.
     pub(super) async fn endpoint_gaps(&self, peer: &PeerDoc) -> Result<Vec<Gap>, Error> {
         let request = Request { compare_endpoint: self.endpoint_settings().await? };

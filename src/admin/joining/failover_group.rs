@@ -8,7 +8,6 @@ use isthmus_report::Kind;
 use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_routes::error::RouteGroup;
 use isthmus_rule::accept::Doc;
-use isthmus_rule::accepted;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::resource::failover_group::peer_names;
 use serde::Deserialize;
@@ -32,16 +31,16 @@ pub(super) struct GroupQuery {
     fence: Option<String>,
 }
 
-pub(super) async fn allow(State(joining): State<Arc<Joining>>, Query(query): Query<GroupQuery>) -> Response {
+pub(super) async fn allow(State(joining): State<Arc<Joining<'static>>>, Query(query): Query<GroupQuery>) -> Response {
     RouteGroup::Joining.respond(write(&joining, &query).await)
 }
 
-pub(super) async fn remove(State(joining): State<Arc<Joining>>, Query(query): Query<GroupQuery>) -> Response {
+pub(super) async fn remove(State(joining): State<Arc<Joining<'static>>>, Query(query): Query<GroupQuery>) -> Response {
     RouteGroup::Joining.respond(delete(&joining, query.group.as_deref().unwrap_or(DEFAULT_GROUP)).await)
 }
 
 /// Returns the spec of a group, if it exists and isthmus may change it.
-async fn stored(joining: &Joining, name: &str) -> Result<Option<Json>, Error> {
+async fn stored(joining: &Joining<'_>, name: &str) -> Result<Option<Json>, Error> {
     match joining.documents.resources_of(KIND).await.map_err(Error::resources)?.find(KIND, name) {
         Some(StoredResource { managed_by: Some(manager), place, .. }) => {
             Err(Error::Conflict(format!("{KIND} {name} ({place}) is managed by {manager}; change it there")))
@@ -51,7 +50,7 @@ async fn stored(joining: &Joining, name: &str) -> Result<Option<Json>, Error> {
 }
 
 /// Returns the peers that this site both sends to and receives from.
-fn two_way_peers(joining: &Joining) -> BTreeSet<String> {
+fn two_way_peers(joining: &Joining<'_>) -> BTreeSet<String> {
     let snapshot = joining.rules.borrow();
     let set = &snapshot.rules;
     let sent_to = set.links_of(&joining.site).filter_map(|(_, to)| set.peers.get(&to.peer));
@@ -60,7 +59,7 @@ fn two_way_peers(joining: &Joining) -> BTreeSet<String> {
     sent_to.filter(|peer| !peer.inbound.is_empty()).map(|peer| peer.name.clone()).chain(members).collect()
 }
 
-async fn write(joining: &Joining, query: &GroupQuery) -> Result<String, Error> {
+async fn write(joining: &Joining<'_>, query: &GroupQuery) -> Result<String, Error> {
     let _turn = joining.turn.lock().await;
     let name = query.group.as_deref().unwrap_or(DEFAULT_GROUP);
     let list = |text: &str| Json::from_iter(text.split(',').map(str::trim).filter(|item| !item.is_empty()));
@@ -116,11 +115,11 @@ async fn write(joining: &Joining, query: &GroupQuery) -> Result<String, Error> {
         )));
     }
     let place = joining.documents.put_resource(KIND, name, &spec).await.map_err(Error::resources)?;
-    joining.in_force(|now| accepted::failover_groups(now, &joining.site).contains(&group)).await?;
+    joining.in_force(|now| now.failover_groups(&joining.site).contains(&group)).await?;
     Ok(place)
 }
 
-async fn delete(joining: &Joining, name: &str) -> Result<String, Error> {
+async fn delete(joining: &Joining<'_>, name: &str) -> Result<String, Error> {
     let _turn = joining.turn.lock().await;
     stored(joining, name).await?.ok_or_else(|| Error::NotFound(format!("{KIND} {name:?} not found")))?;
     let groups = joining.store.failover(Request::List).await?.unwrap_or_default();
@@ -128,6 +127,6 @@ async fn delete(joining: &Joining, name: &str) -> Result<String, Error> {
         return Err(Error::Conflict(format!("group {name} has standbys; run `isthmus failover active-active` first")));
     }
     let place = joining.documents.remove_resource(KIND, name).await.map_err(Error::resources)?;
-    joining.in_force(|now| accepted::failover_groups(now, &joining.site).iter().all(|it| it.name != name)).await?;
+    joining.in_force(|now| now.failover_groups(&joining.site).iter().all(|it| it.name != name)).await?;
     Ok(place)
 }

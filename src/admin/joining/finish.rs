@@ -47,7 +47,7 @@ pub fn recovery_change(bucket: &str) -> String {
     format!("recovery window of bucket {bucket}")
 }
 
-impl Joining {
+impl Joining<'_> {
     pub(super) async fn set_recovery(&self, bucket: &str, days: u32) -> Result<Vec<String>, Error> {
         let request = SiteRequest::for_window(Some(bucket.into()), Some(days));
         Ok(Box::pin(self.replicate_site(&request)).await?.files)

@@ -19,11 +19,11 @@ use super::error::Error;
 use super::stored::{Inventory, StoredResource, manifest};
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
+use isthmus_rule::PeerDoc;
 use isthmus_rule::accept::Doc;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::resource::site_replication::{Buckets, PeerDirection, SitePeer};
 use isthmus_rule::site_replication::{self, Member, SiteGroup, recovery};
-use isthmus_rule::{PeerDoc, accepted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
@@ -99,13 +99,13 @@ fn check_unmanaged(resource: &StoredResource, remedy: &str) -> Result<(), Error>
     Err(Error::Conflict(format!("{KIND} {} is managed by {manager}; {remedy}", resource.name)))
 }
 
-impl Joining {
+impl Joining<'_> {
     fn group_members(&self) -> Vec<Member> {
         site_replication::members(&self.rules.borrow(), &self.site)
     }
 
     fn active_groups(&self) -> Vec<SiteGroup> {
-        accepted::site_groups(&self.rules.borrow(), &self.site)
+        self.rules.borrow().site_groups(&self.site)
     }
 
     async fn stored_groups(&self) -> Result<Inventory, Error> {
@@ -125,7 +125,7 @@ impl Joining {
         let wanted = validate(resource)?;
         let file = self.documents.put_resource(KIND, &resource.name, &resource.spec).await.map_err(Error::resources)?;
         let is_wanted = |group: &SiteGroup| group.name == wanted.name && group.spec == wanted.spec;
-        self.in_force(|now| accepted::site_groups(now, &self.site).iter().any(is_wanted)).await?;
+        self.in_force(|now| now.site_groups(&self.site).iter().any(is_wanted)).await?;
         Ok(file)
     }
 
@@ -269,8 +269,7 @@ impl Joining {
                 return self.write_group(&window::alone(resource)).await;
             }
             let file = self.documents.remove_resource(KIND, &resource.name).await.map_err(Error::resources)?;
-            self.in_force(|now| accepted::site_groups(now, &self.site).iter().all(|it| it.name != resource.name))
-                .await?;
+            self.in_force(|now| now.site_groups(&self.site).iter().all(|it| it.name != resource.name)).await?;
             return Ok(file);
         }
         self.write_group(&resource).await

@@ -19,12 +19,12 @@ use storage_s3::provision::settings::{BucketChange, BucketSettings};
 
 /// This site's side of the replication of one bucket with one peer.
 pub(super) struct Half<'a> {
-    pub joining: &'a Joining,
+    pub joining: &'a Joining<'a>,
     pub peer: PeerDoc,
     pub bucket: &'a str,
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Returns this site's side of the replication of `bucket` with `peer`.
     ///
     /// # Errors

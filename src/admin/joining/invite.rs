@@ -37,7 +37,7 @@ struct Invitation {
     replication: Option<SiteRequest>,
 }
 
-impl Joining {
+impl Joining<'_> {
     pub(super) fn invitation(&self, site: &str) -> PathBuf {
         self.invitations.join(format!("{site}.json"))
     }
@@ -262,10 +262,10 @@ fn compare_clocks(own: (&str, u64), other: (&str, u64)) -> Result<(), Error> {
 }
 
 /// A guard that accepts callbacks with this secret until it is dropped.
-struct Expected<'a>(&'a Joining);
+struct Expected<'a>(&'a Joining<'a>);
 
 impl<'a> Expected<'a> {
-    fn new(joining: &'a Joining, secret: Secret) -> Self {
+    fn new(joining: &'a Joining<'a>, secret: Secret) -> Self {
         *joining.expected.lock().expect("no panic while held") = Some(secret);
         Expected(joining)
     }

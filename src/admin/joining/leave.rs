@@ -7,7 +7,7 @@ use super::requests::LeaveReport;
 use isthmus_rule::PeerDoc;
 use storage_core::durable;
 
-impl Joining {
+impl Joining<'_> {
     /// Removes a peer here, and asks it to remove this site. The other members of its group follow.
     pub(super) async fn leave(&self, peer: &str) -> Result<LeaveReport, Error> {
         let own = self.own()?.site_id;

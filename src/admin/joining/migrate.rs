@@ -49,7 +49,7 @@ pub struct Changed {
     pub buckets: BTreeMap<String, Desired>,
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Writes the change, and waits until the resource is active.
     pub(super) async fn migrate(&self, change: &Change) -> Result<Changed, Error> {
         let _turn = self.turn.lock().await;

@@ -15,7 +15,7 @@ use super::side::Side;
 use super::terms::Terms;
 use storage_s3::provision::settings::BucketSettings;
 
-impl Joining {
+impl Joining<'_> {
     /// Answers a peer's request for the state of a bucket's replication here. The state is disclosed only if the peer
     /// may write to the bucket, a rule sends the bucket to it, or an `isthmus replicate` command here is waiting for
     /// it.

@@ -2,7 +2,6 @@
 use super::error::Error;
 use super::half::Half;
 use super::stored::RULE;
-use isthmus_rule::accepted::site_groups;
 use isthmus_rule::site_replication::ordering::Choices;
 use isthmus_rule::site_replication::recovery;
 use serde::{Deserialize, Serialize};
@@ -19,7 +18,7 @@ impl Half<'_> {
     /// version would then take a round trip. The caller holds `turn`.
     pub(super) async fn select_ordering(&self, rule: &str) -> Result<(), Error> {
         let Half { joining, peer, bucket } = self;
-        let choice = Choices::of(&site_groups(&joining.rules.borrow(), &joining.site)).orders(bucket, None);
+        let choice = Choices::of(&joining.rules.borrow().site_groups(&joining.site)).orders(bucket, None);
         let windows = recovery::windows(&joining.rules.borrow(), &joining.site);
         // A large object would make the synchronous writes behind it time out.
         let is_synchronous = joining.rules.borrow().rules.rules.get(rule).is_some_and(|it| it.synchronous.is_some());

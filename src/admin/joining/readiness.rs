@@ -71,7 +71,7 @@ word_enum! {
     }
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Checks whether a peer has the buckets, settings, users and keys that it needs to take over from this site.
     pub(super) async fn readiness(&self, peer: &str) -> Result<Readiness, Error> {
         let rules = self.rules.borrow().rules.clone();

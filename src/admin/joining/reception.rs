@@ -46,8 +46,14 @@ fn refusal(visitor: &Visitor, error: &Error) -> Answer {
 }
 
 #[async_trait]
-impl Reception for Joining {
+impl Reception for Joining<'static> {
     async fn answer(&self, visitor: Visitor, request: Vec<u8>) -> Vec<u8> {
+        self.respond(visitor, request).await
+    }
+}
+
+impl Joining<'_> {
+    pub(super) async fn respond(&self, visitor: Visitor, request: Vec<u8>) -> Vec<u8> {
         let answer = match (Request::decode(&request), visitor.peer.as_ref().map(|it| &it.peer)) {
             (Ok(Request::Question(it)), _) => Ok(encode(self.answer_question(&visitor, it, &request).await)),
             (Ok(Request::Users(it)), Some(peer)) => self.answer_about_users(peer, it).await.map(encode),
@@ -65,9 +71,7 @@ impl Reception for Joining {
         // Peers repeat these requests in the background, so their errors are not logged here.
         answer.unwrap_or_else(|error| encode(Answer::Refused(error.to_string())))
     }
-}
 
-impl Joining {
     async fn answer_question(&self, visitor: &Visitor, question: Question, request: &[u8]) -> Answer {
         let line = audit::begin(self, visitor, &question);
         let answer = match (question, &visitor.peer) {

@@ -8,7 +8,7 @@ use super::stored::RULE;
 use super::{Joining, bytes, is_unknown_question, unexpected};
 use isthmus_report::Kind;
 use isthmus_rule::site_replication::{is_generated, members};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::{Grant, PeerDoc};
 use isthmus_store::audit::PendingEntry;
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,7 @@ fn candidates(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Candidate> {
     all
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Relays a bucket wherever that is needed and allowed. The caller must not hold `turn`.
     pub(super) async fn complete_relays(&self, bucket: &str) -> Relays {
         let candidates = candidates(&self.rules.borrow(), &self.site, bucket);

@@ -29,7 +29,7 @@ const PAGES_MAX: usize = 100;
 /// The setting that a store reports only for a bucket whose ACLs are enabled.
 pub(super) const ACLS_ENABLED: &str = "ownership controls";
 
-impl Joining {
+impl Joining<'_> {
     /// Reads the state of a bucket's replication from both sites.
     pub(super) async fn read_back(&self, bucket: &str, peer: &str) -> Result<ReadBack, Error> {
         let half = self.half(peer, bucket)?;

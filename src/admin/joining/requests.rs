@@ -133,11 +133,11 @@ struct RuleQuery {
     name: String,
 }
 
-type Site = State<Arc<Joining>>;
+type Site = State<Arc<Joining<'static>>>;
 type Params = Query<JoiningQuery>;
 
 /// Returns the admin socket's routes for joining, leaving and setting up replication.
-pub fn routes(joining: Arc<Joining>) -> Router {
+pub fn routes(joining: Arc<Joining<'static>>) -> Router {
     Router::new()
         .serve(setup::INVITE_SITE, async |site: Site, query: Params| {
             answer(site.invite(&query.site, query.address.as_deref()).await)

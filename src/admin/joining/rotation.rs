@@ -44,7 +44,7 @@ pub struct KeyRotated {
 
 /// The service that replaces the site's key.
 pub struct Rotation {
-    pub joining: Arc<Joining>,
+    pub joining: Arc<Joining<'static>>,
     /// Whether the site's Secrets are files that it may write.
     pub owns_secrets: bool,
     /// Whether the replicator presents a certificate to its store.
@@ -145,7 +145,7 @@ impl Rotation {
     }
 }
 
-impl Joining {
+impl Joining<'_> {
     pub(super) async fn answer_announcement(&self, peer: &str, announcement: &Announcement) -> Result<Answer, Error> {
         self.replace_ca(peer, &isthmus_report::endpoints::bundle([&*announcement.replace_ca])).await?;
         Ok(Answer::Done { files: Vec::new() })

@@ -13,7 +13,7 @@ use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use isthmus_rule::Rule;
 use isthmus_support::words::printable;
 
-impl Joining {
+impl Joining<'_> {
     pub(super) async fn inventory(&self) -> Result<Inventory, Error> {
         self.documents.inventory().await.map_err(Error::Unavailable)
     }

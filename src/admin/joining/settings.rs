@@ -39,7 +39,7 @@ pub(super) struct RuleSettings {
 
 impl PeerSettings {
     /// Returns the changed file or object, once the change is active.
-    pub async fn apply(self, joining: &Joining) -> Result<String, Error> {
+    pub async fn apply(self, joining: &Joining<'_>) -> Result<String, Error> {
         if self.address.as_deref().is_some_and(|address| !is_endpoint(address)) {
             return Err(Error::Invalid("invalid address: expected HOST:PORT, such as ams.example.org:8443".into()));
         }
@@ -76,7 +76,7 @@ impl PeerSettings {
 
 impl RuleSettings {
     /// Returns the changed file or object, once the change is active.
-    pub async fn apply(self, joining: &Joining) -> Result<String, Error> {
+    pub async fn apply(self, joining: &Joining<'_>) -> Result<String, Error> {
         joining.check_not_derived(&self.name)?;
         let patch = given([
             ("recoveryPointObjective", self.rpo.map(text)),
@@ -90,7 +90,7 @@ impl RuleSettings {
 }
 
 /// Returns the `inbound` list of a Peer's spec without a bucket. Fails if the peer could still write to the bucket.
-fn grants_without(joining: &Joining, name: &str, bucket: &str, spec: &Json) -> Result<Json, Error> {
+fn grants_without(joining: &Joining<'_>, name: &str, bucket: &str, spec: &Json) -> Result<Json, Error> {
     let members = members(&joining.rules.borrow(), &joining.site);
     if members.iter().any(|member| member.peer == name && member.grant(bucket, None).is_some()) {
         return Err(Error::Conflict(format!(
@@ -130,7 +130,7 @@ fn given<const N: usize>(fields: [(&str, Option<Json>); N]) -> Json {
 /// Applies the merge patch that `patch` makes for a resource's spec. `find` returns the resource's accepted form.
 /// `revoked` is the bucket whose grant the patch removes.
 async fn apply<T: PartialEq>(
-    joining: &Joining,
+    joining: &Joining<'_>,
     kind: Kind,
     name: &str,
     revoked: Option<&str>,

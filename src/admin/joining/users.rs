@@ -36,7 +36,7 @@ pub(super) enum Message {
     UsersCompared(namesakes::Compared),
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Polls the peers' users forever. A slow peer does not delay the others. The future is cancel-safe.
     pub async fn follow_users(&self) {
         let worker = Worker::start("peer-users");

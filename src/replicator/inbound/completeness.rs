@@ -8,13 +8,12 @@ use crate::outbound::refill::Refill;
 use crate::outbound::resources::SiteResources;
 use crate::sharing::members::Members;
 use isthmus_journal::{self as journal, Journal};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::channel::Snapshots;
 use isthmus_store::{self as store, Completeness, Store};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// How often the store is asked for its state.
@@ -42,7 +41,7 @@ pub(crate) struct CompletenessCheck {
     groups: Arc<Groups>,
     refill: Arc<Refill>,
     members: Arc<Members>,
-    rules: watch::Receiver<Snapshot>,
+    rules: Snapshots,
     /// Whether the site was connected to another site before this process started. An empty store then means data loss.
     pub had_peers: bool,
     /// Whether the store last said that it is waiting for this check.
@@ -53,7 +52,7 @@ impl CompletenessCheck {
     pub fn new(
         shared: &SiteResources,
         refill: Arc<Refill>,
-        rules: watch::Receiver<Snapshot>,
+        rules: Snapshots,
         members: Arc<Members>,
         groups: Arc<Groups>,
     ) -> Self {

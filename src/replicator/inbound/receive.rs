@@ -31,7 +31,8 @@ use isthmus_peer::{Ack, Incoming, Portion, Receiver};
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::{DestinationCause, JournalCause};
 use isthmus_rule::allow::{Permission, Refusal, may_apply};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::index::Index;
 use isthmus_rule::{Grant, PeerDoc, RuleSet};
 use isthmus_store::{Applied, Body, Error, PieceLayout, Pieces, Provisioning, Store};
 use isthmus_telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, Metrics, RefusedLabels};
@@ -153,7 +154,7 @@ impl Receiver for SiteReceiver {
     }
 
     async fn call(&self, site: &str, peer: &str, request: Fields) -> Fields {
-        let is_suspended = self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend);
+        let is_suspended = self.is_suspended(peer);
         channel::response(match self.drills.grants.channel.get() {
             _ if is_suspended => Err(CallError::Unavailable(Refusal::Suspended.to_string())),
             Some(channel) => channel.handle(Caller { site: site.into(), peer: peer.into() }, request).await,
@@ -173,10 +174,20 @@ impl SiteReceiver {
         self.drills.grants.provisioning.get_or_init(|| provisioning);
     }
 
+    /// Calls `read` with the current resources and their index.
+    fn read<T>(&self, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
+        self.drills.grants.read(&self.drills.grants.snapshots(&self.rules), read)
+    }
+
+    fn is_suspended(&self, peer: &str) -> bool {
+        self.read(|set, _| set.peers.get(peer).is_none_or(|doc| doc.suspend))
+    }
+
     /// Returns a Peer with only its grant for `bucket`, which may come from a pattern or a drill. After an error, the peer
     /// should try again.
     async fn peer_for(&self, peer: &str, bucket: &str) -> Result<Option<PeerDoc>, Error> {
-        let peer = self.drills.grants.peer_for(&self.rules, &*self.store, peer, bucket).await?;
+        let grants = &self.drills.grants;
+        let peer = grants.peer_for(&grants.snapshots(&self.rules), &*self.store, peer, bucket).await?;
         Ok(peer.map(|peer| self.drills.granting(peer, bucket)))
     }
 
@@ -184,7 +195,7 @@ impl SiteReceiver {
     fn with_own_versions(&self, mut peer: PeerDoc, question: &Question) -> PeerDoc {
         let (bucket, asked) = (&question.bucket, &question.projection.prefix);
         if peer.inbound.is_empty() {
-            let prefixes = self.drills.grants.read(&self.rules, |set, index| {
+            let prefixes = self.read(|set, index| {
                 let sent = index.rules(set, bucket).filter(|it| it.destinations.iter().any(|to| to.peer == peer.name));
                 Vec::from_iter(sent.map(|rule| rule.filter.prefix.clone()))
             });
@@ -199,7 +210,7 @@ impl SiteReceiver {
 
     /// Returns a peer's read permissions for the buckets that a request can refer to.
     async fn reader(&self, peer: &str, bucket: &str, names_destination: bool) -> Result<Option<PeerReader>, Error> {
-        let (mut subset, buckets) = self.drills.grants.read(&self.rules, |set, index| {
+        let (mut subset, buckets) = self.read(|set, index| {
             let mut buckets = vec![bucket.to_owned()];
             if names_destination {
                 buckets.extend_from_slice(index.renamed_to(bucket));
@@ -243,7 +254,7 @@ impl SiteReceiver {
         if checked.is_ok() {
             checked = self.check_epoch(format!("{site}/{link}"), epoch).await;
         }
-        if checked.is_ok() && self.rules.borrow().rules.migrations.values().any(|it| it.buckets.contains_key(&bucket)) {
+        if checked.is_ok() && self.read(|set, _| set.migrations.values().any(|it| it.buckets.contains_key(&bucket))) {
             checked = self.check_not_migrating(&bucket).await;
         }
         if checked.is_ok() {

@@ -2,9 +2,9 @@
 use crate::outbound::import;
 use isthmus_drill::is_canary;
 use isthmus_journal::Journal;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::index::Index;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::{ForeignDoc, RuleSet};
 use isthmus_store::external::{ENTRIES_CATALOG, ExternalStore, Settings, retain_catalogs};
 use isthmus_store::{ProvisionRequest, Provisioning, Store};
@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// The name of the site's own catalog in the journal.
@@ -38,7 +37,7 @@ pub struct ExternalSite {
     pub site: String,
     /// The Site's `store.s3` that the store currently uses.
     pub applied: ForeignDoc,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: Snapshots,
     pub refs: Refs,
     pub journal: Arc<dyn Journal>,
 }

@@ -9,15 +9,14 @@ use isthmus_drill::is_canary;
 use isthmus_report::LinkReport;
 use isthmus_report::consistency::{Consistency, ReplicaState};
 use isthmus_report::labels::LinkLabels;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::Store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::worker::Worker;
-use tokio::sync::watch;
 
 /// How often a replicator checks whether it has news for the others.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
@@ -30,7 +29,7 @@ const SHARE_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct LinkStatus {
     /// The name of the Site resource.
     pub site: String,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: Snapshots,
     pub store: Arc<dyn Store>,
     pub links: Arc<Links>,
     pub suspensions: Arc<SuspensionStore>,

@@ -11,7 +11,9 @@ use isthmus_drill::is_canary;
 use isthmus_journal::LinkId;
 use isthmus_report::ConsumerReport;
 use isthmus_routes::error::AdminError;
-use isthmus_rule::watch_directory::{LoadedFolder, Snapshot};
+use isthmus_rule::channel::Snapshots;
+use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::watch_directory::LoadedFolder;
 use isthmus_rule::{Rule, RuleSet};
 use isthmus_store::{self as store, ConsumerUsage, LifecycleAnswer, LifecycleQuestion};
 use isthmus_support::words::bytes;
@@ -20,7 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
 use storage_services::event::receiver_of_consumer;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// Shortest and longest time between two attempts to find consumers that were left behind.
@@ -94,7 +95,7 @@ impl From<isthmus_journal::Error> for Error {
 /// Lists and removes the consumers of the local store's change feeds.
 pub(crate) struct Consumers {
     pub shared: SiteResources,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: Snapshots,
     /// Caches the list of consumers for status reports. It is refreshed after a removal.
     pub health: Arc<Health>,
 }

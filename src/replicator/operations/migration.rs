@@ -26,8 +26,8 @@ use bucket::BucketTask;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::{MigrationReport, Problem};
 use isthmus_rule::RuleSet;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::{self as store, Administration, Provisioning};
 use losses::Losses;
 use old_store::OldStore;
@@ -53,7 +53,7 @@ pub struct Migrations {
     /// The name of the Site resource.
     site: String,
     shared: SiteResources,
-    rules: watch::Receiver<Snapshot>,
+    rules: Snapshots,
     links: Arc<Links>,
     /// Makes the replicator plan its links again.
     replan: Arc<Notify>,

@@ -11,13 +11,12 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use isthmus_peer::channel::{BODY_BYTES_MAX, CallError, Caller, SiteChannel};
 use isthmus_routes::error::{AdminError, RouteGroup};
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::site_replication::{self, Member};
-use isthmus_rule::watch_directory::Snapshot;
 use isthmus_store::Provisioning;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_s3::remote_upload::{PATH, Reply, Request};
-use tokio::sync::watch;
 
 const TOPIC: &str = "uploads";
 /// How long a site may take to say whether it has an upload.
@@ -29,7 +28,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 pub struct RemoteUploads {
     /// The name of the Site resource.
     pub site: String,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: Snapshots,
     pub members: Arc<Members>,
     pub channel: Arc<SiteChannel>,
     pub store: Option<Arc<dyn Provisioning>>,

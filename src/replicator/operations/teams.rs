@@ -23,7 +23,6 @@ pub use credentials::Credentials;
 pub use files::Directories;
 use isthmus_report::LinkReport;
 use isthmus_report::teams::{ClaimState, TeamsReport};
-use isthmus_rule::accepted;
 use isthmus_rule::claims::{ClaimId, Claims};
 use isthmus_rule::watch_directory::teams::TeamFiles;
 use isthmus_store as store;
@@ -169,7 +168,7 @@ impl Teams {
     fn input(&self) -> Input {
         let claims = self.claims.borrow().clone();
         let (snapshot, site) = (self.status.rules.borrow(), &self.status.site);
-        let classes = accepted::classes(&snapshot, site);
+        let classes = snapshot.classes(site);
         Input {
             is_listed: claims.is_some(),
             claims: claims.unwrap_or_default(),

@@ -9,8 +9,8 @@ use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_report::endpoints::{ClientEndpoint, EndpointsReport, bundle};
 use isthmus_routes::error::AdminError;
 use isthmus_rule::SiteDoc;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::site_replication::members_and_class_peers;
-use isthmus_rule::watch_directory::Snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +28,7 @@ const ANSWER_BYTES_MAX: usize = 32 << 10;
 
 pub struct Endpoints {
     pub(crate) site: String,
-    pub(crate) rules: watch::Receiver<Snapshot>,
+    pub(crate) rules: Snapshots,
     pub(crate) members: Arc<Members>,
     pub(crate) channel: Arc<SiteChannel>,
     pub(crate) journal: Arc<dyn Journal>,

@@ -7,10 +7,10 @@ mod mass_deletes;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
-use isthmus_rule::accepted::{OptionsByRule, rule_options};
 use isthmus_rule::derived::{Acceptance, Derivation};
 use isthmus_rule::site_replication::{Member, members_and_class_peers, recovery};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::OptionsByRule;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_store::{Error, Provisioning, Store};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -253,7 +253,7 @@ impl Members {
 
     /// Replaces the members and the windows with those of a Site, and returns whether that changed anything.
     pub(crate) fn replace(&self, snapshot: &Snapshot, site: &str) -> bool {
-        *self.rule_options.lock() = rule_options(&snapshot.accepted);
+        *self.rule_options.lock() = snapshot.rule_options.clone();
         let (members, windows) = (members_and_class_peers(snapshot, site), recovery::windows(snapshot, site));
         let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;
         let mut all = self.all.lock();

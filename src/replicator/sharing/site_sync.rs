@@ -8,7 +8,7 @@ use super::members::{Members, StoreError, bindings};
 use exchange::Exchange;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_rule::derived;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_store::Provisioning;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,8 +4,8 @@ use super::outages::Outages;
 use crate::sharing::members::Members;
 use futures::future::BoxFuture;
 use isthmus_peer::channel::SiteChannel;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::index::Index;
-use isthmus_rule::watch_directory::Snapshot;
 use isthmus_rule::{Grant, PeerDoc, RuleSet};
 use isthmus_store::audit_bucket::AuditBucket;
 use isthmus_store::{Error, Provisioning, Store};
@@ -13,10 +13,11 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
 use storage_object::migration::{MigrationPhase, MigrationRequest};
-use tokio::sync::watch;
 
 /// The number of edits of grants that are remembered, and the number of buckets that are remembered for one edit.
 const EDITS_MAX: usize = 32;
+
+type Released = tokio::sync::watch::Receiver<isthmus_rule::compat::snapshot::Snapshot>;
 
 /// A change of the buckets that a peer may write to.
 struct Edit {
@@ -33,7 +34,9 @@ type OnDisorder = Box<dyn Fn(&str, &str) -> Option<BoxFuture<'static, ()>> + Sen
 #[derive(Default)]
 pub(crate) struct Grants {
     /// The index of the snapshot that this receiver saw last. It is locked before the snapshot is borrowed.
-    published: Mutex<Option<(watch::Receiver<Snapshot>, Index)>>,
+    published: Mutex<Option<(Snapshots, Index)>>,
+    /// The replicator's snapshots, and the released channel that stands for them in its `SiteReceiver`.
+    followed: OnceLock<(Snapshots, Released)>,
     /// The latest edits, oldest first. No other lock is taken while this one is held.
     edits: Mutex<VecDeque<Edit>>,
     /// The index of the rule set that the links run under.
@@ -51,14 +54,29 @@ pub(crate) struct Grants {
 }
 
 impl Grants {
+    /// Returns the channel that stands for `rules` in the released `SiteReceiver`. It is empty unless a program gave it.
+    pub fn follow(&self, rules: &Snapshots) -> Released {
+        let released = match rules {
+            Snapshots::Released(converter) => converter.channel.clone(),
+            Snapshots::Own(_) => tokio::sync::watch::channel(Default::default()).1,
+        };
+        self.followed.get_or_init(|| (rules.clone(), released)).1.clone()
+    }
+
+    /// Returns the snapshots that the channel of a `SiteReceiver` stands for.
+    pub fn snapshots(&self, released: &Released) -> Snapshots {
+        let followed = self.followed.get().filter(|(_, known)| known.same_channel(released));
+        followed.map_or_else(|| released.clone().into(), |(rules, _)| rules.clone())
+    }
+
     /// Calls `read` with the current resources and their index.
-    pub fn read<T>(&self, rules: &watch::Receiver<Snapshot>, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
+    pub fn read<T>(&self, rules: &Snapshots, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
         let mut published = self.published.lock();
         published.take_if(|(receiver, _)| !receiver.same_channel(rules));
         let is_first = published.is_none();
         let (receiver, index) = published.get_or_insert_with(|| (rules.clone(), Index::default()));
-        let snapshot = receiver.borrow_and_update();
-        if is_first || snapshot.has_changed() {
+        let (snapshot, is_new) = receiver.borrow_and_check();
+        if is_first || is_new {
             let old = std::mem::replace(index, Index::of(&snapshot.rules));
             self.record_edits(&snapshot.rules, &old, index);
         }
@@ -102,7 +120,7 @@ impl Grants {
     /// A pattern matches, but the store does not answer or the bucket is being migrated. The peer should try again.
     pub async fn peer_for(
         &self,
-        rules: &watch::Receiver<Snapshot>,
+        rules: &Snapshots,
         store: &dyn Store,
         peer: &str,
         bucket: &str,

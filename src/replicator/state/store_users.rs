@@ -4,8 +4,9 @@
 //! A user whose Secret cannot be read is left unchanged in the store.
 mod state;
 
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::{CREDENTIALS, Refs};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::{FileRef, StoreUserDoc};
 use isthmus_store::{AccountRequest, Administration, Error};
 pub use state::{UserState, UserStates};
@@ -24,19 +25,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// What the store calls them, where somebody wants to change one by hand.
 const SOURCE: &str = storage_services::account::RESOURCE_SOURCE;
 
-/// Syncs the StoreUser resources to the store after every change, until `stop`. Cancel-safe.
-pub async fn bring(
-    rules: watch::Receiver<Snapshot>,
-    refs: Refs,
-    store: Arc<dyn Administration>,
-    stop: CancellationToken,
-) {
-    sync(rules, refs, store, watch::Sender::default(), stop).await;
-}
-
-/// Syncs the resources like [`bring`], and publishes the result for each user.
+/// Syncs the StoreUser resources to the store after every change, and publishes the result for each user.
 pub async fn sync(
-    mut rules: watch::Receiver<Snapshot>,
+    mut rules: Snapshots,
     refs: Refs,
     store: Arc<dyn Administration>,
     states: watch::Sender<UserStates>,

@@ -29,7 +29,7 @@ impl NodeHooks {
     }
 
     /// Makes the requests of other sites wait for the store, and tells those sites about all nodes.
-    pub fn reception(&self, joining: Arc<Joining>) -> Arc<dyn Reception> {
+    pub fn reception(&self, joining: Arc<Joining<'static>>) -> Arc<dyn Reception> {
         Arc::new(NodeReception(self.clone(), joining))
     }
 
@@ -51,7 +51,7 @@ async fn answer(State(hooks): State<NodeHooks>, request: Request, next: Next) ->
     response
 }
 
-struct NodeReception(NodeHooks, Arc<Joining>);
+struct NodeReception(NodeHooks, Arc<Joining<'static>>);
 
 #[async_trait]
 impl Reception for NodeReception {

@@ -49,7 +49,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
         }
         Doc::Migration(migration) => select([path_style("spec.from.pathStyle", &migration.from)]),
-        Doc::Peer(peer) if !rules.sites.is_empty() && rules.sites.values().all(|site| site.external.is_some()) => {
+        Doc::Peer(peer, _) if !rules.sites.is_empty() && rules.sites.values().all(|site| site.external.is_some()) => {
             let why = "an external store manages its own users; remove the field";
             select([
                 (peer.give_users, "spec.replicator.giveUsers", why),
@@ -63,7 +63,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
             let why = format!("that site is no member; choose from {}", Vec::from_iter(members).join(", "));
             select([(is_unknown, "spec.switch.to", why.as_str())])
         }
-        Doc::Peer(_) | Doc::SiteGroup(_) | Doc::Class(_) => Vec::new(),
+        Doc::Peer(..) | Doc::SiteGroup(_) | Doc::Class(_) => Vec::new(),
     }
 }
 

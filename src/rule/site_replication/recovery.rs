@@ -1,8 +1,8 @@
 //! The recovery windows of a site, from its SiteReplications and BucketClasses. Pure.
 use super::SiteGroup;
 use crate::resource::replication_rule::Brake;
-use crate::watch_directory::Snapshot;
-use crate::{Rule, accept, accepted};
+use crate::snapshot::Snapshot;
+use crate::{Rule, accept};
 use storage_core::shared_buckets::Window;
 
 /// Parses a number of days such as `30d`.
@@ -18,11 +18,11 @@ pub fn days(window: &Option<String>) -> Option<u32> {
 
 /// Returns the windows of the Site named `site`. None depends on a peer, so that no peer can end one by leaving.
 pub fn windows(snapshot: &Snapshot, site: &str) -> Vec<Window> {
-    let of_groups = accepted::site_groups(snapshot, site).into_iter().filter_map(|SiteGroup { spec, .. }| {
+    let of_groups = snapshot.site_groups(site).into_iter().filter_map(|SiteGroup { spec, .. }| {
         let (days, history_days) = (days(&spec.recovery_window)?, days(&spec.history_window));
         Some(Window { include: spec.buckets.include, exclude: spec.buckets.exclude, class: None, days, history_days })
     });
-    let of_classes = accepted::classes(snapshot, site).into_iter().filter_map(|class| class.terms().window);
+    let of_classes = snapshot.classes(site).into_iter().filter_map(|class| class.terms().window);
     let is_bundled = snapshot.rules.sites.get(site).is_some_and(|own| own.external.is_none());
     of_groups.chain(of_classes).filter(|_| is_bundled).collect()
 }

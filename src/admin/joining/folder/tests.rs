@@ -16,7 +16,7 @@ fn other() -> Introduction {
 }
 
 /// The documents in force in a folder with a Site.
-fn in_force(folder: &Folder) -> isthmus_rule::watch_directory::Snapshot {
+fn in_force(folder: &Folder) -> isthmus_rule::snapshot::Snapshot {
     let site = documents::site("fra", "fra.isthmus.internal", "https://10.0.0.4:8443");
     std::fs::write(folder.rules.join("site.yaml"), site).unwrap();
     isthmus_rule::watch_directory::read(&folder.rules, None).snapshot

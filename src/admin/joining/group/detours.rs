@@ -40,7 +40,7 @@ struct Link {
 /// Links by bucket.
 type Links = BTreeMap<String, Vec<Link>>;
 
-fn own_links(joining: &Joining) -> Links {
+fn own_links(joining: &Joining<'_>) -> Links {
     let suspended = (joining.report)().links.into_iter().filter(|link| link.suspended.is_some());
     let suspended = BTreeSet::from_iter(suspended.map(|link| (link.rule, link.peer)));
     let snapshot = joining.rules.borrow();
@@ -60,7 +60,7 @@ fn own_links(joining: &Joining) -> Links {
 }
 
 /// Tells each peer how this site relays the buckets that the peer may write to.
-pub(super) fn serve(joining: Arc<Joining>, channel: &SiteChannel) {
+pub(super) fn serve(joining: Arc<Joining<'static>>, channel: &SiteChannel) {
     channel.serve(TOPIC, move |caller: Caller, buckets: BTreeSet<String>| {
         let answer = joining.peer(&caller.peer).map(|peer| {
             let mut links = own_links(&joining);
@@ -87,7 +87,7 @@ fn narrower<'a>(links: &'a [Link], via: &str) -> Vec<&'a Link> {
 }
 
 /// Asks the peers that get more than others. A site without such peers sends no request.
-pub(super) async fn find(joining: &Joining, channel: &SiteChannel) -> Vec<Detour> {
+pub(super) async fn find(joining: &Joining<'_>, channel: &SiteChannel) -> Vec<Detour> {
     let peers = Vec::from_iter(joining.rules.borrow().rules.peers.keys().cloned());
     if peers.len() < 2 {
         return Vec::new();

@@ -49,7 +49,7 @@ struct Holds {
 
 /// The service that exchanges rosters with the members.
 pub struct Introductions {
-    joining: Arc<Joining>,
+    joining: Arc<Joining<'static>>,
     channel: Arc<SiteChannel>,
     heard: Mutex<Heard>,
     changed: Notify,
@@ -57,7 +57,7 @@ pub struct Introductions {
 
 impl Introductions {
     /// Creates the service, and answers the members' requests from now on.
-    pub fn new(joining: Arc<Joining>, channel: Arc<SiteChannel>) -> Arc<Self> {
+    pub fn new(joining: Arc<Joining<'static>>, channel: Arc<SiteChannel>) -> Arc<Self> {
         let this = Arc::new(Introductions { joining, channel, heard: Mutex::default(), changed: Notify::new() });
         let service = this.clone();
         this.channel.serve(ROSTER_TOPIC, move |caller, roster: Roster| service.clone().answer(caller, roster));

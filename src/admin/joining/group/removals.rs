@@ -33,7 +33,7 @@ fn condition(member: &Member, message: String) -> Condition {
     Condition::new(&format!("{KIND}/{}", member.resource), Code::MembersDiffer, message)
 }
 
-impl Joining {
+impl Joining<'_> {
     pub(super) fn ledger(&self) -> Ledger {
         let text = self.refs.file(&ledger_file()).ok().and_then(|file| std::fs::read(file).ok());
         text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()

@@ -9,7 +9,7 @@ use isthmus_store::AccountRequest;
 use storage_s3::provision::settings::{Fingerprint, FingerprintKind};
 use storage_services::account::sharing::{Poll, Request, Response, Update};
 
-impl Joining {
+impl Joining<'_> {
     /// Answers a peer's poll. Returns `None` if the local store is too old for polls.
     pub(super) async fn answer_poll(&self, name: &str, poll: Poll) -> Result<Option<Update>, Error> {
         match self.share(Request::Give { peer: self.receiver(name)?.site_id, poll }).await? {

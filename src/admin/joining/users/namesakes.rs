@@ -101,7 +101,7 @@ impl Half<'_> {
     }
 }
 
-impl Joining {
+impl Joining<'_> {
     /// Answers a peer's comparison. A peer that neither shares the bucket nor may create it learns nothing; its command
     /// then needs one at this site, which compares the users itself.
     pub(super) async fn answer_comparison(&self, peer: &str, asked: Comparison) -> Result<Compared, Error> {

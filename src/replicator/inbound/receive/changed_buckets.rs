@@ -9,9 +9,8 @@ use std::time::Duration;
 /// Lists the buckets that the peer may write to and that have changed since the answer with this token.
 pub(super) async fn answer(receive: &SiteReceiver, peer: &str, token: &str) -> Answer {
     let grants = &receive.drills.grants;
-    let fingerprint = grants.read(&receive.rules, |set, index| {
-        set.peers.get(peer).filter(|doc| !doc.suspend).map(|_| index.fingerprint(peer))
-    });
+    let fingerprint =
+        receive.read(|set, index| set.peers.get(peer).filter(|doc| !doc.suspend).map(|_| index.fingerprint(peer)));
     let Some(fingerprint) = fingerprint else { return Answer::Unavailable(Refusal::Suspended.to_string()) };
     let (of_grants, of_store) = token.split_once('-').unwrap_or_default();
     // If it is unknown how the grants have changed, the peer gets no list, and checks every bucket.

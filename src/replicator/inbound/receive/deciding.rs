@@ -12,7 +12,7 @@ use storage_object::coordination::{Outcome, Reply, Request, RoleView, Terms};
 impl SiteReceiver {
     /// Passes a peer's views to the store, and returns this site's. A peer learns only of prefixes that it may write.
     pub(super) async fn exchange_roles(&self, site: &str, peer: &str, news: Vec<RoleNews>) -> Answer {
-        if self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend) {
+        if self.is_suspended(peer) {
             return Answer::Unavailable("the receiving site has suspended this peer".into());
         }
         let mut views = Vec::new();
@@ -74,11 +74,8 @@ impl SiteReceiver {
     /// Holds back the conditional writes of a site that has not learned of a forced takeover yet. An acknowledgement could
     /// make that site confirm a write to its client.
     pub(super) async fn check_not_deposed(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
-        let has_deciding_site = || {
-            self.drills
-                .grants
-                .read(&self.rules, |set, index| index.rules(set, bucket).any(|it| it.deciding_site.is_some()))
-        };
+        let has_deciding_site =
+            || self.read(|set, index| index.rules(set, bucket).any(|it| it.deciding_site.is_some()));
         if !version.birth.as_ref().is_some_and(|birth| birth.is_conditional()) || !has_deciding_site() {
             return Ok(());
         }

@@ -23,9 +23,9 @@ impl SiteReceiver {
     /// Whether the peer has a grant for the bucket, or gets one within a moment.
     pub(super) async fn becomes_granted(&self, peer: &str, link: &str, bucket: &str) -> bool {
         let grants = &self.drills.grants;
-        let mut rules = self.rules.clone();
+        let mut rules = grants.snapshots(&self.rules);
         let is_granted = || {
-            grants.read(&self.rules, |set, index| {
+            self.read(|set, index| {
                 let grant = set.peers.get(peer).and_then(|doc| index.grant(doc, bucket));
                 grant.is_some_and(|grant| !grant.is_pattern() || !is_derived(link))
             })

@@ -1,22 +1,21 @@
 //! A cancel-safe background task that removes the chunks of abandoned large transfers. An interrupted transfer normally
 //! resumes within minutes; one that is interrupted for days starts again from the beginning.
 use crate::state::grants::local_buckets;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::channel::Snapshots;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_store::{Error, Store};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::worker::{self, Worker};
-use tokio::sync::watch;
 
 /// Age of the newest piece, in milliseconds, at which nothing can be waiting for the pieces: one week.
 const AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Time between two runs. The first run comes early enough for a process that is restarted every day.
 const EVERY: Duration = Duration::from_secs(3600);
 
-/// Periodically removes stale chunks from every bucket that a peer or an import writes to, until the future is dropped.
-pub async fn forget(store: Arc<dyn Store>, rules: watch::Receiver<Snapshot>, clock: Arc<dyn Clock>) {
+pub(crate) async fn run(store: Arc<dyn Store>, rules: Snapshots, clock: Arc<dyn Clock>) {
     let worker = Worker::start("stale-chunks");
     loop {
         tokio::time::sleep(EVERY).await;

@@ -7,17 +7,16 @@ use crate::sharing::members::{Members, bindings};
 use anyhow::Context as _;
 use isthmus_drill::is_canary;
 use isthmus_peer::client::Connection;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::{FarDoc, PeerDoc};
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// The services of the site that a recovery uses.
 pub(crate) struct Site {
     /// The name of the Site resource.
     pub name: String,
     pub id: String,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: Snapshots,
     pub links: Arc<Links>,
     pub members: Arc<Members>,
     pub connections: Arc<Connections>,

@@ -8,11 +8,11 @@ use isthmus_drill::is_canary;
 use isthmus_report::capability::Capability;
 use isthmus_report::failover::{GroupReport, Role};
 use isthmus_routes::error::AdminError;
-use isthmus_rule::accepted;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::failover_group::DeclaredGroup;
 use isthmus_rule::resource::failover_group::Fence;
 use isthmus_rule::site_replication::{self, Member};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use isthmus_store::{self as store, Store};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns what each FailoverGroup of a Site agrees to.
 pub fn consents(snapshot: &Snapshot, site: &str) -> BTreeMap<String, Consent> {
-    let declared = accepted::failover_groups(snapshot, site);
+    let declared = snapshot.failover_groups(site);
     declared.iter().map(|group| (group.name.clone(), group.consent(&snapshot.rules))).collect()
 }
 
@@ -76,7 +76,7 @@ pub(super) struct Known {
 pub(crate) struct Groups {
     /// The name of the Site resource.
     pub(super) site: String,
-    pub(super) rules: watch::Receiver<Snapshot>,
+    pub(super) rules: Snapshots,
     pub(super) store: Arc<dyn Store>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) refill: Arc<Refill>,
@@ -97,7 +97,7 @@ impl Groups {
     }
 
     pub(super) fn declared(&self) -> Vec<DeclaredGroup> {
-        accepted::failover_groups(&self.rules.borrow(), &self.site)
+        self.rules.borrow().failover_groups(&self.site)
     }
 
     /// Returns the peers of site replication.

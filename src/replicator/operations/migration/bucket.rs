@@ -12,7 +12,7 @@ use isthmus_report::LinkReport;
 use isthmus_report::migration::{BucketMigration, CutoverReport, Phase, Problem};
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
@@ -77,7 +77,7 @@ impl BucketTask {
                 self.setup.expire();
                 self.asked_at = Instant::now();
             }
-            while !rules.has_changed().unwrap_or_default() {
+            while !rules.has_changed() {
                 worker.pass(Box::pin(self.pass(&doc, desired))).await;
                 let left = self.report.progress.and_then(|progress| progress.seconds_left());
                 let left = left.and_then(|seconds| Duration::try_from_secs_f64(seconds / 3.0).ok());

@@ -3,7 +3,7 @@
 //! The peer names each version by a hash of its key and ID, so it learns only about versions that it already has.
 use crate::outbound::drill_registry::Drills;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::{PeerDoc, Rule};
 use isthmus_store::{self as store, Store};
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_model::version::Version;
-use tokio::sync::watch;
 
 pub(super) const TOPIC: &str = "holdings";
 /// Asks a site which versions of a bucket it sends to the caller.
@@ -58,7 +57,7 @@ pub(super) fn fingerprint(version: &Version) -> u64 {
 pub(crate) struct Holdings {
     /// The name of the Site resource.
     pub site: String,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: Snapshots,
     pub store: Arc<dyn Store>,
     pub drills: Arc<Drills>,
     pub channel: Arc<SiteChannel>,

@@ -11,7 +11,6 @@ use isthmus_peer::channel::SiteChannel;
 use isthmus_report::LinkReport;
 use isthmus_report::restore::RestoreReport;
 use isthmus_routes::error::AdminError;
-use isthmus_rule::accepted;
 use isthmus_support::words::bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +41,7 @@ impl Site {
 
     /// Removes the members from which a strict class keeps a bucket. If the store does not answer, all of them stay.
     pub async fn confine(&self, bucket: &str, peers: &mut BTreeSet<String>) {
-        let mut classes = accepted::classes(&self.status.rules.borrow(), &self.status.site);
+        let mut classes = self.status.rules.borrow().classes(&self.status.site);
         classes.retain(|class| class.spec.strict);
         let Some(store) = self.members.provisioning.get().filter(|_| !classes.is_empty()) else { return };
         let Ok(Some(listed)) = store.team_buckets(Request::List).await else { return };

@@ -7,7 +7,7 @@ use isthmus_rule::bucket_class::Class;
 use isthmus_rule::claims::{Claim, ClaimId, Claims};
 use isthmus_rule::resource::bucket::{BucketSpec, DeletionPolicy};
 use isthmus_rule::resource::bucket_access::{AccessMode, BucketAccessSpec};
-use isthmus_rule::watch_directory::Snapshot;
+use isthmus_rule::snapshot::Snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::team_buckets::{self as store, Limits, Reason, Request, TeamBucket};
