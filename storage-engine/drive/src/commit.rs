@@ -228,14 +228,18 @@ impl Committer {
         self.state.offline().is_none() && (self.checked_at.elapsed() < FOLDER_CHECK || self.check_folder().is_ok())
     }
 
-    /// Takes the drive offline if its directory holds something else by now.
+    /// Takes the drive offline if its directory, or that of its index, holds something else by now.
     fn check_folder(&mut self) -> Result<(), Error> {
         self.checked_at = Instant::now();
         // This keeps `Disk::recent_space` current on a drive without writes.
         drop(self.disk.space());
         self.superblock.check_is_in_place(&*self.disk).map_err(|what| {
             self.state.lose_folder(&format!("{} no longer contains this drive: {what}", self.dir.display()))
-        })
+        })?;
+        if !self.index.table.is_in_place() {
+            return Err(self.state.lose_folder("the directory of its index was emptied or unmounted"));
+        }
+        Ok(())
     }
 
     /// Writes the superblock, after checking that the directory still contains this drive. Without that check, an

@@ -80,6 +80,10 @@ pub trait Disk: Send + Sync + 'static {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Drops any cached handle of the file, so that the next access opens whatever is at that path then.
     fn forget(&self, _name: &str) {}
+    /// Whether the directory is still the one that was opened. Open files stay usable after it is emptied or unmounted.
+    fn is_in_place(&self) -> bool {
+        true
+    }
     /// Returns the bytes available to this process and the total bytes of the file system.
     fn space(&self) -> io::Result<(u64, u64)>;
     /// Returns [`space`](Disk::space) without waiting for the disk, so possibly the result of its last call.
@@ -465,6 +469,10 @@ impl Disk for Directory {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }
+    }
+
+    fn is_in_place(&self) -> bool {
+        self.check_anchor().is_ok()
     }
 
     fn forget(&self, name: &str) {

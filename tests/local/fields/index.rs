@@ -31,6 +31,7 @@ async fn an_index_moves_to_its_directory_and_back_and_a_wrong_one_is_rebuilt() {
 
     shell(site, "mkdir ssd");
     run(site, &["a", "b"]).await;
+    assert!(site.log().contains("Moving a drive's index"), "{}", site.log());
     shell(
         site,
         "ls ssd/*/*/index/*.rows; test $(ls drives/0/index) = elsewhere; mkdir copy; cp -a drives ssd journal* copy",
@@ -44,12 +45,30 @@ async fn an_index_moves_to_its_directory_and_back_and_a_wrong_one_is_rebuilt() {
     run(site, &["a", "b", "c", "d"]).await;
     shell(site, "rm -r ssd; mv left ssd");
     run(site, &["a", "b", "c", "d", "e"]).await;
+    assert!(site.log().contains("Rebuilding the drive's index"), "{}", site.log());
     shell(site, "rm -r ssd/*");
     run(site, &["a", "b", "c", "d", "e", "f"]).await;
 
     patch(site, "site.yaml", json!({"store": {"index_dir": null}}));
     run(site, &["a", "b", "c", "d", "e", "f", "g"]).await;
     shell(site, "ls drives/0/index/*.rows; test -z \"$(ls ssd/*/*/index)\"");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn an_index_that_is_deleted_under_an_idle_store_is_missed_and_rebuilt() {
+    let fleet = Fleet::write(&["fra"], 1).await;
+    let site = &fleet.sites[0];
+    patch(site, "site.yaml", json!({"store": {"index_dir": "ssd"}}));
+    shell(site, "mkdir ssd");
+    site.start().await;
+    site.put(BUCKET, "a").await;
+    shell(site, "rm -r ssd");
+    site.until_prints("storage status", &["the directory of its index was emptied or unmounted"]).await;
+    shell(site, "mkdir ssd");
+    site.until_succeeds("storage status").await;
+    assert_eq!(site.keys(BUCKET).await, ["a"]);
+    site.put(BUCKET, "b").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,6 +17,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The target of this module's log lines: its public path.
+const LOG_TARGET: &str = "storage_engine::drive::index::home";
 /// On the drive: its token, and then the directory that has its index.
 const POINTER: &str = "index/elsewhere";
 /// Beside the index: the two tokens of which the drive has one. They differ only while the token is being replaced.
@@ -72,6 +74,9 @@ impl<'a> IndexHome<'a> {
             Some(named) => [self.dir.as_path(), named.as_path()].into_iter().find(is_owned),
             None => Some(self.drive),
         };
+        if current.is_none() && !fresh {
+            tracing::info!(target: LOG_TARGET, drive = %self.drive.display(), "Rebuilding the drive's index, which is missing or outdated.");
+        }
         fs::create_dir_all(self.dir.join(FOLDER))?;
         if current != Some(self.dir.as_path()) {
             clear(&self.dir)?;
@@ -92,6 +97,9 @@ impl<'a> IndexHome<'a> {
     /// Moves the index here. After an interruption it is moved again, or found incomplete and rebuilt.
     fn move_from(&self, from: &Path) -> io::Result<()> {
         let (files, mut progress) = (Directory::new(from).list(FOLDER)?, Progress::new(self.drive));
+        if !files.is_empty() {
+            tracing::info!(target: LOG_TARGET, from = %from.display(), to = %self.dir.display(), "Moving a drive's index.");
+        }
         for (done, name) in (0..).zip(files.iter().map(|file| format!("{FOLDER}/{file}")).filter(|name| name != OWNER))
         {
             progress.note("moving its index", done, files.len() as u64);

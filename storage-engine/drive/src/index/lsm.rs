@@ -307,6 +307,10 @@ impl RowTable for LsmTree {
         Ok(())
     }
 
+    fn is_in_place(&self) -> bool {
+        self.files.disk.is_in_place()
+    }
+
     fn has_failed(&self) -> bool {
         self.shared.state.lock().failed.is_some()
     }

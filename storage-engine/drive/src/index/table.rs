@@ -77,6 +77,10 @@ pub trait RowTable: Send + Sync + 'static {
     fn has_failed(&self) -> bool {
         false
     }
+    /// Whether the table's files are still in their directory. It may wait for the disk.
+    fn is_in_place(&self) -> bool {
+        true
+    }
     /// Closes the table. Afterwards it modifies no files, so another table may open them.
     fn close(&self) {}
 }
