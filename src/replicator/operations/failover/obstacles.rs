@@ -129,8 +129,9 @@ pub(super) fn unreplicated(set: &RuleSet, site: &str, peer: &str, buckets: &[&St
     })
 }
 
+/// The advice names the commands that have the option, because a drill of the whole site prints it too.
 fn or_skip(buckets: &str) -> String {
-    format!("; to switch anyway, add --skip {buckets}")
+    format!("; to go on anyway, add --skip {buckets} to `failover switch` or `failover active-active`")
 }
 
 /// Returns why the links to `peer` are not nearly caught up or, with `must_be_empty`, have not delivered everything.
