@@ -9,6 +9,7 @@ mod admin;
 mod configuration;
 mod fields;
 mod generated_files;
+mod joining;
 mod manual;
 mod source_code;
 

@@ -243,7 +243,7 @@ async fn apply_status(cluster: &Cluster, wanted: &WantedStatus) -> bool {
     is_done(patched.map(drop), kind, name, "write the status of")
 }
 
-/// Whether the request succeeded. An object that is gone needs no further attempt.
+/// Whether the request succeeded. An object that is gone or has changed is no failure, so that is not logged.
 fn is_done(result: kube::Result<()>, kind: &str, name: &str, what: &str) -> bool {
     match result {
         Ok(()) => true,

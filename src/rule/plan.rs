@@ -4,8 +4,6 @@
 //! An updated link keeps its cursor, and a stopped link drains. Each link works out its own backfill
 //! (`link/existing.rs`), because rules can also change while no process is running.
 use super::index::Index;
-use super::site_replication::members;
-use super::snapshot::Snapshot;
 use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, higher_among, link_settings};
 use isthmus_link as link;
 use std::collections::{BTreeMap, BTreeSet};

@@ -174,8 +174,8 @@ async fn forward(mut rules: Receiver<Own>, mut objects: Receiver<Option<Arc<Obje
     loop {
         tokio::select! {
             biased;
-            Ok(()) = rules.changed() => _ = to.rules.send_replace(rules.borrow_and_update().clone().into()),
-            Ok(()) = objects.changed() => _ = to.objects.send_replace(objects.borrow_and_update().clone()),
+            Ok(()) = rules.changed() => drop(to.rules.send_replace(rules.borrow_and_update().clone().into())),
+            Ok(()) = objects.changed() => drop(to.objects.send_replace(objects.borrow_and_update().clone())),
             else => return,
         }
     }

@@ -13,10 +13,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The files of a directory by path. A `PathBuf` would be compared by its components, which is much slower.
-pub(super) type Files = BTreeMap<OsString, File>;
+pub(crate) type Files = BTreeMap<OsString, File>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct File {
+pub(crate) struct File {
     pub documents: Vec<Arc<Active>>,
     pub problems: Vec<Problem>,
     /// The options that its invalid rules ask for.

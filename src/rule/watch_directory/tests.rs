@@ -1,5 +1,7 @@
 //! Tests loading resources from a directory, including invalid and changed files.
 use super::*;
+use crate::channel::Snapshots;
+use crate::compat::snapshot as released;
 use std::fs;
 use tempfile::TempDir;
 
@@ -306,7 +308,7 @@ fn a_kms_key_is_saved_as_by_the_released_types_and_suspends_a_rule_to_a_site() {
     let rule = RULE.replace("15m", "15m, kmsKey: one");
     let folder = Folder::with(&[("site.yaml", SITE), ("peer.yaml", PEER), ("cold.yaml", COLD), ("rule.yaml", &rule)]);
     let first = restarted(&folder.read(None));
-    let Snapshot { rules, problems, accepted } = &first.snapshot;
+    let Snapshot { rules, problems, accepted, .. } = &first.snapshot;
     assert!(rules.rules["logs"].suspend);
     assert_eq!((&*problems[0].document, &*problems[0].place), ("ReplicationRule/default/logs", "spec.kmsKey"));
     let released = crate::compat::Resource::from_json("ReplicationRule", document::parse(&rule).unwrap()[0].to_json());
@@ -314,7 +316,69 @@ fn a_kms_key_is_saved_as_by_the_released_types_and_suspends_a_rule_to_a_site() {
     assert_eq!(saved["document"], released.unwrap().to_json());
 
     folder.put("rule.yaml", &rule.replace("{peer: ams}, ", "").replace("kmsKey: one", "kmsKey: two"));
-    let Snapshot { rules, accepted, .. } = folder.read(Some(&first)).snapshot;
+    let Snapshot { rules, rule_options, .. } = folder.read(Some(&first)).snapshot;
     assert_eq!((rules.rules["logs"].suspend, rules.rules["logs"].generation), (false, 2));
-    assert_eq!(crate::accepted::rule_options(&accepted)["logs"].kms_key.as_deref(), Some("two"));
+    assert_eq!(rule_options["logs"].kms_key.as_deref(), Some("two"));
+}
+
+fn resource(kind: &str, metadata: &str, spec: &str) -> String {
+    format!(
+        "---\napiVersion: replication.isthmus.dev/v1alpha1\nkind: {kind}\nmetadata: {{{metadata}}}\nspec: {{{spec}}}\n"
+    )
+}
+
+#[test]
+fn the_released_snapshot_carries_every_value() {
+    let of_site = |kind, rest: &str| resource(kind, "name: one", &format!("siteRef: {{name: fra}}, {rest}"));
+    let others = [
+        of_site("SiteReplication", "peers: [{name: ams}]"),
+        of_site("FailoverGroup", "peers: [ams]"),
+        of_site("BucketClass", "peers: [{name: ams}]"),
+        of_site("ReplicationRule", "bucket: orders, synchronous: {}, destinations: [{peer: unknown}]"),
+    ];
+    let folder = Folder::with(&[("site.yaml", SITE), ("cold.yaml", COLD), ("others.yaml", &others.concat())]);
+    folder.put("peer.yaml", &PEER.replace("spec:\n", "spec:\n  maxConnections: 7\n"));
+    folder.put("rule.yaml", &RULE.replace("15m", "15m, holdRecoverableDeletes: true"));
+    let own = folder.read(None).snapshot;
+    let counts = [own.site_groups("fra").len(), own.failover_groups("fra").len(), own.classes("fra").len()];
+    assert_eq!((counts, own.unmet("fra").len()), ([1, 1, 1], 1), "{:?}", own.problems);
+    assert_eq!((own.connection_limits["ams"], own.rule_options["logs"].hold_recoverable_deletes), (7, Some(true)));
+    assert!(own.site_groups("ams").is_empty());
+    assert_eq!(Snapshot::from(released::Snapshot::from(own.clone())), own);
+}
+
+#[test]
+fn the_options_of_a_rule_belong_to_its_active_version() {
+    let rule = |name: &str, key: &str, peer: &str| {
+        let spec = format!("siteRef: {{name: fra}}, bucket: logs, kmsKey: {key}, destinations: [{{peer: {peer}}}]");
+        resource("ReplicationRule", name, &spec)
+    };
+    let key = |loaded: &LoadedFolder| loaded.snapshot.rule_options["logs"].kms_key.clone().unwrap();
+    let folder =
+        Folder::with(&[("site.yaml", SITE), ("cold.yaml", COLD), ("rule.yaml", &rule("name: logs", "one", "cold"))]);
+    folder.put("stray.yaml", &rule("name: logs, namespace: other", "stray", "cold"));
+    let first = folder.read(None);
+    assert_eq!(key(&first), "one", "a rule in another namespace is not active");
+
+    folder.put("rule.yaml", &rule("name: logs", "two", "cold").replace("name: fra", "name: unknown"));
+    let second = folder.read(Some(&first));
+    assert_eq!((second.snapshot.rules.rules["logs"].generation, key(&second)), (1, "one".into()));
+    assert_eq!(key(&folder.read(Some(&restarted(&second)))), "one");
+}
+
+#[tokio::test]
+async fn each_receiver_of_a_released_channel_sees_each_change_once() {
+    let folder = Folder::example();
+    let sender = Sender::new(released::Snapshot::default());
+    let mut one = Snapshots::from(sender.subscribe());
+    assert!(one.borrow_and_update().rules.rules.is_empty());
+    let mut other = one.clone();
+    sender.send_replace(released::read(folder.0.path(), None).snapshot);
+    assert!(one.borrow().rules.rules.contains_key("logs") && one.has_changed());
+    for rules in [&mut one, &mut other] {
+        assert!(rules.borrow_and_check().1);
+        assert!(!rules.borrow_and_check().1 && !rules.has_changed());
+    }
+    drop(sender);
+    assert!(one.changed().await.is_err());
 }

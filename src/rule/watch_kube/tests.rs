@@ -3,6 +3,8 @@ pub(super) mod mock;
 
 use super::cluster::{Error, rights};
 use super::*;
+// The released entry points wrap the watcher, so these tests cover both.
+use crate::compat::snapshot::{Outputs, Snapshot, watch_cluster};
 use mock::{Mock, specs};
 use tokio::sync::watch;
 
@@ -85,7 +87,7 @@ impl Watched {
         let (cluster, stop) = (mock.cluster(), CancellationToken::new());
         let refs = Refs::new(std::path::Path::new("/nowhere"));
         let outputs = Outputs { objects: send_objects, rules: send_rules };
-        tokio::spawn(watch(cluster.clone(), Judge::default(), refs, None, outputs, stop.clone()));
+        tokio::spawn(watch_cluster(cluster.clone(), Judge::default(), refs, None, outputs, stop.clone()));
         Watched { mock, cluster, objects, rules, stop }
     }
 
