@@ -1,5 +1,5 @@
 //! Starts the web console of a store, in every role that has one.
-use super::{bind, take_reserved};
+use super::take_or_bind;
 use anyhow::Context;
 use isthmus_admin::console::Console;
 use isthmus_config::address::near;
@@ -26,10 +26,7 @@ pub(super) async fn start(
     let Some(own) = &settings.console else { return Ok(None) };
     let console = Console::open(node, own.clone(), site, !settings.disable_admin_api).await;
     let console = console.context("cannot start the console")?;
-    let listener = match take_reserved(reserved, own.listen) {
-        Some(listener) => listener,
-        None => bind(own.listen, "the console").await?,
-    };
+    let listener = take_or_bind(reserved, own.listen, "the console").await?;
     let address = listener.local_addr()?;
     let url = own.url.clone().unwrap_or_else(|| format!("{}://{}", console.scheme(), near(address)));
     Ok(Some(RunningConsole { address, url, _task: AbortOnDropHandle::new(tokio::spawn(console.serve(listener))) }))

@@ -34,7 +34,7 @@ pub use isthmus_peer::visit::settings_to_join as unverified_tls;
 use isthmus_support::exit;
 use std::net::SocketAddr;
 use std::path::Path;
-use storage_core::durable;
+use storage_core::{durable, listen};
 use storage_node::StoreNode;
 use storage_services::config::Settings;
 use tokio::net::TcpListener;
@@ -87,16 +87,24 @@ async fn attach_services(node: &mut StoreNode, settings: &Settings) -> anyhow::R
     event_receivers::attach(node, settings).await
 }
 
-async fn bind(address: SocketAddr, what: &str) -> anyhow::Result<TcpListener> {
-    Ok(storage_core::listen::bind(what, address).await?)
-}
-
 /// Takes the listener for `address` out of those that were bound in advance.
 fn take_reserved(reserved: &mut Vec<std::net::TcpListener>, address: SocketAddr) -> Option<TcpListener> {
     let index = reserved.iter().position(|listener| listener.local_addr().is_ok_and(|bound| bound == address))?;
     let listener = reserved.swap_remove(index);
     listener.set_nonblocking(true).ok()?;
     TcpListener::from_std(listener).ok()
+}
+
+/// Returns the listener that was bound in advance for `address`, or else binds one.
+async fn take_or_bind(
+    reserved: &mut Vec<std::net::TcpListener>,
+    address: SocketAddr,
+    what: &str,
+) -> anyhow::Result<TcpListener> {
+    match take_reserved(reserved, address) {
+        Some(listener) => Ok(listener),
+        None => Ok(listen::bind(what, address).await?),
+    }
 }
 
 /// Writes the bound addresses to a file, if the settings name one.

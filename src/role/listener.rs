@@ -1,5 +1,5 @@
 //! Where a replicator's connections come from: its own ports and socket, or a node that passes them on.
-use super::{bind, take_reserved};
+use super::take_or_bind;
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use isthmus_config as config;
@@ -207,14 +207,8 @@ pub(super) async fn bind_ports(
     settings: &config::Replicator,
     mut reserved: Vec<std::net::TcpListener>,
 ) -> anyhow::Result<(Listener, Listener)> {
-    let peers = match take_reserved(&mut reserved, settings.peer_listen) {
-        Some(listener) => listener,
-        None => bind(settings.peer_listen, "peers").await?,
-    };
-    let admin = match take_reserved(&mut reserved, settings.admin_listen) {
-        Some(listener) => listener,
-        None => bind(settings.admin_listen, "admin").await?,
-    };
+    let peers = take_or_bind(&mut reserved, settings.peer_listen, "peers").await?;
+    let admin = take_or_bind(&mut reserved, settings.admin_listen, "admin").await?;
     Ok((Listener::Peers(peers.into()), Listener::Port(admin.into())))
 }
 

@@ -1,6 +1,5 @@
 //! Answers probes while the drives take long to open, so that an orchestrator waits instead of killing the process.
 use super::admin_listener::serve_port;
-use super::bind;
 use super::listener::Listener;
 use axum::Router;
 use axum::http::StatusCode;
@@ -21,7 +20,7 @@ pub(super) async fn with_probes<T>(admin: SocketAddr, open: impl Future<Output =
             (StatusCode::SERVICE_UNAVAILABLE, format!("opening the drives\n{drives}"))
         });
         // The role reports a port that is in use when it binds its own listener.
-        if let Ok(listener) = bind(admin, "admin").await {
+        if let Ok(listener) = storage_core::listen::bind("admin", admin).await {
             serve_port(Listener::Port(listener.into()), routes, &CancellationToken::new()).await;
         }
     };

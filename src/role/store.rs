@@ -3,7 +3,7 @@ pub(super) mod node;
 
 use super::Failed::{Configuration, Internal};
 use super::private_files::PrivateFiles;
-use super::{Failed, attach_services, bind, exit_code, print_problems, write_ports};
+use super::{Failed, attach_services, exit_code, print_problems, write_ports};
 use anyhow::{Context, anyhow};
 use axum::Router;
 use axum::extract::State;
@@ -22,8 +22,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_cluster::NotReady;
 use storage_core::clock::{Clock, SystemClock};
-use storage_core::durable;
 use storage_core::worker::{self, Worker};
+use storage_core::{durable, listen};
 use storage_model::version::Origin;
 use storage_node::{OpenOptions, StoreNode};
 use storage_object::Completeness;
@@ -76,7 +76,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     node.serve_api(&settings.api).await.map_err(|e| Configuration(e.into()))?;
 
     node.bind().await.map_err(|e| Configuration(e.into()))?;
-    let admin = bind(settings.admin_listen, "admin").await.map_err(Configuration)?;
+    let admin = listen::bind("admin", settings.admin_listen).await.map_err(|e| Configuration(e.into()))?;
     let addresses =
         serde_json::json!({ "s3": node.s3_addr(), "api": node.api_addr(), "admin": admin.local_addr().ok() });
     let console = super::console::start(&node, &settings.store, &settings.origin, &mut Vec::new()).await;

@@ -2,7 +2,7 @@
 use super::{AdminState, StartMarker, registry, serve_until_stopped};
 use crate::Failed::{self, Configuration, Internal};
 use crate::private_files::PrivateFiles;
-use crate::{attach_services, bind, console, take_reserved, write_ports};
+use crate::{attach_services, console, take_or_bind, take_reserved, write_ports};
 use anyhow::Context;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -71,10 +71,7 @@ pub(crate) async fn start(
     let node = ClusterNode::bind(standby, &settings.api, &cluster).await.map_err(|e| Configuration(e.into()))?;
     node.set_zone(settings.zone);
     node.edit_pools_with(move |command| node_file.edit_pools(command).map_err(|error| format!("{error:#}")));
-    let admin = match take_reserved(reserved, settings.admin_listen) {
-        Some(listener) => listener,
-        None => bind(settings.admin_listen, "admin").await.map_err(Configuration)?,
-    };
+    let admin = take_or_bind(reserved, settings.admin_listen, "admin").await.map_err(Configuration)?;
     let addresses =
         serde_json::json!({ "s3": s3, "api": api, "cluster": node.addr(), "admin": admin.local_addr().ok() });
     let addresses = console::with_address(addresses, console.as_ref());
