@@ -20,7 +20,7 @@ use isthmus_admin::joining::verdict::{ReadBack, Verdict};
 use isthmus_report::resources::RuleRequest;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
-use options::{SiteOptions, Window, ordering_value};
+use options::{SiteOptions, ordering_value};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -78,11 +78,11 @@ impl Args {
     }
 
     fn history_days(&self) -> Option<u32> {
-        self.options.history_window.and_then(Window::days)
+        self.options.history_window.flatten()
     }
 
     fn recovery_days(&self) -> Option<u32> {
-        self.options.recovery_window.and_then(Window::days)
+        self.options.recovery_window.flatten()
     }
 
     /// Returns the peers. Those that write come first, because one of them may have to create the bucket here.

@@ -68,21 +68,11 @@ pub(crate) struct SiteOptions {
     bandwidth_limit: Option<String>,
 }
 
-/// The value of `--recovery-window` or `--history-window`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Window {
-    Days(u32),
-    Unlimited,
-}
-
-impl Window {
-    pub fn days(self) -> Option<u32> {
-        if let Window::Days(days) = self { Some(days) } else { None }
-    }
-}
+/// The value of `--recovery-window` or `--history-window`: a number of days, or `None` to remove the window.
+type Window = Option<u32>;
 
 fn parse_window(text: &str) -> Result<Window, &'static str> {
-    if text == "none" { Ok(Window::Unlimited) } else { parse_days(text).map(Window::Days) }
+    if text == "none" { Ok(None) } else { parse_days(text).map(Some) }
 }
 
 /// Returns what a resource has for a value of `--ordering`.
@@ -101,7 +91,7 @@ impl SiteOptions {
         let list = |list: &[String]| {
             (!list.is_empty()).then(|| json!(Vec::from_iter(list.iter().filter(|it| !it.is_empty()))))
         };
-        let window = |window: Window| json!(window.days().map(|days| format!("{days}d")));
+        let window = |window: Window| json!(window.map(|days| format!("{days}d")));
         let fields = [
             ("buckets.include", list(&self.include)),
             ("buckets.exclude", list(&self.exclude)),
@@ -126,7 +116,7 @@ impl SiteOptions {
 
     /// Whether all given options also apply to a single bucket.
     pub fn suit_one_bucket(&self) -> bool {
-        let windows = [self.history_window, self.recovery_window].into_iter().flatten().filter_map(Window::days);
+        let windows = [self.history_window, self.recovery_window].into_iter().filter_map(Option::flatten);
         self.fields().len()
             == windows.count() + usize::from(self.version_deletes) + usize::from(self.ordering.is_some())
     }
