@@ -216,10 +216,6 @@ fn print(format: Format, report: &Report) {
 
 async fn list(request: &RequestArgs) -> u8 {
     let all = or_report!(call(&request.socket, api::LIST_DRILLS).send().await);
-    if request.output.is_data() {
-        output::data(request.output, &all);
-        return exit::OK;
-    }
     let seconds = |s: Option<f64>| s.map_or("-".into(), |s| format!("{s:.3}s"));
     let row = |r: &Report| {
         vec![
@@ -232,7 +228,7 @@ async fn list(request: &RequestArgs) -> u8 {
             seconds(r.figures.rto_seconds),
         ]
     };
-    match all.first() {
+    output::data_or(request.output, &all, || match all.first() {
         None => say!("NONE  no drills have been run from this site. Next: isthmus failover drill run PEER"),
         Some(last) => {
             let head = ["ID", "STARTED", "TYPE", "PEER", "VERDICT", "RPO", "RTO"];
@@ -241,7 +237,7 @@ async fn list(request: &RequestArgs) -> u8 {
             let headline = last.headline();
             say!("{headline}{passed}\n\n{}", output::table(&head, all.iter().map(row).collect()));
         }
-    }
+    });
     exit::OK
 }
 

@@ -1,9 +1,8 @@
 //! `isthmus bucket explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not.
 //! `isthmus peer explain` shows why a peer is behind, or measures the link to it.
 use super::client::{api, call, measured_status};
-use super::output::{self, Format};
 use super::unchecked::UncheckedSections;
-use super::{RequestArgs, long_list, socket};
+use super::{RequestArgs, long_list, output, socket};
 use anyhow::anyhow;
 use isthmus_report::answer::{Explained, VersionPlaces, VersionState};
 use isthmus_report::transport::{MEASURE_SECONDS_MAX, TransportReport, mbit};
@@ -95,25 +94,21 @@ async fn of_peer(request: &RequestArgs, name: &str) -> Result<u8, socket::Error>
     let mut unchecked = UncheckedSections::default();
     let transports = unchecked.read("network and backlog", call(&request.socket, api::GET_TRANSPORT)).await;
     let transport = transports.into_iter().find(|transport| transport.peer == name);
-    match request.output {
-        format @ (Format::Json | Format::Yaml) => {
-            output::data(format, &(PeerWithTransport { peer, transport, unchecked }, report.links))
+    let found = PeerWithTransport { peer, transport, unchecked };
+    output::data_or(request.output, &(&found, &report.links), || {
+        let row = |l: &LinkReport| {
+            let names = [l.rule.clone(), l.bucket.clone(), l.state.clone()];
+            [names.to_vec(), vec![output::lag(l), output::backlog(l), why(l)]].concat()
+        };
+        let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
+        say!("{headline}\n");
+        say_all!(long_list::links(request.output, &head, &report.links, row) + "\n");
+        if let Some(transport) = &found.transport {
+            let facts = [transport.network_facts(), transport.backlog_facts()].concat();
+            say!("\n{}", output::table(&FACTS_HEAD, fact_rows(facts)));
         }
-        Format::Table | Format::Wide => {
-            let row = |l: &LinkReport| {
-                let names = [l.rule.clone(), l.bucket.clone(), l.state.clone()];
-                [names.to_vec(), vec![output::lag(l), output::backlog(l), why(l)]].concat()
-            };
-            let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
-            say!("{headline}\n");
-            say_all!(long_list::links(request.output, &head, &report.links, row) + "\n");
-            if let Some(transport) = transport {
-                let facts = [transport.network_facts(), transport.backlog_facts()].concat();
-                say!("\n{}", output::table(&FACTS_HEAD, fact_rows(facts)));
-            }
-            say_all!(unchecked);
-        }
-    }
+        say_all!(found.unchecked);
+    });
     Ok(code)
 }
 

@@ -244,18 +244,16 @@ async fn show(
     };
     let views: Vec<View> = reports.into_iter().map(view).collect();
     let is_of_all = selection.buckets.is_empty();
-    if request.output.is_data() {
-        output::data(request.output, &views);
-    } else if views.is_empty() {
-        say!("This site has no migration. Begin with: isthmus migrate plan --from URL");
-    } else {
-        say_all!(
-            views.iter().map(|view| text::report(&output::escaped(view), is_of_all)).collect::<Vec<_>>().join("\n")
-        );
-    }
-    if !request.output.is_data() {
+    output::data_or(request.output, &views, || {
+        if views.is_empty() {
+            say!("This site has no migration. Begin with: isthmus migrate plan --from URL");
+        } else {
+            say_all!(
+                views.iter().map(|view| text::report(&output::escaped(view), is_of_all)).collect::<Vec<_>>().join("\n")
+            );
+        }
         say_all!(unchecked);
-    }
+    });
     if views.iter().any(|view| view.report.phase() == Phase::Unknown) {
         exit::UNKNOWN
     } else if views.iter().any(|view| view.report.problems().next().is_some() || is_of_all && view.leaves_buckets()) {

@@ -111,13 +111,12 @@ impl StoreArgs {
     }
 
     fn print(&self, headline: &str, list: &PoolList) {
-        if self.output.is_data() {
-            return output::data(self.output, list);
-        }
-        if !headline.is_empty() {
-            say!("{headline}\n");
-        }
-        say_all!(format_args!("{}\n", status::pools::table(&list.pools)));
+        output::data_or(self.output, list, || {
+            if !headline.is_empty() {
+                say!("{headline}\n");
+            }
+            say_all!(format_args!("{}\n", status::pools::table(&list.pools)));
+        });
     }
 }
 

@@ -1,6 +1,6 @@
 //! `isthmus rule release`: replicates the deletes that a rule's mass-delete brake is holding.
 use super::client::{api, call};
-use super::output::{self, Format};
+use super::output;
 use super::resource::{OneRule, for_rule};
 use isthmus_support::exit;
 
@@ -17,10 +17,9 @@ pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
     let send = async |rule: &str| call(site, api::RELEASE_DELETES).query(&[("rule", rule)]).send().await;
     let report = or_report!(for_rule(site, args.rule.name(), send).await);
-    match (args.rule.request.output, report.deletes) {
-        (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
-        (_, 0) => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule.name()),
-        (_, n) => say!("RELEASED  {} will now replicate. Next: isthmus rule backlog", output::count(n, "delete")),
-    }
+    output::data_or(args.rule.request.output, &report, || match report.deletes {
+        0 => say!("NONE  the mass-delete brake of rule {} is holding no deletes", args.rule.name()),
+        n => say!("RELEASED  {} will now replicate. Next: isthmus rule backlog", output::count(n, "delete")),
+    });
     exit::OK
 }

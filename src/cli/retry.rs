@@ -1,8 +1,7 @@
 //! `isthmus rule retry`: resends failed and parked versions now, without waiting for their backoff.
-use super::RequestArgs;
 use super::client::{api, call};
-use super::output::{self, Format};
 use super::resource::for_rule;
+use super::{RequestArgs, output};
 use isthmus_support::exit;
 
 /// Arguments of `isthmus rule retry`.
@@ -43,11 +42,10 @@ pub async fn run(args: &Args) -> u8 {
         None => send(&[]).await,
     };
     let report = or_report!(answer);
-    match (args.request.output, report.versions) {
-        (format @ (Format::Json | Format::Yaml), _) => output::data(format, &report),
-        (_, 0) => say!("NONE  no failed version matches. Next: isthmus rule backlog --failed"),
-        (_, n) => say!("RETRY  resending {}. Next: isthmus rule backlog --failed", output::count(n, "version")),
-    }
+    output::data_or(args.request.output, &report, || match report.versions {
+        0 => say!("NONE  no failed version matches. Next: isthmus rule backlog --failed"),
+        n => say!("RETRY  resending {}. Next: isthmus rule backlog --failed", output::count(n, "version")),
+    });
     let matches_nothing = report.versions == 0 && (args.key.is_some() || args.version.is_some());
     if matches_nothing { exit::DEGRADED } else { exit::OK }
 }

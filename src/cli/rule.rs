@@ -137,11 +137,10 @@ async fn skip(request: &RequestArgs, name: &str, given: &[(&str, Option<String>)
     query.extend(given.iter().filter_map(|(option, value)| Some((*option, value.as_deref()?))));
     let report = call(&request.socket, api::SKIP_VERSIONS).query(&query).send().await?;
     let versions = output::count(report.versions, "version");
-    match report.versions {
-        _ if request.output.is_data() => output::data(request.output, &report),
+    output::data_or(request.output, &report, || match report.versions {
         0 => say!("NONE  the rule waits for no such version. Next: isthmus status"),
         _ => say!("SKIPPED  {versions} will be sent later. Until then, the replica is not consistent."),
-    }
+    });
     Ok(if report.versions == 0 { exit::DEGRADED } else { exit::OK })
 }
 

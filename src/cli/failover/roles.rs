@@ -238,13 +238,12 @@ async fn consent(request: &RequestArgs, group: &str) -> Result<(), Error> {
 }
 
 fn show(request: &RequestArgs, verdict: &str, report: &GroupReport) {
-    if request.output.is_data() {
-        return output::data(request.output, report);
-    }
-    say!("{verdict}  {}", report.summary());
-    report.switch.iter().for_each(|step| say!("RUNNING  {step}"));
-    report.problems.iter().for_each(|problem| say!("WARNING  {problem}"));
-    report.notes.iter().for_each(|note| say!("NOTE  {note}"));
+    output::data_or(request.output, report, || {
+        say!("{verdict}  {}", report.summary());
+        report.switch.iter().for_each(|step| say!("RUNNING  {step}"));
+        report.problems.iter().for_each(|problem| say!("WARNING  {problem}"));
+        report.notes.iter().for_each(|note| say!("NOTE  {note}"));
+    });
 }
 
 async fn status(request: &RequestArgs, group: Option<&str>) -> Result<u8, Error> {
