@@ -121,10 +121,8 @@ enum Verdict {
 
 /// Judges one site's answer. `command` is what its own administrator would run.
 fn judge(answer: &Result<RemovalStep, Error>, is_done: bool, command: &str) -> (Verdict, String) {
-    let unknown = |why: String| (Verdict::Unknown, format!("it may still have the data: {why}"));
     match answer {
-        Err(Error::Refused(why)) => unknown(why.clone()),
-        Err(Error::Unknown(why)) => unknown(format!("{why:#}")),
+        Err(error) => (Verdict::Unknown, format!("it may still have the data: {}", error.reason())),
         Ok(sum) if sum.needs_administrator && sum.versions == 0 && sum.locked == 0 => {
             (Verdict::Absent, "it has no such version; only its own administrator can check its drives".into())
         }

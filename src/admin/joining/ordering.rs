@@ -26,8 +26,7 @@ impl Half<'_> {
         let request = serde_json::to_vec(&Request { publishes_batches: true }).map_err(Error::unavailable)?;
         if choice == Some(true) || is_implied && joining.exchange(peer, request).await.is_ok_and(|it| it == b"true") {
             let patch = serde_json::json!({"ordering": "CommitOrder"});
-            let written = joining.documents.patch_spec(RULE, rule, &patch).await;
-            written.map_err(|error| Error::Resources(format!("{error:#}")))?;
+            joining.documents.patch_spec(RULE, rule, &patch).await.map_err(Error::resources)?;
             joining.in_force(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.commit_order)).await?;
         }
         Ok(())
