@@ -1,8 +1,6 @@
 //! `mc replicate ls` and `mc replicate status`. Each link of a bucket appears as one target.
 use super::error::MinioError;
 use super::request::{Answer, Request, plain, timestamp};
-use bytes::Bytes;
-use hyper::Method;
 use isthmus_report::site_replication::MemberReport;
 use isthmus_report::traffic::{Level, Traffic};
 use isthmus_report::{LinkReport, SiteReport};
@@ -14,7 +12,7 @@ use storage_s3::admin::minio_arn;
 pub async fn targets(request: &Request) -> Answer {
     let bucket = request.target("bucket")?;
     let destinations = destinations(request, bucket).await?;
-    let site = site(request, "/status").await.unwrap_or_default();
+    let site: SiteReport = request.ask_replicator("/status").await.unwrap_or_default();
     let target = |destination: &Destination| {
         let name = destination.name.rsplit('/').next().unwrap_or_default();
         let peer = site.peers.iter().find(|peer| peer.peer == name);
@@ -41,7 +39,7 @@ pub async fn metrics(request: &Request) -> Answer {
     if destinations.is_empty() {
         return plain(json!({}));
     }
-    let site = site(request, "/status?fresh=true&measure=true").await?;
+    let site: SiteReport = request.ask_replicator("/status?fresh=true&measure=true").await?;
     let links = destinations.iter().map(|to| Figures::of(link(&site, to), &to.name)).collect::<Result<Vec<_>, _>>()?;
     let by_target = |show: fn(&[Figures]) -> Value| -> Value {
         destinations.iter().map(minio_arn).zip(links.chunks(1).map(show)).collect()
@@ -178,9 +176,4 @@ fn link<'a>(site: &'a SiteReport, destination: &Destination) -> Option<&'a LinkR
 async fn destinations(request: &Request, bucket: &str) -> Result<Vec<Destination>, MinioError> {
     request.call.objects.bucket(bucket).await?;
     Ok(request.call.objects.destinations(bucket).await?.map(|all| all.to_vec()).unwrap_or_default())
-}
-
-pub async fn site(request: &Request, path: &str) -> Result<SiteReport, MinioError> {
-    let body = crate::api::relayed(&request.call, Method::GET, path, Bytes::new()).await;
-    serde_json::from_slice(&body.map_err(MinioError::unknown)?).map_err(MinioError::unknown)
 }

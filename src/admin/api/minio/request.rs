@@ -2,7 +2,7 @@
 use super::encryption;
 use super::error::MinioError;
 use bytes::Bytes;
-use hyper::{Response, StatusCode};
+use hyper::{Method, Response, StatusCode};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -69,6 +69,12 @@ impl Request {
     /// Responds with JSON that is encrypted with the caller's secret key.
     pub async fn encrypted(&self, value: Value) -> Answer {
         Ok(Response::new(encryption::encrypt(self.call.caller.secret_key.clone(), value.to_string()).await?.into()))
+    }
+
+    /// Reads a report from the replicator.
+    pub async fn ask_replicator<T: DeserializeOwned>(&self, path: &str) -> Result<T, MinioError> {
+        let body = crate::api::relayed(&self.call, Method::GET, path, Bytes::new()).await;
+        serde_json::from_slice(&body.map_err(MinioError::unknown)?).map_err(MinioError::unknown)
     }
 
     pub async fn accounts(&self) -> Result<AccountList, MinioError> {

@@ -2,10 +2,8 @@
 //!
 //! `mc` counts whatever is not listed as in sync, so everything that is unconfirmed or left out is listed.
 use super::error::MinioError;
-use super::replication::{self, site};
+use super::replication;
 use super::request::{Answer, Request, plain};
-use bytes::Bytes;
-use hyper::Method;
 use hyper::header::HOST;
 use isthmus_report::site_replication::{MemberReport, MemberState, SiteReplicationReport};
 use isthmus_report::{LinkReport, SiteReport};
@@ -20,7 +18,7 @@ pub async fn info(request: &Request) -> Answer {
     if members.is_empty() {
         return plain(json!({"enabled": false}));
     }
-    let report = site(request, "/status").await?;
+    let report: SiteReport = request.ask_replicator("/status").await?;
     let sites = Vec::from_iter(sites(request, &report, &members).into_values());
     plain(json!({"enabled": true, "name": report.site, "sites": sites}))
 }
@@ -34,7 +32,7 @@ pub async fn status(request: &Request) -> Answer {
     if members.is_empty() {
         return plain(json!({"Enabled": false}));
     }
-    let report = site(request, "/status?fresh=true&measure=true").await?;
+    let report: SiteReport = request.ask_replicator("/status?fresh=true&measure=true").await?;
     let mut status = json!({"Enabled": true, "Sites": sites(request, &report, &members)});
     let is_asked = |name: &str| request.parameter(name) == Some("true");
     add_buckets(&mut status, request, &report, &members).await?;
@@ -48,9 +46,7 @@ pub async fn status(request: &Request) -> Answer {
 }
 
 async fn members(request: &Request, path: &str) -> Result<Vec<MemberReport>, MinioError> {
-    let body = crate::api::relayed(&request.call, Method::GET, path, Bytes::new()).await;
-    let report: SiteReplicationReport =
-        serde_json::from_slice(&body.map_err(MinioError::unknown)?).map_err(MinioError::unknown)?;
+    let report: SiteReplicationReport = request.ask_replicator(path).await?;
     Ok(report.members.into_iter().filter(|member| !member.resources.is_empty()).collect())
 }
 
