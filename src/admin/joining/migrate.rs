@@ -4,10 +4,10 @@ mod edit;
 use super::Joining;
 use super::documents::free_name;
 use super::error::Error;
+use super::stored::manifest;
 use isthmus_rule::accept::Doc;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
-use isthmus_rule::resource::API_VERSION;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -65,8 +65,7 @@ impl Joining<'_> {
         let name = report.name.clone();
         let old = self.documents.migration(&name).await.map_err(Error::Resources)?;
         let (spec, selected) = edit::apply(old, &self.site, &report, change)?;
-        let resource =
-            json!({"apiVersion": API_VERSION, "kind": "Migration", "metadata": {"name": name}, "spec": spec});
+        let resource = manifest("Migration", &name, &json!(spec));
         let value = judge_manifest(&resource).map_err(|error| Error::Invalid(error.to_string()))?;
         let Doc::Migration(MigrationDoc { mut buckets, .. }) = value else { unreachable!("it is a Migration") };
         if let Some(setup) = &change.setup {

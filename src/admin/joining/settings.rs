@@ -1,12 +1,11 @@
 //! Changes single settings of a Peer or a rule that isthmus wrote. A change is validated before it is written.
 use super::error::Error;
-use super::stored::{RULE, StoredResource, merge};
+use super::stored::{RULE, StoredResource, manifest, merge};
 use super::{Joining, is_endpoint};
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
 use isthmus_rule::RuleSet;
 use isthmus_rule::check::{Checked, Source, Text, check};
-use isthmus_rule::resource::API_VERSION;
 use isthmus_rule::site_replication::{class_peers_of, members};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -159,7 +158,7 @@ async fn apply<T: PartialEq>(
         Some(bucket) => joining.documents.remove_grant(name, bucket, &patch).await,
         None => joining.documents.patch_spec(kind, name, &patch).await,
     };
-    let place = written.map_err(|e| Error::Resources(format!("{e:#}")))?;
+    let place = written.map_err(Error::resources)?;
     if find(&before.rules) != find(&after.rules) {
         joining.in_force(|now| find(&now.rules) != active).await?;
     }
@@ -167,9 +166,9 @@ async fn apply<T: PartialEq>(
 }
 
 fn validate(others: &[StoredResource], resource: &StoredResource) -> Checked {
-    let text = |StoredResource { kind, name, place, spec, .. }: &StoredResource| {
-        let manifest = json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name}, "spec": spec});
-        Text { file: place.clone(), text: manifest.to_string() }
+    let text = |StoredResource { kind, name, place, spec, .. }: &StoredResource| Text {
+        file: place.clone(),
+        text: manifest(kind, name, spec).to_string(),
     };
     check(&Vec::from_iter(others.iter().chain([resource]).map(text)), &Source::Folder)
 }
