@@ -33,10 +33,7 @@ pub(crate) struct Gate {
 }
 
 /// Why a check failed. The message begins with a reason code if there is one.
-struct Problem {
-    cause: PeerCause,
-    message: String,
-}
+type Problem = Failure<PeerCause>;
 
 impl Gate {
     /// Runs the checks until the future is dropped.
@@ -77,11 +74,10 @@ impl Gate {
     }
 
     fn publish(&self, view: &LinkView, problem: Option<Problem>) {
-        let failure = problem.as_ref().map(|problem| Failure::new(problem.cause, &problem.message));
-        if let Some(problem) = problem.as_ref().filter(|_| *self.failure.borrow() != failure) {
+        if let Some(problem) = problem.as_ref().filter(|_| *self.failure.borrow() != problem) {
             storage_core::warn!(rule = %view.rule.name, peer = view.peer.name(), error = problem.message, "Cannot import from the external bucket; will retry.");
         }
-        self.failure.send_replace(failure);
+        self.failure.send_replace(problem.clone());
         self.unfit.send_replace(problem.iter().filter_map(|problem| condition(&problem.message, true)).collect());
         // The link restarts its transfers whenever this channel is written.
         let was_open = self.far.borrow().is_some();
