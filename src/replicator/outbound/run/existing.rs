@@ -9,6 +9,7 @@ use isthmus_link::reconcile::Difference;
 use isthmus_link::{BackfillScan, Change, Settings};
 use isthmus_store::{self as store, Cursor};
 use std::sync::Arc;
+use storage_model::version::Version;
 
 /// Items per page. All of them may differ, and then their records are taken in at once, without bytes.
 const PAGE_ITEMS: usize = 2048;
@@ -42,31 +43,31 @@ pub async fn read(
     since: Option<u64>,
     backfill: BackfillScan,
 ) -> Result<Surveyed, Error> {
-    if backfill.compares && route.is_import {
-        return compare_import(&settings, &destination, backfill).await;
+    if !backfill.compares {
+        let batch = route.changes(backfill.cursor.as_ref(), BATCH).await?;
+        let is_last = batch.cursor.has_passed(&backfill.until);
+        return Ok(Surveyed { changes: changes(batch.events), cursor: batch.cursor, is_last });
     }
-    if backfill.compares {
-        return compare(&route, &settings, destination, since, backfill).await;
-    }
-    let batch = route.changes(backfill.cursor.as_ref(), BATCH).await?;
-    let is_last = batch.cursor.has_passed(&backfill.until);
-    Ok(Surveyed { changes: changes(batch.events), cursor: batch.cursor, is_last })
+    let after = backfill.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
+    let (versions, end) = match route.is_import {
+        true => compare_import(&settings, &destination, after).await?,
+        false => compare(&route, &settings, destination, since, after).await?,
+    };
+    let change = |it: Version| Change { pending_since: it.max_hlc().millis(), version: it.into(), traceparent: None };
+    let is_last = end.is_none();
+    let cursor = end.map_or(backfill.until, |key| Cursor(key.into_bytes().into()));
+    Ok(Surveyed { changes: versions.into_iter().map(change).collect(), cursor, is_last })
 }
 
-async fn compare_import(settings: &Settings, destination: &Far, backfill: BackfillScan) -> Result<Surveyed, Error> {
+/// The versions of a page that differ, and the page's last key unless it is the last page.
+type Compared = (Vec<Version>, Option<String>);
+
+async fn compare_import(settings: &Settings, destination: &Far, after: Option<String>) -> Result<Compared, Error> {
     let Some(FarEnd::Import(importer)) = destination.borrow().clone() else {
         return Err(reconcile::Error::PeerDown.into());
     };
-    let after = backfill.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
     let (page, end) = importer.compare_page(settings, after.as_deref()).await.map_err(reconcile::Error::from)?;
-    let changes = page.differences.into_iter().filter_map(|difference| difference.wanted).map(|version| Change {
-        pending_since: version.max_hlc().millis(),
-        version: Arc::new(version),
-        traceparent: None,
-    });
-    let is_last = end.is_none();
-    let cursor = end.map_or(backfill.until, |key| Cursor(key.into_bytes().into()));
-    Ok(Surveyed { changes: changes.collect(), cursor, is_last })
+    Ok((page.differences.into_iter().filter_map(|difference| difference.wanted).collect(), end))
 }
 
 async fn compare(
@@ -74,8 +75,8 @@ async fn compare(
     settings: &Settings,
     destination: Far,
     since: Option<u64>,
-    backfill: BackfillScan,
-) -> Result<Surveyed, Error> {
+    after: Option<String>,
+) -> Result<Compared, Error> {
     let sides = Sides {
         store: route.store.clone(),
         bucket: route.bucket.clone(),
@@ -86,10 +87,9 @@ async fn compare(
         wire_bytes: 0.into(),
         questions: 0.into(),
     };
-    let after = backfill.cursor.as_ref().map(|cursor| String::from_utf8_lossy(&cursor.0).into_owned());
     let page = sides.page(after, PAGE_ITEMS).await?;
     let end = page.range.upto.clone();
-    let mut changes = Vec::new();
+    let mut versions = Vec::new();
     for difference in sides.compare(page).await? {
         // What only the peer holds is none of the link's business.
         let (Difference::OnlyHere { key, version_id, .. } | Difference::Unlike { key, version_id, .. }) = difference
@@ -97,12 +97,8 @@ async fn compare(
             continue;
         };
         // Gone in the meantime; the feed has that change.
-        let Some(version) = route.store.stat(&route.bucket, &key, version_id).await? else { continue };
-        let pending_since = version.max_hlc().millis();
-        changes.push(Change { version: Arc::new(version), pending_since, traceparent: None });
+        versions.extend(route.store.stat(&route.bucket, &key, version_id).await?);
     }
     route.check_bucket().await?;
-    let is_last = end.is_none();
-    let cursor = end.map_or_else(|| backfill.until.clone(), |key| Cursor(key.into_bytes().into()));
-    Ok(Surveyed { changes, cursor, is_last })
+    Ok((versions, end))
 }
