@@ -247,20 +247,17 @@ impl SiteReceiver {
             }
         }
         let target = exact_name.as_deref().unwrap_or(&bucket);
-        let mut checked = match self.check(&peer, &link, &bucket, &version, relayed).await {
-            Ok(Permission::IfMarker) => self.check_is_marker(&bucket, &version).await,
-            checked => checked.map(drop),
+        let checks = async {
+            if self.check(&peer, &link, &bucket, &version, relayed).await? == Permission::IfMarker {
+                self.check_is_marker(&bucket, &version).await?;
+            }
+            self.check_epoch(format!("{site}/{link}"), epoch).await?;
+            if self.read(|set, _| set.migrations.values().any(|it| it.buckets.contains_key(&bucket))) {
+                self.check_not_migrating(&bucket).await?;
+            }
+            self.check_not_deposed(&site, &bucket, &version).await
         };
-        if checked.is_ok() {
-            checked = self.check_epoch(format!("{site}/{link}"), epoch).await;
-        }
-        if checked.is_ok() && self.read(|set, _| set.migrations.values().any(|it| it.buckets.contains_key(&bucket))) {
-            checked = self.check_not_migrating(&bucket).await;
-        }
-        if checked.is_ok() {
-            checked = self.check_not_deposed(&site, &bucket, &version).await;
-        }
-        if let Err(ack) = checked {
+        if let Err(ack) = checks.await {
             match &ack {
                 Ack::Refused(why) => self.count_refused(&peer, &bucket, "grant", &why.message),
                 Ack::ClockAhead { .. } => self.count_refused(
