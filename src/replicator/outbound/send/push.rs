@@ -211,13 +211,9 @@ impl Route {
         let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
         if has_bytes && self.losses.may_have_returned(written_at) {
             // The peer probably has it, since it was there when this site had lost it.
-            self.limits.pass(HEAD_BYTES).await;
-            match connection
-                .push_in(self.outgoing(version.clone(), settings.forward_all), passage.slot(), passage.priority)
-                .await
-            {
-                Ok(Ack::NeedsBody) => {}
-                answered => return answered.map_or_else(push_error, push_result),
+            let outgoing = self.outgoing(version.clone(), settings.forward_all);
+            if let Some(answered) = Box::pin(self.refer(connection, outgoing, 0, passage)).await {
+                return answered.map_or_else(push_error, push_result);
             }
         }
         // This comes before the permit to read, as for chunked transfers, so that neither waits for the other.
@@ -276,8 +272,8 @@ impl Route {
         Pushed::Done(Outcome::Superseded)
     }
 
-    /// Sends a copy, or one of its chunks, without its `bytes` of data. Returns `None` if the peer asks for the data, as an
-    /// earlier release always does.
+    /// Sends a version, or one of its chunks, without its data, and refunds `bytes` to the link. Returns `None` instead if the
+    /// peer asks for the data, as an earlier release always does for a copy.
     async fn refer(
         &self,
         connection: &Connection,

@@ -1,10 +1,9 @@
 //! The steps before a version of a shared bucket is sent: waiting for the bucket's settings, and finding out whether the
 //! peer needs the data of a relayed version at all.
-use super::{HEAD_BYTES, Pushed, Route, push_error, push_result};
+use super::{Pushed, Route, push_error, push_result};
 use crate::outbound::send::order::Passage;
 use crate::sharing::members::clearance::Clearance;
 use isthmus_link::{Failure, Settings};
-use isthmus_peer::Ack;
 use isthmus_peer::client::Connection;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -48,13 +47,9 @@ impl Route {
         let (began, now) = (Instant::now(), clearance.now_millis());
         let mut pause = FIRST_PAUSE;
         loop {
-            self.limits.pass(HEAD_BYTES).await;
-            match connection
-                .push_in(self.outgoing(version.clone(), settings.forward_all), passage.slot(), passage.priority)
-                .await
-            {
-                Ok(Ack::NeedsBody) => {}
-                answered => return Some(answered.map_or_else(push_error, push_result)),
+            let outgoing = self.outgoing(version.clone(), settings.forward_all);
+            if let Some(answered) = self.refer(connection, outgoing, 0, passage).await {
+                return Some(answered.map_or_else(push_error, push_result));
             }
             let delays_own = passage.slot().is_some_and(|it| it.batch_start < self.limits.order.own_end.load(Relaxed));
             let is_due = began.elapsed() >= head_start(birth, now, delays_own);
