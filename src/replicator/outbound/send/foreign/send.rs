@@ -120,24 +120,19 @@ async fn parts(
     terms: &PutOptions,
     body: Body,
 ) -> Result<String, Failed> {
-    let recorded = upload_of(end, version).await?;
-    let begun = match &recorded {
-        Some(id) => end.target.parts_of(&version.key, id).await?.map(|parts| (id.clone(), parts)),
-        None => None,
-    };
-    let (upload_id, held) = match begun {
-        Some(begun) => begun,
-        None => {
-            let id = end.target.begin_upload(version, birth, terms).await?;
-            let recorded =
-                end.journal.set_upload(&end.link, known.epoch(), (&version.key, version.id), Some(&id)).await;
-            if let Err(e) = recorded {
-                // Without a record nobody would ever finish or abort the upload.
-                let _ = end.target.abort_upload(&version.key, &id).await;
-                return Err(e.into());
-            }
-            (id, Parts::new())
+    let (upload_id, held) = if let Some(id) = upload_of(end, version).await?
+        && let Some(held) = end.target.parts_of(&version.key, &id).await?
+    {
+        (id, held)
+    } else {
+        let id = end.target.begin_upload(version, birth, terms).await?;
+        let recorded = end.journal.set_upload(&end.link, known.epoch(), (&version.key, version.id), Some(&id)).await;
+        if let Err(e) = recorded {
+            // Without a record nobody would ever finish or abort the upload.
+            let _ = end.target.abort_upload(&version.key, &id).await;
+            return Err(e.into());
         }
+        (id, Parts::new())
     };
     let sender = PartSender { end, known, version, upload_id: &upload_id, held };
     let sent = if end.target.is_distant() && route.store.pieces().is_some() {
