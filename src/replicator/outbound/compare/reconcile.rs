@@ -128,20 +128,17 @@ struct Reading {
     after: Option<String>,
     /// The first item of the next page, which was read already.
     carry: Option<Item>,
-    is_over: bool,
     items_max: usize,
 }
 
 impl Sides {
     /// Streams the local bucket's versions in pages, in key order. Together the pages cover the entire key space.
     pub fn pages(&self) -> impl Stream<Item = Result<Page, Error>> + '_ {
-        let reading = self.reading(None, PAGE_ITEMS);
-        futures::stream::try_unfold(reading, |mut reading| async move {
-            if reading.is_over {
-                return Ok(None);
-            }
+        futures::stream::try_unfold(Some(self.reading(None, PAGE_ITEMS)), |reading: Option<Reading>| async move {
+            let Some(mut reading) = reading else { return Ok(None) };
             let page = reading.page().await?;
-            Ok(Some((page, reading)))
+            let rest = page.range.upto.is_some().then_some(reading);
+            Ok(Some((page, rest)))
         })
     }
 
@@ -156,7 +153,7 @@ impl Sides {
     fn reading(&self, after: Option<String>, items_max: usize) -> Reading {
         let mut walk = self.walk();
         walk.seek(after.as_deref());
-        Reading { walk, after, carry: None, is_over: false, items_max }
+        Reading { walk, after, carry: None, items_max }
     }
 
     /// Reads the local versions that are now in a key range, as a page to compare with the peer.
@@ -316,22 +313,15 @@ impl Reading {
     async fn page(&mut self) -> Result<Page, Error> {
         let rest = KeyRange { after: self.after.clone(), upto: None };
         let mut items: Vec<Item> = self.carry.take().into_iter().collect();
-        loop {
-            match self.walk.next(&rest).await? {
-                None => {
-                    self.is_over = true;
-                    return Ok(Page { range: rest, items });
-                }
-                Some(item)
-                    if items.len() >= self.items_max && items.last().is_some_and(|last| last.key != item.key) =>
-                {
-                    let upto = items.last().map(|last| last.key.clone());
-                    let range = KeyRange { after: std::mem::replace(&mut self.after, upto.clone()), upto };
-                    self.carry = Some(item);
-                    return Ok(Page { range, items });
-                }
-                Some(item) => items.push(item),
+        while let Some(item) = self.walk.next(&rest).await? {
+            if items.len() >= self.items_max && items.last().is_some_and(|last| last.key != item.key) {
+                let upto = items.last().map(|last| last.key.clone());
+                let range = KeyRange { after: std::mem::replace(&mut self.after, upto.clone()), upto };
+                self.carry = Some(item);
+                return Ok(Page { range, items });
             }
+            items.push(item);
         }
+        Ok(Page { range: rest, items })
     }
 }
