@@ -2,7 +2,7 @@
 //! because a Peer has one event queue or webhook for all of its buckets.
 use crate::outbound::event_settings;
 use crate::outbound::resources::SiteResources;
-use crate::outbound::send::endpoint::endpoint;
+use crate::outbound::send::endpoint::{dialect, endpoint};
 use crate::outbound::send::import::{Importer, Memory, Remote};
 use crate::state::tasks::Tasks;
 use anyhow::anyhow;
@@ -10,11 +10,11 @@ use isthmus_journal::Journal;
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::snapshot::OptionsByRule;
-use isthmus_rule::{Dialect as DialectSetting, FarDoc, ForeignDoc, RuleSet};
+use isthmus_rule::{FarDoc, ForeignDoc, RuleSet};
 use isthmus_store as store;
 use isthmus_store::external::{ExternalStore, Purpose, Settings, retain_catalogs};
+use isthmus_store::s3::Endpoint;
 use isthmus_store::s3::rest::Rest;
-use isthmus_store::s3::{Dialect, Endpoint};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -173,13 +173,7 @@ impl Loader {
 pub(crate) async fn settings(endpoint: &Endpoint, doc: &ForeignDoc, refs: &Refs) -> anyhow::Result<Settings> {
     Ok(Settings {
         rest: Rest::new(endpoint).await.map_err(|why| anyhow!("EndpointInvalid: {why}"))?,
-        dialect: match doc.dialect {
-            DialectSetting::Auto => None,
-            DialectSetting::Aws => Some(Dialect::Aws),
-            DialectSetting::MinIO => Some(Dialect::MinIO),
-            DialectSetting::RustFS => Some(Dialect::RustFs),
-            DialectSetting::Ceph => Some(Dialect::Ceph),
-        },
+        dialect: dialect(doc),
         scan_interval: Duration::from_millis(doc.changes.scan_interval_millis),
         events: event_settings::resolve(&doc.changes, refs),
     })

@@ -1,7 +1,18 @@
-//! Reads the credentials and the CA that a resource names for an external store.
+//! Reads the credentials, the CA and the dialect that a resource names for an external store.
 use isthmus_rule::refs::{CREDENTIALS, Refs};
-use isthmus_rule::{FileRef, ForeignDoc};
-use isthmus_store::s3::{Endpoint, Keys};
+use isthmus_rule::{Dialect as DialectSetting, FileRef, ForeignDoc};
+use isthmus_store::s3::{Dialect, Endpoint, Keys};
+
+/// Returns the configured dialect, or `None` if it must be detected.
+pub(crate) fn dialect(doc: &ForeignDoc) -> Option<Dialect> {
+    match doc.dialect {
+        DialectSetting::Auto => None,
+        DialectSetting::Aws => Some(Dialect::Aws),
+        DialectSetting::MinIO => Some(Dialect::MinIO),
+        DialectSetting::RustFS => Some(Dialect::RustFs),
+        DialectSetting::Ceph => Some(Dialect::Ceph),
+    }
+}
 
 /// Reads the credentials and the CA of a Peer of type S3.
 ///

@@ -2,7 +2,7 @@
 //! dialect and probes periodically. If the bucket is missing or incompatible, it pauses the link and reports a
 //! condition. Each link has its own cancel-safe task, so one bad bucket does not affect other links.
 use super::End;
-use crate::outbound::send::endpoint::endpoint;
+use crate::outbound::send::endpoint::{dialect, endpoint};
 use crate::outbound::send::far_end::FarEnd;
 use isthmus_journal::{Journal, LinkId};
 use isthmus_report::ConditionReport;
@@ -10,9 +10,9 @@ use isthmus_report::cause::{Failure, PeerCause};
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::snapshot::OptionsByRule;
-use isthmus_rule::{Dialect as DialectSetting, FarDoc, ForeignDoc};
+use isthmus_rule::{FarDoc, ForeignDoc};
 use isthmus_store::s3::probe::{self, CANARY_MILLIS, Canary};
-use isthmus_store::s3::{Dialect, Endpoint, Error};
+use isthmus_store::s3::{Endpoint, Error};
 use isthmus_store::{self as store, Store};
 use std::sync::Arc;
 use std::time::Duration;
@@ -182,13 +182,7 @@ impl<E> Gate<E> {
     async fn open(&mut self, options: &watch::Receiver<OptionsByRule>) -> Result<(GateSettings, Arc<End>), Error> {
         self.view.mark_unchanged();
         let settings = self.settings(options).await?;
-        let want = match settings.doc.dialect {
-            DialectSetting::Auto => None,
-            DialectSetting::Aws => Some(Dialect::Aws),
-            DialectSetting::MinIO => Some(Dialect::MinIO),
-            DialectSetting::RustFS => Some(Dialect::RustFs),
-            DialectSetting::Ceph => Some(Dialect::Ceph),
-        };
+        let want = dialect(&settings.doc);
         let canary = self.canary(&settings);
         let time_limit = Duration::from_millis(settings.doc.probe_timeout_millis) * REQUESTS;
         let open = probe::open_with_key(&settings.endpoint, &settings.bucket, want, &canary, settings.kms_key.clone());
