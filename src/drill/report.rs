@@ -129,7 +129,7 @@ impl Report {
         self.ended_at = Some(now);
         let pause = view.as_ref().map_or(0.0, ClientView::longest_pause_seconds);
         self.figures.rto_seconds = self.figures.rto_seconds.map(|seconds| seconds.max(pause));
-        self.checks = checks(&self.plan, &self.figures);
+        self.checks = checks(self);
         if extent != Extent::Plan {
             let holds = self.figures.fail_back_seconds.is_some();
             let found = if holds { "switched to the peer and back" } else { "did not complete both switches" };
@@ -167,7 +167,11 @@ impl Report {
 
     /// The RPO that the drill must meet, if it is known.
     pub fn rpo_objective_seconds(&self) -> Option<f64> {
-        rpo_objective_seconds(&self.plan, &self.figures)
+        match self.plan.objectives.rpo_millis {
+            Some(millis) => Some(millis as f64 / 1000.0),
+            None if self.plan.kind.is_planned() || self.figures.is_synchronous => Some(0.0),
+            None => self.figures.shown_lag_seconds.map(|lag| lag + RPO_SLACK_MILLIS as f64 / 1000.0),
+        }
     }
 
     /// Whether the drill is over.
@@ -312,16 +316,9 @@ fn client_line(c: &ClientCounts) -> String {
     line
 }
 
-fn rpo_objective_seconds(plan: &Plan, f: &Figures) -> Option<f64> {
-    match plan.objectives.rpo_millis {
-        Some(millis) => Some(millis as f64 / 1000.0),
-        None if plan.kind.is_planned() || f.is_synchronous => Some(0.0),
-        None => f.shown_lag_seconds.map(|lag| lag + RPO_SLACK_MILLIS as f64 / 1000.0),
-    }
-}
-
 /// Checks the figures against the objectives; a figure that was not measured fails.
-fn checks(plan: &Plan, f: &Figures) -> Vec<Check> {
+fn checks(report: &Report) -> Vec<Check> {
+    let (plan, f) = (&report.plan, &report.figures);
     let unknown = || "not measured".to_string();
     let check = |what: &str, found: Option<String>, objective: String, holds: bool| Check {
         what: what.into(),
@@ -332,7 +329,7 @@ fn checks(plan: &Plan, f: &Figures) -> Vec<Check> {
     let mut all = Vec::new();
     let risk = f.at_risk.as_ref();
     let found = risk.map(|r| format!("{} versions, {}, {:.3}s", r.versions, bytes(r.bytes), r.seconds));
-    let most = rpo_objective_seconds(plan, f);
+    let most = report.rpo_objective_seconds();
     let is_lossless = plan.kind.is_planned() || f.is_synchronous;
     let objective = match (is_lossless, plan.objectives.rpo_millis, f.shown_lag_seconds) {
         (true, None, _) => "0 versions".to_string(),
