@@ -167,14 +167,11 @@ impl Contact {
 
     fn note(&self, answer: Answer, note: Option<String>, stall: Option<Stall>) {
         let mut last = self.heard.lock();
-        let gap = if let Answer::Sends(flow, _) = &answer { last.gap.after(flow) } else { Gap::Open };
+        let flow = if let Answer::Sends(flow, _) = &answer { Some(flow) } else { None };
+        let gap = flow.map_or(Gap::Open, |flow| last.gap.after(flow));
         let is_alike = std::mem::discriminant(&last.answer) == std::mem::discriminant(&answer);
         let since = last.stall.as_ref().filter(|_| is_alike).map_or_else(Instant::now, |(_, since)| *since);
-        let is_complete = if let Answer::Sends(flow, _) = &answer {
-            gap.is_complete(flow, last.is_complete)
-        } else {
-            last.is_complete
-        };
+        let is_complete = flow.map_or(last.is_complete, |flow| gap.is_complete(flow, last.is_complete));
         *last = Heard { answer, gap, is_complete, note, stall: stall.map(|stall| (stall, since)) };
     }
 
