@@ -3,6 +3,7 @@
 //! A birth depends only on what the store shows, so a catalog that is built again contains the same versions.
 use super::listing::Entry;
 use super::row::{Attributes, Intent, NULL, Row, Rows, StoredCopy, is_provisional, order_of};
+use super::write::plan::hidden;
 use crate::s3::Identity;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,12 +107,7 @@ pub fn is_unsettled(rows: &Rows, entries: &[Entry], now_millis: u64) -> bool {
             || row.copies.iter().filter(|copy| !copy.is_retiring).count() > 1
             || row.copies.iter().any(is_outdated)
     };
-    let newest = rows.values().filter(|row| row.version.is_live()).max_by_key(|row| order_of(&row.version));
-    let is_covered = |(row, top): (&Row, &Entry)| {
-        row.copies.iter().all(|copy| copy.store_id != top.store_id)
-            && !(top.is_marker && row.version.is_delete_marker())
-    };
-    rows.values().any(is_odd) || newest.zip(entries.first()).is_some_and(is_covered)
+    rows.values().any(is_odd) || !entries.is_empty() && hidden(rows, entries).is_some()
 }
 
 /// Returns the version ID of an entry: the store's own if that is a UUID or `null`, and otherwise a hash of it.

@@ -7,7 +7,7 @@ mod copies;
 mod drill;
 mod fence;
 mod merge;
-mod plan;
+pub(super) mod plan;
 pub(super) mod sharing;
 mod store;
 mod targets;

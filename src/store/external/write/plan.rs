@@ -14,7 +14,7 @@ pub(super) fn has_copy(row: &Row, store_id: &str) -> bool {
 }
 
 /// Returns the newest version if the store serves another one. Any delete marker can stand in for another.
-pub(super) fn hidden<'a>(rows: &'a Rows, listed: &[Entry]) -> Option<&'a Version> {
+pub(crate) fn hidden<'a>(rows: &'a Rows, listed: &[Entry]) -> Option<&'a Version> {
     let row = newest(rows)?;
     let serves = |top: &Entry| has_copy(row, &top.store_id) || top.is_marker && row.version.is_delete_marker();
     (!listed.first().is_some_and(serves)).then_some(&row.version)
