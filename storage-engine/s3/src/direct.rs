@@ -6,7 +6,7 @@ use super::request::checksum;
 use super::security::auth;
 use super::server::budget::Account;
 use super::server::host::Domains;
-use super::server::pace::{PACE_LIMIT, PacedBody};
+use super::server::pace::{PACE_LIMIT, paced_body};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -57,7 +57,7 @@ pub fn upload<'a>(
             secret.map_or_else(SimpleAuth::new, |secret| SimpleAuth::from_single(auth::access_key(&head), secret)),
         );
         service.set_route(Verified(verified));
-        let body = Body::http_body_unsync(PacedBody::new(body, PACE_LIMIT).0);
+        let body = Body::http_body_unsync(paced_body(body, PACE_LIMIT).0);
         service.build().call(Request::from_parts(head, body)).await.ok()?;
         let S3Request { input, headers, trailing_headers, .. } = receive.try_recv().ok()?;
         let (claims, announced) = checksum::expect(&headers, trailing_headers).ok()?;

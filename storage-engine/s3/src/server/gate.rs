@@ -3,7 +3,7 @@
 use super::budget::{Account, NoMemory};
 use super::host::Domains;
 use super::listener::LocalConnector;
-use super::pace::{PACE_LIMIT, PacedBody};
+use super::pace::{PACE_LIMIT, paced_body};
 use super::proxy::TrustedProxies;
 use super::rates::RateLimiter;
 use super::{drill_client, preflight, standby};
@@ -108,7 +108,7 @@ impl RequestGate {
         let is_sts = sts::is_call(&parts.method, &parts.uri, &parts.headers);
         let access_key = auth::access_key(&parts).to_owned();
         let path = self.domains.path(&parts).into_owned();
-        let (body, end) = PacedBody::new(body, PACE_LIMIT);
+        let (body, end) = paced_body(body, PACE_LIMIT);
         if parts.method == Method::OPTIONS {
             // Browsers send it without a signature, before the signed request.
             let response = Box::pin(self.preflight(&parts, &path)).await?;

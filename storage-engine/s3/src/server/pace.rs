@@ -1,4 +1,4 @@
-//! [`PacedBody`]: the limits on every request body, between the connection and s3s.
+//! [`paced_body`]: the limits on every request body, between the connection and s3s.
 //!
 //! This file limits how slowly a body may arrive. Only time spent waiting for the client counts, not time spent on the drives
 //! or waiting for memory. `coalesce` joins tiny frames, `chunks` splits large aws-chunked chunks, and `budgeted` reserves
@@ -62,33 +62,17 @@ impl BodyEnd {
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A request body that fails when it arrives too slowly, and that stays within the memory budget.
-pub struct PacedBody<B>(BudgetedBody<CoalescedBody<TimedBody<B>>>);
-
-impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> PacedBody<B> {
-    /// Wraps a request body. Call it in the task of the body's connection, because it uses that task's memory account.
-    pub fn new(body: B, floor: PaceLimit) -> (Self, BodyEnd) {
-        let end = Arc::new(AtomicBool::new(body.is_end_stream()));
-        let account = if body.is_end_stream() { None } else { Account::current() };
-        let (pace, seen) = (PaceSoFar::default(), BodyEnd(end.clone()));
-        let timed = TimedBody { body, account: account.clone(), floor, pace, waiting: None, alarm: None, end };
-        (PacedBody(BudgetedBody::new(CoalescedBody::new(timed), account.as_ref())), seen)
-    }
-}
-
-impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for PacedBody<B> {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        Pin::new(&mut self.get_mut().0).poll_frame(context)
-    }
-    fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
-    }
-    fn size_hint(&self) -> SizeHint {
-        self.0.size_hint()
-    }
+/// Wraps a request body so that it fails when it arrives too slowly, and stays within the memory budget. Call it in the task
+/// of the body's connection, because it uses that task's memory account.
+pub fn paced_body<B>(body: B, floor: PaceLimit) -> (impl Body<Data = Bytes, Error = io::Error> + Unpin, BodyEnd)
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
+{
+    let end = Arc::new(AtomicBool::new(body.is_end_stream()));
+    let account = if body.is_end_stream() { None } else { Account::current() };
+    let (pace, seen) = (PaceSoFar::default(), BodyEnd(end.clone()));
+    let timed = TimedBody { body, account: account.clone(), floor, pace, waiting: None, alarm: None, end };
+    (BudgetedBody::new(CoalescedBody::new(timed), account.as_ref()), seen)
 }
 
 /// Wraps the body of a request that is passed on to another node unchanged. It fails when it arrives too slowly. Call this in
@@ -200,12 +184,12 @@ mod tests {
             silence_max: Duration::from_millis(10),
         };
         let frame = || Ok::<_, io::Error>(Frame::data(Bytes::from_static(b"abc")));
-        let (flows, end) = PacedBody::new(StreamBody::new(stream::iter([frame(), frame()])), floor);
+        let (flows, end) = paced_body(StreamBody::new(stream::iter([frame(), frame()])), floor);
         assert!(!end.was_seen());
         assert_eq!(flows.collect().await.unwrap().to_bytes(), "abcabc");
         assert!(end.was_seen());
         let stops = StreamBody::new(stream::iter([frame()]).chain(stream::pending()));
-        let (stops, end) = PacedBody::new(stops, floor);
+        let (stops, end) = paced_body(stops, floor);
         let ended = stops.collect().await.unwrap_err();
         assert_eq!((ended.kind(), ended.to_string().as_str()), (io::ErrorKind::TimedOut, TOO_SLOW));
         assert!(!end.was_seen());
