@@ -12,6 +12,7 @@ use std::time::Duration;
 use storage_core::listen::Activity;
 use storage_core::metrics::Metrics;
 use storage_drive::sync::Mutex;
+use storage_object::long_poll::OnDrop;
 use storage_object::{Pressure, SpoolDirectories};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -53,15 +54,6 @@ struct Owner {
     asked_at: Instant,
     /// Wakes the request when its claim is granted.
     granted: Option<oneshot::Sender<()>>,
-}
-
-/// Takes a request out of the queue when it is cancelled or times out.
-struct Queued<'a>(&'a MemoryPool, u64);
-
-impl Drop for Queued<'_> {
-    fn drop(&mut self) {
-        self.0.update(|ledger| ledger.cancel(self.1));
-    }
 }
 
 impl MemoryPool {
@@ -146,7 +138,8 @@ impl MemoryPool {
             return Ok(());
         }
         self.has_waiters.notify_one();
-        let _queued = Queued(self, id);
+        // Takes the request out of the queue when it is cancelled or times out.
+        let _queued = OnDrop(|| _ = self.update(|ledger| ledger.cancel(id)));
         timeout(wait_max, grant).await.ok().and_then(Result::ok).ok_or_else(|| self.refuse())
     }
 
