@@ -60,19 +60,19 @@ impl Domains {
         let query = parts.uri.query().unwrap_or_default();
         let names = || query.split('&').filter_map(|pair| pair.split('=').next()).filter(|name| !name.is_empty());
         let is_other = |name: &str| !is_of_signature(name) && !OF_BUCKET_LIST.contains(&name);
+        let first_label = || {
+            let (first, _) = host.split_once('.')?;
+            host.parse::<IpAddr>().is_err().then(|| first.to_ascii_lowercase())
+        };
         let is_misread = match (&parts.method, parts.uri.path().trim_start_matches('/')) {
             // A listener to the whole store, unless the host begins with the name of a bucket.
-            (&Method::GET, "") if listen::is_call(&parts.method, &parts.uri) => match host.split_once('.') {
-                Some((first, _)) if host.parse::<IpAddr>().is_err() => {
-                    objects.bucket(&first.to_ascii_lowercase()).await.is_ok()
-                }
-                _ => false,
+            (&Method::GET, "") if listen::is_call(&parts.method, &parts.uri) => match first_label() {
+                Some(first) => objects.bucket(&first).await.is_ok(),
+                None => false,
             },
             (&Method::GET, "") => names().any(is_other),
             (&Method::PUT, name) if !name.is_empty() && !name.contains('/') && !names().any(is_other) => {
-                let first = host.split_once('.').map(|(first, _)| first.to_ascii_lowercase());
-                let is_name = host.parse::<IpAddr>().is_err();
-                match first.filter(|_| is_name) {
+                match first_label() {
                     Some(first) => query.contains("x-id=PutObject") || objects.bucket(&first).await.is_ok(),
                     None => false,
                 }
