@@ -16,10 +16,7 @@ pub(super) async fn handshake<T>(io: T, config: Arc<ServerConfig>, limit: Durati
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    match timeout(limit, TlsAcceptor::from(config).accept(io)).await {
-        Ok(shaken) => shaken,
-        Err(_) => Err(io::ErrorKind::TimedOut.into()),
-    }
+    timeout(limit, TlsAcceptor::from(config).accept(io)).await?
 }
 
 #[cfg(test)]
