@@ -303,7 +303,7 @@ impl RequestGate {
     }
 }
 
-fn refused(error: S3Error) -> Result<HttpResponse, HttpError> {
+pub(super) fn refused(error: S3Error) -> Result<HttpResponse, HttpError> {
     error.to_http_response().map_err(|e| HttpError::new(Box::new(e)))
 }
 

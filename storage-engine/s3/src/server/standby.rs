@@ -1,4 +1,5 @@
 //! Runs a client's write under the site's roles, and builds the refusal of a standby.
+use super::gate::refused;
 use super::labels::RequestLabels;
 use crate::error;
 use crate::object::html_form::is_form;
@@ -97,9 +98,7 @@ pub(super) async fn guarded(
     let admitted = FailoverRoles::guard(async {
         match roles.admit(bucket).await {
             Ok(()) => request.await,
-            Err(refusal) => {
-                error::from_object(refusal, false).to_http_response().map_err(|error| HttpError::new(Box::new(error)))
-            }
+            Err(refusal) => refused(error::from_object(refusal, false)),
         }
     });
     let mut response = admitted.await?;
