@@ -12,7 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::seal::block::{PLAIN_BYTES, SEALED_BYTES};
-use storage_object::{Body, OpenedVersion, Pressure};
+use storage_object::{Body, OpenedVersion, Pressure, UploadMemory};
 use tokio::time::{Instant, timeout};
 
 /// What a slow download keeps in memory: one checksummed block.
@@ -68,7 +68,7 @@ impl Download {
     /// Streams a range of a version on the drives. `is_uncopied` says that `account` has reserved [`Need::download`] for it.
     pub(crate) fn start(account: Arc<Account>, opened: &OpenedVersion, range: Range<u64>, is_uncopied: bool) -> Body {
         // In a burst of new downloads, most of what slow ones read ahead would be discarded.
-        let is_burst = account.pool_pressure() == Pressure::Exhausted;
+        let is_burst = account.pressure() == Pressure::Exhausted;
         let download = Box::new(Download {
             account,
             opened: opened.clone(),
@@ -98,7 +98,7 @@ impl Download {
     async fn next_uncopied(&mut self) -> io::Result<Option<Bytes>> {
         let Some((body, passed_at, passed_bytes)) = &mut self.uncopied else { return Ok(None) };
         self.patience.note(passed_at.elapsed(), *passed_bytes);
-        if !self.patience.left.is_zero() || self.account.pool_pressure() == Pressure::Ample {
+        if !self.patience.left.is_zero() || self.account.pressure() == Pressure::Ample {
             let frame = body.try_next().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
             (*passed_at, *passed_bytes) = (Instant::now(), frame.len());
             return Ok(Some(frame));

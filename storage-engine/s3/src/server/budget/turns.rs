@@ -32,10 +32,6 @@ impl Account {
         }
     }
 
-    pub(crate) fn pool_pressure(&self) -> Pressure {
-        self.pool.pressure()
-    }
-
     /// Notes the size of the request body. It is `u64::MAX` if the request states none.
     pub(crate) fn expect_body(&self, size_bytes: u64) {
         self.body_bytes.store(size_bytes, Relaxed);
@@ -87,7 +83,7 @@ impl UploadMemory for Account {
     }
 
     fn pressure(&self) -> Pressure {
-        self.pool_pressure()
+        self.pool.pressure()
     }
 
     fn spools(&self) -> Arc<SpoolDirectories> {
