@@ -235,14 +235,11 @@ impl NewBucketAccess {
         let ownership = asked.map_or(Ok(handler.ownership), named)?;
         let list = in_headers(headers, &handler.accounts.now().users)?;
         let is_private = |list: &Acl| check_uncounted(list, "", false).is_ok();
-        if ownership == Ownership::Enforced {
-            return if list.as_ref().is_none_or(is_private) {
-                Ok(NewBucketAccess { ownership, list: None })
-            } else {
-                Err(acl_with_enforced_owner())
-            };
+        let is_enforced = ownership == Ownership::Enforced;
+        if is_enforced && !list.as_ref().is_none_or(is_private) {
+            return Err(acl_with_enforced_owner());
         }
-        Ok(NewBucketAccess { ownership, list })
+        Ok(NewBucketAccess { ownership, list: list.filter(|_| !is_enforced) })
     }
 
     /// Stores the ownership and ACL of the new bucket, which is private until then.
