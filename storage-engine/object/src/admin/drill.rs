@@ -175,13 +175,7 @@ async fn clear_prefix(objects: &Objects, bucket: &str, prefix: String) -> Result
             Err(Error::NoSuchBucket(_)) => return Ok(()),
             page => page?,
         };
-        let mut keys: Vec<Vec<ListEntry>> = Vec::new();
-        for entry in page.entries {
-            match keys.last_mut().filter(|key| key[0].version.key == entry.version.key) {
-                Some(key) => key.push(entry),
-                None => keys.push(vec![entry]),
-            }
-        }
+        let keys: Vec<_> = page.entries.chunk_by(|a, b| a.version.key == b.version.key).map(<[_]>::to_vec).collect();
         let cleared = futures::stream::iter(keys).map(|key| clear_key(objects, bucket, key));
         cleared.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         after = page.next;
@@ -239,11 +233,7 @@ async fn read_whole(objects: &Objects, bucket: &str, key: &str) -> Result<Bytes,
     if size > OBJECT_BYTES_MAX as u64 {
         return Err(Error::Invalid(format!("the object has {size} bytes, which is too large for a drill to read")));
     }
-    let mut body = opened.read(0..size);
-    let mut whole = BytesMut::new();
-    while let Some(piece) = body.try_next().await.map_err(Error::Body)? {
-        whole.extend_from_slice(&piece);
-    }
+    let whole: BytesMut = opened.read(0..size).try_collect().await.map_err(Error::Body)?;
     Ok(whole.freeze())
 }
 
