@@ -2,8 +2,8 @@
 use super::client::{OldRequest, OldResponse, SendError};
 use super::xml;
 use crate::Body;
-use futures::TryStreamExt;
 use hyper::{HeaderMap, Method, StatusCode};
+use storage_core::listen::{ReadError, read_limited};
 
 /// The header that marks a forwarded request. Such a request is never forwarded again.
 pub const LOOP_HEADER: &str = "x-migration-forwarded";
@@ -65,7 +65,7 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// Reads the response to `request`, except for object data.
 pub(super) async fn read(request: &OldRequest, response: OldResponse) -> Result<Reply, ForwardError> {
-    let OldResponse { status, headers, mut body } = response;
+    let OldResponse { status, headers, body } = response;
     // A proxy's page says nothing about an object. An object can be HTML too, but then the response has S3's headers.
     let is_html = header(&headers, "content-type").is_some_and(|kind| kind.starts_with("text/html"));
     if is_html && !headers.contains_key("x-amz-request-id") && !headers.contains_key("etag") {
@@ -76,14 +76,10 @@ pub(super) async fn read(request: &OldRequest, response: OldResponse) -> Result<
     if status.is_success() && is_get && !request.key.is_empty() && request.query.keys().all(is_option) {
         return Ok(Reply { status, headers, document: String::new(), data: Some(body) });
     }
-    let mut bytes = Vec::new();
-    let broken = |error: std::io::Error| ForwardError::Unknown(format!("the old store's response broke off: {error}"));
-    while let Some(chunk) = body.try_next().await.map_err(broken)? {
-        if bytes.len() + chunk.len() > DOCUMENT_BYTES_MAX {
-            return Err(not_s3(status));
-        }
-        bytes.extend_from_slice(&chunk);
-    }
+    let bytes = read_limited(body, DOCUMENT_BYTES_MAX).await.map_err(|error| match error {
+        ReadError::TooLarge => not_s3(status),
+        ReadError::Failed(error) => ForwardError::Unknown(format!("the old store's response broke off: {error}")),
+    })?;
     let document = String::from_utf8_lossy(&bytes).trim_start().to_owned();
     let needs_document = is_get
         || request.method == Method::POST && !request.query.contains_key("restore")
