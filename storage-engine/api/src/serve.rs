@@ -230,7 +230,7 @@ impl ApiServer {
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,
-            () = stopped_or_old(&stop, LIFETIME.min(expires_in)) => {
+            _ = tokio::time::timeout(LIFETIME.min(expires_in), stop.cancelled()) => {
                 leaving.cancel();
                 connection.as_mut().graceful_shutdown();
                 match tokio::time::timeout(DRAIN_MAX, connection).await {
@@ -488,10 +488,6 @@ fn builder() -> http2::Builder<TokioExecutor> {
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(SILENCE_MAX);
     builder
-}
-
-async fn stopped_or_old(stop: &CancellationToken, lifetime: Duration) {
-    let _ = tokio::time::timeout(lifetime, stop.cancelled()).await;
 }
 
 /// Reads what a request asks for; the rest of its body is still to be read.
