@@ -63,8 +63,7 @@ impl PieceRequest {
             },
             "HeldPieces" => PieceRequest::Held { id: version_id(f, tag::VERSION_ID)?, layout: take_layout(f)? },
             "ApplyPieces" => {
-                let bytes = f.take_bytes(tag::VERSION)?.ok_or(wire::Error::Missing(tag::VERSION))?;
-                let version = Box::new(Version::from_bytes(&bytes)?);
+                let version = Box::new(tag::take_version(f)?.ok_or(wire::Error::Missing(tag::VERSION))?);
                 PieceRequest::Apply { version, layout: take_layout(f)?, traceparent: f.take(tag::TRACEPARENT)? }
             }
             "ForgetPieces" => PieceRequest::Forget { before_millis: f.need(tag::BEFORE)? },

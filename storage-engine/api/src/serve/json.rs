@@ -70,10 +70,9 @@ async fn run(server: &ApiServer, operation: &str, body: Incoming, leaving: &Canc
         (team_buckets::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
             serde_json::to_vec(&provisioner.team_buckets(serde_json::from_slice(&message).map_err(invalid)?).await?)
         }
-        (endpoint::OPERATION, _) => match &server.provisioner {
-            Some(provisioner) => serde_json::to_vec(&provisioner.endpoint().await?),
-            None => return Err(Error::Invalid(format!("{operation} {UNKNOWN_OPERATION}"))),
-        },
+        (endpoint::OPERATION, _) if let Some(provisioner) = &server.provisioner => {
+            serde_json::to_vec(&provisioner.endpoint().await?)
+        }
         (copies::RESTORE_OPERATION, _) => {
             let restore = serde_json::from_slice(&message).map_err(invalid)?;
             serde_json::to_vec(&server.objects.0.copies.restore_version(restore, Some(reader.rest())).await?)
