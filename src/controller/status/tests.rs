@@ -3,7 +3,7 @@ use super::replication::View;
 use super::*;
 use isthmus_report::cause::{Causes, PeerCause};
 use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, SiteSnapshot, Validity};
-use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::compat::snapshot::Snapshot;
 use isthmus_rule::watch_kube::Judge;
 use isthmus_rule::{Problem, RuleSet};
 use std::sync::Arc;

@@ -12,7 +12,6 @@ use isthmus_journal::LinkId;
 use isthmus_report::ConsumerReport;
 use isthmus_routes::error::AdminError;
 use isthmus_rule::channel::Snapshots;
-use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::watch_directory::LoadedFolder;
 use isthmus_rule::{Rule, RuleSet};
 use isthmus_store::{self as store, ConsumerUsage, LifecycleAnswer, LifecycleQuestion};
@@ -270,6 +269,7 @@ mod tests {
     use super::*;
     use crate::outbound::run::consumer_name;
     use isthmus_rule::Problem;
+    use isthmus_rule::snapshot::Snapshot;
 
     #[test]
     fn a_consumer_names_its_link() {
@@ -282,9 +282,10 @@ mod tests {
 
     #[test]
     fn a_document_that_cannot_be_read_may_be_a_rule() {
-        let with = |reason| Snapshot {
-            problems: vec![Problem { document: "d".into(), place: "p".into(), reason, message: "m".into() }],
-            ..Snapshot::default()
+        let with = |reason| {
+            let mut snapshot = Snapshot::default();
+            snapshot.problems.push(Problem { document: "d".into(), place: "p".into(), reason, message: "m".into() });
+            snapshot
         };
         for reason in ["FolderUnreadable", "FileUnreadable", "NotYaml", "InvalidSpec", "UnknownKind"] {
             assert!(!with(reason).is_complete(), "{reason}");

@@ -6,7 +6,6 @@ mod state;
 
 use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::{CREDENTIALS, Refs};
-use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::{FileRef, StoreUserDoc};
 use isthmus_store::{AccountRequest, Administration, Error};
 pub use state::{UserState, UserStates};
@@ -129,6 +128,8 @@ fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compat::bring;
+    use isthmus_rule::compat::snapshot::Snapshot;
     use isthmus_store::{AccountAnswer, Error};
     use parking_lot::Mutex;
 

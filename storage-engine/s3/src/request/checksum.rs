@@ -167,7 +167,6 @@ fn content_md5(headers: &HeaderMap) -> S3Result<Option<[u8; 16]>> {
     bytes.map(Some).ok_or_else(|| s3_error!(InvalidDigest, "Content-MD5 is not valid."))
 }
 
-/// The checksums whose value is in a header.
 /// Reads the `x-amz-checksum-*` headers. `sum_of` returns the part of a value that must be a checksum in base64.
 fn stated(headers: &HeaderMap, sum_of: impl Fn(&str) -> &str) -> S3Result<Vec<(&'static str, String)>> {
     let mut all = Vec::new();
