@@ -26,33 +26,13 @@ pub(super) fn conditions(_: &mut SchemaGenerator) -> Schema {
 }
 
 /// A size in bytes or a rate in bytes per second, as a Kubernetes quantity string such as `100Mi`.
-#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct Bytes(pub String);
-impl JsonSchema for Bytes {
-    fn schema_name() -> std::borrow::Cow<'static, str> {
-        "Bytes".into()
-    }
-    fn inline_schema() -> bool {
-        true
-    }
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        schema(json!({"type": "string", "maxLength": 20, "pattern": "^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$"}))
-    }
-}
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(inline, description = "")]
+pub struct Bytes(#[schemars(length(max = 20), regex(pattern = "^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$"))] pub String);
 /// A duration in the Gateway API's form (GEP-2257), such as `30s` or `1h15m`.
-#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct Duration(pub String);
-impl JsonSchema for Duration {
-    fn schema_name() -> std::borrow::Cow<'static, str> {
-        "Duration".into()
-    }
-    fn inline_schema() -> bool {
-        true
-    }
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        schema(json!({"type": "string", "maxLength": 24, "pattern": "^([0-9]{1,5}(h|m|s|ms)){1,4}$"}))
-    }
-}
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(inline, description = "")]
+pub struct Duration(#[schemars(length(max = 24), regex(pattern = "^([0-9]{1,5}(h|m|s|ms)){1,4}$"))] pub String);
 
 /// The name of an object in the same namespace.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
