@@ -50,7 +50,11 @@ fn walk(schema: &Json, node: &Node, path: &str, out: &mut Vec<Finding>) {
     }
     match &node.value {
         Value::Text(text) => check_text(schema, text).into_iter().for_each(say),
-        Value::Number(number) => check_number(schema, number).into_iter().for_each(say),
+        Value::Number(number) => {
+            for bound in broken_bounds(schema, ["minimum", "maximum"], number.as_f64().unwrap_or(f64::NAN)) {
+                say(format!("is {number}, must be {bound}"));
+            }
+        }
         Value::List(items) => check_list(schema, node, items, path, out),
         Value::Map(_) => check_map(schema, node, path, out),
         Value::Null | Value::Bool(_) => {}
@@ -114,12 +118,9 @@ fn kind_of(value: &Value) -> &'static str {
 
 fn check_text(schema: &Json, text: &str) -> Vec<String> {
     let mut wrong = Vec::new();
-    let length = text.chars().count() as u64;
-    if let Some(min) = schema["minLength"].as_u64().filter(|min| length < *min) {
-        wrong.push(format!("has {length} characters, must have at least {min}"));
-    }
-    if let Some(max) = schema["maxLength"].as_u64().filter(|max| length > *max) {
-        wrong.push(format!("has {length} characters, must have at most {max}"));
+    let length = text.chars().count();
+    for bound in broken_bounds(schema, ["minLength", "maxLength"], length as f64) {
+        wrong.push(format!("has {length} characters, must have {bound}"));
     }
     if let Some(pattern) = schema["pattern"].as_str().filter(|pattern| !matches(pattern, text)) {
         wrong.push(match PATTERN_HINTS.iter().find(|(known, _)| *known == pattern) {
@@ -161,26 +162,17 @@ fn matches(pattern: &str, text: &str) -> bool {
     COMPILED.lock().entry(pattern.into()).or_insert_with(compile).is_match(text)
 }
 
-fn check_number(schema: &Json, number: &serde_json::Number) -> Vec<String> {
-    let value = number.as_f64().unwrap_or(f64::NAN);
-    let mut wrong = Vec::new();
-    if let Some(min) = schema["minimum"].as_f64().filter(|min| value < *min) {
-        wrong.push(format!("is {number}, must be at least {min}"));
-    }
-    if let Some(max) = schema["maximum"].as_f64().filter(|max| value > *max) {
-        wrong.push(format!("is {number}, must be at most {max}"));
-    }
-    wrong
+/// Describes the bounds that `value` violates, such as `at least 3`. `min` and `max` are their keywords in the schema.
+fn broken_bounds(schema: &Json, [min, max]: [&str; 2], value: f64) -> impl Iterator<Item = String> {
+    let lower = schema[min].as_f64().filter(|min| value < *min).map(|min| format!("at least {min}"));
+    let upper = schema[max].as_f64().filter(|max| value > *max).map(|max| format!("at most {max}"));
+    lower.into_iter().chain(upper)
 }
 
 fn check_list(schema: &Json, node: &Node, items: &[Node], path: &str, out: &mut Vec<Finding>) {
     let mut say = |line: u64, path: String, message: String| out.push(Finding { line, path, message });
-    let length = items.len() as u64;
-    if let Some(min) = schema["minItems"].as_u64().filter(|min| length < *min) {
-        say(node.line, path.into(), format!("has {length} entries, must have at least {min}"));
-    }
-    if let Some(max) = schema["maxItems"].as_u64().filter(|max| length > *max) {
-        say(node.line, path.into(), format!("has {length} entries, must have at most {max}"));
+    for bound in broken_bounds(schema, ["minItems", "maxItems"], items.len() as f64) {
+        say(node.line, path.into(), format!("has {} entries, must have {bound}", items.len()));
     }
     let mut seen = BTreeSet::new();
     for (index, item) in items.iter().enumerate() {
