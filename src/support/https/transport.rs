@@ -21,15 +21,17 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::net::TcpStream;
-use tower::{BoxError, Service, ServiceExt};
+use tower::util::ServiceFn;
+use tower::{BoxError, ServiceExt};
 
 /// The largest buffer of a connection. An import opens hundreds, and the allocator does not reuse buffers from 128 KiB up.
 const BUFFER_BYTES_MAX: usize = 96 << 10;
 
 type Socket = MaybeHttpsStream<TokioIo<TcpStream>>;
+type Route = fn(Uri) -> BoxFuture<'static, Result<Stream, BoxError>>;
 
 /// A pool of connections for requests with bodies of type `B`. Clones share the pool.
-pub struct Transport<B>(Client<HttpsConnector<Router>, B>);
+pub struct Transport<B>(Client<HttpsConnector<ServiceFn<Route>>, B>);
 
 impl<B> fmt::Debug for Transport<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -52,7 +54,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Transp
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls(ca)?).https_or_http().enable_http1();
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).http1_max_buf_size(BUFFER_BYTES_MAX);
-        Ok(Transport(builder.build(connector.wrap_connector(Router))))
+        Ok(Transport(builder.build(connector.wrap_connector(tower::service_fn(route as Route)))))
     }
 
     /// Sends a request and returns once the response headers have arrived.
@@ -76,34 +78,21 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> Transp
 }
 
 /// Opens the connection below the server's TLS.
-#[derive(Clone, Debug)]
-struct Router;
-
-impl Service<Uri> for Router {
-    type Response = Stream;
-    type Error = BoxError;
-    type Future = BoxFuture<'static, Result<Stream, BoxError>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, server: Uri) -> Self::Future {
-        Box::pin(async move {
-            let Some(proxy) = PROXIES.of(&server) else {
-                return Ok(Stream { socket: tcp().oneshot(server).await?.into(), is_forwarded: false });
-            };
-            let host = server.host().unwrap_or_default();
-            log_first_use(proxy, host);
-            let socket = tokio::time::timeout(2 * CONNECT_MAX, connect_through(proxy, &server)).await;
-            // One flat message, because some callers show only the innermost cause.
-            let socket = socket.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
-                let error = anyhow::Error::from_boxed(error);
-                format!("cannot reach {host} through the proxy {proxy}: {error:#}; to connect directly, add the host to NO_PROXY")
-            })?;
-            Ok(Stream { socket, is_forwarded: !is_https(&server) })
-        })
-    }
+fn route(server: Uri) -> BoxFuture<'static, Result<Stream, BoxError>> {
+    Box::pin(async move {
+        let Some(proxy) = PROXIES.of(&server) else {
+            return Ok(Stream { socket: tcp().oneshot(server).await?.into(), is_forwarded: false });
+        };
+        let host = server.host().unwrap_or_default();
+        log_first_use(proxy, host);
+        let socket = tokio::time::timeout(2 * CONNECT_MAX, connect_through(proxy, &server)).await;
+        // One flat message, because some callers show only the innermost cause.
+        let socket = socket.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
+            let error = anyhow::Error::from_boxed(error);
+            format!("cannot reach {host} through the proxy {proxy}: {error:#}; to connect directly, add the host to NO_PROXY")
+        })?;
+        Ok(Stream { socket, is_forwarded: !is_https(&server) })
+    })
 }
 
 async fn connect_through(proxy: &Proxy, server: &Uri) -> Result<Socket, BoxError> {
