@@ -60,18 +60,15 @@ pub fn authority(name: &str) -> anyhow::Result<Authority> {
 
 /// Creates a CA with a given key. CAs with the same name and key accept each other's certificates.
 pub fn authority_with_key(name: &str, key: KeyPair) -> anyhow::Result<Authority> {
-    let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the CA")?;
-    params.distinguished_name.push(DnType::CommonName, name);
+    let mut params = params_of(name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    fix_validity(&mut params);
     CertifiedIssuer::self_signed(params, key).context("cannot sign the CA certificate")
 }
 
 /// Issues a certificate and returns it with its key, both as PEM. `hosts` and `uris` become its subject alternative names.
 pub fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -> anyhow::Result<(String, String)> {
-    let mut params = CertificateParams::new(Vec::new()).context("cannot set the name of the site certificate")?;
-    params.distinguished_name.push(DnType::CommonName, name);
+    let mut params = params_of(name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     // Strict clients, such as Python from version 3.13, require the id of the signing key.
     params.use_authority_key_identifier_extension = true;
@@ -89,7 +86,6 @@ pub fn issue(ca: &Authority, name: &str, hosts: &[&str], uris: &[&str]) -> anyho
             .subject_alt_names
             .push(SanType::URI((*uri).try_into().with_context(|| format!("invalid URI {uri} for a certificate"))?));
     }
-    fix_validity(&mut params);
     let key = new_key()?;
     let certificate = params.signed_by(&key, ca).context("cannot sign the site certificate")?;
     Ok((certificate.pem(), key.serialize_pem()))
@@ -100,10 +96,13 @@ pub fn new_key() -> anyhow::Result<KeyPair> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a private key")
 }
 
-/// Sets fixed dates, so that no clock is needed.
-fn fix_validity(params: &mut CertificateParams) {
+/// Returns the parameters of a certificate for `name`. They have fixed dates, so that no clock is needed.
+fn params_of(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = date_time_ymd(2024, 1, 1);
     params.not_after = date_time_ymd(2124, 1, 1);
+    params
 }
 
 /// Writes a file durably, creating its directory if needed. A new file gets the Unix permissions `mode`.
