@@ -15,7 +15,6 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Span, SpanData, SpanExporter, SpanProcessor};
 use std::error::Error;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -153,18 +152,12 @@ impl SpanExporter for Counted {
 }
 
 /// Sends requests on the runtime of the process, because the SDK calls it from a thread of its own.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct Poster {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     /// Basic authentication from the user information of the endpoint.
     basic: Option<hyper::header::HeaderValue>,
     runtime: Handle,
-}
-
-impl fmt::Debug for Poster {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Poster")
-    }
 }
 
 #[async_trait]
