@@ -63,12 +63,13 @@ pub enum PeerCause {
     ClockSkewed,
 }
 
-/// Why the journal cannot be written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JournalCause {
-    Unreachable,
-    Full,
-    Corrupt,
+word_enum! {
+    /// Why the journal cannot be written. The words are the reason codes of the condition JournalReady.
+    pub enum JournalCause {
+        Unreachable = "Unreachable",
+        Full = "Full",
+        Corrupt = "Corrupt",
+    }
 }
 
 word_enum! {

@@ -1,22 +1,13 @@
 //! Derives the reason code of a Kubernetes condition from the cause of an error and the values in a report.
 use isthmus_report::PeerReport;
 use isthmus_report::capability::Capability;
-use isthmus_report::cause::{JournalCause, PeerCause};
+use isthmus_report::cause::PeerCause;
 use isthmus_report::health::CLOCK_OFF_MAX_MS;
 
 /// Returns the reason code for a failed connection to the local store. A store that rejects the client certificate
 /// closes the connection without a reason, which appears only in the store's log.
 pub fn of_store(tls_failed: bool) -> &'static str {
     if tls_failed { "TLSFailed" } else { "Unreachable" }
-}
-
-/// Returns the reason code for a journal error.
-pub fn of_journal(cause: JournalCause) -> &'static str {
-    match cause {
-        JournalCause::Unreachable => "Unreachable",
-        JournalCause::Full => "Full",
-        JournalCause::Corrupt => "Corrupt",
-    }
 }
 
 /// Returns the reason code if a peer's certificate or revocation list is unusable.
@@ -79,7 +70,7 @@ mod tests {
     #[test]
     fn every_cause_leads_to_its_reason() {
         assert_eq!([of_store(true), of_store(false)], ["TLSFailed", "Unreachable"]);
-        let journal = |error: journal::Error| error.failure().map(|failure| of_journal(failure.cause));
+        let journal = |error: journal::Error| error.failure().map(|failure| failure.cause.word());
         assert_eq!(journal(journal::Error::Unavailable("(code: 13) database or disk is full".into())), Some("Full"));
         assert_eq!(journal(journal::Error::Unavailable("pool timed out".into())), Some("Unreachable"));
         assert_eq!(journal(journal::Error::Unusable("malformed".into())), Some("Corrupt"));

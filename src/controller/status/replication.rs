@@ -163,7 +163,7 @@ impl View<'_> {
         });
         all.push(match &state.causes.journal {
             None => verdict("JournalReady", "True", "Ready", ""),
-            Some(failure) => verdict("JournalReady", "False", reason::of_journal(failure.cause), &failure.message),
+            Some(failure) => verdict("JournalReady", "False", failure.cause.word(), &failure.message),
         });
         let suspended = doc.is_some_and(|s| s.suspend);
         all.push(ready(&all, suspended, "Ready"));
