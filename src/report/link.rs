@@ -240,9 +240,6 @@ impl LinkReport {
         let both = behind.zip(unread);
         let lag_seconds = both.map(|_| oldest_pending.map_or(0.0, |at| now.saturating_sub(at) as f64 / 1000.0));
         LinkReport {
-            rule: labels.rule.clone(),
-            bucket: labels.bucket.clone(),
-            peer: labels.peer.clone(),
             state: shown.state.into(),
             measured_at: now,
             oldest_pending,
@@ -261,9 +258,8 @@ impl LinkReport {
             recent_deletes: shown.recent_deletes,
             copies_since: shown.copies_since,
             compares: shown.compares,
-            proof: None,
             last_error: shown.last_error,
-            ..LinkReport::default()
+            ..LinkReport::starting(labels.clone())
         }
     }
 
@@ -395,14 +391,11 @@ impl LinkReport {
         let condition = word.map(|word| ConditionReport { reason: word.into(), message: reason.clone(), holds: true });
         LinkReport {
             conditions: condition.into_iter().collect(),
-            rule: labels.rule.clone(),
-            bucket: labels.bucket.clone(),
-            peer: labels.peer.clone(),
             state: LinkState::Blocked.into(),
             measured_at: now,
             last_error: Some(reason),
             blocked_reason: word.map(Into::into),
-            ..LinkReport::default()
+            ..LinkReport::starting(labels.clone())
         }
     }
 }
