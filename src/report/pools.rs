@@ -37,7 +37,7 @@ impl ErasureSet<'_> {
     }
 
     /// Counts the drives that are online or being rebuilt, and whose space passes `test`.
-    fn answering(&self, test: fn(Space) -> bool) -> usize {
+    pub(crate) fn answering(&self, test: fn(Space) -> bool) -> usize {
         self.drives.iter().filter(|d| (d.offline.is_none() || d.is_rebuilding()) && test(space(d))).count()
     }
 

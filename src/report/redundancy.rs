@@ -117,8 +117,7 @@ impl StoreReport {
     pub fn has_no_spare_drive(&self) -> bool {
         self.shortages().is_empty()
             && self.sets().iter().any(|set| {
-                let writable =
-                    set.drives.iter().filter(|drive| drive.offline.is_none() || drive.is_rebuilding()).count();
+                let writable = set.answering(|_| true);
                 writable < set.drives.len() && writable == set.write_quorum
             })
     }
