@@ -415,12 +415,10 @@ impl Validity {
 }
 
 impl SiteReport {
-    fn pushed_here(&self) -> impl Iterator<Item = &LinkReport> {
-        self.links.iter().filter(|l| !l.is_standby())
-    }
     /// Whether the links that this process owns have nothing left to send.
     pub fn is_drained(&self) -> bool {
-        self.pushed_here().all(|l| l.backlog_versions == Some(0) && l.retry_versions == 0 && l.parked_versions == 0)
+        let mut owned = self.links.iter().filter(|l| !l.is_standby());
+        owned.all(|l| l.backlog_versions == Some(0) && l.retry_versions == 0 && l.parked_versions == 0)
     }
 }
 
