@@ -232,7 +232,6 @@ impl PeerDirection {
 pub struct Member {
     /// The name of the SiteReplication, or empty if only classes list the peer.
     pub resource: String,
-    pub generation: u64,
     /// The name of the Peer.
     pub peer: String,
     pub site_id: String,
@@ -317,7 +316,6 @@ impl Member {
         let spec = &group.spec;
         Member {
             resource: group.name.clone(),
-            generation: group.rule.generation,
             peer: peer.name.clone(),
             site_id: peer.site_id.clone(),
             direction,
