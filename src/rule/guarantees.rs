@@ -1,4 +1,5 @@
 //! Validates the options of a rule that make writes wait for other sites: `conditionalWrites` and `synchronous`.
+use super::validate::{Objection, objection};
 use super::{Rule, RuleSet};
 
 const CONDITIONAL: &str = "spec.conditionalWrites";
@@ -17,21 +18,21 @@ impl Rule {
 
 /// Returns the field, the reason code and the message if the options cannot work with the rest of `rule` or with the `related`
 /// rules of `set`.
-pub(super) fn objection(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Option<(&'static str, &'static str, String)> {
+pub(super) fn check(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Result<(), Objection> {
     let field = if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.synchronous" };
-    let site = set.sites.get(&rule.site)?;
+    let Some(site) = set.sites.get(&rule.site) else { return Ok(()) };
     if rule.has_guarantees() && (site.external.is_some() || rule.is_import()) {
         let message = if site.external.is_some() {
             "this site runs on an external store, and only writes to the bundled store can wait for peers"
         } else {
             "only writes to the bundled store can wait for peers, and only under a rule with destinations"
         };
-        return Some((field, "InvalidSpec", format!("{message}; remove the field")));
+        return Err(objection(field, "InvalidSpec", format!("{message}; remove the field")));
     }
     if let Some(named) = &rule.deciding_site {
         if let Some(needed) = missing_setting(rule) {
             let message = format!("the deciding site must see every write, so conditionalWrites requires {needed}");
-            return Some((CONDITIONAL, "InvalidSpec", message));
+            return Err(objection(CONDITIONAL, "InvalidSpec", message));
         }
         // A missing Peer is reported by itself, and the rule stays active for its other destinations.
         let has_all_peers = rule.destinations.iter().all(|it| set.peers.contains_key(&it.peer));
@@ -39,16 +40,17 @@ pub(super) fn objection(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Option
         if has_all_peers && *named != site.site_id && !peers.contains(&named.as_str()) {
             let (own, peers) = (&site.site_id, peers.join(", "));
             let message = format!("{named} is not the siteID of this site ({own}) or of a Peer ({peers})");
-            return Some(("spec.conditionalWrites.decidingSite", "DecidingSiteNotFound", message));
+            return Err(objection("spec.conditionalWrites.decidingSite", "DecidingSiteNotFound", message));
         }
     }
-    let other = related.iter().find(|other| other.name != rule.name && contradict(rule, other))?;
+    let contradicts = |other: &&&Rule| other.name != rule.name && contradict(rule, other);
+    let Some(other) = related.iter().find(contradicts) else { return Ok(()) };
     let message = format!(
         "overlaps rule {}; where a deciding site applies, each peer needs exactly one rule, and all rules with \
          conditionalWrites need the same prefix and decidingSite",
         other.name
     );
-    Some((if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.filter" }, "OverlapsRule", message))
+    Err(objection(if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.filter" }, "OverlapsRule", message))
 }
 
 /// Returns a setting that a deciding site needs and the rule lacks.

@@ -1,4 +1,5 @@
 //! Imports: rules that replicate an external bucket into a local one, and their validation.
+use super::validate::{Objection, objection};
 use super::{Brake, Destination, Filter, Replicate, Rule, RuleSet};
 
 /// The most versions and bytes that an import has in flight. Each version takes at least one HTTP request to the source.
@@ -63,14 +64,11 @@ impl Rule {
     }
 }
 
-/// A field, a reason code and a message.
-type Objection = (&'static str, &'static str, String);
-
 /// Returns why `rule` cannot join `set`: it is an invalid import, or it conflicts with one of the `related` rules.
-pub(super) fn objection(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Option<Objection> {
+pub(super) fn check(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Result<(), Objection> {
     let of_source = rule.source().and_then(|source| unsupported(rule).or_else(|| unusable_source(source, set)));
     let mut others = related.iter().filter(|other| other.name != rule.name && other.site == rule.site);
-    of_source.or_else(|| others.find_map(|other| conflict(rule, other, set)))
+    of_source.or_else(|| others.find_map(|other| conflict(rule, other, set))).map_or(Ok(()), Err)
 }
 
 fn unsupported(rule: &Rule) -> Option<Objection> {
@@ -89,7 +87,7 @@ fn unsupported(rule: &Rule) -> Option<Objection> {
         ),
     ];
     let (_, field, why) = fields.into_iter().find(|(is_set, ..)| *is_set)?;
-    Some((field, "InvalidSpec", format!("not supported with spec.source, because {why}; remove the field")))
+    Some(objection(field, "InvalidSpec", format!("not supported with spec.source, because {why}; remove the field")))
 }
 
 fn unusable_source(source: &Destination, set: &RuleSet) -> Option<Objection> {
@@ -98,10 +96,10 @@ fn unusable_source(source: &Destination, set: &RuleSet) -> Option<Objection> {
         let message = format!(
             "Peer {peer} is an isthmus site, and a source must be of type S3; create a rule at that site instead"
         );
-        return Some(("spec.source.peer", "InvalidSpec", message));
+        return Some(objection("spec.source.peer", "InvalidSpec", message));
     }
     let message = format!("Peer {peer} does not exist or is invalid; create a Peer of type S3 with this name");
-    (!set.foreign.contains_key(peer)).then_some(("spec.source.peer", "PeerNotFound", message))
+    (!set.foreign.contains_key(peer)).then_some(objection("spec.source.peer", "PeerNotFound", message))
 }
 
 fn conflict(rule: &Rule, other: &Rule, set: &RuleSet) -> Option<Objection> {
@@ -111,7 +109,7 @@ fn conflict(rule: &Rule, other: &Rule, set: &RuleSet) -> Option<Objection> {
     let name = &other.name;
     if rule.is_import() && other.is_import() {
         let message = format!("rule {name} imports the same keys into this bucket; give the rules separate prefixes");
-        return (rule.bucket == other.bucket).then_some(("spec.filter", "OverlapsRule", message));
+        return (rule.bucket == other.bucket).then_some(objection("spec.filter", "OverlapsRule", message));
     }
     // Two Peers may name one endpoint. The local buckets are not compared, because a loop can pass through several.
     let place = |end: &Destination| Some((set.foreign.get(&end.peer)?.endpoint.to_lowercase(), end.bucket.clone()));
@@ -122,5 +120,5 @@ fn conflict(rule: &Rule, other: &Rule, set: &RuleSet) -> Option<Objection> {
     let message = format!(
         "rule {name} {does} bucket {bucket} at {endpoint}, so objects could be copied in a loop; remove one of the rules, or give them separate prefixes"
     );
-    Some((field, "ReplicationLoop", message))
+    Some(objection(field, "ReplicationLoop", message))
 }

@@ -135,7 +135,7 @@ pub struct Objection {
     pub reason: &'static str,
     pub message: String,
 }
-fn objection(field: &str, reason: &'static str, message: String) -> Objection {
+pub(super) fn objection(field: &str, reason: &'static str, message: String) -> Objection {
     Objection { field: field.into(), reason, message }
 }
 
@@ -154,6 +154,11 @@ impl RuleOptions {
 impl<'a> Checker<'a, '_> {
     fn report(&mut self, draft: &'a Draft, why: Objection) {
         self.mismatches.push((draft, why));
+    }
+
+    fn unknown_site(&self, name: &str) -> Objection {
+        let message = format!("Site {name} does not exist or is invalid; {}", list_names(self.set.sites.keys()));
+        objection("spec.siteRef", "SiteNotFound", message)
     }
 
     /// Leaves out documents of another namespace, and all but the first of those with the same name.
@@ -286,9 +291,7 @@ impl<'a> Checker<'a, '_> {
             } else if self.set.sites.contains_key(&migration.site) {
                 self.set.migrations.insert(migration.name.clone(), migration.clone());
             } else {
-                let known = list_names(self.set.sites.keys());
-                let message = format!("Site {} does not exist or is invalid; {known}", migration.site);
-                self.report(draft, objection("spec.siteRef", "SiteNotFound", message));
+                self.report(draft, self.unknown_site(&migration.site));
             }
         }
     }
@@ -319,23 +322,15 @@ impl<'a> Checker<'a, '_> {
 
     /// Returns the rule with its uid and with those destinations that can be used. Reports the others.
     fn resolve(&mut self, rule: &Rule, draft: &'a Draft) -> Result<Rule, Objection> {
-        let site = self.set.sites.get(&rule.site).ok_or_else(|| {
-            let message =
-                format!("Site {} does not exist or is invalid; {}", rule.site, list_names(self.set.sites.keys()));
-            objection("spec.siteRef", "SiteNotFound", message)
-        })?;
+        let site = self.set.sites.get(&rule.site).ok_or_else(|| self.unknown_site(&rule.site))?;
         let mut resolved = rule.clone();
         if resolved.uid.is_empty() {
             resolved.uid = derive_uid(&site.site_id, "ReplicationRule", self.namespace, &rule.name);
         }
         let related = self.related(&resolved);
-        if let Some((field, reason, message)) = import::objection(&resolved, &self.set, &related) {
-            return Err(objection(field, reason, message));
-        }
+        import::check(&resolved, &self.set, &related)?;
         self.check_contradictions(&resolved)?;
-        if let Some((field, reason, message)) = guarantees::objection(&resolved, &self.set, &related) {
-            return Err(objection(field, reason, message));
-        }
+        guarantees::check(&resolved, &self.set, &related)?;
         if resolved.is_import() {
             return Ok(resolved);
         }
