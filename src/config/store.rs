@@ -421,61 +421,56 @@ impl super::File for File {
 impl StoreFile {
     /// Converts the section into the storage engine's settings. Errors are added to `problems`.
     pub fn resolve(self, base: &Path, problems: &mut Problems<'_>) -> engine::Settings {
-        let StoreFile { drives, parity, scrub_days, s3_listen, s3_tls_dir, audit_dir, s3_domains, region, .. } = self;
-        let (encryption_keys_file, customer_keys_over_http) = (self.encryption_keys_file, self.customer_keys_over_http);
-        let (users, groups, policies, buckets, limits) =
-            (self.users, self.groups, self.policies, self.buckets, self.limits);
-        let (audit_bucket, audit_webhook) = (self.audit_bucket, self.audit_webhook);
-        let object_ownership = self.object_ownership;
         let at = |path: PathBuf| base.join(path);
-        let users = users.into_iter().enumerate().map(|(index, user)| user.resolve(index, base, problems)).collect();
+        let users =
+            self.users.into_iter().enumerate().map(|(index, user)| user.resolve(index, base, problems)).collect();
         let issuers = self.web_identities.into_iter().enumerate();
         let web_identities: Vec<_> = issuers.map(|(index, issuer)| issuer.resolve(index, base, problems)).collect();
         let policy = |PolicyFile { name, document }| engine::PolicySettings { name, document: document.into() };
+        let audit_bucket = |AuditBucketFile { name, keep_days }| engine::AuditBucket { name, keep_days };
         let group = |GroupFile { name, policies }| engine::Group { name, policies };
         let bucket = |(index, b): (usize, BucketFile)| {
             let BucketFile { name, versioning, object_lock, quota_bytes, quota_objects } = b;
             let quota_bytes = size(&format!("store.buckets[{index}].quota_bytes"), quota_bytes, problems);
             engine::BucketSettings { name, versioning, object_lock, quota_bytes, quota_objects }
         };
-        let buckets = buckets.into_iter().enumerate().map(bucket).collect();
+        let buckets = self.buckets.into_iter().enumerate().map(bucket).collect();
         let settings = engine::Settings {
-            drives: drives.into_iter().map(at).collect(),
-            parity,
-            scrub_days: scrub_days.unwrap_or_else(engine::scrub_days),
+            drives: self.drives.into_iter().map(at).collect(),
+            parity: self.parity,
+            scrub_days: self.scrub_days.unwrap_or_else(engine::scrub_days),
             pools: self.pools.into_iter().map(|pool| pool.resolve(base)).collect(),
             had_store: false,
             free_locked_after_days: self.free_locked_after_days,
-            s3_listen: problems.address("store.s3_listen", &s3_listen),
-            s3_tls_dir: s3_tls_dir.map(at),
-            audit_dir: audit_dir.map(at),
-            audit_bucket: audit_bucket
-                .map(|AuditBucketFile { name, keep_days }| engine::AuditBucket { name, keep_days }),
-            audit_webhook: audit_webhook.map(|webhook| webhook.resolve(base)),
+            s3_listen: problems.address("store.s3_listen", &self.s3_listen),
+            s3_tls_dir: self.s3_tls_dir.map(at),
+            audit_dir: self.audit_dir.map(at),
+            audit_bucket: self.audit_bucket.map(audit_bucket),
+            audit_webhook: self.audit_webhook.map(|webhook| webhook.resolve(base)),
             event_receivers: self.event_receivers.into_iter().filter_map(|to| to.resolve(base, problems)).collect(),
             tiers: self.tiers.into_iter().map(|tier| tier.resolve(base)).collect(),
-            encryption_keys_file: encryption_keys_file.map(at),
+            encryption_keys_file: self.encryption_keys_file.map(at),
             encryption_vault: self.encryption_vault.map(|vault| vault.resolve(base)),
-            customer_keys_over_http,
+            customer_keys_over_http: self.customer_keys_over_http,
             cors_allowed_origins: self.cors_allowed_origins,
             minio_public_metrics: self.minio_public_metrics,
             minio_event_format: self.minio_event_format,
             disable_admin_api: self.disable_admin_api,
             console: self.console.map(|console| console.resolve(&web_identities, base, problems)),
-            s3_domains,
+            s3_domains: self.s3_domains,
             trusted_proxies: self.trusted_proxies,
-            region,
+            region: self.region,
             users,
-            policies: policies.into_iter().map(policy).collect(),
-            groups: groups.into_iter().map(group).collect(),
+            policies: self.policies.into_iter().map(policy).collect(),
+            groups: self.groups.into_iter().map(group).collect(),
             web_identities,
             buckets,
-            object_ownership: match object_ownership {
+            object_ownership: match self.object_ownership {
                 OwnershipFile::BucketOwnerEnforced => Ownership::Enforced,
                 OwnershipFile::BucketOwnerPreferred => Ownership::Preferred,
                 OwnershipFile::ObjectWriter => Ownership::Writer,
             },
-            limits: limits.resolve(problems),
+            limits: self.limits.resolve(problems),
         };
         add_contradictions(&settings, problems);
         settings
