@@ -1,6 +1,7 @@
 //! Computes the status of a SiteReplication resource, without I/O.
 use super::replication::{ConditionDraft, View, conditions, consistent, first_failing, replicating, verdict};
 use super::stalled::stalled;
+use super::team::bounded;
 use isthmus_report::SiteSnapshot;
 use isthmus_report::cause::Causes;
 use isthmus_report::consistency::summary;
@@ -8,9 +9,6 @@ use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
 use isthmus_rule::site_replication::{SiteGroup, is_generated};
 use isthmus_rule::watch_kube::Object;
-
-/// The longest message in characters. It may name many links, and the API server limits its size.
-const MESSAGE_CHARS_MAX: usize = 2_000;
 
 /// Returns the status of a resource whose active version is among `groups`. It is Ready once every peer has agreed, both
 /// directions were read back, and no link is stalled.
@@ -24,7 +22,8 @@ pub(crate) fn status(
     let spec = groups.iter().find(|group| group.name == object.name).map(|group| &group.spec);
     let names = Vec::from_iter(spec.iter().flat_map(|spec| &spec.peers).map(|peer| &peer.name));
     let mut states = Vec::from_iter(names.iter().map(|name| of_peer(view, report.member(name), &site.causes)));
-    states.iter_mut().for_each(|state| state.message = state.message.chars().take(MESSAGE_CHARS_MAX).collect());
+    // A message may name many links, and the API server limits its size.
+    states.iter_mut().for_each(|state| state.message = bounded(&state.message));
     let resource = format!("{}/{}", object.kind, object.name);
     let recovers = spec.is_some_and(|spec| spec.recovery_window.is_some());
     let orders = spec.is_some_and(|spec| spec.template.ordering.is_some());

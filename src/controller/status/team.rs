@@ -119,7 +119,7 @@ fn readiness(state: &ClaimState, reason: &str, message: &str) -> Vec<ConditionDr
     }
 }
 
-fn bounded(message: &str) -> String {
+pub(super) fn bounded(message: &str) -> String {
     message.chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
