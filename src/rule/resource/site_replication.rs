@@ -35,9 +35,9 @@ pub struct SitePeer {
 
 /// Selects buckets by name.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+#[serde(default)]
 pub struct Buckets {
     /// Names of buckets, or patterns that end in `*`, such as `team-*`. Default: `*`.
-    #[serde(default = "all_buckets")]
     #[schemars(
         length(min = 1, max = 256),
         inner(length(min = 1, max = 63), regex(pattern = r"^([a-z0-9][a-z0-9.-]+[a-z0-9]|([a-z0-9][a-z0-9.-]*)?\*)$"))
@@ -52,13 +52,9 @@ pub struct Buckets {
     pub exclude: Vec<String>,
 }
 
-fn all_buckets() -> Vec<String> {
-    vec!["*".into()]
-}
-
 impl Default for Buckets {
     fn default() -> Self {
-        Buckets { include: all_buckets(), exclude: Vec::new() }
+        Buckets { include: vec!["*".into()], exclude: Vec::new() }
     }
 }
 
