@@ -63,10 +63,8 @@ impl Keys {
             let secret = storage_drive::entropy::id().as_simple().to_string();
             certificate::write(&own.join(SECRET_KEY), &secret, 0o600)?;
         }
-        let mut secrets = vec![("isthmus-users", read(&own, &[SECRET_KEY])?)];
-        let users = &mut secrets[0].1;
-        let key = users.remove(SECRET_KEY).expect("it was read");
-        users.insert(USER.into(), key);
+        let key = read(&own, &[SECRET_KEY])?.remove(SECRET_KEY).expect("it was read");
+        let mut secrets = vec![("isthmus-users", Map::from_iter([(USER.into(), key)]))];
         let mut domain = trust_domain(site);
         if with_certificates {
             let whole = ["tls.crt", "tls.key", "ca.crt"];
