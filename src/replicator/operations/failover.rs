@@ -22,7 +22,6 @@ pub(crate) use votes::Votes;
 
 use super::coordination::Coordination;
 use crate::monitoring::received::Receipts;
-use driver::Driver;
 use futures::future::join_all;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
@@ -68,12 +67,6 @@ impl Failover {
             }
         });
         failover
-    }
-
-    /// Runs until the future is dropped.
-    pub(crate) async fn run(&self) {
-        let Failover { groups, peers, votes, coordination, .. } = self;
-        Box::pin(Driver { groups, peers, votes, coordination }.run()).await;
     }
 
     /// Describes each group from memory, except those of drills.

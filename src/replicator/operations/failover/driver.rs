@@ -1,11 +1,8 @@
 //! The background work of failover groups. Every step starts from the store's state, so it can be repeated after a kill, or by
 //! two replicators at once.
 use super::fencing::Roles;
-use super::groups::Groups;
-use super::membership;
-use super::peers::{Ask, Peers};
-use super::votes::Votes;
-use crate::operations::coordination::Coordination;
+use super::peers::Ask;
+use super::{Failover, membership};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -25,16 +22,10 @@ const HURRIED: Duration = Duration::from_millis(200);
 /// The search for writes at a standby takes a query for each bucket, so a large site searches less often.
 const SEARCH_PER_LINK: Duration = Duration::from_millis(50);
 
-pub(super) struct Driver<'a> {
-    pub groups: &'a Groups,
-    pub peers: &'a Peers,
-    pub votes: &'a Votes,
-    pub coordination: &'a Coordination,
-}
-
-impl Driver<'_> {
-    pub async fn run(self) {
-        tokio::join!(self.follow_store(), self.run_groups(), self.fence_external());
+impl Failover {
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(&self) {
+        Box::pin(async { tokio::join!(self.follow_store(), self.run_groups(), self.fence_external()) }).await;
     }
 
     /// Applies the roles to an external store. New roles interrupt that, so that a long scan does not delay the clients' return.
