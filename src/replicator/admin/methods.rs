@@ -13,72 +13,45 @@ use std::sync::Arc;
 use storage_model::version::VersionId;
 use tokio_util::sync::CancellationToken;
 
+#[isthmus_macros::delegate(Ok(self.commands.METHOD(ARGS).await?))]
 impl Replicator {
     /// Suspends the links of a rule, of a peer, or of a rule to one peer. In-flight versions still arrive, and the
     /// suspension survives restarts.
     ///
     /// # Errors
     /// Returns [`Refused`], in which case nothing was suspended.
-    pub async fn suspend(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<LinkReport>, Refused> {
-        Ok(self.commands.suspend(rule, peer).await?)
-    }
+    pub async fn suspend(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<LinkReport>, Refused>;
 
     /// Resumes links paused by [`Replicator::suspend`]. A link that is suspended in a resource's spec stays suspended, and
     /// the response says so.
     ///
     /// # Errors
     /// [`Refused`]; calling again is safe.
-    pub async fn resume(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<LinkReport>, Refused> {
-        Ok(self.commands.resume(rule, peer).await?)
-    }
+    pub async fn resume(&self, rule: Option<&str>, peer: Option<&str>) -> Result<Vec<LinkReport>, Refused>;
 
     /// Immediately retries the failed versions of a rule, or of all rules with `None`. Returns their number.
     ///
     /// # Errors
     /// [`Refused`]: there is no such rule, or this process owns none of its links.
-    pub async fn retry(&self, rule: Option<&str>, which: RetryRequest) -> Result<usize, Refused> {
-        Ok(self.commands.retry(rule, which).await?)
-    }
+    pub async fn retry(&self, rule: Option<&str>, which: RetryRequest) -> Result<usize, Refused>;
 
     /// Releases the deletes that the brake of a rule holds back; returns how many.
     ///
     /// # Errors
     /// [`Refused`]: there is no such rule, or this process owns none of its links.
-    pub async fn release(&self, rule: &str) -> Result<u64, Refused> {
-        Ok(self.commands.release(rule).await?)
-    }
-
-    /// Lists up to `limit` failed versions per link, parked ones first.
-    pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
-        self.commands.rows(limit).await
-    }
-
-    /// Lists up to `limit` of the newest parked versions on this process's links, querying at most `limit` links.
-    pub async fn parked(&self, limit: usize) -> Vec<RowReport> {
-        self.commands.parked(limit).await
-    }
-
-    /// Lists up to `limit` deletes per link that the mass-delete brake is holding, oldest first. The deletes are read from
-    /// the change feed, so only those among the next [`DELETES_READ`] changes after the link's cursor are found.
-    pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport> {
-        self.commands.deletes(limit).await
-    }
+    pub async fn release(&self, rule: &str) -> Result<u64, Refused>;
 
     /// Lists this site's most recent write conflicts, as recorded in the journal.
     ///
     /// # Errors
     /// [`Refused::Unavailable`] when the journal cannot be read.
-    pub async fn conflict_pairs(&self, limit: usize) -> Result<Vec<Conflict>, Refused> {
-        Ok(self.commands.conflict_pairs(limit).await?)
-    }
+    pub async fn conflict_pairs(&self, limit: usize) -> Result<Vec<Conflict>, Refused>;
 
     /// Lists this site's most recent write conflicts, each with the current state of its two versions.
     ///
     /// # Errors
     /// [`Refused::Unavailable`] when the journal cannot be read.
-    pub async fn conflicts(&self, limit: usize) -> Result<Vec<ConflictReport>, Refused> {
-        Ok(self.commands.conflicts(limit).await?)
-    }
+    pub async fn conflicts(&self, limit: usize) -> Result<Vec<ConflictReport>, Refused>;
 
     /// Explains the replication state of one version of an object, or of all its listed versions, newest first.
     ///
@@ -155,4 +128,17 @@ impl Replicator {
     pub async fn abort_drill(self: &Arc<Self>) -> Result<String, Refused> {
         Ok(self.drill_runner.abort().await?)
     }
+}
+
+#[isthmus_macros::delegate(self.commands.METHOD(ARGS).await)]
+impl Replicator {
+    /// Lists up to `limit` failed versions per link, parked ones first.
+    pub async fn rows(&self, limit: usize) -> Vec<RowReport>;
+
+    /// Lists up to `limit` of the newest parked versions on this process's links, querying at most `limit` links.
+    pub async fn parked(&self, limit: usize) -> Vec<RowReport>;
+
+    /// Lists up to `limit` deletes per link that the mass-delete brake is holding, oldest first. The deletes are read from
+    /// the change feed, so only those among the next [`DELETES_READ`] changes after the link's cursor are found.
+    pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport>;
 }
