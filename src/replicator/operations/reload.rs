@@ -39,14 +39,9 @@ impl Reloader<'_> {
     /// Returns when suspensions have changed, here or at another replicator of the site.
     pub async fn other_suspensions(&self) {
         let warning = "Cannot reload suspensions and jobs from the journal; the known ones stay active.";
-        loop {
-            match timeout(SUSPENSIONS_EVERY, self.replan.notified()).await {
-                Ok(()) => return,
-                Err(_) => {
-                    if self.worker.try_pass(warning, self.reload()).await == Some(true) {
-                        return;
-                    }
-                }
+        while timeout(SUSPENSIONS_EVERY, self.replan.notified()).await.is_err() {
+            if self.worker.try_pass(warning, self.reload()).await == Some(true) {
+                return;
             }
         }
     }
