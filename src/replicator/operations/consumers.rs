@@ -77,18 +77,10 @@ enum Error {
     Elsewhere,
     #[error(transparent)]
     Removal(#[from] removal::Error),
-}
-
-impl From<store::Error> for Error {
-    fn from(e: store::Error) -> Self {
-        Error::Removal(e.into())
-    }
-}
-
-impl From<isthmus_journal::Error> for Error {
-    fn from(e: isthmus_journal::Error) -> Self {
-        Error::Removal(e.into())
-    }
+    #[error("store: {0}")]
+    Store(#[from] store::Error),
+    #[error("journal: {0}")]
+    Journal(#[from] isthmus_journal::Error),
 }
 
 /// Lists and removes the consumers of the local store's change feeds.
