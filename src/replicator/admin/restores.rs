@@ -42,7 +42,7 @@ async fn start(State(replicator): State<Arc<Replicator>>, Json(request): Json<Re
         Some(site) => {
             Err(AdminError::Conflict(format!("this site is a standby; run the restore at {site}{otherwise}")))
         }
-        None => replicator.restores.start(request).await,
+        None => replicator.restores.start(request, None).await,
     })
 }
 

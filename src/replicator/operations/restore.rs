@@ -54,12 +54,8 @@ impl Restores {
     }
 
     /// Starts a plan or a restore, or returns the running one of the same request.
-    pub async fn start(&self, request: RestoreRequest) -> Result<RestoreReport, AdminError> {
-        self.start_until(request, None).await
-    }
-
-    /// The same, but with `until` the restore counts as declared, and leaves the changes after that time alone.
-    pub async fn start_until(&self, request: RestoreRequest, until: Option<u64>) -> Result<RestoreReport, AdminError> {
+    /// With `until`, the restore counts as declared, and leaves the changes after that time alone.
+    pub async fn start(&self, request: RestoreRequest, until: Option<u64>) -> Result<RestoreReport, AdminError> {
         let (to, began_at) = (self.time(&request.to)?, until.unwrap_or(self.site.status.clock.now_millis()));
         if let Some(peer) = request.from.as_ref().filter(|peer| self.site.connections.get(peer).is_none()) {
             return Err(AdminError::NotFound(format!("no other site is a peer named {peer}; run `isthmus peer list`")));

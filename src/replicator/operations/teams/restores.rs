@@ -65,7 +65,7 @@ impl<'a> Declared<'a> {
                 "it starts once the Bucket is Ready and other restores have ended".into(),
             ));
         }
-        self.restores.start_until(request, Some(until)).await.inspect(|_| self.working += 1)
+        self.restores.start(request, Some(until)).await.inspect(|_| self.working += 1)
     }
 
     /// Cancels and then forgets the jobs that their Buckets no longer declare. The next pass repeats what fails.
