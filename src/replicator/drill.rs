@@ -30,7 +30,7 @@ use isthmus_report::LastDrill;
 use isthmus_routes::error::AdminError;
 use parking_lot::Mutex;
 use participant::Participant;
-use peer::{DrillPeer, PEER_TIMEOUT};
+use peer::PEER_TIMEOUT;
 pub(super) use site::DrillSite;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -187,7 +187,7 @@ impl DrillRunner {
         self.participant.remove_part(&id).await.map_err(|e| AdminError::Unavailable(e.to_string()))?;
         let plan = Plan { peer, ..Plan::of_a_former_life(&id) };
         // If the drill belongs to the peer, it ends by itself once this site's part is gone.
-        let answer = DrillPeer::new(&self.site.connections, &plan).ask(Act::End, PEER_TIMEOUT).await;
+        let answer = self.site.ask_peer(&plan, Act::End, PEER_TIMEOUT).await;
         let there = answer
             .err()
             .map_or(String::new(), |why| format!("; the peer will clean up at the drill's deadline: {why}"));

@@ -8,7 +8,7 @@ mod switching;
 
 use super::client::Client;
 use super::participant::Participant;
-use super::peer::{DrillPeer, PEER_TIMEOUT};
+use super::peer::PEER_TIMEOUT;
 use super::site::DrillSite;
 use super::{DrillRunner, live, observer, report_directory};
 use crate::outbound::drill_registry::{DrillPrefix, LivePart};
@@ -129,8 +129,8 @@ impl Conductor {
         self.client.as_ref().map(|c| c.ledger().counted()).unwrap_or_default()
     }
 
-    fn peer(&self) -> DrillPeer<'_> {
-        DrillPeer::new(&self.site.connections, &self.plan)
+    async fn ask_peer(&self, act: Act, limit: Duration) -> anyhow::Result<DrillState> {
+        self.site.ask_peer(&self.plan, act, limit).await
     }
 
     async fn perform(&mut self, step: Step) -> anyhow::Result<Found> {
@@ -184,7 +184,7 @@ impl Conductor {
         let links: Vec<_> = own.iter().map(|own| own.live_link.clone()).collect();
         let places: Vec<_> =
             links.iter().map(|l| DrillPrefix { bucket: l.from.clone(), prefix: place(&l.prefix, id) }).collect();
-        let back = self.peer().ask(Act::Stage { ttl_millis, links }, PEER_TIMEOUT).await?.links;
+        let back = self.ask_peer(Act::Stage { ttl_millis, links }, PEER_TIMEOUT).await?.links;
         let doc = self.site.connections.get(peer).map(|handle| handle.doc.clone());
         let doc = doc.with_context(|| format!("Peer {peer} is no longer active"))?;
         for link in &back {
@@ -207,11 +207,11 @@ impl Conductor {
         }
         // Only an earlier release refuses this step. It cannot check its rules, so they are taken to mirror those here.
         let harmless = Act::TakeOver { bucket: canary(id), prefix: String::new() };
-        if keeps_clients || self.peer().ask(harmless, PEER_TIMEOUT).await.is_err() {
+        if keeps_clients || self.ask_peer(harmless, PEER_TIMEOUT).await.is_err() {
             return live::check_writable_alone(&self.site, id);
         }
         let trial = Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis: 0 };
-        self.peer().ask(trial, PEER_TIMEOUT).await.map(drop)
+        self.ask_peer(trial, PEER_TIMEOUT).await.map(drop)
     }
 
     async fn prepare_canary(&self) -> anyhow::Result<Found> {
@@ -220,11 +220,11 @@ impl Conductor {
         let made = self.participant.make_canary(id, peer, ttl, true).await;
         made.map_err(|e| anyhow!("cannot create the canary bucket at this site: {e}"))?;
         let ttl_millis = self.plan.deadline_millis;
-        self.peer().ask(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
+        self.ask_peer(Act::Prepare { ttl_millis }, PEER_TIMEOUT).await?;
         let up = async {
             while observer::link_reports(&self.site, &self.plan.id)
                 .is_none_or(|all| all.iter().any(|s| s.state() != LinkState::Live || s.lag_seconds.is_none()))
-                || self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions.is_none()
+                || self.ask_peer(Act::Look, PEER_TIMEOUT).await?.backlog_versions.is_none()
             {
                 sleep(CHECK_EVERY).await;
             }
@@ -255,7 +255,7 @@ impl Conductor {
         let (at, shown_lag_millis) = (self.now(), self.shown_lag_millis());
         self.participant.inject(&self.plan.id, cut, fence, ttl).await?;
         let ttl_millis = ttl.as_millis() as u64;
-        self.peer().ask(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PEER_TIMEOUT).await?;
+        self.ask_peer(Act::Fault { cut: cut.mirrored(), is_fenced: false, ttl_millis }, PEER_TIMEOUT).await?;
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
@@ -272,7 +272,7 @@ impl Conductor {
 
     /// State of the drill's links here and there; empty for a peer that does not answer.
     async fn both(&self) -> [DrillState; 2] {
-        let there = self.peer().ask(Act::Look, SETTLES).await.unwrap_or_default();
+        let there = self.ask_peer(Act::Look, SETTLES).await.unwrap_or_default();
         [observer::state(&self.site, &self.plan.id).await, there]
     }
 
@@ -297,7 +297,7 @@ impl Conductor {
         loop {
             let here = observer::state(&self.site, &self.plan.id).await;
             let there = match both {
-                true => self.peer().ask(Act::Look, PEER_TIMEOUT).await?.backlog_versions,
+                true => self.ask_peer(Act::Look, PEER_TIMEOUT).await?.backlog_versions,
                 false => Some(0),
             };
             if (here.backlog_versions, there) == (Some(0), Some(0)) {
@@ -313,7 +313,7 @@ impl Conductor {
             let passed = moment.elapsed();
             let state = match side {
                 Side::Here => observer::state(&self.site, &self.plan.id).await,
-                Side::There => self.peer().ask(Act::Look, PEER_TIMEOUT).await?,
+                Side::There => self.ask_peer(Act::Look, PEER_TIMEOUT).await?,
             };
             // The measurement was made after the question, so nothing from before `moment` is still under way.
             if state.lag_millis.is_some_and(|lag| u128::from(lag) <= passed.as_millis()) {
@@ -350,7 +350,7 @@ impl Conductor {
         if self.plan.is_live() && live::has_roles(&self.site, &self.plan.id) {
             return self.participant.probe(&self.plan.id, &key).await.is_ok();
         }
-        let served = self.peer().ask(Act::Probe { key }, PEER_TIMEOUT).await.is_ok();
+        let served = self.ask_peer(Act::Probe { key }, PEER_TIMEOUT).await.is_ok();
         if let Some(client) = &self.client {
             client.ledger().count(|c| if served { c.served_there += 1 } else { c.not_served_there += 1 });
         }
@@ -399,7 +399,7 @@ impl Conductor {
         let began = self.now();
         if self.plan.is_live() {
             let ttl_millis = self.plan.deadline_millis;
-            self.peer().ask(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
+            self.ask_peer(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
             self.drained(true).await?;
             self.move_roles_back().await?;
             self.lift_here().await?;
@@ -413,7 +413,7 @@ impl Conductor {
 
     async fn heal(&self) -> anyhow::Result<Found> {
         self.lift_here().await?;
-        self.peer().ask(LIFT, PEER_TIMEOUT).await?;
+        self.ask_peer(LIFT, PEER_TIMEOUT).await?;
         self.await_client().await?;
         if let Some(client) = &self.client {
             client.stop();
@@ -432,10 +432,10 @@ impl Conductor {
 
     async fn verify(&self) -> anyhow::Result<Found> {
         observer::compare(&self.site, &self.plan.id)?;
-        self.peer().ask(Act::Verify, PEER_TIMEOUT).await?;
+        self.ask_peer(Act::Verify, PEER_TIMEOUT).await?;
         let (here, there) = loop {
             let here = observer::state(&self.site, &self.plan.id).await;
-            let there = self.peer().ask(Act::Look, PEER_TIMEOUT).await?;
+            let there = self.ask_peer(Act::Look, PEER_TIMEOUT).await?;
             let runs = |state: &DrillState| state.verdict.as_deref().map(Outcome::of) == Some(Outcome::Running);
             if !runs(&here) && !runs(&there) {
                 break (here, there);
@@ -471,7 +471,7 @@ impl Conductor {
         let mut cleared = Ok(());
         if !places.is_empty() {
             // The fault ends there by itself as well. What waited for that is sent before anything is removed.
-            if self.peer().ask(LIFT, SETTLES).await.is_ok() {
+            if self.ask_peer(LIFT, SETTLES).await.is_ok() {
                 _ = timeout(SETTLES, self.drained(true)).await;
             }
             // The report names a role that has not come back.
@@ -483,7 +483,7 @@ impl Conductor {
             cleared = result.map_err(|e| anyhow!("cannot remove the drill's test objects at this site: {e}"));
         }
         let there = async {
-            while !self.peer().ask(Act::End, PEER_TIMEOUT).await?.is_gone {
+            while !self.ask_peer(Act::End, PEER_TIMEOUT).await?.is_gone {
                 sleep(CHECK_EVERY).await;
             }
             Ok(())

@@ -1,5 +1,5 @@
 //! Sends the steps of a drill to its peer, and retries while the peer is disconnected.
-use crate::outbound::connections::Connections;
+use super::site::DrillSite;
 use anyhow::bail;
 use isthmus_drill::Plan;
 use isthmus_peer::client;
@@ -14,24 +14,14 @@ pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a step is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The peer of a drill, reached over whichever connection is open.
-pub(super) struct DrillPeer<'a> {
-    connections: &'a Connections,
-    plan: &'a Plan,
-}
-
-impl<'a> DrillPeer<'a> {
-    pub(super) fn new(connections: &'a Connections, plan: &'a Plan) -> Self {
-        DrillPeer { connections, plan }
-    }
-
-    /// Asks the peer to perform one drill step, retrying for up to `timeout` while it is disconnected. Every step is
-    /// idempotent.
-    pub(super) async fn ask(&self, act: Act, timeout: Duration) -> anyhow::Result<DrillState> {
+impl DrillSite {
+    /// Asks the drill's peer to perform one step, over whichever connection is open. Retries for up to `timeout` while
+    /// it is disconnected. Every step is idempotent.
+    pub(super) async fn ask_peer(&self, plan: &Plan, act: Act, timeout: Duration) -> anyhow::Result<DrillState> {
         let by = Instant::now() + timeout;
         loop {
-            let ask = DrillAsk { id: self.plan.id.clone(), act: act.clone(), unknown: Default::default() };
-            let asked = async { timeout_at(by, self.connection()?.ask_drill(ask)).await.ok() };
+            let ask = DrillAsk { id: plan.id.clone(), act: act.clone(), unknown: Default::default() };
+            let asked = async { timeout_at(by, self.peer_connection(plan)?.ask_drill(ask)).await.ok() };
             let failed = match asked.await {
                 Some(Ok(Answer::Drill(state))) => return Ok(*state),
                 Some(Ok(Answer::Refused(why))) => bail!("the peer rejected the request: {why}"),
@@ -49,7 +39,7 @@ impl<'a> DrillPeer<'a> {
     }
 
     /// The connection to the peer, while it is open.
-    pub(super) fn connection(&self) -> Option<Arc<client::Connection>> {
-        self.connections.get(&self.plan.peer)?.connection()
+    pub(super) fn peer_connection(&self, plan: &Plan) -> Option<Arc<client::Connection>> {
+        self.connections.get(&plan.peer)?.connection()
     }
 }

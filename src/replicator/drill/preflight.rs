@@ -2,7 +2,6 @@
 //! would make an existing problem worse.
 use super::live;
 use super::participant::Participant;
-use super::peer::DrillPeer;
 use super::site::DrillSite;
 use anyhow::{Context, bail, ensure};
 use isthmus_drill::endpoint::Extent;
@@ -49,7 +48,7 @@ pub(super) async fn check(participant: &Participant, plan: &Plan, extent: Extent
     let here = participant.check()?;
     check_lags(site, peer)?;
     check_certificate(here.certificate_millis, plan, "this site")?;
-    if let Some(drills) = DrillPeer::new(&site.connections, plan).connection().map(|connection| connection.drills()) {
+    if let Some(drills) = site.peer_connection(plan).map(|connection| connection.drills()) {
         ensure!(plan.direction == Direction::Both || drills.one_way, Error::NoDrills(Drilling::ONE_WAY));
         ensure!(!plan.is_live() || drills.live, Error::NoDrills(Drilling::LIVE));
     }
@@ -57,7 +56,7 @@ pub(super) async fn check(participant: &Participant, plan: &Plan, extent: Extent
         live::named_links(site, plan)?;
     }
     let asked_at = site.shared.clock.now_millis();
-    let there = DrillPeer::new(&site.connections, plan).ask(Act::Check, PEER_TIMEOUT).await?;
+    let there = site.ask_peer(plan, Act::Check, PEER_TIMEOUT).await?;
     let answered_at = site.shared.clock.now_millis();
     // The peer read its clock at some moment between the two.
     let apart = (asked_at.saturating_sub(there.now_millis)).max(there.now_millis.saturating_sub(answered_at));

@@ -73,7 +73,7 @@ impl Conductor {
         if let (Type::SiteLoss, Some(Switching { group, .. })) = (self.plan.kind, &self.switching) {
             let (peer, site) = (&self.plan.peer, &self.site.site_id);
             let act = Act::TakeOver { bucket: group.clone(), prefix: String::new() };
-            self.peer().ask(act, PEER_TIMEOUT).await?;
+            self.ask_peer(act, PEER_TIMEOUT).await?;
             let command = format!("`isthmus failover force --lost {site}` at {peer}");
             self.machine.figures.manual_actions = vec![format!("the RTO excludes the time to run {command}")];
         }
