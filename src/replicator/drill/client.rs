@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Most writes under way at once. If the store becomes so slow that all are taken, further writes are skipped.
 const AT_ONCE: usize = 64;
@@ -24,14 +24,14 @@ const QUIET: Duration = Duration::from_secs(6);
 pub(super) struct Client {
     ledger: Arc<Mutex<Ledger>>,
     turns: Arc<Semaphore>,
-    stop: CancellationToken,
+    stop: DropGuard,
 }
 
 impl Client {
     /// Starts the test client, which writes to the drill's buckets and prefixes at this site.
     pub(super) fn start(site: &Arc<DrillSite>, plan: &Plan) -> Client {
-        let client =
-            Client { ledger: Arc::default(), turns: Arc::new(Semaphore::new(AT_ONCE)), stop: CancellationToken::new() };
+        let stop = CancellationToken::new().drop_guard();
+        let client = Client { ledger: Arc::default(), turns: Arc::new(Semaphore::new(AT_ONCE)), stop };
         let (ledger, turns, id, load) = (client.ledger.clone(), client.turns.clone(), plan.id.clone(), plan.load);
         let (target, every) = (site.clone(), Duration::from_micros(plan.write_every_micros()));
         let places = target.drills.places(&id);
@@ -48,7 +48,7 @@ impl Client {
                 tokio::spawn(async move { write(&target, &id, &places, number, load, &ledger, turn).await });
             }
         };
-        site.tasks.spawn_until(client.stop.clone(), writing);
+        site.tasks.spawn_until(client.stop.token().clone(), writing);
         client
     }
 
@@ -59,7 +59,7 @@ impl Client {
 
     /// Stops the test client from starting new writes.
     pub(super) fn stop(&self) {
-        self.stop.cancel();
+        self.stop.token().cancel();
     }
 
     /// Waits until every write started before this call has completed.
@@ -67,12 +67,6 @@ impl Client {
         let all = u32::try_from(AT_ONCE).expect("few");
         // Writes begun in the meantime are refused at once, or answered within their own time limit.
         let _ = timeout(QUIET, self.turns.acquire_many(all)).await;
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        self.stop.cancel();
     }
 }
 
