@@ -31,11 +31,10 @@ fn not_pushed_here() -> AdminError {
     AdminError::Unavailable("this process does not currently own any matching link; see isthmus status".into())
 }
 
-/// One link, with the rule and the destination that define it.
+/// One link, with the rule that defines it.
 struct NamedLink {
     name: LinkName,
     rule: Rule,
-    destination: Destination,
 }
 
 /// Whether a link has no failed version. Commands for all links skip it, because a question would wake it.
@@ -46,7 +45,7 @@ fn is_drained(link: &LinkReport) -> bool {
 impl NamedLink {
     /// The names of its rule and its peer.
     fn key(&self) -> (String, String) {
-        (self.rule.name.clone(), self.destination.peer.clone())
+        (self.rule.name.clone(), self.name.peer.clone())
     }
 
     /// One of its retry rows, under the names people know.
@@ -54,7 +53,7 @@ impl NamedLink {
         RowReport {
             rule: self.rule.name.clone(),
             bucket: self.rule.bucket.clone(),
-            peer: self.destination.peer.clone(),
+            peer: self.name.peer.clone(),
             key: row.key,
             version_id: row.version_id.to_string(),
             is_parked: row.state == RowState::Parked,
@@ -201,7 +200,7 @@ impl Commands {
                 all.extend(deletes.map(|event| DeleteReport {
                     rule: link.rule.name.clone(),
                     bucket: link.rule.bucket.clone(),
-                    peer: link.destination.peer.clone(),
+                    peer: link.name.peer.clone(),
                     key: event.version.key.clone(),
                     version_id: event.version.id.to_string(),
                     is_permanent: event.version.purged().is_some(),
@@ -285,7 +284,6 @@ impl Commands {
         let links = set.links_of(&self.status.site).filter(is_meant).map(|(rule, destination)| NamedLink {
             name: LinkName { rule: rule.uid.clone(), peer: destination.peer.clone() },
             rule: rule.clone(),
-            destination: destination.clone(),
         });
         let links: Vec<NamedLink> = links.collect();
         if let (Some(rule), Some(peer), true) = (rule, peer, links.is_empty()) {
