@@ -76,16 +76,9 @@ pub struct Args {
 
 /// Prints the manifests. Exit code: 0 on success, 64 if an option is invalid.
 pub fn run(args: &Args) -> u8 {
-    match documents(args) {
-        Ok(text) => {
-            say_all!(text);
-            exit::OK
-        }
-        Err(why) => {
-            eprintln!("isthmus install: {why:#}");
-            exit::USAGE
-        }
-    }
+    let Ok(text) = documents(args).inspect_err(|why| eprintln!("isthmus install: {why:#}")) else { return exit::USAGE };
+    say_all!(text);
+    exit::OK
 }
 
 fn documents(args: &Args) -> anyhow::Result<String> {
