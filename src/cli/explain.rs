@@ -47,13 +47,6 @@ pub async fn run(args: &Args) -> u8 {
     }
 }
 
-pub(super) async fn peer(request: &RequestArgs, name: &str, seconds: Option<u64>) -> Result<u8, socket::Error> {
-    match seconds {
-        Some(seconds) => measure(request, name, seconds).await,
-        None => of_peer(request, name).await,
-    }
-}
-
 #[derive(clap::Args, Debug)]
 pub(super) struct OneObject {
     /// Object to explain. Append `?versionId=ID` to select one version, even a permanently deleted one.
@@ -83,7 +76,10 @@ pub(super) async fn object(request: &RequestArgs, named: &str) -> u8 {
     code
 }
 
-async fn of_peer(request: &RequestArgs, name: &str) -> Result<u8, socket::Error> {
+pub(super) async fn peer(request: &RequestArgs, name: &str, seconds: Option<u64>) -> Result<u8, socket::Error> {
+    if let Some(seconds) = seconds {
+        return measure(request, name, seconds).await;
+    }
     let mut report = measured_status(&request.socket).send().await?;
     let Some(peer) = report.peers.iter().find(|p| p.peer == name).cloned() else {
         let known: Vec<_> = report.peers.iter().map(|p| p.peer.as_str()).collect();

@@ -66,7 +66,7 @@ impl FailoverCommand {
     pub async fn run(self) -> u8 {
         let (MoveArgs { peer, rule }, how) = match self {
             Self::Plan(args) => return plan(&args).await,
-            Self::Roles(command) => return command.run().await,
+            Self::Roles(command) => return Box::pin(command.run()).await.unwrap_or_else(|error| error.report()),
             Self::Drill(args) => return super::drill::run(&args).await,
             Self::HandOver(role) => (role, RoleMove::HandOver),
             Self::TakeOver { role, force } => (role, if force { RoleMove::Force } else { RoleMove::TakeOver }),

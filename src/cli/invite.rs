@@ -67,16 +67,12 @@ async fn consent(args: &RequestArgs, options: &SiteOptions, site: &str) -> Resul
 
 /// Prints a join token. Exit code: 0 on success, 2 if the site is unreachable, 64 if the request was refused.
 pub async fn invite(args: &InviteArgs) -> u8 {
-    create_token(args).await.map_or_else(|error| error.report(), |()| exit::OK)
-}
-
-async fn create_token(args: &InviteArgs) -> Result<(), socket::Error> {
-    let consent = consent(&args.request, &args.options, &args.site).await?;
+    let consent = or_report!(consent(&args.request, &args.options, &args.site).await);
     let address = args.address.as_deref().map(|address| ("address", address));
     let query: Vec<_> = [("site", args.site.as_str())].into_iter().chain(address).collect();
-    let invited = call(&args.request.socket, api::INVITE_SITE).query(&query).send().await?;
+    let invited = or_report!(call(&args.request.socket, api::INVITE_SITE).query(&query).send().await);
     let outcome = match consent {
-        Some(request) => Some(all::submit(&args.request, &SiteRequest { on_join: true, ..request }).await?),
+        Some(request) => Some(or_report!(all::submit(&args.request, &SiteRequest { on_join: true, ..request }).await)),
         None => None,
     };
     let Invited { site, token, until_millis, endpoint } = &invited;
@@ -101,7 +97,7 @@ async fn create_token(args: &InviteArgs) -> Result<(), socket::Error> {
             "INVITED  {head} Run this at {site} (before release 0.2, without the word `peer`):\n\nisthmus peer join {token}"
         );
     }
-    Ok(())
+    exit::OK
 }
 
 /// Joins another site. Exit code: 0 if joined and connected, 1 if joined but not connected yet, 2 if the local site is

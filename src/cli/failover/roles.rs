@@ -123,11 +123,7 @@ pub(crate) struct GroupAtSite {
 }
 
 impl RoleCommand {
-    pub async fn run(self) -> u8 {
-        Box::pin(self.try_run()).await.unwrap_or_else(|error| error.report())
-    }
-
-    async fn try_run(self) -> Result<u8, Error> {
+    pub async fn run(self) -> Result<u8, Error> {
         match self {
             Self::Status { group, request } => status(&request, group.as_deref()).await,
             Self::Allow { peers, include, exclude, confirm_start, no_confirm_start, fence, at } => {
