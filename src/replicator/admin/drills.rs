@@ -53,7 +53,7 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
 }
 
 async fn run(State(replicator): State<Arc<Replicator>>, Query(query): Query<DrillQuery>) -> Response {
-    start(&replicator, query, Extent::Plan).await
+    answer(start(&replicator, query, Extent::Plan).await)
 }
 
 async fn run_on_site(State(replicator): State<Arc<Replicator>>, Query(mut query): Query<DrillQuery>) -> Response {
@@ -65,7 +65,7 @@ async fn run_on_site(State(replicator): State<Arc<Replicator>>, Query(mut query)
         return answer::<Report>(Err(AdminError::Invalid(why)));
     }
     let extent = if query.has_client { Extent::SiteWithClient } else { Extent::Site };
-    start(&replicator, query, extent).await
+    answer(start(&replicator, query, extent).await)
 }
 
 async fn record_client(
@@ -76,14 +76,12 @@ async fn record_client(
     answer(replicator.drill_runner.record_client(&drill.id.unwrap_or_default(), view))
 }
 
-async fn start(replicator: &Replicator, query: DrillQuery, extent: Extent) -> Response {
+async fn start(replicator: &Replicator, query: DrillQuery, extent: Extent) -> Result<Report, AdminError> {
     let DrillQuery { peer, kind, direction, duration_millis, deadline_millis, .. } = query;
     let DrillQuery { writes_per_second, object_bytes, delete_percent, .. } = query;
     let names = |text: &str| text.split(',').filter(|name| !name.is_empty()).map(String::from).collect::<Vec<_>>();
     let rules = names(&query.rules);
-    if let Err(why) = confirmed(&rules, &names(&query.confirm)) {
-        return answer::<Report>(Err(AdminError::Invalid(why)));
-    }
+    confirmed(&rules, &names(&query.confirm)).map_err(AdminError::Invalid)?;
     let plan = Plan {
         id: new_id(),
         peer,
@@ -97,7 +95,7 @@ async fn start(replicator: &Replicator, query: DrillQuery, extent: Extent) -> Re
         objectives: Objectives::default(),
         rules,
     };
-    answer(replicator.drill_runner.start_with(plan, extent).await)
+    replicator.drill_runner.start_with(plan, extent).await
 }
 
 /// 48 random bits: unique for all practical purposes.
