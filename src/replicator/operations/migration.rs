@@ -47,6 +47,8 @@ use tokio_util::task::AbortOnDropHandle;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a site without Migration resources looks for buckets that are still forwarded.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// The most objects that a problem names.
+const EXAMPLES_MAX: usize = 20;
 
 /// The migrations of one site.
 pub struct Migrations {
@@ -186,4 +188,10 @@ fn store_problem(error: store::Error) -> Problem {
 
 fn problem(error: isthmus_store::migration::Error) -> Problem {
     Problem::new(error.reason, error.message)
+}
+
+/// Fails if there are any examples.
+fn refuse(reason: &str, message: String, examples: impl Iterator<Item = String>) -> Result<(), Problem> {
+    let examples: Vec<String> = examples.take(EXAMPLES_MAX).collect();
+    if examples.is_empty() { Ok(()) } else { Err(Problem { reason: reason.into(), message, examples }) }
 }

@@ -8,7 +8,7 @@ mod direct;
 
 use super::losses::{Losses, check_vanished};
 use super::receipts::Receipts;
-use super::{Migrations, store_problem};
+use super::{Migrations, refuse, store_problem};
 use crate::outbound::import::{self, Difference, Frozen, Import, Proof};
 use crate::outbound::send::claim::LinkClaim;
 use changes::{Change, Changes, overflow};
@@ -43,8 +43,6 @@ const HOLD: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// A multipart upload without a request for this long counts as abandoned.
 const UPLOAD_IDLE_MILLIS: u64 = 15 * 60_000;
-/// The most objects that a refusal names.
-const EXAMPLES_MAX: usize = 20;
 
 pub(super) struct Cutover<'a> {
     migrations: &'a Migrations,
@@ -349,12 +347,6 @@ fn refuse_uploads(uploads: Vec<(String, String)>) -> Result<(), Problem> {
     let remedy = "still in progress; let them finish or abort them, then repeat the cutover";
     let message = format!("{} {remedy}", count(uploads.len(), "multipart upload"));
     refuse("OpenUploads", message, uploads.into_iter().map(|(key, id)| format!("{key} (upload ID {id})")))
-}
-
-/// Refuses the cutover if there are any examples.
-fn refuse(reason: &str, message: String, examples: impl Iterator<Item = String>) -> Result<(), Problem> {
-    let examples: Vec<String> = examples.take(EXAMPLES_MAX).collect();
-    if examples.is_empty() { Ok(()) } else { Err(Problem { reason: reason.into(), message, examples }) }
 }
 
 fn failed(error: import::Error) -> Problem {

@@ -1,11 +1,9 @@
 //! The versions whose data the local drives have lost. Their records still equal the old store's, so no comparison finds them.
 //! Also describes the versions that the old store has lost.
+use super::{EXAMPLES_MAX, refuse};
 use isthmus_report::migration::Problem;
 use isthmus_store::{self as store, Store};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The most keys that a problem names.
-const EXAMPLES_MAX: usize = 20;
 
 #[derive(Default)]
 pub(super) struct Losses {
@@ -48,6 +46,5 @@ pub(super) fn check_vanished(bucket: &str, keys: BTreeSet<String>) -> Result<(),
          serve the copy with `isthmus migrate abandon --bucket {bucket} --accept-data-loss`; if they were deleted on \
          purpose, run: isthmus rule release migration:{bucket}"
     );
-    let examples = Vec::from_iter(keys.into_iter().take(EXAMPLES_MAX));
-    if examples.is_empty() { Ok(()) } else { Err(Problem { examples, ..Problem::new("VersionsVanished", message) }) }
+    refuse("VersionsVanished", message, keys.into_iter())
 }
