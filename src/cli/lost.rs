@@ -16,22 +16,20 @@ pub async fn run(request: &RequestArgs) -> u8 {
         Err(e) => return e.report(),
     };
     let (code, headline) = verdict(&report);
-    if request.output.is_data() {
-        output::data(request.output, &report);
-        return code;
-    }
-    say!("{headline}");
-    if !report.versions.is_empty() {
-        let head = ["BUCKET", "KEY", "VERSION", "SIZE", "FOUND", "NOT RESTORED BECAUSE"];
-        say!("\n{}", output::table(&head, report.versions.iter().map(row).collect()));
-        say!(
-            "\nThe site restores a version by itself if a peer has it. Otherwise upload the object again from a backup,"
-        );
-        say!("and delete the lost version: aws s3api delete-object --bucket BUCKET --key KEY --version-id VERSION");
-    }
-    if report.versions.iter().any(|version| version.bucket.is_empty()) {
-        say!("A row without a bucket is internal data. If it is a part of a multipart upload, abort that upload.");
-    }
+    output::data_or(request.output, &report, || {
+        say!("{headline}");
+        if !report.versions.is_empty() {
+            let head = ["BUCKET", "KEY", "VERSION", "SIZE", "FOUND", "NOT RESTORED BECAUSE"];
+            say!("\n{}", output::table(&head, report.versions.iter().map(row).collect()));
+            say!(
+                "\nThe site restores a version by itself if a peer has it. Otherwise upload the object again from a backup,"
+            );
+            say!("and delete the lost version: aws s3api delete-object --bucket BUCKET --key KEY --version-id VERSION");
+        }
+        if report.versions.iter().any(|version| version.bucket.is_empty()) {
+            say!("A row without a bucket is internal data. If it is a part of a multipart upload, abort that upload.");
+        }
+    });
     code
 }
 

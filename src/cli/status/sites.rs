@@ -38,21 +38,19 @@ pub(super) async fn run(site: &Path, format: Format) -> u8 {
         (false, true) => ("UNKNOWN", exit::UNKNOWN),
         (false, false) => ("HEALTHY", exit::OK),
     };
-    if format.is_data() {
-        output::data(format, &view);
-        return code;
-    }
-    let mut summary = vec![output::count(view.sites.len(), "site")];
-    let troubled = view.sites.iter().filter(|site| matches!(site.health, Health::Degraded | Health::Unknown));
-    summary.extend(troubled.map(|site| format!("{} is {}", site.site, site.health.name())));
-    summary.extend(remarks(&view));
-    let sites = output::table(&["SITE", "HEALTH", "ROLE", "WHY"], view.sites.iter().map(site_row).collect());
-    let mut text = format!("{word}  {}\n\n{sites}\n", printable(&summary.join("; ")));
-    if !view.flows.is_empty() {
-        let head = ["FROM", "TO", "BUCKETS", "STATE", "LAG", "BACKLOG", "SETTINGS", "ACCOUNTS"];
-        text += &format!("\n{}\n", output::table(&head, view.flows.iter().map(flow_row).collect()));
-    }
-    say_all!(text + &details(site, &view, &[], format));
+    output::data_or(format, &view, || {
+        let mut summary = vec![output::count(view.sites.len(), "site")];
+        let troubled = view.sites.iter().filter(|site| matches!(site.health, Health::Degraded | Health::Unknown));
+        summary.extend(troubled.map(|site| format!("{} is {}", site.site, site.health.name())));
+        summary.extend(remarks(&view));
+        let sites = output::table(&["SITE", "HEALTH", "ROLE", "WHY"], view.sites.iter().map(site_row).collect());
+        let mut text = format!("{word}  {}\n\n{sites}\n", printable(&summary.join("; ")));
+        if !view.flows.is_empty() {
+            let head = ["FROM", "TO", "BUCKETS", "STATE", "LAG", "BACKLOG", "SETTINGS", "ACCOUNTS"];
+            text += &format!("\n{}\n", output::table(&head, view.flows.iter().map(flow_row).collect()));
+        }
+        say_all!(text + &details(site, &view, &[], format));
+    });
     code
 }
 
