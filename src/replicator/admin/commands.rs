@@ -147,12 +147,10 @@ impl Commands {
     /// Lists up to `limit` failed versions per link, parked ones first.
     pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
         let mut all = Vec::new();
-        let Ok(named) = self.named(None, None) else { return all };
+        let Ok(mut named) = self.named(None, None) else { return all };
         let without_rows = self.links_where(|link| is_drained(link) || link.is_standby());
+        named.retain(|link| !without_rows.contains(&link.key()));
         for link in named {
-            if without_rows.contains(&link.key()) {
-                continue;
-            }
             let rows = self.status.links.ask(&link.name, |tell| LinkQuestion::Rows(limit.min(ROWS_MAX), tell)).await;
             all.extend(rows.unwrap_or_default().into_iter().map(|row| link.row_report(row)));
         }
@@ -180,12 +178,10 @@ impl Commands {
     /// the change feed, so only those among the next [`DELETES_READ`] changes after the link's cursor are found.
     pub async fn deletes(&self, limit: usize) -> Vec<DeleteReport> {
         let mut all = Vec::new();
-        let Ok(named) = self.named(None, None) else { return all };
+        let Ok(mut named) = self.named(None, None) else { return all };
         let braked = self.links_where(|link| link.braked_since.is_some());
+        named.retain(|link| braked.contains(&link.key()));
         for link in named {
-            if !braked.contains(&link.key()) {
-                continue;
-            }
             let Some(mut cursor) = self.status.links.ask(&link.name, LinkQuestion::Place).await else { continue };
             let (mut read, mut listed) = (0, 0);
             // At its head a feed waits for the next change: the braked deletes end there.
