@@ -130,9 +130,7 @@ async fn start(run: &Run) -> u8 {
         Scope::Live if run.rules.is_empty() => Err("--scope live requires at least one --rule".into()),
         Scope::Live => confirmed(&run.rules, &run.confirm).map_err(|why| format!("{why} (--confirm)")),
     };
-    if let Err(why) = is_allowed {
-        return socket::Error::Refused(why).report();
-    }
+    or_report!(is_allowed.map_err(socket::Error::Refused));
     let report = or_report!(run_to_end(run).await);
     print(run.peer.request.output, &report);
     code(&report)
