@@ -4,12 +4,9 @@ use crate::api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use crate::console::wording::for_browser;
-use isthmus_drill::Load;
 use isthmus_drill::report::Verdict;
+use isthmus_drill::{BESIDE_MILLIS, Load};
 use serde_json::json;
-
-/// The time that a drill gets to recover after its fault, as with `isthmus failover drill run`.
-const RECOVERY_MILLIS: u64 = 120_000;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let (drills, report) =
@@ -30,7 +27,7 @@ pub async fn run(visit: &Visit<'_>) -> Result<Reply> {
         ("type", visit.params.required("type")?),
         ("direction", "both"),
         ("duration_millis", &duration_millis.to_string()),
-        ("deadline_millis", &duration_millis.saturating_add(RECOVERY_MILLIS).to_string()),
+        ("deadline_millis", &duration_millis.saturating_add(BESIDE_MILLIS).to_string()),
         ("writes_per_second", &load.writes_per_second.to_string()),
         ("object_bytes", &load.object_bytes.to_string()),
         ("delete_percent", &load.delete_percent.to_string()),
