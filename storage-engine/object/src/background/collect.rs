@@ -11,10 +11,10 @@ use crate::Error;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;
 use crate::metadata::feed::unsent::MEMORY_BYTES_MAX;
-use crate::metadata::leftovers::{Leftover, Leftovers};
-use crate::metadata::quotas::Quotas;
+use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::SystemObjects;
 use crate::pool::{SetId, Sets};
+use crate::request::operation::Operations;
 use crate::request::read::list::pass_deleted_keys;
 use crate::request::replica::pieces::{clean_applied, clean_pieces};
 use crate::set::ErasureSet;
@@ -27,7 +27,6 @@ use storage_core::worker::{self, Worker};
 use storage_drive::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use uploads::UploadCleaner;
 
 /// How often what was left behind is deleted.
 const CLEAN_EVERY: Duration = Duration::from_secs(60);
@@ -48,8 +47,7 @@ pub struct Collector {
     pub(crate) system: Arc<SystemObjects>,
     pub(crate) buckets: Arc<Buckets>,
     pub(crate) feed: Arc<Feed>,
-    pub(crate) quotas: Arc<Quotas>,
-    pub(crate) leftovers: Arc<Leftovers>,
+    pub(crate) operations: Arc<Operations>,
     pub(crate) grace: Duration,
     pub(crate) by_set: Mutex<BTreeMap<SetId, Arc<ShardCollector>>>,
     /// When all documents were searched last.
@@ -105,8 +103,7 @@ impl Collector {
                 }
             }
         }
-        let leftovers = self.leftovers.take();
-        for leftover in leftovers {
+        for leftover in self.operations.leftovers.take() {
             // What cannot be deleted now is found by the search.
             if let Err(err) = self.delete(leftover).await {
                 worker::fail(CLEANUP_FAILED, err);
@@ -115,7 +112,7 @@ impl Collector {
         let searched = *self.searched.lock();
         if searched.is_none_or(|at| at.elapsed() > SEARCH_EVERY) {
             let buckets = self.buckets.list().await?.into_iter().map(|bucket| bucket.id).collect();
-            self.uploads().clean_uploads(&buckets).await?;
+            self.operations.clean_uploads(&buckets).await?;
             clean_pieces(&self.system, &buckets).await?;
             clean_passes(&self.system, &buckets).await?;
             self.feed.clean_consumers().await?;
@@ -124,15 +121,11 @@ impl Collector {
         self.feed.free_sent(MEMORY_BYTES_MAX).boxed().await
     }
 
-    fn uploads(&self) -> UploadCleaner<'_> {
-        UploadCleaner { system: &self.system, quotas: &self.quotas, leftovers: &self.leftovers }
-    }
-
     async fn delete(&self, leftover: Leftover) -> Result<(), Error> {
         match leftover {
             Leftover::Pieces(bucket, version) => clean_applied(&self.system, bucket, version).await,
             Leftover::Upload(key) => match self.system.document(&key).await? {
-                Some(document) => self.uploads().clean_upload(&document, true).await,
+                Some(document) => self.operations.clean_upload(&document, true).await,
                 None => Ok(()),
             },
         }

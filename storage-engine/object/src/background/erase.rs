@@ -3,7 +3,7 @@
 //! The caller carries the position from step to step. Every step can be repeated, and so can the whole erasure.
 mod drives;
 
-use super::collect::uploads::{UploadCleaner, bucket_of};
+use super::collect::uploads::bucket_of;
 use super::recovery::{Erase, EraseStep, Erased, Stage};
 use crate::metadata::bucket::Buckets;
 use crate::metadata::bucket::kept::{Kept, source_id};
@@ -122,7 +122,6 @@ impl Eraser {
     ) -> Result<Stage, Error> {
         let (documents, through) = self.system.documents_after("upload/", after.as_deref()).await?;
         let present: BTreeSet<_> = self.buckets.list().await?.iter().map(|bucket| bucket.id).collect();
-        let Operations { system, quotas, leftovers, .. } = &*self.operations;
         for document in &documents {
             let Ok(found) = UploadDocument::from_document(document) else { continue };
             let bucket = bucket_of(document).filter(|id| present.contains(id));
@@ -136,7 +135,7 @@ impl Eraser {
                     Err(error) => return Err(error),
                 }
             }
-            UploadCleaner { system, quotas, leftovers }.clean_upload(document, false).await?;
+            self.operations.clean_upload(document, false).await?;
         }
         Ok(if through.is_some() { Stage::Uploads(through) } else { Stage::Versions(None) })
     }

@@ -1,12 +1,11 @@
 //! Garbage collection for finished multipart uploads. Their parts are deleted soon, so that only the object refers to the data.
 //! The upload's own system object is kept for a day, so that a repeated Complete gets the same response.
 use crate::Error;
-use crate::metadata::leftovers::{Leftover, Leftovers};
-use crate::metadata::quotas::Quotas;
-use crate::metadata::system::SystemObjects;
+use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::document::{SystemDocument, is_race};
 use crate::metadata::upload::state::{UploadDocument, UploadState};
 use crate::metadata::upload::{is_completed_unrecorded, part_documents};
+use crate::request::operation::Operations;
 use std::collections::BTreeSet;
 use storage_model::record::BucketId;
 use uuid::Uuid;
@@ -16,13 +15,7 @@ const PREFIX: &str = "upload/";
 const KEPT_MILLIS: u64 = 24 * 3_600_000;
 
 /// Deletes what finished multipart uploads leave behind.
-pub(crate) struct UploadCleaner<'a> {
-    pub(crate) system: &'a SystemObjects,
-    pub(crate) quotas: &'a Quotas,
-    pub(crate) leftovers: &'a Leftovers,
-}
-
-impl UploadCleaner<'_> {
+impl Operations {
     /// Deletes the leftovers of all finished multipart uploads, and of uploads whose bucket is not in `buckets`.
     pub(crate) async fn clean_uploads(&self, buckets: &BTreeSet<BucketId>) -> Result<(), Error> {
         let mut after: Option<String> = None;
@@ -44,7 +37,7 @@ impl UploadCleaner<'_> {
         if has_bucket && upload.is_in_progress() {
             return self.record_completion(document, upload).await;
         }
-        for part in part_documents(self.system, &upload.upload.id).await?.into_values() {
+        for part in part_documents(&self.system, &upload.upload.id).await?.into_values() {
             self.system.delete_document(&part).await?;
         }
         match document.order.hlc.millis() + KEPT_MILLIS < self.system.sets.clock.now_millis() {
@@ -58,7 +51,7 @@ impl UploadCleaner<'_> {
         let (Some(bucket), UploadState::Completing(whole)) = (bucket_of(document), &upload.state) else {
             return Ok(());
         };
-        if !is_completed_unrecorded(self.system, bucket, &upload).await? {
+        if !is_completed_unrecorded(&self.system, bucket, &upload).await? {
             return Ok(());
         }
         let completed = UploadDocument { state: UploadState::Completed(whole.clone()), ..upload };
