@@ -207,7 +207,8 @@ impl Objects {
         let migrations = shared! { Migrations::new(bucket_admin, cluster) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, packs, operations } };
         let windows = shared! { Windows::new(sets, buckets, writer) };
-        let pools = shared! { PoolAdmin::new(sets, system, cluster, buckets, feed, tiers, redundancy) };
+        let drains = Default::default();
+        let pools = shared! { PoolAdmin { sets, system, cluster, buckets, feed, tiers, redundancy; drains } };
         let forecaster = shared! { Forecaster::new(pools) };
         Objects(Arc::new(Store {
             problems: Problems::new(sets.metrics.clone()),

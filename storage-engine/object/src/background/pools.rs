@@ -24,29 +24,17 @@ use storage_model::version::Hlc;
 
 /// Drains and abandons pools, and keeps the progress of the drains.
 pub struct PoolAdmin {
-    sets: Arc<Sets>,
-    system: Arc<SystemObjects>,
-    cluster: Arc<Cluster>,
-    buckets: Arc<Buckets>,
-    feed: Arc<Feed>,
-    tiers: Arc<Tiers>,
-    redundancy: Arc<RedundancyMonitor>,
-    drains: Drains,
+    pub(crate) sets: Arc<Sets>,
+    pub(crate) system: Arc<SystemObjects>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) buckets: Arc<Buckets>,
+    pub(crate) feed: Arc<Feed>,
+    pub(crate) tiers: Arc<Tiers>,
+    pub(crate) redundancy: Arc<RedundancyMonitor>,
+    pub(crate) drains: Drains,
 }
 
 impl PoolAdmin {
-    pub(crate) fn new(
-        sets: Arc<Sets>,
-        system: Arc<SystemObjects>,
-        cluster: Arc<Cluster>,
-        buckets: Arc<Buckets>,
-        feed: Arc<Feed>,
-        tiers: Arc<Tiers>,
-        redundancy: Arc<RedundancyMonitor>,
-    ) -> Self {
-        PoolAdmin { sets, system, cluster, buckets, feed, tiers, redundancy, drains: Default::default() }
-    }
-
     /// Describes all pools without accessing a drive.
     pub fn pools(&self) -> Vec<PoolStatus> {
         let view = self.sets.view();

@@ -35,7 +35,7 @@ const BYTES_PER_VERSION: u64 = 128 << 10;
 
 /// What this process has seen of the running drains.
 #[derive(Default)]
-pub(super) struct Drains(Mutex<BTreeMap<PoolId, Observed>>);
+pub(crate) struct Drains(Mutex<BTreeMap<PoolId, Observed>>);
 
 struct Observed {
     start: DrainStart,
