@@ -198,11 +198,15 @@ impl Buckets {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub(crate) async fn bucket_to_read(&self, name: &str) -> Result<Bucket, Error> {
-        let held = match self.stored_bucket(name).await {
+        self.stored_to_read(name).await.map(|held| held.bucket)
+    }
+
+    /// Looks up a bucket for a read, as [`Buckets::bucket_to_read`] does.
+    async fn stored_to_read(&self, name: &str) -> Result<StoredBucket, Error> {
+        match self.stored_bucket(name).await {
             Err(error @ Error::Unavailable(_)) => Box::pin(self.presumed_bucket(name, error)).await,
             held => held,
-        };
-        held.map(|held| held.bucket)
+        }
     }
 
     /// Reads a bucket whose last change is in doubt. Returns `error` if it may not exist.

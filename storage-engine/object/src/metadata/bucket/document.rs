@@ -90,8 +90,7 @@ fn key(bucket: BucketId, kind: DocumentKind) -> String {
 impl Buckets {
     /// Returns the text of a bucket configuration, or `None` if it is not set.
     pub async fn bucket_document(&self, bucket: &str, kind: DocumentKind) -> Result<Option<String>, Error> {
-        let bucket = self.bucket_to_read(bucket).await?;
-        Ok(self.stored_document(&bucket, kind).await?.and_then(|(document, _)| document.text))
+        Ok(self.stamped_document(bucket, kind).await?.and_then(|document| document.text))
     }
 
     /// Returns a bucket configuration with the time and origin of its last write, or `None` if it was never set.
@@ -114,7 +113,7 @@ impl Buckets {
             return Ok(all);
         }
         for kind in DocumentKind::ALL.into_iter().filter(|kind| kind.is_replicated()) {
-            all.extend(self.stored_document(&bucket, kind).await?.map(|(document, _)| document));
+            all.extend(self.bucket_document_of(&bucket, kind).await?);
         }
         self.unconfigured.set(bucket.id, all.is_empty());
         Ok(all)

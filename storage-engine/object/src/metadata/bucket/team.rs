@@ -114,12 +114,4 @@ impl Buckets {
     pub(crate) async fn quota_resource(&self, name: &str) -> Result<Option<String>, Error> {
         Ok(self.stored_to_read(name).await?.declared_in(Setting::Quota))
     }
-
-    /// Looks up a bucket for a read, as [`Buckets::bucket_to_read`] does.
-    async fn stored_to_read(&self, name: &str) -> Result<StoredBucket, Error> {
-        match self.stored_bucket(name).await {
-            Err(error @ Error::Unavailable(_)) => Box::pin(self.presumed_bucket(name, error)).await,
-            held => held,
-        }
-    }
 }
