@@ -227,13 +227,10 @@ impl Feed {
         // had one.
         let documents = self.system.documents(PREFIX).await?;
         let kept: BTreeSet<String> = self.buckets.list().await?.into_iter().map(|bucket| prefix(bucket.id)).collect();
-        for SystemDocument { key, order, .. } in documents {
-            if key.get(..prefix(BucketId::SYSTEM).len()).is_none_or(|prefix| !kept.contains(prefix)) {
-                Box::pin(self.end_order(&key)).await?;
-                match self.system.swap_document(&key, Some(&order), None).await {
-                    Err(err) if !is_race(&err) => return Err(err),
-                    _ => {}
-                }
+        for document in documents {
+            if document.key.get(..prefix(BucketId::SYSTEM).len()).is_none_or(|prefix| !kept.contains(prefix)) {
+                Box::pin(self.end_order(&document.key)).await?;
+                self.system.delete_document(&document).await?;
             }
         }
         Ok(())
