@@ -303,12 +303,12 @@ impl Objects {
 
     /// Returns a problem with the store's accounts that an operator must fix, if there is one.
     pub fn accounts_trouble(&self) -> Option<String> {
-        self.0.problems.accounts()
+        self.0.problems.accounts.lock().clone()
     }
 
     /// Sets or clears the problem with the store's accounts. The health report shows this message.
     pub fn set_accounts_trouble(&self, trouble: Option<String>) {
-        self.0.problems.set_accounts(trouble);
+        *self.0.problems.accounts.lock() = trouble;
     }
 
     /// Returns one error message for each notification target that is not accepting events.

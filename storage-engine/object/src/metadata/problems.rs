@@ -13,7 +13,7 @@ const LOG_TARGET: &str = "storage_engine::object::problems";
 /// The current problems with accounts, notification targets and inventory reports.
 pub struct Problems {
     metrics: Arc<Metrics>,
-    accounts: Mutex<Option<String>>,
+    pub(crate) accounts: Mutex<Option<String>>,
     /// Why notification targets refuse the events of buckets, by target and bucket.
     events: Mutex<BTreeMap<(String, String), String>>,
     /// The last error of each inventory report that cannot be written.
@@ -23,14 +23,6 @@ pub struct Problems {
 impl Problems {
     pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
         Problems { metrics, accounts: Mutex::default(), events: Mutex::default(), inventories: LastErrors::default() }
-    }
-
-    pub(crate) fn accounts(&self) -> Option<String> {
-        self.accounts.lock().clone()
-    }
-
-    pub(crate) fn set_accounts(&self, problem: Option<String>) {
-        *self.accounts.lock() = problem;
     }
 
     /// Returns one error message for each notification target that is not accepting events.

@@ -15,7 +15,6 @@ use crate::{Bucket, Error};
 use futures::future::{join_all, try_join_all};
 use search::Progress;
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
 use std::time::Duration;
 use storage_core::worker;
 use storage_drive::interface::{DriveMirror, RequestError};
@@ -112,17 +111,14 @@ impl Batch<'_> {
 }
 
 impl Forgetting {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
     /// Records the start of a healing round and returns its number.
     pub(super) fn begin_heal(&self) -> u64 {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.heals.0 += 1;
         state.heals.0 - 1
     }
     pub(super) fn end_heal(&self, number: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.heals.1 = state.heals.1.max(Some(number));
     }
 }
@@ -132,7 +128,7 @@ impl Healer {
     /// `time` ago. If a retention or legal hold arrives from another site after that, the data is already gone from
     /// this store.
     pub fn free_locked_after(&self, time: Duration) {
-        self.forgetting.state().locked_for = Some(time);
+        self.forgetting.state.lock().locked_for = Some(time);
     }
 
     /// Runs the next step of tombstone garbage collection. Call it after [`heal`](Healer::heal). Returns the number of
@@ -161,7 +157,7 @@ impl Healer {
             worker::postpone("until every drive is in sync");
             return Ok(0);
         };
-        let state = || self.forgetting.state();
+        let state = || self.forgetting.state.lock();
         // The floor takes effect once a healing round has begun after the promises, and all drives are in sync.
         let refused = {
             let mut state = state();
@@ -220,15 +216,16 @@ impl Healer {
             // A team's deleted data counts against a limit only during its recovery window, so it must not stay longer.
             let window = keep_purged.get(&bucket.name).copied().flatten();
             let of_team = window.map(|it| Duration::from_millis(if bucket.id.is_shadow() { 0 } else { it.millis() }));
-            let floor = match (keep_purged.contains_key(&bucket.name), self.forgetting.state().locked_for.or(of_team)) {
-                (false, _) => floor,
-                (true, Some(time)) => {
-                    // By the clock as well: the floor may be ahead of it.
-                    let now = floor.millis().min(self.set.clock.now_millis());
-                    Hlc::from_millis(now.saturating_sub(time.as_millis() as u64))
-                }
-                (true, None) => continue,
-            };
+            let floor =
+                match (keep_purged.contains_key(&bucket.name), self.forgetting.state.lock().locked_for.or(of_team)) {
+                    (false, _) => floor,
+                    (true, Some(time)) => {
+                        // By the clock as well: the floor may be ahead of it.
+                        let now = floor.millis().min(self.set.clock.now_millis());
+                        Hlc::from_millis(now.saturating_sub(time.as_millis() as u64))
+                    }
+                    (true, None) => continue,
+                };
             targets
                 .insert(bucket.id.0, Target { id: bucket.id, floor, packs: (!bucket.is_only_here).then_some(bucket) });
         }
