@@ -141,7 +141,7 @@ impl VersionGroup<'_> {
             return VersionFinding::Pass;
         }
         let votes = self.shown.iter().filter(|(_, _, r)| !r.is_staged());
-        let holders = votes.filter(|(_, _, r)| r.ballot == record.ballot && alike(r, &record)).count();
+        let holders = votes.filter(|(_, _, r)| r.ballot == record.ballot && is_alike(r, &record)).count();
         match holders >= write_quorum || self.is_flagged(&record) {
             true => VersionFinding::Show(self.event(record)),
             // `pending_since` may be older than the change, if an earlier one waits for a consumer; the stamps show
@@ -171,7 +171,7 @@ impl VersionGroup<'_> {
         let shown = self.shown.iter().map(|(_, _, r)| *r);
         let newest = shown.clone().max_by_key(|r| (r.ballot, r.acked, !r.is_staged())).expect("a group has an entry");
         let mut joined = newest.clone();
-        for other in shown.filter(|r| r.ballot != newest.ballot || !alike(r, newest)) {
+        for other in shown.filter(|r| r.ballot != newest.ballot || !is_alike(r, newest)) {
             let joined = joined.to_mut();
             if other.ballot == joined.ballot {
                 merge::join(&mut joined.version, &other.version);
@@ -185,7 +185,7 @@ impl VersionGroup<'_> {
     }
 
     fn event(&self, record: EncodedRecord) -> SettledChange {
-        let same = self.shown.iter().filter(|(_, _, r)| alike(r, &record));
+        let same = self.shown.iter().filter(|(_, _, r)| is_alike(r, &record));
         let seen = same.map(|(slot, lsn, _)| (*slot, *lsn)).collect();
         // Drives may have got the change at different times; lag is counted from the first.
         let pending_since = self.shown.iter().map(|(_, _, r)| r.pending_since).min().unwrap_or(record.pending_since);
@@ -196,7 +196,7 @@ impl VersionGroup<'_> {
 }
 
 /// Whether two drives hold the same state; usually they share one record in memory.
-fn alike(a: &EncodedRecord, b: &EncodedRecord) -> bool {
+pub fn is_alike(a: &EncodedRecord, b: &EncodedRecord) -> bool {
     a.is_shared_with(b) || a.version == b.version
 }
 

@@ -1,6 +1,6 @@
 //! [`Page`]: a part of one drive's log as it would be if no entry had ever moved. This module does no I/O.
 use std::collections::BTreeMap;
-use storage_core::feed::merge::{DriveTail, MergedFeed};
+use storage_core::feed::merge::{DriveTail, MergedFeed, is_alike};
 use storage_drive::{Logged, Lsn};
 use storage_model::quorum::participant::later_components;
 use storage_model::record::{EncodedRecord, reading};
@@ -107,11 +107,6 @@ impl Page {
             None => (&self.entries[..], self.end),
         }
     }
-}
-
-/// Whether two records have the same state of a version. They usually share their memory.
-pub(crate) fn is_alike(one: &EncodedRecord, other: &EncodedRecord) -> bool {
-    one.is_shared_with(other) || one.version == other.version
 }
 
 /// Returns the highest reading below `at`.
