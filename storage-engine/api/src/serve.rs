@@ -263,13 +263,13 @@ impl ApiServer {
     async fn dispatch(self: Arc<Self>, request: hyper::Request<Incoming>, leaving: CancellationToken) -> HttpAnswer {
         match request.uri().path().strip_prefix(PATH_PREFIX) {
             Some(name) if let Some(name) = json::OPERATIONS.iter().copied().find(|known| *known == name) => {
-                json::answer(&self, name, request.into_body(), &leaving).await
+                respond(Box::pin(json::answer(&self, name, request.into_body(), &leaving)).await)
             }
-            Some(AUDIT_OPERATION) => audit::record(&self, request.into_body()).await,
+            Some(AUDIT_OPERATION) => respond(audit::record(&self, request.into_body()).await),
             // These changes have several steps, so they finish even if the caller goes away.
             Some("Accounts" | "Provision" | "Pools" | "Lifecycle") => {
                 let answered = tokio::spawn(audit::answer(self, request, leaving)).await;
-                answered.unwrap_or_else(|error| respond(503, Err(Error::Unavailable(error.to_string()))))
+                answered.unwrap_or_else(|error| respond(Err(Error::Unavailable(error.to_string()))))
             }
             _ => self.answer(request, &leaving).await,
         }
@@ -282,10 +282,9 @@ impl ApiServer {
             Ok((call, reader)) => (call.operation(), self.ask(call, reader, leaving).await),
             Err(error) => ("Unknown", Err(error)),
         };
-        let status = outcome.as_ref().map_or_else(status_of, |_| 200);
         // These use no drive, and the S3 listener counts the admin request itself.
         if matches!(operation, "NextCommand" | "CommandReply") {
-            return respond(status, outcome);
+            return respond(outcome);
         }
         if matches!(outcome, Err(Error::Unavailable(_))) && !leaving.is_cancelled() {
             match operation {
@@ -297,8 +296,8 @@ impl ApiServer {
         }
         // These wait for others, so their duration says nothing about the store.
         let took = (!matches!(operation, "Changes" | "Wanted" | "Lend" | "Coordinate")).then(|| started.elapsed());
-        self.metrics.request(operation, status, took, None);
-        respond(status, outcome)
+        self.metrics.request(operation, outcome.as_ref().map_or_else(status_of, |_| 200), took, None);
+        respond(outcome)
     }
 
     async fn ask(&self, call: ApiCall, body: MessageReader<Incoming>, leaving: &CancellationToken) -> RequestOutcome {

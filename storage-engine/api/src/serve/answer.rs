@@ -1,6 +1,6 @@
 //! Builds the HTTP response of a private API call. The messages and bytes after the first message are encoded as they are sent.
 use crate::framing::{append, framed};
-use crate::message::{ApiAnswer, ApiReply, ERROR_TRAILER, error_to_bytes};
+use crate::message::{ApiAnswer, ApiReply, ERROR_TRAILER, error_to_bytes, status_of};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
@@ -35,7 +35,8 @@ pub(super) fn follow(versions: Vec<storage_model::version::Version>) -> Payload 
     Payload::Messages(Box::new(versions.into_iter().map(|v| v.to_bytes())))
 }
 
-pub(super) fn respond(status: u16, outcome: RequestOutcome) -> HttpAnswer {
+pub(super) fn respond(outcome: RequestOutcome) -> HttpAnswer {
+    let status = outcome.as_ref().map_or_else(status_of, |_| 200);
     let body = match outcome {
         Err(error) => whole(framed(&error_to_bytes(&error))),
         Ok((answer, follows)) => {

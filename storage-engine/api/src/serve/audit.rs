@@ -1,8 +1,8 @@
 //! Writes the audit lines of a replicator in another process, which has no audit log of its own.
 use super::ApiServer;
-use super::answer::{HttpAnswer, Payload, respond};
+use super::answer::{HttpAnswer, Payload, RequestOutcome};
 use crate::framing::MessageReader;
-use crate::message::{AUDIT_HEADER, ApiAnswer, status_of};
+use crate::message::{AUDIT_HEADER, ApiAnswer};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
@@ -12,13 +12,11 @@ use storage_object::audit::{AuditEntry, RequestChanges};
 use tokio_util::sync::CancellationToken;
 
 /// Writes the entry in a request's body. This needs no drive, so it also works without a primary.
-pub(super) async fn record(server: &ApiServer, body: Incoming) -> HttpAnswer {
-    let outcome = MessageReader::new(body).message().await.and_then(|message| {
-        let entry = serde_json::from_slice(&message.unwrap_or_default());
-        server.objects.audit(&entry.map_err(|error| Error::Invalid(format!("invalid audit entry: {error}")))?);
-        Ok((ApiAnswer::Done, Payload::Nothing))
-    });
-    respond(outcome.as_ref().map_or_else(status_of, |_| 200), outcome)
+pub(super) async fn record(server: &ApiServer, body: Incoming) -> RequestOutcome {
+    let message = MessageReader::new(body).message().await?.unwrap_or_default();
+    let entry = serde_json::from_slice(&message);
+    server.objects.audit(&entry.map_err(|error| Error::Invalid(format!("invalid audit entry: {error}")))?);
+    Ok((ApiAnswer::Done, Payload::Nothing))
 }
 
 /// Answers a request. If it has an entry in [`AUDIT_HEADER`] and changes something, the entry is written with the changes.

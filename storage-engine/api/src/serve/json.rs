@@ -1,8 +1,8 @@
 //! Answers the operations whose request is one JSON message, as is the payload of their reply.
 use super::ApiServer;
-use super::answer::{HttpAnswer, Payload, RequestOutcome, respond};
+use super::answer::{Payload, RequestOutcome};
 use crate::framing::MessageReader;
-use crate::message::{ApiAnswer, UNKNOWN_OPERATION, status_of};
+use crate::message::{ApiAnswer, UNKNOWN_OPERATION};
 use hyper::body::Incoming;
 use std::time::Duration;
 use storage_core::feed::activity;
@@ -44,12 +44,7 @@ pub(super) async fn answer(
     operation: &str,
     body: Incoming,
     leaving: &CancellationToken,
-) -> HttpAnswer {
-    let outcome = Box::pin(run(server, operation, body, leaving)).await;
-    respond(outcome.as_ref().map_or_else(status_of, |_| 200), outcome)
-}
-
-async fn run(server: &ApiServer, operation: &str, body: Incoming, leaving: &CancellationToken) -> RequestOutcome {
+) -> RequestOutcome {
     if server.is_read_only && operation != locations::OPERATION {
         return Err(Error::Unavailable("the store has no primary node".into()));
     }
