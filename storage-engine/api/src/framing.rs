@@ -6,7 +6,7 @@ use super::message::{ERROR_TRAILER, error_from_bytes};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::stream;
+use futures::{StreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::Body as HttpBody;
@@ -81,18 +81,11 @@ where
     /// Returns the raw bytes that follow the messages. An error that the sender reported becomes the source of the
     /// stream's error.
     pub fn rest(mut self) -> Body {
-        let first = self.buffer.split().freeze();
-        Box::pin(stream::unfold((Some(self), first), |(reader, first)| async move {
-            let mut reader = reader?;
-            if !first.is_empty() {
-                return Some((Ok(first), (Some(reader), Bytes::new())));
-            }
-            match reader.more().await {
-                Ok(Some(bytes)) => Some((Ok(bytes), (Some(reader), Bytes::new()))),
-                Ok(None) => None,
-                Err(err) => Some((Err(err), (None, Bytes::new()))),
-            }
-        }))
+        let buffered = (!self.buffer.is_empty()).then(|| Ok(self.buffer.split().freeze()));
+        let later = stream::try_unfold(self, |mut reader| async move {
+            reader.more().await.map(|bytes| bytes.map(|bytes| (bytes, reader)))
+        });
+        Box::pin(stream::iter(buffered).chain(later))
     }
 
     /// Bytes as they arrive; `None` at a clean end.
