@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use storage_core::access::{Declared, DeclaredUser, Ownership, Users};
+use storage_core::bucket_pattern;
 use url::is_usable;
 
 /// The settings of a store node.
@@ -241,7 +242,10 @@ pub struct WebIdentity {
 impl WebIdentity {
     /// Returns the policy names of every `subjects` entry that matches this subject.
     pub fn policies_of(&self, subject: &str) -> impl Iterator<Item = &String> {
-        self.subjects.iter().filter(|rule| rule.is_about(subject)).flat_map(|rule| &rule.policies)
+        self.subjects
+            .iter()
+            .filter(|rule| bucket_pattern::matches(&rule.subject, subject))
+            .flat_map(|rule| &rule.policies)
     }
 }
 
@@ -266,15 +270,6 @@ pub struct SubjectPolicies {
     /// The `sub` claim to match. A trailing `*` matches any suffix.
     pub subject: String,
     pub policies: Vec<String>,
-}
-
-impl SubjectPolicies {
-    fn is_about(&self, subject: &str) -> bool {
-        match self.subject.strip_suffix('*') {
-            Some(start) => subject.starts_with(start),
-            None => self.subject == subject,
-        }
-    }
 }
 
 /// A bucket to create at start.
