@@ -2,9 +2,8 @@
 use super::entry::{Id, Kind};
 use super::recreated::Moment;
 use super::stored::Stored;
-use super::table::{Draft, Table};
+use super::table::Draft;
 use super::{Accounts, Declaration, Parts, Roster, Transaction, blocking, describe};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_core::worker;
 use storage_drive::entropy;
@@ -46,7 +45,8 @@ impl Accounts {
         if let Some(Stored { table: before, .. }) = known.as_deref() {
             let source = unconfirmed.unwrap_or_else(|| "an earlier request".into());
             self.members.committed(&before.ledger, &stored.table.ledger, self.objects.now_millis());
-            self.audit(&source, before, &stored.table, &(&before.ids() | &stored.table.ids()));
+            let ids = &before.ids() | &stored.table.ids();
+            self.objects.audit_changes(&source, describe::changes(before, &stored.table, &ids));
         }
         let mut parts = self.parts.lock();
         parts.made = Some(Arc::new(stored));
@@ -104,7 +104,7 @@ impl Accounts {
             return Ok(true);
         }
         self.members.committed(&before.table.ledger, &draft.table.ledger, self.objects.now_millis());
-        self.audit(source, &before.table, &draft.table, &draft.changed);
+        self.objects.audit_changes(source, describe::changes(&before.table, &draft.table, &draft.changed));
         let mut parts = self.parts.lock();
         parts.made = Some(stored);
         parts.unconfirmed = None;
@@ -120,13 +120,6 @@ impl Accounts {
         drop(parts);
         self.show_trouble();
         Ok(true)
-    }
-
-    fn audit(&self, source: &str, before: &Table, after: &Table, ids: &BTreeSet<Id>) {
-        let changes = describe::changes(before, after, ids);
-        if !changes.is_empty() {
-            self.objects.audit_changes(source, changes);
-        }
     }
 
     fn rebuild(&self, parts: &mut Parts) -> Result<(), Error> {
