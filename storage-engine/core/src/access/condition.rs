@@ -191,17 +191,17 @@ impl Condition {
 
     /// Returns the condition key and the variables in the condition's values.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        let patterns = self.tests.iter().filter_map(|test| match test {
-            Test::Text(pattern) | Test::TextAnyCase(pattern) => Some(pattern),
-            _ => None,
-        });
-        patterns.flat_map(Pattern::variables).chain([self.key()])
+        self.patterns().flat_map(Pattern::variables).chain([self.key()])
     }
 
     /// Returns the strings that the condition accepts for a condition key.
     pub(super) fn accepted(&self, key: &'static str) -> impl Iterator<Item = &Pattern> {
-        self.tests.iter().filter_map(move |test| match test {
-            Test::Text(pattern) | Test::TextAnyCase(pattern) if self.name == key && !self.is_negated => Some(pattern),
+        self.patterns().filter(move |_| self.name == key && !self.is_negated)
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = &Pattern> {
+        self.tests.iter().filter_map(|test| match test {
+            Test::Text(pattern) | Test::TextAnyCase(pattern) => Some(pattern),
             _ => None,
         })
     }
@@ -225,10 +225,7 @@ impl Condition {
     /// Returns the first `${...}` in the condition's values that is compared as plain text, not replaced as a policy
     /// variable.
     pub fn literal_variable(&self) -> Option<&str> {
-        self.tests.iter().find_map(|test| match test {
-            Test::Text(pattern) | Test::TextAnyCase(pattern) => pattern.literal_variable(),
-            _ => None,
-        })
+        self.patterns().find_map(Pattern::literal_variable)
     }
 
     /// Whether only a fixed set of users or networks can meet the condition, so that its statement is not public.
