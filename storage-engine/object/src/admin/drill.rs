@@ -112,7 +112,7 @@ impl Objects {
             }
             (Some(s3), DrillRequest::Delete { key }) => call(s3, Method::DELETE, path(&key), Bytes::new()).await?,
             (Some(s3), DrillRequest::Read { key }) => {
-                // A site that lacks writes still serves its self, but refuses listings.
+                // A site that lacks writes still serves its objects, but refuses listings.
                 call(s3, Method::GET, format!("{}?prefix={}", path(""), encode_component(&key)), Bytes::new()).await?;
                 return Ok(DrillReply::Read(call(s3, Method::GET, path(&key), Bytes::new()).await?.into_body()));
             }

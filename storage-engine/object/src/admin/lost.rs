@@ -32,7 +32,9 @@ impl From<LostVersion> for LostEntry {
         let LostVersion { bucket, key, version, size_bytes, found_millis } = lost;
         LostEntry { bucket, key, version_id: version.to_string(), size_bytes, found_millis }
     }
+}
 
+impl Objects {
     /// Returns the page of lost versions that starts after the position `after`, and whether the list is complete.
     ///
     /// # Errors

@@ -133,7 +133,7 @@ impl Notifications {
     /// matches either literally, as in MinIO, or URL-decoded, as in S3.
     pub fn rule(&self, to: &str, event: EventName, key: &str) -> Option<&SendRule> {
         let matches = |filter: &str, is_end: &dyn Fn(&str) -> bool| {
-            is_end(filter) || percent::decode_query(filter).is_some_and(|decoded| is_end(&decoded))
+            is_end(filter) || form_decode(filter).is_some_and(|decoded| is_end(&decoded))
         };
         self.rules.iter().find(|rule| {
             rule.receiver() == Some(to)
@@ -142,6 +142,14 @@ impl Notifications {
                 && matches(&rule.suffix, &|suffix| key.ends_with(suffix))
         })
     }
+}
+
+/// Decodes `+` and percent escapes. Returns `None` if there are none, or if the text is not validly encoded.
+fn form_decode(text: &str) -> Option<String> {
+    if !text.contains(['+', '%']) {
+        return None;
+    }
+    percent::decode_query(text)
 }
 
 impl SendRule {
