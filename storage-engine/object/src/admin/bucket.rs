@@ -15,16 +15,10 @@ pub struct BucketInfo {
     pub documents: Vec<BucketDocument>,
 }
 
-impl Objects {
-    /// Returns the bucket settings that matter for replication.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-    pub async fn bucket_info(&self, name: &str) -> Result<BucketInfo, Error> {
-        let bucket = self.bucket(name).await?;
-        let versioned = bucket.versioning == Versioning::Enabled;
-        let (id, object_lock) = (bucket.id.0.as_simple().to_string(), bucket.lock.is_some());
-        let documents = self.bucket_documents(name).await?;
-        Ok(BucketInfo { id, name: bucket.name, versioned, object_lock, documents })
-    }
+pub(super) async fn bucket_info(objects: &Objects, name: &str) -> Result<BucketInfo, Error> {
+    let bucket = objects.bucket(name).await?;
+    let versioned = bucket.versioning == Versioning::Enabled;
+    let (id, object_lock) = (bucket.id.0.as_simple().to_string(), bucket.lock.is_some());
+    let documents = objects.bucket_documents(name).await?;
+    Ok(BucketInfo { id, name: bucket.name, versioned, object_lock, documents })
 }

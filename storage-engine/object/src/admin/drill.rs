@@ -97,30 +97,23 @@ pub fn check_scope(bucket: &str, request: &DrillRequest) -> Result<(), Error> {
     Ok(())
 }
 
-impl Objects {
-    /// Executes one step of a failover drill, with the semantics of the corresponding S3 operation.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] if the bucket or key does not belong to a drill, or the object is too large. Otherwise the
-    /// errors of the S3 operation.
-    pub async fn drill(&self, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
-        check_scope(bucket, &request)?;
-        let path = |key: &str| format!("/{}/{}", encode_component(bucket), encode_path(key));
-        let written = match (self.0.s3_client.get(), request) {
-            (Some(s3), DrillRequest::Put { key, bytes }) if bytes.len() <= OBJECT_BYTES_MAX => {
-                call(s3, Method::PUT, path(&key), bytes).await?
-            }
-            (Some(s3), DrillRequest::Delete { key }) => call(s3, Method::DELETE, path(&key), Bytes::new()).await?,
-            (Some(s3), DrillRequest::Read { key }) => {
-                // A site that lacks writes still serves its objects, but refuses listings.
-                call(s3, Method::GET, format!("{}?prefix={}", path(""), encode_component(&key)), Bytes::new()).await?;
-                return Ok(DrillReply::Read(call(s3, Method::GET, path(&key), Bytes::new()).await?.into_body()));
-            }
-            (_, request) => return crate::coordination::exempt(Box::pin(drill_step(self, bucket, request))).await,
-        };
-        let id = written.headers().get("x-amz-version-id").and_then(|id| id.to_str().ok()?.parse::<VersionId>().ok());
-        id.map(DrillReply::Made).ok_or_else(|| Error::Invalid(format!("bucket {bucket} is not versioned")))
-    }
+pub(super) async fn drill(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
+    check_scope(bucket, &request)?;
+    let path = |key: &str| format!("/{}/{}", encode_component(bucket), encode_path(key));
+    let written = match (objects.0.s3_client.get(), request) {
+        (Some(s3), DrillRequest::Put { key, bytes }) if bytes.len() <= OBJECT_BYTES_MAX => {
+            call(s3, Method::PUT, path(&key), bytes).await?
+        }
+        (Some(s3), DrillRequest::Delete { key }) => call(s3, Method::DELETE, path(&key), Bytes::new()).await?,
+        (Some(s3), DrillRequest::Read { key }) => {
+            // A site that lacks writes still serves its objects, but refuses listings.
+            call(s3, Method::GET, format!("{}?prefix={}", path(""), encode_component(&key)), Bytes::new()).await?;
+            return Ok(DrillReply::Read(call(s3, Method::GET, path(&key), Bytes::new()).await?.into_body()));
+        }
+        (_, request) => return crate::coordination::exempt(Box::pin(drill_step(objects, bucket, request))).await,
+    };
+    let id = written.headers().get("x-amz-version-id").and_then(|id| id.to_str().ok()?.parse::<VersionId>().ok());
+    id.map(DrillReply::Made).ok_or_else(|| Error::Invalid(format!("bucket {bucket} is not versioned")))
 }
 
 /// Sends an S3 request. [`Error::Conflict`] stands for status 503, with which a site turns its clients away.

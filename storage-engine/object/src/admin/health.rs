@@ -92,52 +92,47 @@ pub struct DriveHealth {
     pub total_bytes: u64,
 }
 
-impl Objects {
-    /// Returns the store's health, after checking that every directory still holds its drive. The certificates are left
-    /// empty, because only the listeners know them.
-    pub async fn health(&self) -> StoreHealth {
-        let (buckets, usage_error) = match timeout(USAGE_WAIT_MAX, self.last_usage()).await {
-            Ok(Ok(buckets)) => (buckets, None),
-            Ok(Err(error)) => (Vec::new(), Some(error.to_string())),
-            Err(_) => (Vec::new(), Some(format!("the drives did not answer within {} s", USAGE_WAIT_MAX.as_secs()))),
-        };
-        // The drives' states are read after the check, so that they are at least as recent as the number.
-        let redundancy = Some(self.check_redundancy().await);
-        StoreHealth { buckets, usage_error, redundancy, ..self.store_health() }
-    }
+pub(super) async fn health(objects: &Objects) -> StoreHealth {
+    let (buckets, usage_error) = match timeout(USAGE_WAIT_MAX, objects.last_usage()).await {
+        Ok(Ok(buckets)) => (buckets, None),
+        Ok(Err(error)) => (Vec::new(), Some(error.to_string())),
+        Err(_) => (Vec::new(), Some(format!("the drives did not answer within {} s", USAGE_WAIT_MAX.as_secs()))),
+    };
+    // The drives' states are read after the check, so that they are at least as recent as the number.
+    let redundancy = Some(objects.check_redundancy().await);
+    StoreHealth { buckets, usage_error, redundancy, ..store_health(objects) }
+}
 
-    /// Returns the part of the store's health that is known without querying the drives.
-    pub fn store_health(&self) -> StoreHealth {
-        let pools = self.pools();
-        let sets = || pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);
-        let (mut drives, mut in_logs) = (Vec::new(), 0);
-        for (slot, drive) in sets().flat_map(|set| (set.first_drive as u32..).zip(&set.drives)) {
-            let (free_bytes, total_bytes) = drive.space();
-            let DriveStatus { offline, slow, healing, dead_log_bytes, .. } = drive.health();
-            in_logs += dead_log_bytes;
-            drives.push(DriveHealth { slot, offline, slow, healing, free_bytes, total_bytes });
-        }
-        StoreHealth {
-            drives,
-            write_quorum: sets().map(|set| set.quorum.write() as u32).max().unwrap_or_default(),
-            below_target: self.metrics().snapshot().commits_below_target,
-            certificates: Vec::new(),
-            clock_doubt: self.clock_doubt().map(|doubt| doubt.to_string()),
-            key_troubles: self.keys().held().troubles.clone(),
-            accounts_trouble: self.accounts_trouble(),
-            event_troubles: self.event_troubles(),
-            tier_troubles: self.0.tiers.troubles.sentences(),
-            inventory_troubles: self.0.problems.inventories.sentences(),
-            buckets: Vec::new(),
-            usage_error: None,
-            dead: Some(DeadBytes { in_logs, kept: self.metrics().kept.sum() }),
-            redundancy: Some(self.redundancy()),
-            cluster: self.cluster_report(),
-            pools: pools.iter().map(PoolReport::from).collect(),
-            pools_problem: self.pools_problem(),
-            pool_configuration_error: pool_configuration_error(self).map(|error| error.message),
-            forecast: self.capacity_forecast(&pools),
-        }
+pub(super) fn store_health(objects: &Objects) -> StoreHealth {
+    let pools = objects.pools();
+    let sets = || pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);
+    let (mut drives, mut in_logs) = (Vec::new(), 0);
+    for (slot, drive) in sets().flat_map(|set| (set.first_drive as u32..).zip(&set.drives)) {
+        let (free_bytes, total_bytes) = drive.space();
+        let DriveStatus { offline, slow, healing, dead_log_bytes, .. } = drive.health();
+        in_logs += dead_log_bytes;
+        drives.push(DriveHealth { slot, offline, slow, healing, free_bytes, total_bytes });
+    }
+    StoreHealth {
+        drives,
+        write_quorum: sets().map(|set| set.quorum.write() as u32).max().unwrap_or_default(),
+        below_target: objects.metrics().snapshot().commits_below_target,
+        certificates: Vec::new(),
+        clock_doubt: objects.clock_doubt().map(|doubt| doubt.to_string()),
+        key_troubles: objects.keys().held().troubles.clone(),
+        accounts_trouble: objects.accounts_trouble(),
+        event_troubles: objects.event_troubles(),
+        tier_troubles: objects.0.tiers.troubles.sentences(),
+        inventory_troubles: objects.0.problems.inventories.sentences(),
+        buckets: Vec::new(),
+        usage_error: None,
+        dead: Some(DeadBytes { in_logs, kept: objects.metrics().kept.sum() }),
+        redundancy: Some(objects.redundancy()),
+        cluster: objects.cluster_report(),
+        pools: pools.iter().map(PoolReport::from).collect(),
+        pools_problem: objects.pools_problem(),
+        pool_configuration_error: pool_configuration_error(objects).map(|error| error.message),
+        forecast: objects.capacity_forecast(&pools),
     }
 }
 

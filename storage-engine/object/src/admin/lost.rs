@@ -34,22 +34,16 @@ impl From<LostVersion> for LostEntry {
     }
 }
 
-impl Objects {
-    /// Returns the page of lost versions that starts after the position `after`, and whether the list is complete.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if too few drives answer.
-    pub async fn lost_list(&self, after: Option<&str>) -> Result<LostList, Error> {
-        let page = self.lost_versions(after, PAGE_VERSIONS_MAX).await?;
-        let redundancy = self.redundancy();
-        let is_empty = after.is_none() && page.next.is_none() && page.versions.is_empty();
-        let incomplete = if redundancy.tolerated_failures.is_none() {
-            Some(redundancy.reason.unwrap_or_else(|| "the drives have not been compared yet".into()))
-        } else if is_empty && redundancy.lost_versions > 0 {
-            Some("the store is still updating its list of lost versions".into())
-        } else {
-            None
-        };
-        Ok(LostList { versions: page.versions.into_iter().map(LostEntry::from).collect(), next: page.next, incomplete })
-    }
+pub(super) async fn lost_list(objects: &Objects, after: Option<&str>) -> Result<LostList, Error> {
+    let page = objects.lost_versions(after, PAGE_VERSIONS_MAX).await?;
+    let redundancy = objects.redundancy();
+    let is_empty = after.is_none() && page.next.is_none() && page.versions.is_empty();
+    let incomplete = if redundancy.tolerated_failures.is_none() {
+        Some(redundancy.reason.unwrap_or_else(|| "the drives have not been compared yet".into()))
+    } else if is_empty && redundancy.lost_versions > 0 {
+        Some("the store is still updating its list of lost versions".into())
+    } else {
+        None
+    };
+    Ok(LostList { versions: page.versions.into_iter().map(LostEntry::from).collect(), next: page.next, incomplete })
 }

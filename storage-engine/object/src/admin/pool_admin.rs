@@ -32,25 +32,19 @@ pub struct PoolList {
     pub configuration_error: Option<WorkerError>,
 }
 
-impl Objects {
-    /// Executes a request, and returns the pools afterwards.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] and [`Error::Conflict`] refuse the request. After other errors it may still take effect.
-    pub async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
-        match request {
-            PoolRequest::List => drop(Box::pin(self.load_pools()).await?),
-            PoolRequest::Drain(id) => Box::pin(self.drain_pool(id)).await?,
-            PoolRequest::Cancel(id) => Box::pin(self.cancel_drain(id)).await?,
-            PoolRequest::Remove(id) => Box::pin(self.remove_pool(id)).await?,
-        }
-        Ok(PoolList {
-            pools: self.pools().iter().map(PoolReport::from).collect(),
-            spans_nodes: self.cluster_report().is_some(),
-            problem: self.pools_problem(),
-            configuration_error: pool_configuration_error(self),
-        })
+pub(super) async fn administer_pools(objects: &Objects, request: PoolRequest) -> Result<PoolList, Error> {
+    match request {
+        PoolRequest::List => drop(Box::pin(objects.load_pools()).await?),
+        PoolRequest::Drain(id) => Box::pin(objects.drain_pool(id)).await?,
+        PoolRequest::Cancel(id) => Box::pin(objects.cancel_drain(id)).await?,
+        PoolRequest::Remove(id) => Box::pin(objects.remove_pool(id)).await?,
     }
+    Ok(PoolList {
+        pools: objects.pools().iter().map(PoolReport::from).collect(),
+        spans_nodes: objects.cluster_report().is_some(),
+        problem: objects.pools_problem(),
+        configuration_error: pool_configuration_error(objects),
+    })
 }
 
 pub(super) fn pool_configuration_error(objects: &Objects) -> Option<WorkerError> {
