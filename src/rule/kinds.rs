@@ -1,7 +1,8 @@
 //! The kinds of resources that declare lasting configuration.
 //!
 //! To add a kind, give it a variant of [`Doc`] and a row in `KINDS`, and list it in `resource/crd.rs` and among the optional
-//! kinds of `watch_kube/cluster.rs`. The watchers and `isthmus check` then validate it like any other.
+//! kinds of `watch_kube/cluster.rs`. The watchers and `isthmus check` then validate it like any other. Services get it
+//! from `Snapshot::add`.
 use super::accept::{self, Doc, UnusableField};
 use super::bucket_class::Class;
 use super::failover_group::DeclaredGroup;
