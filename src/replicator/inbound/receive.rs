@@ -31,6 +31,7 @@ use isthmus_peer::{Ack, Incoming, Portion, Receiver};
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::{DestinationCause, JournalCause};
 use isthmus_rule::allow::{Permission, Refusal, may_apply};
+use isthmus_rule::channel::Snapshots;
 use isthmus_rule::compat::snapshot::Snapshot;
 use isthmus_rule::index::Index;
 use isthmus_rule::{Grant, PeerDoc, RuleSet};
@@ -154,7 +155,7 @@ impl Receiver for SiteReceiver {
     }
 
     async fn call(&self, site: &str, peer: &str, request: Fields) -> Fields {
-        let is_suspended = self.is_suspended(peer);
+        let is_suspended = self.snapshots().borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend);
         channel::response(match self.drills.grants.channel.get() {
             _ if is_suspended => Err(CallError::Unavailable(Refusal::Suspended.to_string())),
             Some(channel) => channel.handle(Caller { site: site.into(), peer: peer.into() }, request).await,
@@ -176,18 +177,17 @@ impl SiteReceiver {
 
     /// Calls `read` with the current resources and their index.
     fn read<T>(&self, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
-        self.drills.grants.read(&self.drills.grants.snapshots(&self.rules), read)
+        self.drills.grants.read(&self.snapshots(), read)
     }
 
-    fn is_suspended(&self, peer: &str) -> bool {
-        self.read(|set, _| set.peers.get(peer).is_none_or(|doc| doc.suspend))
+    fn snapshots(&self) -> Snapshots {
+        self.drills.grants.snapshots(&self.rules)
     }
 
     /// Returns a Peer with only its grant for `bucket`, which may come from a pattern or a drill. After an error, the peer
     /// should try again.
     async fn peer_for(&self, peer: &str, bucket: &str) -> Result<Option<PeerDoc>, Error> {
-        let grants = &self.drills.grants;
-        let peer = grants.peer_for(&grants.snapshots(&self.rules), &*self.store, peer, bucket).await?;
+        let peer = self.drills.grants.peer_for(&self.snapshots(), &*self.store, peer, bucket).await?;
         Ok(peer.map(|peer| self.drills.granting(peer, bucket)))
     }
 

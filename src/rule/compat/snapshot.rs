@@ -5,7 +5,7 @@ use crate::resource::rule_options::RuleOptions;
 use crate::snapshot::{AcceptedSpec, Snapshot as Own};
 use crate::watch_directory::{self, Files};
 use crate::watch_kube::{self, Judge, Objects, cluster::Cluster, secrets::Secrets};
-use crate::{Problem, Rule, RuleSet, site_replication};
+use crate::{Problem, Rule, RuleSet, site_replication, validate::common_namespace};
 use isthmus_report::Kind;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -23,7 +23,8 @@ const UNMET: &str = "unmet-options";
 pub struct Snapshot {
     pub rules: RuleSet,
     pub problems: Vec<Problem>,
-    /// The active resources by `kind/namespace/name`, which are saved in the journal for restarts.
+    /// The active resources by `kind/namespace/name`, which are saved in the journal for restarts. The entry
+    /// `unmet-options`, if present, lists the rules whose writes the store must refuse.
     pub accepted: BTreeMap<String, AcceptedSpec>,
 }
 
@@ -51,7 +52,9 @@ impl From<Snapshot> for Own {
         let mut own = Own { rules, problems, unmet, ..Own::default() };
         let schema = schemars::schema_for!(RuleOptions).to_value();
         let options = schema["properties"].as_object().expect("a struct has properties");
-        for (name, stored) in &accepted {
+        let is_class = |name: &str| name.starts_with(Kind::BucketClass.word());
+        let namespace = common_namespace(accepted.keys().filter(|it| !is_class(it)).map(|it| it.split('/').nth(1)));
+        for (name, stored) in accepted.iter().filter(|(it, _)| is_class(it) || it.split('/').nth(1) == Some(namespace)) {
             if !name.starts_with(Kind::Rule.word()) || options.keys().any(|option| stored.spec.contains(option)) {
                 StoredDocument::decode_with(stored.generation, &stored.spec).inspect(|(_, it, _)| own.add(&it.value));
             }
@@ -60,21 +63,30 @@ impl From<Snapshot> for Own {
     }
 }
 
-/// Converts each snapshot of a program's channel when it is first read. Clones share the result.
+/// A program's channel, and its last conversion with a receiver that has seen the original.
+type Latest = (Receiver<Snapshot>, Mutex<(Receiver<Snapshot>, Option<Arc<Own>>)>);
+
+/// Converts each snapshot of a program's channel when it is first read. All converters of a channel share the result.
 #[derive(Clone)]
 pub struct Converter {
     pub channel: Receiver<Snapshot>,
-    latest: Arc<Mutex<(Receiver<Snapshot>, Option<Arc<Own>>)>>,
+    latest: Arc<Latest>,
     seen: Weak<Own>,
 }
 
 impl Converter {
     pub(crate) fn new(channel: Receiver<Snapshot>) -> Self {
-        Converter { latest: Arc::new(Mutex::new((channel.clone(), None))), channel, seen: Weak::new() }
+        static ALL: Mutex<Vec<Weak<Latest>>> = Mutex::new(Vec::new());
+        let mut all = ALL.lock();
+        let shared = all.iter().filter_map(Weak::upgrade).find(|it| it.0.same_channel(&channel));
+        let latest = shared.unwrap_or_else(|| Arc::new((channel.clone(), Mutex::new((channel.clone(), None)))));
+        all.retain(|it| it.strong_count() > 0 && it.as_ptr() != Arc::as_ptr(&latest));
+        all.push(Arc::downgrade(&latest));
+        Converter { channel, latest, seen: Weak::new() }
     }
 
     pub(crate) fn current(&self) -> Arc<Own> {
-        let (channel, converted) = &mut *self.latest.lock();
+        let (channel, converted) = &mut *self.latest.1.lock();
         let released = channel.borrow_and_update();
         converted.take_if(|_| released.has_changed());
         converted.get_or_insert_with(|| Arc::new(released.clone().into())).clone()
@@ -91,7 +103,15 @@ impl Converter {
 
 /// Returns the rules that the SiteReplication resources of a Site give a bucket, once the peers have that bucket too.
 pub fn generated_rules(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Rule> {
-    site_replication::members(&snapshot.clone().into(), site).iter().filter_map(|it| it.rule(bucket, None)).collect()
+    // Programs call this for each bucket, so only what members depend on is converted.
+    let RuleSet { sites, foreign, .. } = &snapshot.rules;
+    let peers = snapshot.rules.peers.iter().map(|(name, peer)| (name.clone(), peer.without_grants())).collect();
+    let rules = RuleSet { sites: sites.clone(), foreign: foreign.clone(), peers, ..RuleSet::default() };
+    let of_kind = |kind: Kind| snapshot.accepted.range(format!("{}/", kind.word())..format!("{}0", kind.word()));
+    let groups = [Kind::SiteReplication, Kind::BucketClass].into_iter().flat_map(of_kind);
+    let accepted = groups.map(|(name, stored)| (name.clone(), stored.clone())).collect();
+    let own = Snapshot { rules, accepted, problems: Vec::new() }.into();
+    site_replication::members(&own, site).iter().filter_map(|it| it.rule(bucket, None)).collect()
 }
 
 /// The result of the last read of a rules directory.

@@ -344,6 +344,9 @@ fn the_released_snapshot_carries_every_value() {
     assert_eq!((counts, own.unmet("fra").len()), ([1, 1, 1], 1), "{:?}", own.problems);
     assert_eq!((own.connection_limits["ams"], own.rule_options["logs"].hold_recoverable_deletes), (7, Some(true)));
     assert!(own.site_groups("ams").is_empty());
+    let generated = Vec::from_iter(crate::site_replication::members(&own, "fra")[0].rule("media", None));
+    assert_eq!(generated.len(), 1);
+    assert_eq!(released::generated_rules(&own.clone().into(), "fra", "media"), generated);
     assert_eq!(Snapshot::from(released::Snapshot::from(own.clone())), own);
 }
 
@@ -359,6 +362,7 @@ fn the_options_of_a_rule_belong_to_its_active_version() {
     folder.put("stray.yaml", &rule("name: logs, namespace: other", "stray", "cold"));
     let first = folder.read(None);
     assert_eq!(key(&first), "one", "a rule in another namespace is not active");
+    assert_eq!(Snapshot::from(released::Snapshot::from(first.snapshot.clone())), first.snapshot);
 
     folder.put("rule.yaml", &rule("name: logs", "two", "cold").replace("name: fra", "name: unknown"));
     let second = folder.read(Some(&first));
@@ -379,6 +383,7 @@ async fn each_receiver_of_a_released_channel_sees_each_change_once() {
         assert!(rules.borrow_and_check().1);
         assert!(!rules.borrow_and_check().1 && !rules.has_changed());
     }
+    assert!(std::ptr::eq(&*Snapshots::from(sender.subscribe()).borrow(), &*one.borrow()), "one conversion serves all");
     drop(sender);
     assert!(one.changed().await.is_err());
 }

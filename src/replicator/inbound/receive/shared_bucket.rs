@@ -23,7 +23,7 @@ impl SiteReceiver {
     /// Whether the peer has a grant for the bucket, or gets one within a moment.
     pub(super) async fn becomes_granted(&self, peer: &str, link: &str, bucket: &str) -> bool {
         let grants = &self.drills.grants;
-        let mut rules = grants.snapshots(&self.rules);
+        let mut rules = self.snapshots();
         let is_granted = || {
             self.read(|set, index| {
                 let grant = set.peers.get(peer).and_then(|doc| index.grant(doc, bucket));
