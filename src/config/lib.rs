@@ -136,10 +136,16 @@ fn reloader(
     role: Role,
     running: Arc<Mutex<Option<ClusterSettings>>>,
 ) -> impl Fn() -> Result<storage_services::config::Settings, String> + use<> {
-    cached_reader(path, move |path, text| {
+    let (path, judged) = (path.to_owned(), Mutex::new(None));
+    move || {
+        let text = read(&path).map_err(|problems| listed(&problems))?;
+        let mut judged = judged.lock();
+        if let Some((_, settings)) = judged.as_ref().filter(|(known, _)| *known == text) {
+            return Clone::clone(settings);
+        }
         let settings = match role {
-            Role::Site => parse::<site::File>(path, text).map(|(_, site)| site.store),
-            Role::Store | Role::Replicator => parse::<store::File>(path, text).map(|(_, store)| {
+            Role::Site => parse::<site::File>(&path, &text).map(|(_, site)| site.store),
+            Role::Store | Role::Replicator => parse::<store::File>(&path, &text).map(|(_, store)| {
                 // An error would also hold back changed users, and so keep a revoked key valid.
                 if store.cluster != *running.lock() {
                     storage_core::warn!(file = %path.display(), "The cluster section has changed; restart this node to apply it.");
@@ -147,21 +153,9 @@ fn reloader(
                 store.store
             }),
         };
-        settings.map_err(|problems| listed(&problems))
-    })
-}
-
-/// Returns a function that reads a file and parses it. An unchanged file is not parsed again.
-fn cached_reader<T: Clone, P>(path: &Path, parse: P) -> impl Fn() -> Result<T, String> + use<T, P>
-where
-    P: Fn(&Path, &str) -> Result<T, String>,
-{
-    let (path, last) = (path.to_owned(), Mutex::new(None::<(String, Result<T, String>)>));
-    move || {
-        let text = read(&path).map_err(|problems| listed(&problems))?;
-        let mut last = last.lock();
-        last.take_if(|(known, _)| *known != text);
-        last.get_or_insert_with(|| (text.clone(), parse(&path, &text))).1.clone()
+        let settings = settings.map_err(|problems| listed(&problems));
+        *judged = Some((text, settings.clone()));
+        settings
     }
 }
 

@@ -1,9 +1,10 @@
 //! The rate limits in `store.limits`. They reach the store through a reader of their own, beside its other settings.
 use super::LimitsFile;
-use crate::{Problems, cached_reader};
+use crate::{Problems, listed, read};
 use isthmus_rule::accept::parse_bytes;
 use isthmus_rule::resource::shared::Bytes;
 use isthmus_support::document;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -78,8 +79,18 @@ fn by_name(list: &str, entries: &[RateLimitFile], problems: &mut Problems<'_>) -
 /// Returns a function that reads the rate limits in the configuration file of a site or store. An unchanged file is not
 /// parsed again.
 pub fn rate_limits_in(path: &Path) -> ReadRateLimits {
-    let read = cached_reader(path, |_, text| parse(text).map_err(|error| error.to_string()));
-    Arc::new(move || read().map_err(io::Error::other))
+    let path = path.to_owned();
+    let known = Mutex::new(None::<(String, RateLimits)>);
+    Arc::new(move || -> io::Result<RateLimits> {
+        let text = read(&path).map_err(|problems| io::Error::other(listed(&problems)))?;
+        let mut known = known.lock();
+        if let Some((_, limits)) = known.as_ref().filter(|(parsed, _)| *parsed == text) {
+            return Ok(limits.clone());
+        }
+        let limits = parse(&text)?;
+        *known = Some((text, limits.clone()));
+        Ok(limits)
+    })
 }
 
 fn parse(text: &str) -> io::Result<RateLimits> {

@@ -54,7 +54,8 @@ impl From<Snapshot> for Own {
         let options = schema["properties"].as_object().expect("a struct has properties");
         let is_class = |name: &str| name.starts_with(Kind::BucketClass.word());
         let namespace = common_namespace(accepted.keys().filter(|it| !is_class(it)).map(|it| it.split('/').nth(1)));
-        for (name, stored) in accepted.iter().filter(|(it, _)| is_class(it) || it.split('/').nth(1) == Some(namespace)) {
+        for (name, stored) in accepted.iter().filter(|(it, _)| is_class(it) || it.split('/').nth(1) == Some(namespace))
+        {
             if !name.starts_with(Kind::Rule.word()) || options.keys().any(|option| stored.spec.contains(option)) {
                 StoredDocument::decode_with(stored.generation, &stored.spec).inspect(|(_, it, _)| own.add(&it.value));
             }
