@@ -77,7 +77,7 @@ pub trait RowTable: Send + Sync + 'static {
     fn has_failed(&self) -> bool {
         false
     }
-    /// Whether the table's files are still in their directory. It may wait for the disk.
+    /// Whether the table's disk [is in place](crate::disk::Disk::is_in_place). It may wait for the disk.
     fn is_in_place(&self) -> bool {
         true
     }
