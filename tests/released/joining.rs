@@ -78,8 +78,8 @@ async fn start(folder: &Folder, site: &str) -> (SocketAddr, watch::Receiver<Snap
 async fn sites_that_are_built_from_released_types_join() {
     let folder = Folder::new();
     let ((fra, at_fra), (ams, at_ams)) = (start(&folder, "fra").await, start(&folder, "ams").await);
-    let invited = http::send(fra, "POST /invite?site=ams", "").await.unwrap().text();
-    let invited: joining::requests::Invited = serde_json::from_str(&invited).expect(&invited);
+    let invited = http::send(fra, "POST /invite?site=ams", "").await.unwrap();
+    let invited: joining::requests::Invited = serde_json::from_slice(&invited.body).unwrap();
     let joined = http::send(ams, &format!("POST /join?token={}", invited.token), "").await.unwrap();
     assert_eq!(joined.status, 200, "{}", joined.text());
     for (rules, peer) in [(at_fra, "ams"), (at_ams, "fra")] {

@@ -333,8 +333,8 @@ fn the_released_snapshot_carries_every_value() {
     let others = [
         of_site("SiteReplication", "peers: [{name: ams}]"),
         of_site("FailoverGroup", "peers: [ams]"),
-        of_site("BucketClass", "peers: [{name: ams}]"),
-        of_site("ReplicationRule", "bucket: orders, synchronous: {}, destinations: [{peer: unknown}]"),
+        of_site("BucketClass", "namespaces: [team], peers: [{name: ams}]"),
+        of_site("ReplicationRule", "bucket: orders, synchronous: {peers: One}, destinations: [{peer: unknown}]"),
     ];
     let folder = Folder::with(&[("site.yaml", SITE), ("cold.yaml", COLD), ("others.yaml", &others.concat())]);
     folder.put("peer.yaml", &PEER.replace("spec:\n", "spec:\n  maxConnections: 7\n"));
