@@ -1,12 +1,12 @@
 //! What the directory watcher and the Kubernetes watcher share: the form in which they remember a valid resource, and the
 //! building and publishing of snapshots.
-use super::Problem;
 use super::accept::Doc;
 use super::judge::{Finding, Input, StoredDocument, ValidDocument, judge};
 use super::refs::{Refs, is_missing};
 use super::requested::Requested;
 use super::snapshot::{AcceptedSpec, Snapshot};
-use super::validate::{Draft, NAMESPACE, Objection, common_namespace, misplaced, namespaces, validate};
+use super::validate::{Draft, NAMESPACE, common_namespace, misplaced, namespaces, validate};
+use super::{Objection, Problem};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
 use std::collections::{BTreeMap, BTreeSet};

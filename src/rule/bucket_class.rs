@@ -1,12 +1,11 @@
 //! BucketClass resources as plain values, and the admission of a Bucket to its class. Pure.
-use super::RuleSet;
 use super::accept::{UnusableField, parse_bytes, parse_duration};
 use super::claims::ClaimId;
 use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
 use super::site_replication::recovery::days;
-use super::validate::Objection;
+use super::{Objection, RuleSet};
 use isthmus_drill as drill;
 use storage_core::bucket_pattern;
 use storage_core::shared_buckets::Window;

@@ -14,11 +14,9 @@ use super::judge::{Finding, judge, judge_request};
 use super::refs::Refs;
 use super::request::{Obstacle, drill, job};
 use super::resource::{API_VERSION, FailoverDrill, REQUEST_KINDS, Request};
-use super::validate::{
-    Draft, Objection, check_namespace, common_namespace, derive_uid, namespaces, position, validate_in,
-};
+use super::validate::{Draft, check_namespace, common_namespace, derive_uid, namespaces, position, validate_in};
 use super::watch_kube::Object;
-use super::{Problem, RuleSet};
+use super::{Objection, Problem, RuleSet};
 use isthmus_drill::Plan;
 use isthmus_report::Kind;
 use isthmus_support::document::{self, Node, Value};

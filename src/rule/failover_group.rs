@@ -1,8 +1,7 @@
 //! FailoverGroup resources as plain values. Pure.
-use super::RuleSet;
 use super::accept::{UnusableField, is_on, parse_duration};
 use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
-use super::validate::Objection;
+use super::{Objection, RuleSet};
 use isthmus_drill as drill;
 use isthmus_report::failover::{DEFAULT_TIMEOUT_MILLIS, SwitchRequest};
 use storage_object::site_roles::{Consent, Patterns};

@@ -1,6 +1,5 @@
 //! Validates the options of a rule that make writes wait for other sites: `conditionalWrites` and `synchronous`.
-use super::validate::{Objection, objection};
-use super::{Rule, RuleSet};
+use super::{Objection, Rule, RuleSet, objection};
 
 const CONDITIONAL: &str = "spec.conditionalWrites";
 

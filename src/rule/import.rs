@@ -1,6 +1,5 @@
 //! Imports: rules that replicate an external bucket into a local one, and their validation.
-use super::validate::{Objection, objection};
-use super::{Brake, Destination, Filter, Replicate, Rule, RuleSet};
+use super::{Brake, Destination, Filter, Objection, Replicate, Rule, RuleSet, objection};
 
 /// The most versions and bytes that an import has in flight. Each version takes at least one HTTP request to the source.
 pub(super) const WINDOW: (usize, u64) = (192, 128 << 20);

@@ -336,6 +336,17 @@ pub struct Replicate {
     pub bucket_documents: bool,
 }
 
+/// What is wrong with a resource. It becomes a [`Problem`] once the resource is named.
+pub struct Objection {
+    pub field: String,
+    pub reason: &'static str,
+    pub message: String,
+}
+
+fn objection(field: &str, reason: &'static str, message: String) -> Objection {
+    Objection { field: field.into(), reason, message }
+}
+
 /// A validation problem in one resource. Other resources stay active.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {

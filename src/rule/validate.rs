@@ -5,7 +5,7 @@
 //! consistent. If a destination's Peer is removed, the rule loses only that destination.
 use super::accept::Doc;
 use super::resource::rule_options::RuleOptions;
-use super::{Problem, RULES_MAX, Rule, RuleSet, guarantees, import};
+use super::{Objection, Problem, RULES_MAX, Rule, RuleSet, guarantees, import, objection};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -127,16 +127,6 @@ enum Usage {
     Local,
     ExternalSource,
     ExternalTarget,
-}
-
-/// What is wrong with a document, before it is assigned to its draft.
-pub struct Objection {
-    pub field: String,
-    pub reason: &'static str,
-    pub message: String,
-}
-pub(super) fn objection(field: &str, reason: &'static str, message: String) -> Objection {
-    Objection { field: field.into(), reason, message }
 }
 
 impl RuleOptions {

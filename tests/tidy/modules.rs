@@ -41,8 +41,8 @@ const CYCLES: &[(&str, &str)] = &[
     ("src/role", "external failover replication replicator site_node watching"),
     (
         "src/rule",
-        "accept accepted active bucket_class changes claims failover_group judge kinds migration refs requested \
-         site_replication validate watch_directory",
+        "accept active bucket_class changes claims failover_group judge kinds migration refs site_replication \
+         snapshot validate watch_directory",
     ),
     ("src/store", "external s3"),
     ("src/telemetry", "compact link_records link_series metrics report_gauges"),

@@ -3,7 +3,6 @@ use super::lines::{Typed, near, quoted};
 use super::{
     ADMIN_PORT, Args, PEER_PORT, PORTS_TRIED, Prepared, absolute_dir, advertised_host, again, bind_free, name,
 };
-use crate::profile::file::variable;
 use anyhow::{anyhow, bail};
 use isthmus_config as config;
 use isthmus_config::setup::external::{self, KEYS_DIR, NewExternalSite};
@@ -55,6 +54,10 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     }?;
     let config = dir.join(REPLICATOR);
     Ok(Prepared { config, reserved, dir: Some(dir.into()), is_node: false, next_steps: Vec::new() })
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns the keys in the environment, unless they are temporary. Those would expire in the site's directory.

@@ -1,11 +1,12 @@
 //! Validates Buckets and BucketAccesses offline: each by itself, and against its class if the input has that.
 use super::{Checked, Source};
+use crate::Objection;
 use crate::accept::Doc;
 use crate::claims::{self, ClaimId, Spec};
 use crate::judge::{Finding, finding};
 use crate::resource::bucket::BucketSpec;
 use crate::resource::bucket_access::BucketAccessSpec;
-use crate::validate::{Draft, Objection};
+use crate::validate::Draft;
 use crate::watch_directory::teams;
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
