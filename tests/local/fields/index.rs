@@ -64,7 +64,8 @@ async fn an_index_that_is_deleted_under_an_idle_store_is_missed_and_rebuilt() {
     site.start().await;
     site.put(BUCKET, "a").await;
     shell(site, "rm -r ssd");
-    site.until_prints("storage status", &["the directory of its index was emptied or unmounted"]).await;
+    site.until_prints("storage status", &["store.index_dir requires this directory"]).await;
+    assert!(site.log().contains("the directory of its index was emptied or unmounted"), "{}", site.log());
     shell(site, "mkdir ssd");
     site.until_succeeds("storage status").await;
     assert_eq!(site.keys(BUCKET).await, ["a"]);

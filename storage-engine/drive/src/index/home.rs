@@ -49,6 +49,10 @@ impl<'a> IndexHome<'a> {
         let root = configured.unwrap_or_else(|| Some(read_pointer(drive)?.1.parent()?.parent()?.to_owned()));
         let Some(root) = root else { return Ok(IndexHome { drive, dir: drive.to_owned(), lock: held.clone() }) };
         mounts::check(&root)?;
+        if root.try_exists().is_ok_and(|exists| !exists) {
+            let why = "store.index_dir requires this directory, even if it is empty".into();
+            return Err(OpenError::Unmounted { dir: root, why });
+        }
         let io = |source| OpenError::Io { dir: root.clone(), source };
         let of_slot = root.canonicalize().map_err(io)?.join(format!("{}-{}", block.store, block.slot));
         let incarnation = block.incarnation.to_string();
