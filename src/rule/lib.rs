@@ -1,9 +1,8 @@
-//! A site's replication configuration: its Site, Peer, ReplicationRule and StoreUser resources (called documents in the
-//! code) as plain values, without Kubernetes types or I/O.
+//! Loads a site's resources (called documents in the code) from files or Kubernetes, and converts them to plain values.
 //!
-//! `rule/watch_directory.rs` and `rule/watch_kube.rs` load resources, `rule/accept.rs` converts each one, and
-//! `rule/validate.rs` checks them against each other. `rule/plan.rs` computes link changes, `rule/allow.rs` authorizes
-//! peers, and `rule/check.rs` validates offline. A [`RuleSet`] is always a complete snapshot, never a delta.
+//! [`kinds`] lists the kinds. [`watch_directory`] and [`watch_kube`] load resources, [`accept`] converts each one, and
+//! [`validate`] checks them against each other. Services follow the result, a complete [`snapshot`], on a [`channel`].
+//! [`plan`] computes link changes, [`allow`] authorizes peers, and [`check`] validates offline.
 //!
 //! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]

@@ -16,8 +16,8 @@
 //! - Free space: `reclaim` deletes unreferenced shards, and `compaction` frees log segments.
 //! - Tests: `memory` runs the same drive on in-memory files, to simulate power loss.
 //!
-//! Other programs use this crate as `storage_engine::drive`. Log filters use that path too, so every log line names its
-//! target explicitly.
+//! The documented paths of this crate are supported API, also as `storage_engine::drive`. Log filters use that path, so
+//! every log line names its target explicitly.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod commit;

@@ -3,7 +3,7 @@
 //! `version` is the version record, a CRDT. `record` adds the fields that each drive keeps for it, and `wire` encodes
 //! both. `quorum` is the commit protocol, and `erasure` splits data into shards.
 //!
-//! Other programs use these modules through `storage_engine`, which re-exports them.
+//! The documented paths of this crate are supported API. `storage_engine` re-exports its modules.
 pub mod erasure;
 pub mod quorum;
 pub mod record;
