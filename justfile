@@ -56,7 +56,7 @@ release binary="":
 tools *GROUPS:
     .ci/install {{GROUPS}}
 
-# The tests that CI adds to the quick ones, or those whose name matches: `just slow local::drill`.
+# All slow tests of the CI tier, or those whose name matches: `just slow local::drill`.
 slow name="":
     python3 .ci/ignored_tests.py 'slow|needs .*' {{quote(name)}}
 
@@ -64,11 +64,11 @@ slow name="":
 long name="":
     python3 .ci/ignored_tests.py --jobs 2 --timeout 3600 'release: (?!needs ).*' {{quote(name)}}
 
-# What CI runs, or some of its steps: `just ci scripts clippy`.
+# What CI runs for a change. `just ci --all` leaves nothing out, and `just ci scripts clippy` runs some steps.
 ci *STEPS:
     bash .ci/run {{STEPS}}
 
-# What must pass before a release, besides CI. It repeats a step only if its inputs have changed: `just release-check --status`.
+# What must pass before a release, including all of CI. It repeats a step only if its inputs have changed: `just release-check --status`.
 release-check *STEPS:
     bin/release-check {{STEPS}}
 

@@ -6,7 +6,9 @@ those of other binaries that wait.
 
 import argparse
 import contextlib
+import itertools
 import json
+import math
 import os
 import re
 import signal
@@ -14,6 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -26,6 +29,10 @@ WAITING_BINARY = "system"
 # Starved nodes hold elections and a starved browser times out, so each of these groups runs apart, with fewer jobs.
 SEPARATE_GROUPS = (("cluster",), ("clients", "console"))
 SEPARATE_JOBS_MAX = 3
+JOBS = int(os.environ.get("RUST_TEST_THREADS", "6"))
+TIMEOUT_SECONDS = 600
+# With a limited time, a test may overtake only this many others, so that those at the front are the ones that run.
+OVERTAKEN_MAX = 20
 SLOWEST_SHOWN = 20
 CAUSE_CHARACTERS_MAX = 1500
 OUTPUT_LINES_MAX = 200
@@ -38,10 +45,21 @@ class Test:
     reason: str
     executable: str
     directory: Path
+    package: str
+    is_unit: bool
+
+    @property
+    def group(self) -> int:
+        """Tests run at the same time only if this number is the same."""
+        return next((at for at, group in enumerate(SEPARATE_GROUPS) if self.binary in group), len(SEPARATE_GROUPS))
+
+    @property
+    def runs_apart(self) -> bool:
+        return self.group < len(SEPARATE_GROUPS)
 
     @property
     def computes(self) -> bool:
-        return self.binary != WAITING_BINARY and not any(self.binary in group for group in SEPARATE_GROUPS)
+        return self.binary != WAITING_BINARY and not self.runs_apart
 
     def __str__(self) -> str:
         return f"{self.binary} {self.name}"
@@ -73,11 +91,17 @@ def ignored_tests(build_messages: str) -> Iterator[Test]:
         # Without --ignored, this runs nothing and prints the reasons.
         printed = subprocess.check_output([executable, "--exact", *names], text=True)
         reasons = dict(re.findall(r"^test (\S+) .*?ignored, (.+)$", printed, re.MULTILINE))
+        manifest, target = Path(message["manifest_path"]), message["target"]
+        package = tomllib.loads(manifest.read_text())["package"]["name"]
+        is_unit = target["kind"] != ["test"]
         for name in names:
             if name not in reasons:
                 sys.exit(f"{name} is ignored without a reason, so it belongs to no tier")
-            directory = Path(message["manifest_path"]).parent
-            yield Test(message["target"]["name"], name, reasons[name], executable, directory)
+            yield Test(target["name"], name, reasons[name], executable, manifest.parent, package, is_unit)
+
+
+def with_reason(build_messages: str, pattern: str) -> list[Test]:
+    return [test for test in ignored_tests(build_messages) if re.fullmatch(pattern, test.reason)]
 
 
 def cpu_of_ended_children() -> float:
@@ -131,18 +155,21 @@ def next_test(pending: list[Test], running: list[Test]) -> Test | None:
     return max(candidates, key=lambda test: test.computes, default=None)
 
 
-def run(tests: list[Test], jobs: int, timeout_seconds: float) -> list[Result]:
-    # A fixed shuffle keeps the heavy tests of one module from running at the same time.
-    pending = sorted(tests, key=lambda test: zlib.crc32(test.name.encode()))
+def run(tests: list[Test], jobs: int, timeout_seconds: float, deadline: float) -> list[Result]:
+    """Start tests until the deadline, and wait for those that have started."""
+    pending = list(tests)
+    window = None if deadline == math.inf else OVERTAKEN_MAX + 1
     running: list[Running] = []
     results = []
     with tempfile.TemporaryDirectory() as logs:
         try:
             while pending or running:
-                while len(running) < jobs and (test := next_test(pending, [each.test for each in running])):
+                while len(running) < jobs and (test := next_test(pending[:window], [each.test for each in running])):
                     pending.remove(test)
                     running.append(Running(test, Path(logs)))
                 time.sleep(0.1)
+                if time.monotonic() >= deadline:
+                    pending.clear()
                 for each in list(running):
                     if result := each.poll(timeout_seconds):
                         running.remove(each)
@@ -150,6 +177,21 @@ def run(tests: list[Test], jobs: int, timeout_seconds: float) -> list[Result]:
         finally:
             for each in running:
                 each.kill()
+    return results
+
+
+def run_groups(
+    tests: list[Test], jobs: int = JOBS, timeout_seconds: float = TIMEOUT_SECONDS, seconds: float = math.inf
+) -> list[Result]:
+    """Start the tests in about this order, for so many seconds. Neighbours of the same group run at the same time."""
+    deadline = time.monotonic() + seconds
+    results = []
+    for _, neighbours in itertools.groupby(tests, key=lambda test: test.group):
+        if time.monotonic() >= deadline:
+            break
+        members = list(neighbours)
+        group_jobs = min(jobs, SEPARATE_JOBS_MAX) if members[0].runs_apart else jobs
+        results += run(members, group_jobs, timeout_seconds, deadline)
     return results
 
 
@@ -165,35 +207,26 @@ def main() -> int:
     add = parser.add_argument
     add("reason", help="Select tests whose whole reason matches this regular expression.")
     add("name", nargs="?", default="", help="Of those, select the ones whose binary or name contains a match of this.")
-    add("--build", type=Path, help="Read Cargo's JSON messages from this file instead of building.")
     add("--test", help="Build only this test binary.")
     add("--allow-none", action="store_true", help="Succeed if no test matches.")
-    add("--summary", type=Path, help="Write the summary to this file instead of printing it.")
-    add("--jobs", type=int, default=os.environ.get("RUST_TEST_THREADS", "6"), help="Run this many tests at once.")
-    add("--timeout", type=float, default=600, help="Fail a test after this many seconds.")
+    add("--jobs", type=int, default=JOBS, help="Run this many tests at once.")
+    add("--timeout", type=float, default=TIMEOUT_SECONDS, help="Fail a test after this many seconds.")
     options = parser.parse_args()
     if options.jobs < 1:
         parser.error("--jobs must be at least 1")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
     build = [*BUILD, "--test", options.test] if options.test else BUILD
-    messages = options.build.read_text() if options.build else subprocess.check_output(build, text=True)
-    tests = [test for test in ignored_tests(messages) if re.fullmatch(options.reason, test.reason)]
+    tests = with_reason(subprocess.check_output(build, text=True), options.reason)
     tests = [test for test in tests if re.search(options.name, str(test))]
     if not tests:
         print("No ignored test matches.")
         return 0 if options.allow_none else 1
     print(f"Running {len(tests)} tests.", flush=True)
-    results = []
-    for group in SEPARATE_GROUPS:
-        members = [test for test in tests if test.binary in group]
-        results += run(members, min(options.jobs, SEPARATE_JOBS_MAX), options.timeout)
-        tests = [test for test in tests if test not in members]
-    results += run(tests, options.jobs, options.timeout)
-    if options.summary:
-        options.summary.write_text(summarize(results))
-    else:
-        print(f"\n{summarize(results)}", end="")
+    # A fixed shuffle keeps the heavy tests of one module from running at the same time.
+    tests.sort(key=lambda test: (test.group, zlib.crc32(test.name.encode())))
+    results = run_groups(tests, options.jobs, options.timeout)
+    print(f"\n{summarize(results)}", end="")
     return 0 if all(result.passed for result in results) else 1
 
 

@@ -60,6 +60,13 @@ class ReleaseCheck(unittest.TestCase):
         (self.root / "new.rs").unlink()
         self.assertEqual(self.check("fuzz", "touch README.md"), (0, ["fuzz"]))
 
+    def test_all_of_ci_runs_again_after_any_change(self) -> None:
+        self.write(".ci/run", 'echo "$1" >>target/calls')
+        self.assertEqual(self.check("ci"), (0, ["--all"]))
+        self.assertEqual(self.check("ci"), (0, []))
+        self.write("docs/other.md", "new")
+        self.assertEqual(self.check("ci"), (0, ["--all"]))
+
     def test_every_step_is_either_default_or_scheduled(self) -> None:
         script = self.root / "bin/release-check"
         listed = "".join(

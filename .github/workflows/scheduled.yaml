@@ -46,14 +46,15 @@ jobs:
           persist-credentials: false
           # Some steps build earlier releases.
           fetch-depth: 0
-      - name: Install Rust
-        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/setup
       - uses: actions/cache/restore@v4
         with:
-          path: ~/.cache/isthmus-ci
-          key: ci-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/**') }}
-          restore-keys: ci-${{ env.RUSTUP_TOOLCHAIN }}-
+          path: |
+            ~/.cache/isthmus-ci/cargo
+            ~/.cache/isthmus-ci/cargo.times
+            ~/.cache/isthmus-ci/checkout
+          key: build-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          restore-keys: build-${{ env.RUSTUP_TOOLCHAIN }}-
       - uses: actions/cache@v4
         with:
           path: |
