@@ -50,14 +50,10 @@ pub async fn run(args: &Args) -> u8 {
 pub(super) async fn preview(args: &Args, rules: Option<String>) -> u8 {
     let mut question = LifecycleQuestion { bucket: args.bucket.clone(), rules, place: None, sets: false };
     let ask = |question: &LifecycleQuestion| call(&args.request.socket, api::PREVIEW_LIFECYCLE).json(question);
-    let mut answer = or_report!(ask(&question).send().await);
-    while let Some(next) = answer.forecast.next.take() {
-        question.place = Some(next);
-        add(&mut answer.forecast, or_report!(ask(&question).send().await).forecast);
-    }
+    let mut answer = or_report!(forecast(&args.request, question.clone()).await);
     let needs_a_word = answer.forecast.rules.iter().any(empties) && !args.empty_bucket;
     if args.apply && !needs_a_word {
-        (question.place, question.sets) = (None, true);
+        question.sets = true;
         let set = or_report!(ask(&question).send().await);
         if !set.is_set {
             return socket::Error::refused("the running store does not support --apply; upgrade it").report();
@@ -75,6 +71,20 @@ pub(super) async fn preview(args: &Args, rules: Option<String>) -> u8 {
         );
     }
     if needs_a_word { exit::DEGRADED } else { exit::OK }
+}
+
+/// Returns the answer with the forecast for all keys of the bucket.
+pub(super) async fn forecast(
+    request: &RequestArgs,
+    mut question: LifecycleQuestion,
+) -> Result<LifecycleAnswer, socket::Error> {
+    let ask = |question: &LifecycleQuestion| call(&request.socket, api::PREVIEW_LIFECYCLE).json(question);
+    let mut answer: LifecycleAnswer = ask(&question).send().await?;
+    while let Some(next) = answer.forecast.next.take() {
+        question.place = Some(next);
+        add(&mut answer.forecast, ask(&question).send().await?.forecast);
+    }
+    Ok(answer)
 }
 
 /// Adds what the next part found to what is there.

@@ -6,6 +6,7 @@ pub(super) mod all;
 pub(super) mod change;
 mod confirm;
 pub(super) mod options;
+mod windows;
 
 use super::client::{api, call};
 use super::invite::say_files;
@@ -13,7 +14,6 @@ use super::{RequestArgs, output, socket};
 use anyhow::anyhow;
 use clap::ArgGroup;
 use isthmus_admin::joining::finish::{BucketReach, history_change, recovery_change};
-use isthmus_admin::joining::group::SiteRequest;
 use isthmus_admin::joining::requests::Replicated;
 use isthmus_admin::joining::terms::{Copyable, Terms, copyable};
 use isthmus_admin::joining::verdict::{ReadBack, Verdict};
@@ -206,6 +206,8 @@ pub async fn run(args: &Args) -> u8 {
 
 /// Sets up all peers before it waits for any, and returns the highest of their exit codes.
 async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket::Error> {
+    let mut bucket_notes = windows::check_recovery(args).await?;
+
     let mut code = exit::OK;
     let mut started = Vec::new();
     for peer in peers {
@@ -218,6 +220,12 @@ async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket:
     if started.is_empty() {
         return Ok(code);
     }
+    bucket_notes.extend(windows::expiring_history(args).await);
+    // What expires must not wait for the copy, which can take hours.
+    for note in &bucket_notes {
+        if args.request.output.is_data() { eprintln!("{note}") } else { say!("{note}") }
+    }
+
     let finish = call(&args.request.socket, api::FINISH_REPLICATION_SETUP).query(&[("bucket", args.bucket())]);
     let reach = match finish.within(TIMEOUT).send().await {
         // A process of an earlier version can still set up a single peer.
@@ -245,12 +253,7 @@ async fn set_up(args: &Args, peer: &SitePeer) -> Result<Replicated, socket::Erro
     ];
     query.extend(days.as_deref().map(|days| ("history_days", days)));
     let recovery_days = args.recovery_days().map(|days| days.to_string());
-    if let Some(days) = &recovery_days {
-        // A process of an earlier version would ignore the window, and replicate permanent deletes. It refuses this request.
-        let check = SiteRequest { dry_run: true, ..SiteRequest::for_window(args.bucket.clone(), args.recovery_days()) };
-        all::submit(&args.request, &check).await?;
-        query.push(("recovery_days", days));
-    }
+    query.extend(recovery_days.as_deref().map(|days| ("recovery_days", days)));
     let mut done = call(&args.request.socket, api::SET_UP_REPLICATION).query(&query).within(TIMEOUT).send().await?;
     if let Some(ordering) = args.options.ordering.as_deref().and_then(ordering_value).filter(|_| !done.rule.is_empty())
     {

@@ -19,6 +19,7 @@ pub struct Class {
     pub spec: BucketClassSpec,
     /// The names of the Peers, which may not exist.
     pub peers: Vec<String>,
+    /// The days of `historyWindow` alone. The store adds the recovery window, which treats old versions differently.
     pub history_days: Option<u32>,
     pub rpo_millis: Option<u64>,
     pub namespace_bytes: Option<u64>,
@@ -59,13 +60,18 @@ impl Class {
             name: resource.metadata.name.unwrap_or_default(),
             generation,
             peers: spec.peers.iter().map(|peer| peer.name.clone()).collect(),
-            history_days: days(&spec.history_window).max(days(&spec.recovery_window)),
+            history_days: days(&spec.history_window),
             rpo_millis: spec.recovery_point_objective.as_ref().or(spec.rpo.as_ref()).and_then(parse_duration),
             namespace_bytes,
             default_bytes,
             buckets_max: spec.quota.buckets.map(i32::unsigned_abs),
             spec,
         })
+    }
+
+    /// Whether the class itself decides when noncurrent versions expire.
+    fn has_window(&self) -> bool {
+        self.history_days.is_some() || self.spec.recovery_window.is_some()
     }
 
     pub(super) fn summary(&self) -> String {
@@ -164,7 +170,7 @@ impl Class {
             format!("cannot name a bucket {bucket}: it needs 3 to 63 characters, and {}* is reserved", drill::PREFIX);
         let allow = &self.spec.allow;
         let retention = spec.object_lock.as_ref().and_then(|lock| lock.default_retention.as_ref());
-        let is_versioned = !self.peers.is_empty() || self.history_days.is_some();
+        let is_versioned = !self.peers.is_empty() || self.has_window();
         let expires_history = spec.lifecycle.iter().flatten().any(|rule| rule.noncurrent_expiration_days.is_some());
         let quota_bytes = spec.quota.as_ref().and_then(|quota| parse_bytes(quota).ok()).or(self.default_bytes);
         let total = self.spec.quota.per_namespace.as_ref().map_or("", |total| total.0.as_str());
@@ -187,7 +193,7 @@ impl Class {
         let problem = "needs versioning for its peers or its history window; remove the field";
         refuse_if(spec.versioning == Some(Versioning::Suspended) && is_versioned, "spec.versioning", problem)?;
         let problem = "expires old versions by its history window; remove noncurrentExpirationDays";
-        refuse_if(expires_history && self.history_days.is_some(), "spec.lifecycle", problem)?;
+        refuse_if(expires_history && self.has_window(), "spec.lifecycle", problem)?;
         let is_too_large = self.namespace_bytes.is_some_and(|total| quota_bytes.is_none_or(|quota| quota > total));
         refuse_if(is_too_large, "spec.quota", &over_quota)?;
         let required = (is_versioned || spec.object_lock.is_some()).then_some(Versioning::Enabled);

@@ -92,6 +92,35 @@ async fn a_site_without_peers_keeps_deleted_versions_until_they_are_freed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn setting_a_window_says_what_it_changes_in_each_bucket() {
+    let sites = Sites::apart(&[Layout::SeparateRoles]).await;
+    let [fra] = sites.first();
+    fra.create_bucket("scratch").await;
+    fra.run("bucket quota scratch --size 1MiB", 0).await;
+    fra.create_bucket("state").await;
+    fra.run("bucket set state --versioning on", 0).await;
+    for _ in 0..3 {
+        fra.put("state", "key").await;
+    }
+
+    let stays = "state: 2 old versions (6B) will stay until you run `isthmus bucket expire state --noncurrent 30d`.";
+    let quota = "scratch: Versioning is turned on. Whatever is overwritten or deleted counts towards its quota of 1.0MiB for 30d";
+    for options in ["--dry-run", ""] {
+        let said = fra.run(format!("replicate --all --recovery-window 30d {options}").trim(), 0).await;
+        assert_says(&said, &[stays, quota, "isthmus bucket quota scratch"]);
+    }
+    until_kept(fra, "state", (Some(30), 0)).await;
+    let again = fra.run("replicate --all --recovery-window 30d", 0).await;
+    assert!(!again.contains("BUCKET"), "nothing changes a second time: {again}");
+
+    fra.put("state", "key").await;
+    let shorter = fra.run("replicate --all --recovery-window 7d", 0).await;
+    assert_says(&shorter, &["state: 1 old version (3B) will expire within 7d. 2 old versions (6B) will stay"]);
+    assert_says(&fra.run("bucket expire state --noncurrent 7d", 0).await, &["SET  the rules were applied"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn jobs_that_reuse_a_bucket_name_need_no_operator() {
     reuse_a_bucket_name(12).await;
 }

@@ -2,6 +2,7 @@
 mod claims;
 mod clients;
 mod conflicts;
+mod earlier_history;
 mod expiry;
 mod power_cuts;
 mod settings;

@@ -1,10 +1,11 @@
 //! Runs `isthmus replicate --all`: adds peers to the site's SiteReplication resources, and removes them.
 //!
-//! `edit` computes the new specs, and `introductions` connects the members with each other. `removals` spreads the removal of
-//! a member, and `detours` finds relays around a link. A resource that Git or another tool manages is never changed.
-//! The replicator does the replication, and reports whether it works.
+//! `edit` computes the new specs, and `effects` says what they change in each bucket. `introductions` connects the members with
+//! each other, `removals` spreads the removal of a member, and `detours` finds relays around a link. A resource that Git or
+//! another tool manages is never changed. The replicator does the replication, and reports whether it works.
 mod detours;
 mod edit;
+mod effects;
 mod introductions;
 mod ledger;
 mod removals;
@@ -12,6 +13,7 @@ mod roster;
 pub mod window;
 
 pub use detours::Detour;
+pub use effects::BucketNote;
 pub use introductions::Introductions;
 
 use super::Joining;
@@ -63,6 +65,9 @@ pub struct SiteOutcome {
     /// The files or objects that were written.
     pub files: Vec<String>,
     pub resources: Vec<SharedSite>,
+    /// What the windows change in each bucket.
+    #[serde(default)]
+    pub bucket_notes: Vec<BucketNote>,
 }
 
 /// A SiteReplication after a change.

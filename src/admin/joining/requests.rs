@@ -1,7 +1,7 @@
 //! The admin socket's routes for `invite`, `join`, `replicate`, `leave` and resources, and their JSON responses.
 //! An error is returned as plain text with status 400.
 use super::error::Error;
-use super::group::{Introductions, SiteRequest};
+use super::group::{Introductions, SiteOutcome, SiteRequest};
 use super::migrate::Change;
 use super::rotation::Rotation;
 use super::settings::{PeerSettings, RuleSettings};
@@ -148,7 +148,10 @@ pub fn routes(joining: Arc<Joining<'static>>) -> Router {
             answer(site.finish_bucket(&query.bucket).await)
         })
         .serve(setup::SET_UP_SITE_REPLICATION, async |site: Site, request: Json<SiteRequest>| {
-            answer(site.replicate_site(&request).await)
+            // A dry run for a site that has yet to join only checks the options.
+            let is_check = request.dry_run && request.on_join;
+            let bucket_notes = if is_check { Vec::new() } else { site.bucket_notes(&request).await };
+            answer(site.replicate_site(&request).await.map(|outcome| SiteOutcome { bucket_notes, ..outcome }))
         })
         .serve(setup::GET_REPLICATION_SETUP, async |site: Site, query: Params| {
             answer(site.read_back(&query.bucket, &query.peer).await)

@@ -53,6 +53,9 @@ pub(crate) fn say_notes(outcome: &SiteOutcome) {
     for note in outcome.resources.iter().flat_map(|resource| &resource.notes) {
         say!("{note}");
     }
+    for note in &outcome.bucket_notes {
+        say!("{note}");
+    }
 }
 
 /// Sets up the replication. Exit code: 0 if it works with every peer or `waits` is false, and otherwise 1.
@@ -63,6 +66,8 @@ pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, 
         output::data(args.output, &Printed { outcome: &outcome, peers: &peers });
     } else if request.dry_run {
         say_all!(Vec::from_iter(outcome.resources.iter().map(|resource| resource.yaml.as_str())).join("---\n"));
+        // The YAML may be redirected to a file.
+        outcome.bucket_notes.iter().for_each(|note| eprintln!("{note}"));
     } else {
         for PeerVerdict { peer, verdict, message, run_at_peer } in &peers {
             say!("{}  {peer}: {message}", verdict.word());

@@ -14,14 +14,15 @@ pub(crate) struct SiteOptions {
     #[arg(long)]
     pub all: bool,
     /// Keep whatever is overwritten or deleted recoverable for this many days, such as 30d, and replicate every kind of
-    /// delete. It includes the history window. `none` removes it.
+    /// delete. Old versions that a bucket already has stay. `none` removes the window.
     #[arg(long, value_name = "DAYS", value_parser = parse_window)]
     pub recovery_window: Option<Window>,
     /// Choose whether this site's changes become visible at the peers in the order in which they were made. The default,
     /// auto, is commit-order with a recovery window, unless the peer runs an older release.
     #[arg(long, value_parser = ["commit-order", "none", "auto"])]
     pub ordering: Option<String>,
-    /// Expire overwritten and deleted versions after this many days, such as 30d. With --all, `none` removes the window.
+    /// Expire overwritten and deleted versions after this many days, such as 30d, including those that exist now. With --all,
+    /// `none` removes the window.
     #[arg(long, value_name = "DAYS", value_parser = parse_window)]
     pub history_window: Option<Window>,
     /// Also replicate permanent deletes of versions, including those made before this command.

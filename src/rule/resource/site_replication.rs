@@ -183,8 +183,8 @@ pub struct SiteReplicationSpec {
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub history_window: Option<String>,
     /// How many days this site can restore whatever was overwritten, deleted or expired in the selected buckets, such as
-    /// `30d`, also without peers. Deletes of versions and buckets then take effect at every peer that has one too. It
-    /// includes a historyWindow of at least that length. Default: none.
+    /// `30d`, also without peers. Deletes of versions and buckets then take effect at every peer that has one too.
+    /// Versions expire that long after they become noncurrent, except for those that already were. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub recovery_window: Option<String>,

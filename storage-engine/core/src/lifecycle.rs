@@ -1,17 +1,20 @@
 //! Bucket lifecycle rules, which expire or transition old versions, delete markers and multipart uploads. Pure.
 //!
-//! `document` parses the S3 configuration, and `due` computes which action is due, when, and by which rule.
+//! `document` parses the S3 configuration, and `due` computes which action is due, when, and by which rule. `earlier`
+//! keeps a history window away from the versions that were old before it began.
 //! `object/src/background/lifecycle.rs` applies the actions.
 //!
 //! Source: Amazon S3 User Guide, "Lifecycle configuration elements" and "Expiring objects".
 mod document;
 mod due;
+mod earlier;
 mod minimum;
 #[cfg(test)]
 mod tests;
 
 pub use document::check_unique_tags;
 pub use due::{Due, Fate, History, Transition, midnight_after};
+pub use earlier::{EarlierHistory, Sieve};
 pub use minimum::TransitionMinimum;
 
 use std::collections::BTreeMap;

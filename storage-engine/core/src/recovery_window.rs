@@ -11,17 +11,17 @@ pub struct Window {
     /// Selects the buckets of this class's teams, whatever their names are.
     pub class: Option<String>,
     pub days: u32,
-    /// A longer time for which clients see noncurrent versions.
+    /// A history window that the operator has set too. Unlike the recovery window, it also expires the earlier history.
     pub history_days: Option<u32>,
 }
 
 impl Window {
-    /// Returns the days of a bucket's recovery window, and those of the history window that it includes. The longest win.
-    pub fn days_of(all: &[Window], bucket: &str, class: Option<&str>) -> Option<(u32, u32)> {
+    /// Returns the days of a bucket's recovery window, and those of a history window that was set with it. The longest win.
+    pub fn days_of(all: &[Window], bucket: &str, class: Option<&str>) -> Option<(u32, Option<u32>)> {
         let covering = all.iter().filter(|it| {
             class.is_some() && it.class.as_deref() == class || bucket_pattern::selects(&it.include, &it.exclude, bucket)
         });
         let days = covering.clone().map(|it| it.days).max()?;
-        Some((days, covering.filter_map(|it| it.history_days).fold(days, u32::max)))
+        Some((days, covering.filter_map(|it| it.history_days).max()))
     }
 }

@@ -8,6 +8,7 @@
 pub mod entry;
 pub mod merge;
 pub mod notice;
+pub mod preview;
 mod request;
 pub mod scope;
 pub mod standing;

@@ -3,6 +3,7 @@ use super::{Reply, Visit};
 use crate::api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::Params;
+use crate::joining::group::BucketNote;
 use crate::joining::token::Token;
 use serde_json::{Value as Json, json};
 
@@ -27,8 +28,9 @@ fn request(params: &Params, peer: Option<&str>, on_join: bool, dry_run: bool) ->
     json!({ "peers": peer.as_slice(), "spec": spec, "on_join": on_join, "dry_run": dry_run })
 }
 
-async fn submit(visit: &Visit<'_>, request: Json) -> Result<()> {
-    visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], request).await.map(drop)
+/// Sends a request, and returns what its windows change in each bucket.
+async fn submit(visit: &Visit<'_>, request: Json) -> Result<Vec<BucketNote>> {
+    Ok(visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], request).await?.bucket_notes)
 }
 
 /// Adds a peer, changes the resource of a member, or without a peer sets the site's recovery window.
@@ -40,8 +42,16 @@ pub async fn save(visit: &Visit<'_>) -> Result<Reply> {
         let member = report.member(peer).filter(|it| !it.resources.is_empty());
         member.ok_or_else(|| Error::invalid(format!("The replication with {peer} was stopped. Reload the page.")))?;
     }
-    submit(visit, request(&visit.params, peer, false, false)).await?;
-    Ok(Reply::done("/sites", "The change was saved at this site. Each of the other sites has its own settings."))
+    let bucket_notes = submit(visit, request(&visit.params, peer, false, false)).await?;
+    Ok(done("The change was saved at this site. Each of the other sites has its own settings.", &bucket_notes))
+}
+
+/// Returns to the list of sites, unless there are notes, which stay until the user has read them.
+fn done(message: &str, bucket_notes: &[BucketNote]) -> Reply {
+    if bucket_notes.is_empty() {
+        return Reply::done("/sites", message);
+    }
+    Reply::result(json!({ "saved": message, "bucket_notes": bucket_notes }))
 }
 
 pub async fn stop(visit: &Visit<'_>) -> Result<Reply> {
@@ -52,9 +62,9 @@ pub async fn stop(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 /// Agrees to site replication with a new peer, if the form asks for it. A dry run finds mistakes before a token is used.
-async fn consent(visit: &Visit<'_>, peer: &str, on_join: bool, dry_run: bool) -> Result<()> {
+async fn consent(visit: &Visit<'_>, peer: &str, on_join: bool, dry_run: bool) -> Result<Vec<BucketNote>> {
     let request = request(&visit.params, Some(peer), on_join, dry_run);
-    if visit.params.has("all") { submit(visit, request).await } else { Ok(()) }
+    if visit.params.has("all") { submit(visit, request).await } else { Ok(Vec::new()) }
 }
 
 pub async fn invite(visit: &Visit<'_>) -> Result<Reply> {
@@ -62,8 +72,9 @@ pub async fn invite(visit: &Visit<'_>) -> Result<Reply> {
     consent(visit, site, true, true).await?;
     let query = [("site", site), ("address", visit.params.text("address").trim())];
     let invitation = visit.client.call(api::INVITE_SITE, &query).await?;
-    consent(visit, site, true, false).await?;
-    Ok(Reply::result(json!({ "invitation": invitation, "is_whole_site": visit.params.has("all") })))
+    let bucket_notes = consent(visit, site, true, false).await?;
+    let is_whole_site = visit.params.has("all");
+    Ok(Reply::result(json!({ "invitation": invitation, "is_whole_site": is_whole_site, "bucket_notes": bucket_notes })))
 }
 
 pub async fn join(visit: &Visit<'_>) -> Result<Reply> {
@@ -73,6 +84,6 @@ pub async fn join(visit: &Visit<'_>) -> Result<Reply> {
     let joined = format!("This site has joined {peer}.");
     let partly =
         |error: Error| Error { message: format!("{joined} Nothing is replicated: {}", error.message), ..error };
-    consent(visit, &peer, false, false).await.map_err(partly)?;
-    Ok(Reply::done("/sites", joined))
+    let bucket_notes = consent(visit, &peer, false, false).await.map_err(partly)?;
+    Ok(done(&joined, &bucket_notes))
 }

@@ -157,12 +157,12 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     let matching = if include == "*" { String::new() } else { format!(" that match {include}") };
     let except = if exclude.is_empty() { exclude } else { format!(", except {exclude},") };
     let recovery = recovery::days(&spec.recovery_window).map(|days| {
-let history = recovery::days(&spec.history_window).unwrap_or(0).max(days);
-format!(
-"In all buckets{matching}{except} this site can undo overwrites and deletes for {days}d, and old versions expire \
-             after {history}d."
-)
-});
+        let expiry = match recovery::days(&spec.history_window) {
+            Some(history) => format!("Old versions expire after {}d.", history.max(days)),
+            None => format!("What is overwritten or deleted under this window expires {days}d later."),
+        };
+        format!("In all buckets{matching}{except} this site can undo overwrites and deletes for {days}d. {expiry}")
+    });
     let ordering = spec.template.ordering.as_ref().map(|ordering| {
         let order = if *ordering == Ordering::None { "any" } else { "commit" };
         format!("Site replication sends all buckets{matching}{except} in {order} order. For other rules, use isthmus rule set.")

@@ -1,4 +1,5 @@
 //! The requests of a replicator to its store, and their responses. They travel as JSON, so no name may change.
+use super::preview::{ProposedWindows, WindowEffect};
 use super::scope::Scope;
 use super::stream::Message;
 use crate::recovery_window::Window;
@@ -38,6 +39,8 @@ pub enum Request {
     /// Like [`Request::Configure`], for a site with recovery windows. An older store refuses it, and so accepts no delete
     /// that it could not undo.
     ConfigureRecovery { peers: BTreeMap<String, Vec<Scope>>, windows: Vec<Window> },
+    /// Returns [`Response::Effects`] with what would change if the site had these windows instead of its present ones.
+    PreviewWindows { windows: Vec<ProposedWindows> },
 }
 
 /// The response to a [`Request`].
@@ -52,6 +55,7 @@ pub enum Response {
     Status(Status),
     Cleared(BTreeMap<String, Binding>),
     Buckets(Vec<String>),
+    Effects(Vec<WindowEffect>),
 }
 
 /// What a store knows about the buckets that it shares.

@@ -7,6 +7,7 @@ use super::notice::Notice;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_model::version::Hlc;
 
 /// The most notices in one message. The peer applies them before it answers.
 pub const PAGE_NOTICES: usize = 256;
@@ -38,6 +39,9 @@ pub struct Message {
     /// The answer to `leftovers`: the tombstones that the store has for them, as versions in Base64.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub purges: Vec<String>,
+    /// For the buckets in `notices` that have a recovery window, when it began. Earlier releases ignore it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    window_starts: BTreeMap<String, u64>,
 }
 
 /// Some versions that a store still has in a bucket that its peer has deleted.
@@ -78,10 +82,21 @@ pub struct Exchange {
     received_bytes: usize,
     owes_answer: bool,
     is_known: bool,
+    /// When each bucket's recovery window began, as the bits of an HLC.
+    our_window_starts: BTreeMap<String, u64>,
+    their_window_starts: BTreeMap<String, u64>,
 }
 
 fn size_bytes(notice: &Notice) -> usize {
     serde_json::to_vec(notice).map_or(0, |json| json.len())
+}
+
+/// Sets or removes an entry, and returns its earlier value.
+fn replace(map: &mut BTreeMap<String, u64>, name: &str, value: Option<u64>) -> Option<u64> {
+    match value {
+        Some(value) => map.insert(name.into(), value),
+        None => map.remove(name),
+    }
 }
 
 impl Exchange {
@@ -98,6 +113,24 @@ impl Exchange {
     /// Returns the peer's last notice for a name.
     pub fn theirs(&self, name: &str) -> Option<&Arc<Notice>> {
         self.theirs.get(name)
+    }
+
+    /// Returns when the recovery window of the peer's bucket began, if it has one and has said so.
+    #[doc(hidden)]
+    pub fn their_window_start(&self, name: &str) -> Option<Hlc> {
+        self.their_window_starts.get(name).copied().map(Hlc::from_bits)
+    }
+
+    /// Records when the recovery window of this store's bucket began. The peer learns it with the bucket's notice.
+    #[doc(hidden)]
+    pub fn publish_window_start(&mut self, name: &str, start: Option<Hlc>) {
+        let start = start.map(Hlc::bits);
+        let earlier = replace(&mut self.our_window_starts, name, start);
+        if earlier != start
+            && let Some(notice) = self.ours(name).cloned()
+        {
+            self.append(name, notice);
+        }
     }
 
     /// Returns the number of this store's notice for a name.
@@ -136,12 +169,17 @@ impl Exchange {
         let is_asked = self.theirs(name).is_some_and(|theirs| theirs.consent.is_given());
         let notice = notice.redacted();
         if self.ours(name).map_or(is_offered || is_asked || is_bound, |earlier| **earlier != notice) {
-            self.last.number += 1;
-            if let Some((earlier, _)) = self.ours.insert(name.into(), (self.last.number, Arc::new(notice))) {
-                self.names_by_number.remove(&earlier);
-            }
-            self.names_by_number.insert(self.last.number, name.into());
+            self.append(name, Arc::new(notice));
         }
+    }
+
+    /// Makes a notice the last change of the stream.
+    fn append(&mut self, name: &str, notice: Arc<Notice>) {
+        self.last.number += 1;
+        if let Some((earlier, _)) = self.ours.insert(name.into(), (self.last.number, notice)) {
+            self.names_by_number.remove(&earlier);
+        }
+        self.names_by_number.insert(self.last.number, name.into());
     }
 
     /// Returns the next message, with up to `limit` notices.
@@ -159,17 +197,21 @@ impl Exchange {
             let (_, notice) = &self.ours[name];
             bytes += size_bytes(notice);
             message.notices.insert(name.clone(), Notice::clone(notice));
+            if notice.bucket.is_some() {
+                replace(&mut message.window_starts, name, self.our_window_starts.get(name).copied());
+            }
         }
         message
     }
 
     /// Takes a message of the peer, and returns the names whose notices have changed.
     pub fn receive(&mut self, message: Message) -> Vec<String> {
-        let Message { after, through, has_more, acknowledged, notices, .. } = message;
+        let Message { after, through, has_more, acknowledged, notices, window_starts, .. } = message;
         self.confirmed = (acknowledged.stream == self.last.stream).then(|| acknowledged.number.min(self.last.number));
         let mut changed = Vec::new();
         if through.stream != self.received.stream {
             changed.extend(std::mem::take(&mut self.theirs).into_keys());
+            self.their_window_starts.clear();
             self.received = Position { stream: through.stream, number: 0 };
             (self.received_bytes, self.is_known, self.owes_answer) = (0, false, true);
         }
@@ -180,6 +222,7 @@ impl Exchange {
         self.is_known |= !has_more;
         self.received.number = through.number;
         for (name, notice) in notices {
+            replace(&mut self.their_window_starts, &name, window_starts.get(&name).copied());
             if self.theirs(&name).is_none_or(|earlier| **earlier != notice) {
                 self.received_bytes += size_bytes(&notice);
                 let earlier = self.theirs.insert(name.clone(), Arc::new(notice));

@@ -4,13 +4,14 @@
 //! [`Expirer`] runs in the background and throttles itself while clients are active. It scans each bucket that has
 //! rules once a day, and after the rules change. `walk` finds the versions that are due, `removal` deletes them if they
 //! are still due, `moves` transitions data to tiers, and `pass` saves the progress. `forecast` is a dry run, and
-//! computes the expiration date that clients see.
+//! computes the expiration date that clients see. `preview` counts what a new history window would expire.
 //!
 //! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
 //! received it.
 mod forecast;
 mod moves;
 mod pass;
+mod preview;
 pub(crate) mod removal;
 pub(crate) mod walk;
 
@@ -22,6 +23,7 @@ pub use walk::Place;
 
 use super::recovery::Windows;
 use crate::metadata::bucket::Buckets;
+use crate::metadata::bucket::state::HistoryLimit;
 use crate::metadata::feed::Feed;
 use crate::metadata::freshness::{Freshness, LastVerdict};
 use crate::metadata::system::SystemObjects;
@@ -38,9 +40,10 @@ use std::time::Duration;
 use storage_core::lifecycle::{Due, Lifecycle};
 use storage_core::worker::{self, Worker};
 use storage_drive::sync::Mutex;
-use storage_model::version::{Hlc, Origin, Stamp};
+use storage_model::version::{Origin, Stamp};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use walk::Rules;
 
 const LOG_TARGET: &str = "storage_engine::object::lifecycle";
 
@@ -85,7 +88,7 @@ pub struct Expirer {
 
 /// A bucket's lifecycle rules, with the time and origin of their last change.
 struct SetRules {
-    rules: Lifecycle,
+    rules: Rules,
     stamp: Stamp,
 }
 
@@ -95,18 +98,25 @@ impl SetRules {
     /// # Errors
     /// [`Error::Unavailable`], or [`Error::Corrupt`] if the rules cannot be parsed, in which case none is applied.
     async fn read(buckets: &Buckets, tiers: &Tiers, bucket: &Bucket) -> Result<Option<SetRules>, Error> {
+        SetRules::with_window(buckets, tiers, bucket, buckets.history_window(bucket).await?).await
+    }
+
+    /// Reads a bucket's lifecycle rules, and adds that of this history window.
+    async fn with_window(
+        buckets: &Buckets,
+        tiers: &Tiers,
+        bucket: &Bucket,
+        window: Option<HistoryLimit>,
+    ) -> Result<Option<SetRules>, Error> {
         let document = buckets.bucket_document_of(bucket, DocumentKind::Lifecycle).await?;
         let (text, stamp) = document.map_or((None, None), |document| (document.text, Some(document.stamp)));
-        let window = buckets.history_window(bucket).await?;
-        let stamp = stamp.max(window.map(|window| Stamp::new(Hlc::from_bits(window.hlc), Origin::lifecycle())));
+        let stamp = stamp.max(window.map(|window| Stamp::new(window.set_at, Origin::lifecycle())));
         let Some(stamp) = stamp.filter(|_| text.is_some() || window.is_some()) else { return Ok(None) };
+
         let mut rules = text.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
-        if let Some(window) = window {
-            rules.add_history_window(window.days);
-        }
         // Rules from another site may name tiers that only that site has.
         rules.retain_classes(|class| tiers.has(class));
-        Ok(Some(SetRules { rules, stamp }))
+        Ok(Some(SetRules { rules: Rules::new(rules, window), stamp }))
     }
 }
 
@@ -218,7 +228,7 @@ impl Expirer {
     async fn has_only_idle_window(&self, bucket: &Bucket) -> Result<bool, Error> {
         let Some(window) = self.buckets.history_window(bucket).await? else { return Ok(false) };
         let now = self.sets.clock.now_millis();
-        let is_idle = |pass: &LifecyclePass| pass.rules_set.bits() == window.hlc && pass.begins_at() > Some(now);
+        let is_idle = |pass: &LifecyclePass| pass.rules_set == window.set_at && pass.begins_at() > Some(now);
         Ok(self.buckets.is_unconfigured(bucket.id) && self.passes.lock().get(&bucket.name).is_some_and(is_idle))
     }
 
@@ -235,7 +245,7 @@ impl Expirer {
     ) -> Result<(), Error> {
         let (begun, mut kept, mut at_once) = (Instant::now(), Instant::now(), BESIDE_CLIENTS);
         if pass.place.is_none() {
-            self.abort_uploads(bucket, &set.rules, pass).await?;
+            self.abort_uploads(bucket, &set.rules.all, pass).await?;
         }
         loop {
             worker::progress(format_args!("bucket {}: {} keys scanned", bucket.name, pass.keys));
@@ -287,7 +297,7 @@ impl Expirer {
         }
         let floors = self.feed.floors(bucket.id).await?;
         let remover = Remover { sets: &self.sets, writer: &self.writer };
-        let remove = |due| remover.remove(bucket, &set.rules, &floors, due);
+        let remove = |due| remover.remove(bucket, &set.rules.all, &floors, due);
         let removals: Vec<_> = due.iter().map(remove).collect();
         let mut removals = futures::stream::iter(removals).buffer_unordered(at_once);
         while let Some((due, removed)) = removals.next().await {

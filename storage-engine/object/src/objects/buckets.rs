@@ -16,9 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::lifecycle::Lifecycle;
 use storage_core::shared_buckets::entry::{Generations, Register};
+use storage_core::shared_buckets::preview::OldVersions;
 use storage_core::team_buckets::{Team, TeamBucket};
 use storage_model::record::BucketId;
 use storage_model::version::{Order, Version};
+use tokio::time::Instant;
 
 impl Objects {
     forward! { buckets:
@@ -197,6 +199,9 @@ impl Objects {
         pub async fn expiry(bucket: &str, version: &Version) -> Option<(u64, String)>;
         #[doc(hidden)]
         pub async fn unbounded_histories() -> Result<Vec<String>, Error>;
+        /// Counts what the windows of `proposed` would do with the bucket's noncurrent versions, until `deadline`.
+        #[doc(hidden)]
+        pub async fn old_versions(proposed: &StoredBucket, deadline: Instant) -> Result<Option<OldVersions>, Error>;
     }
 
     forward! { migrations:

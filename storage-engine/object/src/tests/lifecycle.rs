@@ -2,6 +2,7 @@
 use super::*;
 use crate::background::lifecycle::LifecyclePass;
 use crate::background::lifecycle::removal::{Removed, Remover};
+use crate::background::lifecycle::walk::Rules;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::ManualClock;
@@ -228,8 +229,12 @@ async fn a_scan_in_progress_waits_for_a_new_consumer_and_for_a_floor_that_moved_
     let rules = Lifecycle::parse(&text(&format!("{LOGS}{PURGE}"))).expect("rules");
     let (store, bucket) = (&site.objects.0, site.objects.bucket("bucket").await.expect("R"));
     let remover = Remover { sets: &store.sets, writer: &store.writer };
-    let due =
-        store.lifecycles.due_page(bucket.id, &rules, None, None, NOON + 9 * DAY, &mut |_| {}).await.expect("R").due;
+    let due = store
+        .lifecycles
+        .due_page(bucket.id, &Rules::new(rules.clone(), None), None, None, NOON + 9 * DAY, &mut |_| {})
+        .await
+        .expect("R")
+        .due;
     let head = site.objects.head("bucket").await.expect("R");
     for floor in [None, head.rewound()] {
         let floors = store.feed.floors(bucket.id).await.expect("R");
@@ -258,8 +263,12 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     }
     site.clock.set(NOON + 9 * DAY);
     let remover = Remover { sets: &store.sets, writer: &store.writer };
-    let due =
-        store.lifecycles.due_page(bucket.id, &rules, None, None, NOON + 9 * DAY, &mut |_| {}).await.expect("R").due;
+    let due = store
+        .lifecycles
+        .due_page(bucket.id, &Rules::new(rules.clone(), None), None, None, NOON + 9 * DAY, &mut |_| {})
+        .await
+        .expect("R")
+        .due;
     assert_eq!(due.iter().map(|due| due.version.key.as_str()).collect::<Vec<_>>(), ["a", "b", "c", "d"]);
     let floors = store.feed.floors(bucket.id).await.expect("R");
     let remove = async |number: usize| format!("{:?}", remover.remove(&bucket, &rules, &floors, &due[number]).await.1);

@@ -12,6 +12,7 @@ mod expiry;
 mod follow;
 mod leftovers;
 mod local;
+mod preview;
 mod rounds;
 pub(super) mod selection;
 mod state;
@@ -58,6 +59,9 @@ impl BucketSharing {
         match request {
             Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
             Request::UnboundedHistory => self.rounds.handler.objects.unbounded_histories().await.map(Response::Buckets),
+            Request::PreviewWindows { windows } => {
+                Box::pin(preview::effects(&self.rounds, &windows)).await.map(Response::Effects)
+            }
             Request::Configure { peers } => self.run(Input::Scopes(peers, Vec::new())).await,
             Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows)).await,
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),

@@ -1,6 +1,6 @@
 //! A dry run of lifecycle rules, so that an operator can see what they would remove before applying them. It also
 //! reports the progress of the active rules.
-use super::walk::Place;
+use super::walk::{Place, Rules};
 use super::{LifecyclePass, SetRules};
 use crate::metadata::bucket::Buckets;
 use crate::metadata::packed::Packs;
@@ -142,12 +142,7 @@ impl Lifecycles {
     ) -> Result<Forecast, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?;
         let rules = match rules {
-            Some(mut rules) => {
-                if let Some(window) = self.buckets.history_window(&bucket).await? {
-                    rules.add_history_window(window.days);
-                }
-                rules
-            }
+            Some(rules) => Rules::new(rules, self.buckets.history_window(&bucket).await?),
             None => SetRules::read(&self.buckets, &self.tiers, &bucket).await?.map(|set| set.rules).unwrap_or_default(),
         };
         let until_millis = midnight_after(self.sets.clock.now_millis(), 0);
@@ -156,10 +151,10 @@ impl Lifecycles {
             prefix: rule.covers.prefix.clone(),
             ..ForecastRow::default()
         };
-        let mut found: Vec<ForecastRow> = rules.rules.iter().map(new).collect();
+        let mut found: Vec<ForecastRow> = rules.all.rules.iter().map(new).collect();
         if place.is_none() {
             for upload in self.operations.uploads(&bucket.name, "").await? {
-                let end = rules.upload_end(&upload.key, upload.initiated_millis);
+                let end = rules.all.upload_end(&upload.key, upload.initiated_millis);
                 if let Some((_, rule)) = end.filter(|(at, _)| at.millis() <= until_millis) {
                     found[rule].uploads += 1;
                 }
@@ -209,7 +204,7 @@ impl Lifecycles {
         let set = Box::pin(SetRules::read(&self.buckets, &self.tiers, &bucket)).await;
         // Rules that cannot be read take nothing.
         let rules = match set {
-            Ok(set) => set.map(|SetRules { rules, .. }| rules).unwrap_or_default(),
+            Ok(set) => set.map(|set| set.rules.all).unwrap_or_default(),
             Err(Error::Corrupt(_)) => Lifecycle::default(),
             Err(err) => return Err(err),
         };

@@ -1,13 +1,15 @@
 //! Scans the prefixes of a bucket's lifecycle rules, page by page, for versions that are due.
 use super::Lifecycles;
 use crate::Error;
+use crate::metadata::bucket::state::HistoryLimit;
 use crate::set::quiet::{Quiet, Sought, successor};
 use crate::set::resolve::newest;
 use crate::set::scan::Depth;
 use crate::set::union::order;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use storage_core::lifecycle::{Due, History, Lifecycle, Transition, midnight_after};
+use storage_core::lifecycle::{Due, EarlierHistory, History, Lifecycle, Sieve, Transition, midnight_after};
+use storage_core::shared_buckets::preview::Amount;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, VersionKind};
 
@@ -30,9 +32,32 @@ pub struct Place {
     pub after: Option<String>,
 }
 
+/// A bucket's own lifecycle rules together with its history window.
+#[derive(Default)]
+pub(crate) struct Rules {
+    pub(crate) all: Lifecycle,
+    /// The index of the window's rule. There is none if the bucket's own rules expire all noncurrent versions.
+    pub(crate) window_rule: Option<usize>,
+    earlier: Option<EarlierHistory>,
+}
+
+impl Rules {
+    pub(crate) fn new(mut all: Lifecycle, window: Option<HistoryLimit>) -> Rules {
+        let Some(window) = window.filter(|_| !all.bounds_history()) else { return Rules { all, ..Rules::default() } };
+
+        let rule = all.rules.len();
+        all.add_history_window(window.days);
+        let earlier = window.spares_until.map(|until| EarlierHistory { rule, until });
+        Rules { all, window_rule: Some(rule), earlier }
+    }
+}
+
 /// The lifecycle actions that are due in one page of keys.
+#[derive(Default)]
 pub(crate) struct DuePage {
     pub(crate) due: Vec<Due>,
+    /// The versions that would be due, but belong to the bucket's earlier history.
+    pub(crate) spared: Amount,
     /// The versions that are due to move to a storage tier.
     pub(crate) moves: Vec<(Record, Transition)>,
     pub(crate) keys: u64,
@@ -52,14 +77,14 @@ impl Lifecycles {
     pub(crate) async fn due_page(
         &self,
         bucket: BucketId,
-        rules: &Lifecycle,
+        rules: &Rules,
         rules_set: Option<Hlc>,
         place: Option<&Place>,
         until_millis: u64,
         sees: &mut (dyn FnMut(&str) + Send),
     ) -> Result<DuePage, Error> {
-        let mut page = DuePage { due: Vec::new(), moves: Vec::new(), keys: 0, is_cut: false, next: None };
-        let mut prefixes = rules.prefixes().into_iter();
+        let mut page = DuePage::default();
+        let mut prefixes = rules.all.prefixes().into_iter();
         // The rules may have changed since the position was saved.
         let is_ahead = |prefix: &&str| place.is_none_or(|place| *prefix >= place.prefix.as_str());
         let Some(prefix) = prefixes.find(is_ahead) else { return Ok(page) };
@@ -72,9 +97,11 @@ impl Lifecycles {
         let mut next_millis = midnight_after(until_millis, SKIPPED_DAYS_MAX);
         for scanned in scan.keys {
             let mut key = KeyWalk {
-                history: History::until(rules, until_millis),
+                history: History::until(&rules.all, until_millis),
+                sieve: Sieve::new(rules.earlier),
                 until_millis,
-                future: History::new(rules),
+                future: History::new(&rules.all),
+                future_sieve: Sieve::new(rules.earlier),
                 next_millis: &mut next_millis,
                 due: Vec::new(),
                 moves: Vec::new(),
@@ -93,7 +120,7 @@ impl Lifecycles {
                 sees(&scanned.key);
             }
             page.moves.append(&mut key.moves);
-            page.due.extend(key.end());
+            key.end(&mut page);
         }
         if let (Some(watch), Some(through), [], []) = (watch, &scan.through, &page.due[..], &page.moves[..]) {
             watch.found(Quiet { end: successor(through), keys: KEYS, until_millis: next_millis });
@@ -138,9 +165,11 @@ fn is_late(records: &[Record]) -> bool {
 /// The versions of one key on their way through its history.
 struct KeyWalk<'r> {
     history: History<'r>,
+    sieve: Sieve,
     until_millis: u64,
     /// The same history without an end, which tells when the next action is due.
     future: History<'r>,
+    future_sieve: Sieve,
     next_millis: &'r mut u64,
     due: Vec<Due>,
     moves: Vec<(Record, Transition)>,
@@ -157,20 +186,26 @@ impl KeyWalk<'_> {
         }
         let transition = self.history.transition(version).filter(|due| due.at.millis() <= self.until_millis);
         let moves_at = self.future.transition(version).filter(|_| transition.is_none()).map(|it| it.at);
-        for at in moves_at.into_iter().chain(self.future.take(version).map(|it| it.at)) {
+        let next = self.future_sieve.take(version, record.pending_since, self.future.take(version));
+        for at in moves_at.into_iter().chain(next.map(|it| it.at)) {
             *self.next_millis = at.millis().min(*self.next_millis);
         }
+
         let due = self.history.take_stored(version, record.pending_since);
+        let due = self.sieve.take(version, record.pending_since, due);
         let due = due.filter(|due| due.at.millis() <= self.until_millis);
         let stays = due.as_ref().is_none_or(|due| due.is_held);
         self.due.extend(due);
         transition.filter(|_| stays)
     }
 
-    fn end(self) -> Vec<Due> {
-        let KeyWalk { history, until_millis, future, next_millis, mut due, .. } = self;
-        *next_millis = future.end().map_or(u64::MAX, |due| due.at.millis()).min(*next_millis);
-        due.extend(history.end().filter(|due| due.at.millis() <= until_millis));
-        due
+    fn end(self, page: &mut DuePage) {
+        let next = self.future_sieve.end(self.future.end()).0;
+        *self.next_millis = next.map_or(u64::MAX, |due| due.at.millis()).min(*self.next_millis);
+
+        let (last, spared) = self.sieve.end(self.history.end());
+        page.due.extend(self.due);
+        page.due.extend(last.filter(|due| due.at.millis() <= self.until_millis));
+        page.spared += spared;
     }
 }

@@ -63,6 +63,11 @@ impl Migration {
         self.is_active() || self.ended_at.map_or(at.millis() <= self.since_millis, |end| at.bits() <= end)
     }
 
+    /// Returns the time of the cutover, or for a migration that is still active that of its last change of phase.
+    pub(crate) fn end(&self) -> Hlc {
+        self.ended_at.map_or(Hlc::from_millis(self.since_millis), Hlc::from_bits)
+    }
+
     /// Whether a write must wait.
     pub(crate) fn holds(&self, begins_upload: bool) -> bool {
         self.phase == MigrationPhase::Holding || self.phase == MigrationPhase::HoldingUploads && begins_upload

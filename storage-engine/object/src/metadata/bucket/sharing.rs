@@ -3,7 +3,7 @@
 //! The identity is a field of the bucket's own system object, so neither exists without the other. A tombstone is written
 //! before the deletion, and counts only once that bucket is gone.
 use super::document::StoredDocument;
-use super::state::{HistoryWindow, Sharing, StoredBucket};
+use super::state::{HistoryLimit, Sharing, StoredBucket};
 use super::{Buckets, name, to_content};
 use crate::metadata::system::document::{DocumentContent, RACES_MAX, is_race};
 use crate::{Bucket, DocumentKind, Error};
@@ -87,9 +87,9 @@ impl Buckets {
         Ok(sharing.is_some_and(|sharing| sharing.is_selected || sharing.recovery.is_some()))
     }
 
-    pub(crate) async fn history_window(&self, bucket: &Bucket) -> Result<Option<HistoryWindow>, Error> {
+    pub(crate) async fn history_window(&self, bucket: &Bucket) -> Result<Option<HistoryLimit>, Error> {
         let held = self.current(&bucket.name).await?.filter(|held| held.bucket.id == bucket.id);
-        Ok(held.and_then(|held| held.sharing?.window))
+        Ok(held.and_then(|held| held.history_limit()))
     }
 
     /// Looks up the bucket of a replica. `NAME@ID` means only the bucket with that ID, and not a recreated one.

@@ -101,16 +101,30 @@ pub struct Sharing {
 impl Sharing {
     /// Sets the recovery window for what is removed from now on.
     pub fn set_recovery(&mut self, days: Option<u32>, now: Hlc) {
-        if self.recovery.map(|window| window.days) != days {
-            let since_millis = self.recovery.map_or(now.millis(), |window| window.start_millis(now.millis()));
-            self.recovery = days.map(|days| RecoveryWindow { days, since_millis });
+        if self.recovery.map(|window| window.days) == days {
+            return;
+        }
+
+        let since_millis = self.recovery.map_or(now.millis(), |window| window.start_millis(now.millis()));
+        let began = Some(self.recovery.map_or(now, RecoveryWindow::began).bits());
+        self.recovery = days.map(|days| RecoveryWindow { days, since_millis, began });
+    }
+
+    /// Lets the recovery window of a new copy expire the same versions as that of its source, which began at `start`.
+    pub fn inherit_window_start(&mut self, start: Hlc) {
+        if let Some(window) = &mut self.recovery {
+            window.began = Some(start.min(window.began()).bits());
         }
     }
 
-    /// Sets the history window. An unchanged one keeps its timestamp.
-    pub fn set_window(&mut self, days: Option<u32>, now: Hlc) {
-        if self.window.map(|window| window.days) != days {
-            self.window = days.map(|days| HistoryWindow { days, hlc: now.bits() });
+    /// Sets the history window to the days that the operator has chosen, or to the recovery window if that is longer. An
+    /// unchanged one keeps its timestamp.
+    pub fn set_window(&mut self, chosen_days: Option<u32>, now: Hlc) {
+        let days = chosen_days.max(self.recovery.map(|window| window.days));
+        let is_implied = chosen_days.is_none();
+        let is_unchanged = self.window.is_some_and(|it| Some(it.days) == days && it.is_implied == is_implied);
+        if !is_unchanged {
+            self.window = days.map(|days| HistoryWindow { days, hlc: now.bits(), is_implied });
         }
     }
 
@@ -131,6 +145,35 @@ impl Sharing {
 pub struct HistoryWindow {
     pub(crate) days: u32,
     pub(crate) hlc: u64,
+    /// Whether only the recovery window asks for it. An operator who wants protection has not asked to lose old versions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_implied: bool,
+}
+
+/// What a bucket's history window expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryLimit {
+    pub days: u32,
+    /// The versions that were already noncurrent at this time stay.
+    pub spares_until: Option<Hlc>,
+    /// When the window was set.
+    pub(crate) set_at: Hlc,
+}
+
+impl StoredBucket {
+    /// Returns what the bucket's history window expires, if it has one.
+    pub fn history_limit(&self) -> Option<HistoryLimit> {
+        let sharing = self.sharing.as_ref()?;
+        let window = sharing.window?;
+
+        let protected = sharing.recovery.filter(|_| window.is_implied).map(RecoveryWindow::began);
+        let migrated = self.bucket.migration.as_ref().map(|migration| migration.end());
+        Some(HistoryLimit {
+            days: window.days,
+            spares_until: protected.max(migrated),
+            set_at: Hlc::from_bits(window.hlc),
+        })
+    }
 }
 
 pub(crate) const DAY_MILLIS: u64 = 86_400_000;
@@ -141,9 +184,17 @@ pub struct RecoveryWindow {
     pub days: u32,
     /// Before this time there was no window, or a shorter one has freed what was removed then.
     since_millis: u64,
+    /// The HLC at which a window of any length began to cover the bucket. Release 0.3 does not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    began: Option<u64>,
 }
 
 impl RecoveryWindow {
+    /// Returns when a window of any length began to cover the bucket, here or at the site that the bucket came from.
+    pub fn began(self) -> Hlc {
+        self.began.map_or(Hlc::from_millis(self.since_millis), Hlc::from_bits)
+    }
+
     pub(crate) fn millis(self) -> u64 {
         u64::from(self.days) * DAY_MILLIS
     }

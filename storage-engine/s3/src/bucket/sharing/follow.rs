@@ -14,6 +14,7 @@ use storage_core::shared_buckets::merge::{self, Step, Usage};
 use storage_core::shared_buckets::notice::{Notice, Obstacle};
 use storage_core::shared_buckets::scope::{self, Rejection, Scope};
 use storage_core::team_buckets::{ClassTerms, Classes};
+use storage_model::version::Hlc;
 use storage_object::bucket::state::Sharing;
 use storage_object::system::document::{RACES_MAX, is_race};
 use storage_object::{Bucket, Error, ListQuery, Versioning};
@@ -43,6 +44,8 @@ pub struct PeerCase {
     pub scope: Option<Arc<Scope>>,
     pub rejection: Option<Rejection>,
     pub theirs: Option<Arc<Notice>>,
+    /// When the recovery window of the peer's bucket began.
+    pub window_start: Option<Hlc>,
     pub obstacle: Option<Obstacle>,
 }
 
@@ -111,7 +114,20 @@ impl Case {
         let now = handler.objects.clock_reading();
         sharing.is_strict = terms(&self.classes, bucket).is_some_and(|class| class.is_strict);
         sharing.set_recovery(days, now);
-        sharing.set_window(sharing.claimed_days().or(history_days).max(included), now);
+        sharing.set_window(sharing.claimed_days().or(history_days).max(included.flatten()), now);
+
+        // Otherwise a new or rebuilt site would keep for ever what its peers are about to expire.
+        let is_new_copy = self.local.stored.held.is_none();
+        if is_new_copy && let Some(start) = self.window_start_at_peers() {
+            sharing.inherit_window_start(start);
+        }
+    }
+
+    /// Returns since when every peer that has the bucket has had a recovery window for it.
+    fn window_start_at_peers(&self) -> Option<Hlc> {
+        let has_bucket = |peer: &&PeerCase| peer.theirs.as_ref().is_some_and(|theirs| theirs.bucket.is_some());
+        let starts: Option<Vec<Hlc>> = self.peers.iter().filter(has_bucket).map(|peer| peer.window_start).collect();
+        starts?.into_iter().max()
     }
 
     fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {

@@ -291,6 +291,7 @@ impl Rounds {
             name: name.clone(),
             scopes: peer.scopes.clone(),
             theirs: peer.exchange.theirs(&bucket).cloned(),
+            window_start: peer.exchange.their_window_start(&bucket),
             ..PeerCase::default()
         };
         let mut case = Case {

@@ -43,7 +43,7 @@ pub async fn create(objects: &Objects, name: &str, lock: Option<BucketLock>, own
     let bucket = Bucket { lock, owner, ..objects.new_bucket(name, Versioning::Enabled) };
     let mut sharing = Sharing { ids: [(bucket.id.0.as_simple().to_string(), 0)].into(), ..Sharing::default() };
     sharing.set_recovery(Some(days), Hlc::from_millis(bucket.created_millis));
-    sharing.set_window(Some(history_days), objects.clock_reading());
+    sharing.set_window(history_days, objects.clock_reading());
     let created = objects.swap_shared_bucket(&bucket, &sharing, None).await;
     created.map_err(|error| if is_race(&error) { Error::BucketExists } else { error })
 }

@@ -127,6 +127,8 @@ impl State {
             let mut notice = case.notice(found);
             notice.obstacle.take_if(|_| is_sweeping);
             let is_absent_and_skipped = notice.bucket.is_none() && notice.skipped.is_some();
+            let window = case.local.sharing().and_then(|sharing| sharing.recovery);
+            peer.exchange.publish_window_start(name, window.map(|window| window.began()));
             peer.exchange.publish(name, notice, peer.bindings.contains_key(name));
             let Some(ours) = peer.exchange.ours(name) else { continue };
             let theirs = found.theirs.as_deref();

@@ -1,0 +1,168 @@
+//! Says what a request's windows change in each bucket: versioning, what expires, and the use of its quota.
+use super::{SiteRequest, edit, validate};
+use crate::joining::Joining;
+use crate::joining::error::Error;
+use isthmus_rule::site_replication::{SiteGroup, recovery};
+use isthmus_support::words::{bytes, count};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use storage_core::shared_buckets::preview::{Amount, OldVersions, ProposedWindows, WindowEffect};
+use storage_core::shared_buckets::{Request, Response};
+
+const EXPIRES_NOW: &str = "will be deleted permanently by midnight (UTC), beginning in five minutes.";
+
+/// What a change of the windows does to one bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BucketNote {
+    /// Whether versions that the bucket has now may be deleted within a day.
+    pub is_warning: bool,
+    pub message: String,
+}
+
+impl BucketNote {
+    /// Returns the warning that this amount, such as `3 old versions (1.0KiB)`, is about to be deleted.
+    pub fn expiring(bucket: &str, amount: &str) -> BucketNote {
+        BucketNote { is_warning: true, message: format!("{bucket}: {amount} {EXPIRES_NOW}") }
+    }
+
+    /// Returns the warning that the old versions of a bucket could not be counted.
+    pub fn unknown(bucket: &str, why: &str) -> BucketNote {
+        let message =
+            format!("Cannot tell which old versions will expire: {why}. Run: isthmus bucket lifecycle {bucket}");
+        BucketNote { is_warning: true, message }
+    }
+}
+
+impl fmt::Display for BucketNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}  {}", if self.is_warning { "WARNING" } else { "BUCKET" }, self.message)
+    }
+}
+
+impl Joining<'_> {
+    /// Returns one note for each bucket whose windows the request changes. Call it before the request is carried out.
+    pub(in crate::joining) async fn bucket_notes(&self, request: &SiteRequest) -> Vec<BucketNote> {
+        // The request itself reports why it is invalid.
+        let Ok(groups) = self.groups_after(request).await else { return Vec::new() };
+        let windows = Vec::from_iter(groups.iter().filter_map(proposed));
+        let is_bundled = self.own().is_ok_and(|own| own.external.is_none());
+        let Some(store) = self.provisioning.as_ref().filter(|_| is_bundled && !windows.is_empty()) else {
+            return Vec::new();
+        };
+
+        let why = match store.share_buckets(Request::PreviewWindows { windows }).await {
+            Ok(Some(Response::Effects(effects))) => return effects.iter().filter_map(describe).collect(),
+            Ok(_) => "the store runs an earlier release".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        vec![BucketNote::unknown(request.bucket.as_deref().unwrap_or("BUCKET"), &why)]
+    }
+
+    /// Returns the site's resources as they would be after the request.
+    async fn groups_after(&self, request: &SiteRequest) -> Result<Vec<SiteGroup>, Error> {
+        edit::check(request)?;
+        let names = Vec::from_iter(request.peers.iter().map(|peer| peer.name.clone()));
+        let planned = edit::plan(&self.stored_groups().await?, &self.site, request, &names)?;
+
+        let mut groups = self.active_groups();
+        groups.retain(|group| planned.iter().all(|resource| resource.name != group.name));
+        for resource in &planned {
+            groups.push(validate(resource)?);
+        }
+        Ok(groups)
+    }
+}
+
+/// Returns the windows of a resource, if it has any.
+fn proposed(SiteGroup { spec, .. }: &SiteGroup) -> Option<ProposedWindows> {
+    let recovery_days = recovery::days(&spec.recovery_window);
+    let history_days = recovery::days(&spec.history_window);
+    recovery_days.or(history_days)?;
+    let buckets = spec.buckets.clone();
+    Some(ProposedWindows { include: buckets.include, exclude: buckets.exclude, recovery_days, history_days })
+}
+
+/// Describes an effect, or returns `None` if the notes on the whole site say all there is.
+fn describe(effect: &WindowEffect) -> Option<BucketNote> {
+    let WindowEffect { bucket, days, .. } = effect;
+    let mut sentences = Vec::new();
+    if effect.enables_versioning {
+        sentences.push("Versioning is turned on.".to_owned());
+    }
+    match &effect.old_versions {
+        Some(old) => sentences.extend(fate(effect, old)),
+        None => sentences.push("Its own lifecycle rules decide when old versions expire.".into()),
+    }
+
+    let limits = [effect.quota_bytes.map(bytes), effect.quota_objects.map(|limit| count(limit, "object"))];
+    let limits = Vec::from_iter(limits.into_iter().flatten());
+    if !limits.is_empty() {
+        let period = if effect.old_versions.is_some() { format!("for {days}d") } else { "until it expires".into() };
+        sentences.push(format!(
+            "Whatever is overwritten or deleted counts towards its quota of {} {period}, so writes can be refused. To \
+             see its use, run: isthmus bucket quota {bucket}",
+            limits.join(" and ")
+        ));
+    }
+
+    let may_expire_now =
+        effect.old_versions.is_some_and(|old| old.due.versions > 0 || !old.is_complete && !effect.spares_history);
+    (!sentences.is_empty())
+        .then(|| BucketNote { is_warning: may_expire_now, message: format!("{bucket}: {}", sentences.join(" ")) })
+}
+
+/// Says what happens to the noncurrent versions that a bucket has now.
+fn fate(effect: &WindowEffect, old: &OldVersions) -> Vec<String> {
+    let WindowEffect { bucket, days, .. } = effect;
+    let amount = |it: Amount| {
+        let bound = if old.is_complete { "" } else { "At least " };
+        format!("{bound}{} ({})", count(it.versions, "old version"), bytes(it.bytes))
+    };
+
+    let mut sentences = Vec::new();
+    if old.due.versions > 0 {
+        sentences.push(format!("{} {EXPIRES_NOW}", amount(old.due)));
+    }
+    if old.later.versions > 0 {
+        sentences.push(format!("{} will expire within {days}d.", amount(old.later)));
+    }
+
+    let expire = format!("until you run `isthmus bucket expire {bucket} --noncurrent {days}d`.");
+    if old.spared.versions > 0 {
+        sentences.push(format!("{} will stay {expire}", amount(old.spared)));
+    } else if !old.is_complete && effect.spares_history {
+        sentences.push(format!("Any old versions from before the window will stay {expire}"));
+    }
+    if !old.is_complete && !effect.spares_history {
+        sentences.push(format!("For the full count of what expires now, run `isthmus bucket lifecycle {bucket}`."));
+    }
+    sentences
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn effect(old: OldVersions, spares_history: bool) -> WindowEffect {
+        WindowEffect { bucket: "logs".into(), days: 30, spares_history, old_versions: Some(old), ..Default::default() }
+    }
+
+    #[test]
+    fn a_bucket_in_which_nothing_changes_gets_no_note() {
+        assert_eq!(describe(&effect(OldVersions { is_complete: true, ..OldVersions::default() }, true)), None);
+    }
+
+    #[test]
+    fn an_unfinished_count_is_never_taken_for_nothing() {
+        let spared = describe(&effect(OldVersions::default(), true)).unwrap().to_string();
+        assert!(spared.starts_with("BUCKET  logs: Any old versions from before the window will stay"), "{spared}");
+
+        let unknown = describe(&effect(OldVersions::default(), false)).unwrap().to_string();
+        assert!(unknown.starts_with("WARNING") && unknown.contains("isthmus bucket lifecycle logs"), "{unknown}");
+
+        let due = Amount { versions: 7, bytes: 1024 };
+        let partly = describe(&effect(OldVersions { due, ..OldVersions::default() }, false)).unwrap().to_string();
+        assert!(partly.contains("At least 7 old versions (1.0KiB) will be deleted"), "{partly}");
+    }
+}

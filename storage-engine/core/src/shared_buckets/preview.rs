@@ -1,0 +1,75 @@
+//! The question of what new windows would change in each bucket, and its answer.
+use crate::bucket_pattern;
+use serde::{Deserialize, Serialize};
+use storage_model::version::{Version, VersionKind};
+
+/// The windows that one resource gives the buckets that it selects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProposedWindows {
+    pub include: Vec<String>,
+    pub exclude: Vec<String>,
+    pub recovery_days: Option<u32>,
+    pub history_days: Option<u32>,
+}
+
+impl ProposedWindows {
+    pub fn selects(&self, bucket: &str) -> bool {
+        bucket_pattern::selects(&self.include, &self.exclude, bucket)
+    }
+}
+
+/// A number of versions with data, and their size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Amount {
+    pub versions: u64,
+    pub bytes: u64,
+}
+
+impl Amount {
+    /// Returns the amount of one version, which is nothing for a delete marker.
+    pub fn of(version: &Version) -> Amount {
+        match &version.birth {
+            Some(birth) if birth.kind == VersionKind::Object => Amount { versions: 1, bytes: birth.size_bytes },
+            _ => Amount::default(),
+        }
+    }
+}
+
+impl std::ops::AddAssign for Amount {
+    fn add_assign(&mut self, other: Amount) {
+        self.versions += other.versions;
+        self.bytes += other.bytes;
+    }
+}
+
+/// What a window would do with the noncurrent versions that a bucket has now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OldVersions {
+    /// Those that are past the window, and expire by the next midnight.
+    pub due: Amount,
+    /// Those that expire when they leave the window.
+    pub later: Amount,
+    /// The earlier history, which the window leaves alone.
+    pub spared: Amount,
+    /// Whether every key was read. Otherwise the amounts are lower bounds.
+    pub is_complete: bool,
+}
+
+/// What new windows would change in one bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WindowEffect {
+    pub bucket: String,
+    pub enables_versioning: bool,
+    /// For how long noncurrent versions stay.
+    pub days: u32,
+    /// Whether the window leaves the bucket's earlier history alone.
+    pub spares_history: bool,
+    /// `None` if the bucket's own lifecycle rules expire all noncurrent versions, so that the window expires none.
+    pub old_versions: Option<OldVersions>,
+    pub quota_bytes: Option<u64>,
+    pub quota_objects: Option<u64>,
+}
