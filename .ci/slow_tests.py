@@ -118,7 +118,7 @@ def rotation_seconds(remaining_seconds: float, is_base_known: bool) -> float:
 
 
 def by_module(tests: list[Test]) -> str:
-    counts = Counter(f"{test.binary}:{test.name.partition('::')[0]}" for test in tests)
+    counts = Counter(":".join([test.binary, *test.name.split("::")[:-1][:1]]) for test in tests)
     text = ", ".join(f"{module}={count}" for module, count in sorted(counts.items()))
     return textwrap.fill(text, width=120, initial_indent="  ", subsequent_indent="  ")
 
