@@ -11,10 +11,20 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt::Arguments;
 use std::io::{IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Exit code that a shell reports for a process ended by SIGPIPE: 128 plus the signal's number.
 const PIPE_CLOSED: i32 = 141;
+
+/// Moves the cursor of a terminal to the first column, and erases its row.
+const ERASE_ROW: &str = "\r\x1b[K";
+/// Turn a terminal's automatic wrapping (DECAWM) off and on.
+const WRAP_OFF: &str = "\x1b[?7l";
+const WRAP_ON: &str = "\x1b[?7h";
+
+/// Whether the terminal shows a progress line, which must be erased before anything else is printed.
+static IS_PROGRESS_SHOWN: AtomicBool = AtomicBool::new(false);
 
 /// The output format of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -68,6 +78,7 @@ pub(super) fn escaped<T: Serialize + DeserializeOwned>(report: &T) -> T {
 /// Prints to standard output, with every control character escaped except line breaks. If the reader has closed the pipe
 /// (`| head`), the process exits as if SIGPIPE had ended it.
 pub fn print(what: Arguments<'_>) {
+    progress("");
     let mut out = std::io::stdout().lock();
     if out.write_all(escape_lines(&what.to_string()).as_bytes()).and_then(|()| out.flush()).is_err() {
         std::process::exit(PIPE_CLOSED);
@@ -76,14 +87,34 @@ pub fn print(what: Arguments<'_>) {
 
 /// Prints an error as one escaped line to standard error.
 pub fn error(what: Arguments<'_>) {
+    progress("");
     eprintln!("{what}");
 }
 
-/// Replaces the progress line on standard error, if that is a terminal. Empty text erases the line.
+/// Whether standard error is a terminal that can erase a row.
+fn can_redraw() -> bool {
+    let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
+    std::io::stderr().is_terminal() && !is_dumb
+}
+
+/// Replaces the progress line on standard error, if that is a terminal. Text beyond the terminal's width is cut off, and
+/// empty text erases the line.
 pub(super) fn progress(text: &str) {
-    if std::io::stderr().is_terminal() {
-        eprint!("\r\x1b[K{}", printable(text));
-    }
+    let is_shown = !text.is_empty() && can_redraw();
+    let was_shown = IS_PROGRESS_SHOWN.swap(is_shown, Ordering::Relaxed);
+
+    // Only the cursor's row can be erased, so the line must not wrap. The terminal cuts it, because it knows its current
+    // width and that of each character. It draws all further characters in its last column, which the space then clears.
+    let sequence = if is_shown {
+        format!("{ERASE_ROW}{WRAP_OFF}{} {WRAP_ON}", printable(text))
+    } else if was_shown {
+        ERASE_ROW.into()
+    } else {
+        return;
+    };
+
+    // With a single write, Ctrl-C cannot leave wrapping turned off. A closed terminal is no reason to fail the command.
+    std::io::stderr().write_all(sequence.as_bytes()).ok();
 }
 
 /// Clears the screen, if standard output is a terminal.
@@ -122,6 +153,7 @@ pub(super) fn indented_json(value: &Value) {
 }
 
 /// Shows the progress of a long command. If standard error is not a terminal, it gets a line from time to time instead.
+/// Dropping the value erases the progress line, so that an error begins on an empty row.
 pub(super) struct Progress {
     logged_at: Instant,
 }
@@ -136,10 +168,16 @@ impl Progress {
     /// Only a terminal gets the `hint`.
     pub fn show(&mut self, line: &str, hint: &str) {
         progress(&format!("{line}{hint}"));
-        if !std::io::stderr().is_terminal() && self.logged_at.elapsed() >= Self::LOG_EVERY {
+        if !can_redraw() && self.logged_at.elapsed() >= Self::LOG_EVERY {
             self.logged_at = Instant::now();
             eprintln!("{line}");
         }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        progress("");
     }
 }
 
