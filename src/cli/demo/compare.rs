@@ -1,14 +1,16 @@
 //! Compares the demo's sites using only S3: version IDs and their order, content, metadata, headers and tags.
 use super::BUCKET;
 use super::sites::Site;
+use super::steps::Steps;
 use anyhow::Context;
 use aws_sdk_s3::Client;
+use futures::future::try_join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
 /// Concurrent requests to each site.
-const AT_ONCE: usize = 16;
+const AT_ONCE: usize = 8;
 
 /// One version as S3 shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,7 +27,24 @@ pub(super) struct S3Version {
     tags: BTreeMap<String, String>,
 }
 
+impl S3Version {
+    fn is_current_object(&self) -> bool {
+        self.is_latest && !self.is_marker
+    }
+}
+
 type Versions = BTreeMap<(String, String), S3Version>;
+/// The SHA-256 of each current object, by its key.
+pub(super) type Contents = BTreeMap<String, String>;
+
+/// What is read from a site.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Every version and delete marker, with its tags.
+    Everything,
+    /// Only what [`Contents`] needs, which takes less than half of the requests.
+    CurrentContents,
+}
 
 /// The result of comparing the object versions of all demo sites.
 pub struct Comparison {
@@ -48,18 +67,35 @@ impl Comparison {
 /// # Errors
 /// Fails if a site cannot be read completely, because a partial listing proves nothing.
 pub async fn all(sites: &[Site]) -> anyhow::Result<Comparison> {
-    let mut by_site = Vec::new();
+    let (comparison, _) = all_with_contents(sites, &Steps::default()).await?;
+    Ok(comparison)
+}
+
+/// Like [`all`], and also returns the current objects of the first site.
+pub(super) async fn all_with_contents(sites: &[Site], steps: &Steps) -> anyhow::Result<(Comparison, Contents)> {
+    let by_site = read(sites, Scope::Everything, steps).await?;
     let mut conflicts = 0;
     for site in sites {
-        by_site.push(read(&site.client).await.with_context(|| format!("cannot read site {}", site.name))?);
         conflicts = conflicts.max(site.status().await?.conflicts);
     }
+
     let mut mismatches = Vec::new();
     for (site, versions) in sites.iter().zip(&by_site).skip(1) {
         mismatches.extend(differences(&sites[0].name, &by_site[0], &site.name, versions));
     }
     let bytes = by_site[0].values().map(|v| v.size_bytes).sum();
-    Ok(Comparison { sites: sites.len(), versions: by_site[0].len(), bytes, conflicts, mismatches })
+    let comparison = Comparison { sites: sites.len(), versions: by_site[0].len(), bytes, conflicts, mismatches };
+    Ok((comparison, contents(&by_site[0])))
+}
+
+/// Reads the current objects of each site.
+pub(super) async fn current(sites: &[Site], steps: &Steps) -> anyhow::Result<Vec<Contents>> {
+    Ok(read(sites, Scope::CurrentContents, steps).await?.iter().map(contents).collect())
+}
+
+fn contents(versions: &Versions) -> Contents {
+    let objects = versions.iter().filter(|(_, version)| version.is_current_object());
+    objects.map(|((key, _), version)| (key.clone(), version.sha256.clone())).collect()
 }
 
 /// Lists all versions through each client, and describes where a listing differs from the first.
@@ -87,22 +123,30 @@ fn differences(a_name: &str, a: &Versions, b_name: &str, b: &Versions) -> Vec<St
     differences
 }
 
-async fn read(client: &Client) -> anyhow::Result<Versions> {
-    let listed = list(client).await?;
-    stream::iter(listed)
-        .map(|(key, id, version)| async move {
-            let version = if version.is_marker { version } else { fill(client, &key, &id, version).await? };
-            Ok(((key, id), version))
-        })
-        .buffer_unordered(AT_ONCE)
-        .try_collect()
-        .await
-}
+/// Reads the versions of all sites concurrently.
+async fn read(sites: &[Site], scope: Scope, steps: &Steps) -> anyhow::Result<Vec<Versions>> {
+    let failed = |site: &Site| format!("cannot read site {}", site.name);
+    let mut listings = Vec::new();
+    for site in sites {
+        let mut listed = list(&site.client).await.with_context(|| failed(site))?;
+        if scope == Scope::CurrentContents {
+            listed.retain(|(_, _, version)| version.is_current_object());
+        }
+        listings.push(listed);
+    }
 
-/// Returns the SHA-256 of each current object.
-pub(super) async fn current(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
-    let objects = read(client).await?.into_iter().filter(|(_, it)| it.is_latest && !it.is_marker);
-    Ok(objects.map(|((key, _), version)| (key, version.sha256)).collect())
+    steps.expect(listings.iter().map(Vec::len).sum(), "versions read");
+    let reads = sites.iter().zip(listings).map(|(site, listed)| {
+        stream::iter(listed)
+            .map(move |(key, id, version)| async move {
+                let version = fill(&site.client, &key, &id, version, scope).await.with_context(|| failed(site))?;
+                steps.advance();
+                anyhow::Ok(((key, id), version))
+            })
+            .buffer_unordered(AT_ONCE)
+            .try_collect()
+    });
+    try_join_all(reads).await
 }
 
 /// Lists every version and delete marker, with the position that each has in the site's list.
@@ -141,8 +185,12 @@ fn blank(is_marker: bool, is_latest: Option<bool>, etag: Option<&str>, size: Opt
     S3Version { is_latest: is_latest.unwrap_or_default(), is_marker, etag, size_bytes, ..S3Version::default() }
 }
 
-/// Reads the bytes, metadata and tags of one version.
-async fn fill(client: &Client, key: &str, id: &str, mut version: S3Version) -> anyhow::Result<S3Version> {
+/// Reads the bytes and metadata of one version, and its tags if `scope` includes them.
+async fn fill(client: &Client, key: &str, id: &str, mut version: S3Version, scope: Scope) -> anyhow::Result<S3Version> {
+    if version.is_marker {
+        return Ok(version);
+    }
+
     let what = || format!("{key} {id}");
     let mut got = client.get_object().bucket(BUCKET).key(key).version_id(id).send().await.with_context(what)?;
     version.metadata = got.metadata.take().unwrap_or_default().into_iter().collect();
@@ -156,7 +204,11 @@ async fn fill(client: &Client, key: &str, id: &str, mut version: S3Version) -> a
     let listed = version.size_bytes;
     anyhow::ensure!(size == listed, "{key} {id}: read {size} bytes, but the listed size is {listed}");
     version.sha256 = hex::encode(hash.finalize());
-    let tags = client.get_object_tagging().bucket(BUCKET).key(key).version_id(id).send().await.with_context(what)?;
-    version.tags = tags.tag_set().iter().map(|t| (t.key().to_owned(), t.value().to_owned())).collect();
+
+    if scope == Scope::Everything {
+        let tags =
+            client.get_object_tagging().bucket(BUCKET).key(key).version_id(id).send().await.with_context(what)?;
+        version.tags = tags.tag_set().iter().map(|t| (t.key().to_owned(), t.value().to_owned())).collect();
+    }
     Ok(version)
 }

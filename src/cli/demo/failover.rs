@@ -1,6 +1,7 @@
 //! The demo's planned failover. A client writes throughout, and finds its site by the health URLs, as a load balancer would.
 use super::BUCKET;
 use super::sites::Site;
+use super::steps::Steps;
 use super::verdict::round;
 use anyhow::bail;
 use aws_sdk_s3::config::retry::RetryConfig;
@@ -26,13 +27,13 @@ pub(super) struct ClientFigures {
 }
 
 /// Makes the second site the only active one while a client writes, and then all of them again.
-pub(super) async fn switch(sites: &[Site]) -> anyhow::Result<ClientFigures> {
+pub(super) async fn switch(sites: &[Site], steps: &Steps) -> anyhow::Result<ClientFigures> {
     let [from, to, ..] = sites else { bail!("a failover needs two sites") };
+    steps.begin(format_args!("Running `isthmus failover switch {}` while a client writes to {}.", to.name, from.name));
     for site in sites {
         let peers = sites.iter().map(|other| other.name.as_str()).filter(|name| *name != site.name);
         site.run("failover", &Vec::from_iter(["allow"].into_iter().chain(peers))).await?;
     }
-    eprintln!("Running `isthmus failover switch {}` while a client writes to {}.", to.name, from.name);
     let switched = CancellationToken::new();
     let switching = async { from.run("failover", &["switch", "--peer", &to.name]).await.map(|()| switched.cancel()) };
     let (mut figures, ()) = tokio::try_join!(write(sites, &switched), switching)?;

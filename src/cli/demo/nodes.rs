@@ -3,7 +3,8 @@
 mod processes;
 mod writes;
 
-use super::load::Input;
+use super::files::{Files, Input};
+use super::steps::Steps;
 use super::verdict::round;
 use super::{Args, compare};
 use crate::output::{self, Format};
@@ -18,6 +19,8 @@ use writes::Writes;
 const PHASE_UPLOADS_MIN: usize = 40;
 /// The most lost or mismatched versions that are named.
 const SAMPLES_MAX: usize = 20;
+/// The number of steps that the demo prints.
+const STEPS: usize = 6;
 
 /// The result of the demo.
 #[derive(Serialize)]
@@ -40,10 +43,17 @@ struct Verdict {
 }
 
 /// Runs the demo and returns the exit code.
-pub(super) async fn run(args: &Args, inputs: &[Input], started: Instant) -> anyhow::Result<u8> {
-    eprintln!("Starting one store on {} nodes with two drives each, with {} input files.", args.nodes, inputs.len());
+pub(super) async fn run(args: &Args, files: &Files, started: Instant) -> anyhow::Result<u8> {
+    let (steps, display) = Steps::display(STEPS, started);
+    steps.begin(format_args!(
+        "Starting one store on {} nodes with two drives each, with {}.",
+        args.nodes,
+        files.summary()
+    ));
     let mut nodes = Nodes::start(args.nodes).context("cannot start the nodes")?;
-    let played = play(&mut nodes, inputs, started).await;
+    let played = play(&mut nodes, &files.inputs, &steps, started).await;
+    drop(display);
+
     let is_clean = played.as_ref().is_ok_and(|verdict| verdict.lost_versions + verdict.mismatches == 0);
     if let Ok(verdict) = &played {
         verdict.print(args.output);
@@ -55,16 +65,16 @@ pub(super) async fn run(args: &Args, inputs: &[Input], started: Instant) -> anyh
     played.map(|_| if is_clean { exit::OK } else { exit::DEGRADED })
 }
 
-async fn play(nodes: &mut Nodes, inputs: &[Input], started: Instant) -> anyhow::Result<Verdict> {
+async fn play(nodes: &mut Nodes, inputs: &[Input], steps: &Steps, started: Instant) -> anyhow::Result<Verdict> {
     nodes.until_ready().await?;
     let clients = nodes.clients().await;
-    let writes = Writes::new(inputs, &clients);
+    let writes = Writes::new(inputs, &clients, steps);
     let half = inputs.len().div_ceil(2).max(PHASE_UPLOADS_MIN);
-    eprintln!("Writing through all nodes concurrently.");
+    steps.begin(format_args!("Writing through all nodes concurrently."));
     let kill = async {
         writes.wait_for_more(half).await?;
         let primary = nodes.primary().await?;
-        eprintln!("Killing the primary, {}, with SIGKILL; writes continue.", processes::name(primary));
+        steps.begin(format_args!("Killing the primary, {}, with SIGKILL; writes continue.", processes::name(primary)));
         nodes.kill(primary).await?;
         writes.wait_for_more(half).await?;
         writes.stop();
@@ -72,17 +82,17 @@ async fn play(nodes: &mut Nodes, inputs: &[Input], started: Instant) -> anyhow::
     };
     let (killed, ()) = tokio::try_join!(kill, writes.run())?;
 
-    eprintln!("Reading every acknowledged version while {} is down.", processes::name(killed));
+    steps.begin(format_args!("Reading every acknowledged version while {} is down.", processes::name(killed)));
     let mut lost = writes.lost(&clients[(killed + 1) % clients.len()]).await?;
-    eprintln!("Restarting {}.", processes::name(killed));
+    steps.begin(format_args!("Restarting {}.", processes::name(killed)));
     let restarted = Instant::now();
     nodes.restart(killed)?;
     nodes.until_ready().await?;
     let catch_up = restarted.elapsed();
-    eprintln!("Reading every version through that node, and comparing the listings of all nodes.");
+    steps.begin(format_args!("Reading every version through that node, and comparing the listings of all nodes."));
     lost.extend(writes.lost(&clients[killed]).await?);
     let mismatches = compare::listings(&clients, processes::name).await?;
-    lost.iter().chain(&mismatches).take(SAMPLES_MAX).for_each(|sample| eprintln!("{sample}"));
+    lost.iter().chain(&mismatches).take(SAMPLES_MAX).for_each(|sample| output::error(format_args!("{sample}")));
 
     let (versions, bytes) = writes.totals();
     Ok(Verdict {

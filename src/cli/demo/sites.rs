@@ -151,7 +151,10 @@ impl Sites {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                waiting.iter().flat_map(|status| status.lines()).for_each(|line| eprintln!("{line}"));
+                waiting
+                    .iter()
+                    .flat_map(|status| status.lines())
+                    .for_each(|line| crate::output::error(format_args!("{line}")));
                 bail!("replication did not finish within {}s; see the status above", patience.as_secs());
             }
             tokio::time::sleep(Duration::from_millis(300)).await;

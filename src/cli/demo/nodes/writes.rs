@@ -1,6 +1,7 @@
 //! Uploads files through all nodes, remembers each acknowledged version, and checks later that it can be read.
 use crate::demo::BUCKET;
-use crate::demo::load::Input;
+use crate::demo::files::Input;
+use crate::demo::steps::Steps;
 use anyhow::Context;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
@@ -37,14 +38,15 @@ pub struct Writes<'a> {
     clients: Vec<Client>,
     acknowledged: watch::Sender<Vec<Acknowledged>>,
     stop: CancellationToken,
+    steps: &'a Steps,
 }
 
 impl<'a> Writes<'a> {
     /// Prepares the upload of `inputs` through `clients`.
-    pub fn new(inputs: &'a [Input], clients: &[Client]) -> Self {
+    pub fn new(inputs: &'a [Input], clients: &[Client], steps: &'a Steps) -> Self {
         let configs = clients.iter().map(|client| client.config().to_builder().retry_config(RetryConfig::disabled()));
         let clients = configs.map(|config| Client::from_conf(config.build())).collect();
-        Writes { inputs, clients, acknowledged: watch::Sender::new(Vec::new()), stop: CancellationToken::new() }
+        Writes { inputs, clients, acknowledged: watch::Sender::new(Vec::new()), stop: CancellationToken::new(), steps }
     }
 
     /// Uploads the files in a loop until [`Writes::stop`] is called.
@@ -77,11 +79,13 @@ impl<'a> Writes<'a> {
         };
         let version = Acknowledged { key: key.clone(), id, sha256, bytes: body.len() as u64, at: Instant::now() };
         self.acknowledged.send_modify(|all| all.push(version));
+        self.steps.advance();
         Ok(())
     }
 
     /// Waits until `count` more uploads have been acknowledged.
     pub async fn wait_for_more(&self, count: usize) -> anyhow::Result<()> {
+        self.steps.expect(count, "uploads");
         let target = self.acknowledged.borrow().len() + count;
         self.acknowledged.subscribe().wait_for(|all| all.len() >= target).await?;
         Ok(())
@@ -101,10 +105,12 @@ impl<'a> Writes<'a> {
     /// Reads every acknowledged version, and names those that are missing or have other content.
     pub async fn lost(&self, client: &Client) -> anyhow::Result<BTreeSet<String>> {
         let all = self.acknowledged.borrow().clone();
+        self.steps.expect(all.len(), "versions read");
         let checks = stream::iter(all).map(|version| async move {
             let name = format!("{} {}", version.key, version.id);
             let failed = || format!("cannot read {name}");
             let read = timeout(REQUEST_MAX, is_intact(client, &version)).await.with_context(failed)?;
+            self.steps.advance();
             anyhow::Ok((!read.with_context(failed)?).then(|| format!("{name} is lost")))
         });
         let results: Vec<Option<String>> = checks.buffer_unordered(AT_ONCE).try_collect().await?;
