@@ -4,8 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
+mod demo;
 mod help;
 mod many_links;
+mod progress;
+mod screen;
 mod status;
 mod terminal;
 
