@@ -1,4 +1,5 @@
 //! Tests that the probes, scripts and clients of MinIO's users work with the bundled store, or get a clear refusal.
+mod admin_operations;
 mod events;
 mod extensions;
 mod mc;

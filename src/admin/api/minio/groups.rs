@@ -1,7 +1,7 @@
 //! `mc admin group`.
 use super::error::MinioError;
 use super::lookup;
-use super::request::{Answer, Request, empty, plain, status};
+use super::request::{Answer, OtherFields, Request, empty, plain, status};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
@@ -14,6 +14,8 @@ struct Update {
     group: String,
     members: Option<BTreeSet<String>>,
     is_remove: bool,
+    #[serde(flatten)]
+    others: OtherFields,
 }
 
 /// Whether a request for [`update`] removes members or the group.
@@ -23,7 +25,8 @@ pub fn is_removal(request: &Request) -> bool {
 
 /// Adds or removes members. Adding creates a missing group, and a removal without members removes an empty group.
 pub async fn update(request: &Request) -> Answer {
-    let Update { group, members, is_remove } = request.json()?;
+    let Update { group, members, is_remove, others } = request.json()?;
+    others.check()?;
     let members = Vec::from_iter(members.unwrap_or_default());
     request.name_target(&format!("{group}: {} {}", if is_remove { "remove" } else { "add" }, members.join(",")));
     let change = request.change(members.iter().chain([&group]).map(String::as_str).collect(), |steps, accounts| {

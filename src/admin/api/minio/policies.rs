@@ -1,7 +1,7 @@
 //! `mc admin policy`.
 use super::error::MinioError;
 use super::lookup;
-use super::request::{Answer, Request, empty, plain};
+use super::request::{Answer, OtherFields, Request, empty, plain};
 use crate::api::escalation;
 use hyper::StatusCode;
 use isthmus_store::migration::policy::exchange::{self, Received};
@@ -72,6 +72,8 @@ struct Association {
     policies: Vec<String>,
     user: String,
     group: String,
+    #[serde(flatten)]
+    others: OtherFields,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -101,12 +103,13 @@ pub async fn set(request: &Request) -> Answer {
     let policies = policies.map(|name| name.trim().to_owned()).collect();
     let is_group = request.parameter("isGroup") == Some("true");
     let (user, group) = if is_group { (String::new(), name) } else { (name, String::new()) };
-    associate(request, &Association { policies, user, group }, Mode::Replace).await?;
+    associate(request, &Association { policies, user, group, ..Association::default() }, Mode::Replace).await?;
     empty(StatusCode::OK)
 }
 
 async fn associate(request: &Request, association: &Association, mode: Mode) -> Result<(), MinioError> {
-    let Association { policies, user, group } = association;
+    let Association { policies, user, group, others } = association;
+    others.check()?;
     if user.is_empty() == group.is_empty() {
         return Err(MinioError::invalid("name either a user or a group"));
     }

@@ -4,8 +4,10 @@ use super::error::MinioError;
 use bytes::Bytes;
 use hyper::{Method, Response, StatusCode};
 use jiff::Timestamp;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use storage_s3::admin::{AdminCall, JsonLimit};
 use storage_services::account::{AccountList, AccountRequest, Transaction};
 
@@ -14,6 +16,32 @@ const TARGET_CHARS_MAX: usize = 1024;
 
 /// The result of a handler.
 pub type Answer = Result<Response<Bytes>, MinioError>;
+
+/// Fields that clients send with a value and that MinIO ignores too. Older clients add a user with its whole description.
+const IGNORED_FIELDS: [&str; 2] = ["groupStatus", "updatedAt"];
+
+/// The fields of a JSON body that its handler does not read.
+#[derive(Default, Deserialize)]
+#[serde(transparent)]
+pub struct OtherFields(BTreeMap<String, Value>);
+
+impl OtherFields {
+    /// Refuses a field that asks for something, such as an expiry time. Go clients also send the fields that are not set.
+    pub fn check(&self) -> Result<(), MinioError> {
+        let is_unset = |value: &Value| match value {
+            Value::Null => true,
+            Value::Bool(is_on) => !is_on,
+            Value::Number(number) => number.as_u64() == Some(0),
+            Value::String(text) => text.is_empty(),
+            Value::Array(items) => items.is_empty(),
+            Value::Object(fields) => fields.is_empty(),
+        };
+        match self.0.iter().find(|(name, value)| !is_unset(value) && !IGNORED_FIELDS.contains(&name.as_str())) {
+            Some((name, _)) => Err(MinioError::unsupported(format!("isthmus does not support the field {name:?}"))),
+            None => Ok(()),
+        }
+    }
+}
 
 /// A request of one of MinIO's clients.
 pub struct Request {

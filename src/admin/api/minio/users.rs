@@ -1,7 +1,7 @@
 //! `mc admin user`. A user in MinIO's sense is a user here whose name is also one of its access keys.
 use super::error::MinioError;
 use super::lookup;
-use super::request::{Answer, Request, empty, is_disabled, plain, status};
+use super::request::{Answer, OtherFields, Request, empty, is_disabled, plain, status};
 use crate::api::accounts::CREATE_USER;
 use crate::api::{escalation, keys};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -16,6 +16,8 @@ struct NewUser {
     secret_key: Secret,
     status: String,
     policy: String,
+    #[serde(flatten)]
+    others: OtherFields,
 }
 
 /// Creates a user, or replaces the secret key and the status of an existing one. Users can replace their own secret key.
@@ -29,6 +31,7 @@ pub async fn add(request: &Request) -> Answer {
         )));
     }
     let new: NewUser = request.decrypted().await?;
+    new.others.check()?;
     if !new.policy.is_empty() {
         return Err(MinioError::invalid("a new user cannot have a policy; use `mc admin policy attach` afterwards"));
     }
