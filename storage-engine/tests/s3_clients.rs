@@ -152,6 +152,19 @@ async fn passes(served: &Served, program: PathBuf, script: &str, more: &[(&str, 
     eprint!("{said}");
 }
 
+/// Sends every operation, header and XML element of botocore's models of S3 and STS. `UPDATE_DOCS=1` rewrites the reference's
+/// tables of what is refused.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs boto3"]
+async fn what_the_newest_sdk_sends_works_or_is_refused_and_changes_nothing() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let settings = Settings { s3_domains: vec!["s3.test".into()], ..settings(&dir) };
+    let served = Served::start(dir, settings, "http").await;
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/s3-operations.md");
+    passes(&served, python(), "sdk_model.py", &[("REFERENCE_PAGE", page)]).await;
+    served.stop().await;
+}
+
 /// The AWS CLI, mc, rclone, restic and s3cmd.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the AWS CLI, mc, rclone, restic and s3cmd"]

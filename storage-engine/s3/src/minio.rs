@@ -1,7 +1,7 @@
 //! Compatibility with MinIO's clients and monitoring.
 //!
 //! `endpoints` serves the URLs below `/minio/`, with `health` and `metrics`. `listing` adds metadata to listings, and
-//! `unsupported` refuses the other extensions. `compatibility` accepts what only MinIO does.
+//! `unsupported` names the other extensions. `compatibility` accepts what only MinIO does.
 //! Listening for events is in `bucket/listen.rs`.
 //!
 //! Source: the requests that minio-go 7 and `mc` send, and the responses of MinIO 2025-01-20.

@@ -5,6 +5,7 @@ pub(super) mod detour;
 pub(super) mod document;
 pub(super) mod lenient;
 pub(super) mod options;
+pub(super) mod supported;
 #[cfg(test)]
 mod tests;
 pub(super) mod text;

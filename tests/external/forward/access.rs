@@ -41,6 +41,9 @@ async fn a_restricted_user_gains_nothing() {
         ("PUT /box/x\nx-amz-object-lock-legal-hold: ON", 403, "AccessDenied"),
         ("PUT /box/x\nx-amz-meta-snowball-auto-extract: true", 501, ""),
         ("DELETE /box/priv\nx-minio-force-delete: true", 501, ""),
+        ("PUT /box/x?renameObject", 501, "renameObject"),
+        ("DELETE /box/private?ofNextYear", 501, "ofNextYear"),
+        ("PUT /box/x\nx-amz-object-lock-event-hold: ON", 501, "event-hold"),
         ("PUT /box/x?unlisted=1\nx-unlisted: 1", 200, ""),
         ("POST /box/safe?uploads", 403, "AccessDenied"),
     ] {

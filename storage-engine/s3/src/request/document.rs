@@ -7,7 +7,6 @@ use super::checksum;
 use super::text::{has_key, has_parameter, parameter_names};
 use super::withheld::UnsizedBody;
 use crate::error;
-use crate::minio::unsupported;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame};
@@ -121,7 +120,7 @@ pub fn copy_while_read(parts: &mut Parts, path: &str, body: Body) -> Body {
 /// Reads and verifies the XML body of a request, and removes the signature.
 ///
 /// # Errors
-/// 400 if the body is too large, incomplete, or does not match its checksums; 501 for an unsupported MinIO element.
+/// 400 if the body is too large, incomplete, or does not match its checksums.
 pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
     let S3Request { input, method, uri, mut headers, mut extensions, trailing_headers, .. } = request;
     let (body, size_bytes) = match UnsizedBody::take(&extensions) {
@@ -144,7 +143,6 @@ pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
     if states_digest_of_document(&uri) {
         checksum::verify(&headers, &document)?;
     }
-    unsupported::check_body(&uri, &document)?;
     OF_THE_TRANSFER.iter().for_each(|name| drop(headers.remove(*name)));
     headers.insert(header::CONTENT_LENGTH, document.len().into());
     extensions.insert(XmlBody::Read(document.clone()));

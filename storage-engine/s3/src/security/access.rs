@@ -22,6 +22,7 @@ use crate::handler::version_id;
 use crate::object::html_form::FormUpload;
 use crate::remote_upload::{RemoteUpload, RemoteUploads};
 use crate::request::document::xml_body;
+use crate::request::supported;
 use crate::request::text::{has_parameter, query_pairs};
 use crate::server::budget::Account;
 use crate::server::rates::{REFUSAL_DELAY, RateLimiter};
@@ -297,6 +298,9 @@ impl S3Access for Authorizer {
             true => context.extensions_mut().get::<Signed>().cloned(),
             false => context.credentials().map(|signer| Signed::of(&signer.access_key, context.uri())),
         };
+        // This comes first, so that an unknown operation is not authorized, counted or audited as the one it resembles.
+        supported::check(context, signed.as_ref().is_some_and(|signed| signed.auth_type == "REST-HEADER"))?;
+
         let operation = context.s3_op().name().to_owned();
         let labels = context.extensions_mut().get::<RequestLabels>().cloned().unwrap_or_default();
         let permitted = self.permit_all(&operation, signed.as_ref(), context, &labels).await;

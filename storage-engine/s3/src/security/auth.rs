@@ -5,6 +5,7 @@
 use super::sts;
 use crate::minio::unsupported;
 use crate::object::encryption;
+use crate::request::supported;
 use crate::request::text::query_pairs;
 use crate::server::drill_client;
 pub use crate::server::labels::RequestLabels;
@@ -73,18 +74,6 @@ const RESERVED: [&str; 6] = [
     "x-amz-replication-status",
 ];
 
-/// Headers for features that this store does not have; to ignore them would pretend otherwise.
-const UNSUPPORTED: [&str; 5] = [
-    "x-amz-server-side-encryption-bucket-",
-    "x-amz-server-side-encryption-context",
-    "x-amz-write-offset-bytes",
-    "x-amz-mfa",
-    "x-amz-website-redirect-location",
-];
-
-/// What may follow `x-amz-checksum-`; other checksums would be taken and not verified.
-const CHECKSUM_HEADERS: [&str; 8] = ["algorithm", "crc32", "crc32c", "crc64nvme", "mode", "sha1", "sha256", "type"];
-
 /// The header or query parameter with the token of a session.
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
@@ -134,13 +123,7 @@ pub fn check_headers(method: &Method, headers: &HeaderMap) -> S3Result<()> {
         if RESERVED.iter().any(|prefix| name.starts_with(prefix)) {
             return Err(s3_error!(InvalidRequest, "The header {name} is reserved."));
         }
-        let checksum = name.strip_prefix("x-amz-checksum-");
-        if checksum.is_some_and(|kind| !CHECKSUM_HEADERS.contains(&kind)) {
-            return Err(s3_error!(NotImplemented, "The checksum in {name} cannot be verified here; use CRC64NVME."));
-        }
-        if UNSUPPORTED.iter().any(|prefix| name.starts_with(prefix)) {
-            return Err(s3_error!(NotImplemented, "The header {name} requests a feature that is not supported."));
-        }
+        supported::headers::check_name(name)?;
     }
     headers.iter().try_for_each(|(name, value)| unsupported::check_option(name.as_str(), value.as_bytes()))?;
     encryption::check_header(method, headers)

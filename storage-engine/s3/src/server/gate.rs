@@ -11,8 +11,8 @@ use crate::admin::{self, AdminGate, RESERVED_PREFIX};
 use crate::bucket::provision::Provisioner;
 use crate::bucket::{listen, request_metrics};
 use crate::handler::KEY_BYTES_MAX;
+use crate::minio::compatibility;
 use crate::minio::endpoints::{MINIO_PREFIX, MinioEndpoints};
-use crate::minio::{compatibility, unsupported};
 use crate::object::html_form::{FormHandler, is_form};
 use crate::object::list::ListRows;
 use crate::request::detour::NamedBucket;
@@ -275,7 +275,6 @@ impl RequestGate {
         self.admit_signature(parts).await?;
         self.domains.check(&self.objects, parts).await?;
         names_fit(path)?;
-        unsupported::check_request(parts, path)?;
         if is_write(&parts.method)
             && let Some(why) = self.objects.writes_wait()
         {
