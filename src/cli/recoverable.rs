@@ -3,6 +3,7 @@ use crate::client::{api, call};
 use crate::site::lines::quoted;
 use crate::socket::Error;
 use crate::{RequestArgs, output};
+use isthmus_report::history::{exact_time, read_time};
 use isthmus_report::recoverable::RemovalStep;
 use isthmus_rule::site_replication::recovery::parse_days;
 use isthmus_support::exit;
@@ -25,6 +26,9 @@ pub(super) struct FreeArgs {
     /// Keep what was deleted within this many days, such as 7d.
     #[arg(long, value_name = "DAYS", value_parser = parse_days)]
     older_than: Option<u32>,
+    /// Instead, free what was written after this time and is no longer current, such as the versions of an attack.
+    #[arg(long, value_name = "TIME", conflicts_with = "older_than")]
+    written_after: Option<String>,
     /// Free the versions, instead of only counting them.
     #[arg(long)]
     yes: bool,
@@ -89,23 +93,52 @@ fn amount(sum: &RemovalStep) -> String {
 }
 
 pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
-    let (days, dry_run) = (args.older_than.unwrap_or(0).to_string(), (!args.yes).to_string());
-    let query = [("bucket", &*args.bucket), ("older_than_days", &days), ("dry_run", &dry_run)];
+    // An earlier release ignores `written_after`, and would free the originals too. With this age it frees nothing.
+    let days = if args.written_after.is_some() { u32::MAX } else { args.older_than.unwrap_or(0) };
+    let (days, dry_run) = (days.to_string(), (!args.yes).to_string());
+    let mut query = vec![("bucket", &*args.bucket), ("older_than_days", &days), ("dry_run", &dry_run)];
+
+    // An age must mean the same moment in every step.
+    let time = args.written_after.as_deref().map(fixed_time).transpose()?;
+    query.extend(time.as_deref().map(|time| ("written_after", time)));
     let sum = all_steps(&args.request, || api::FREE_BUCKET, &query).await?;
+
+    if sum.locked > 0 && !args.request.output.is_data() {
+        say!("LOCKED  Object Lock protects {}.", output::count(sum.locked, "version"));
+    }
     if sum.unsent > 0 && !args.request.output.is_data() {
         let effect = "A peer never gets a freed version, and its replica is not consistent until it has caught up";
         say!("UNSENT  {} not replicated yet. {effect}.", output::count(sum.unsent, "version"));
     }
     if args.request.output.is_data() {
-        let report = json!({"versions": sum.versions, "bytes": sum.bytes, "unsent": sum.unsent, "dry_run": !args.yes});
+        let RemovalStep { versions, bytes, unsent, locked, .. } = sum;
+        let report =
+            json!({"versions": versions, "bytes": bytes, "unsent": unsent, "locked": locked, "dry_run": !args.yes});
         output::data(args.request.output, &report);
+    } else if let Some(time) = time {
+        let what = format!("{} of bucket {}, written after {time}", amount(&sum), args.bucket);
+        let rest =
+            "Current versions stay, so restore the bucket first. Other sites keep their data until it is freed there.";
+        if args.yes {
+            say!("FREED  {what}. {rest}")
+        } else {
+            say!("PLANNED  {what}, can be freed. {rest}\n{ONLY_PLANNED}")
+        }
     } else if args.yes {
         say!("FREED  {} of bucket {}. Other sites keep theirs.", amount(&sum), args.bucket);
     } else {
         let what = format!("{} of bucket {}", amount(&sum), args.bucket);
-        say!("PLANNED  {what} can be freed at this site; --older-than keeps the recent ones.\n{ONLY_PLANNED}");
+        say!(
+            "PLANNED  {what} can be freed at this site; --older-than keeps the recent ones, and --written-after the originals from before an attack.\n{ONLY_PLANNED}"
+        );
     }
     Ok(exit::OK)
+}
+
+fn fixed_time(text: &str) -> Result<String, Error> {
+    let now_millis = jiff::Timestamp::now().as_millisecond().unsigned_abs();
+    let time = read_time(text, now_millis).map_err(|why| Error::refused(format!("invalid time {text:?}: {why}")))?;
+    Ok(exact_time(time))
 }
 
 /// What has become of the versions at one site.

@@ -1,19 +1,23 @@
 //! The past of a bucket: its writes and deletes over time, and a folder as it was.
+mod time;
+
+pub use time::{TimeError, read_time};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The most periods of a timeline. It fits on one screen.
 const PERIODS_MAX: usize = 24;
+/// Changes belong to one action if no pause between them is longer than this.
+const PAUSE_MAX_MILLIS: u64 = 2_000;
+/// Changes that go on for longer are an application's steady work, and stay in several periods.
+const ACTION_MAX_MILLIS: u64 = 5 * 60_000;
+/// So many periods that alternate between writes and deletes are one action.
+const ALTERNATIONS_MIN: usize = 4;
 
-/// Parses an age such as `2h`, or a time with a zone, to Unix milliseconds.
+/// Parses a time like [`read_time`], for callers that need no reason.
 pub fn parse_time(text: &str, now_millis: u64) -> Option<u64> {
-    if let Ok(time) = text.parse::<jiff::Timestamp>() {
-        return time.as_millisecond().try_into().ok();
-    }
-    // As a span, a time of day such as 09:00:00 would mean nine hours.
-    let text = Some(text).filter(|text| !text.contains(':'))?;
-    let age = text.parse::<jiff::Span>().ok()?.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?;
-    now_millis.checked_sub(age.as_millis().unsigned_abs().try_into().ok()?)
+    read_time(text, now_millis).ok()
 }
 
 /// Formats Unix milliseconds as one word from which [`parse_time`] gets them back.
@@ -57,11 +61,41 @@ impl Timeline {
         while let Some((distance, at)) = (1..all.len()).map(|at| (distance(&all[at - 1], &all[at]), at)).min()
             && (distance == 0 || all.len() > PERIODS_MAX)
         {
-            let (later, it) = (all.remove(at), &mut all[at - 1]);
-            it.last = it.last.max(later.last);
-            it.writes += later.writes;
-            it.deletes += later.deletes;
+            let later = all.remove(at);
+            all[at - 1] = all[at - 1].with(later);
         }
+    }
+
+    /// Merges the periods that one action has caused, such as the upload of a folder. Call it once all changes are added.
+    pub fn merge_actions(&mut self) {
+        let mut actions = Vec::new();
+        for run in self.periods.chunk_by(|a, b| b.first.saturating_sub(a.last) <= PAUSE_MAX_MILLIS) {
+            let by_kind = Vec::from_iter(run.chunk_by(|a, b| a.kind() == b.kind()));
+            let parts = if by_kind.len() >= ALTERNATIONS_MIN { vec![run] } else { by_kind };
+
+            for part in parts {
+                let Some(whole) = part.iter().copied().reduce(Period::with) else { continue };
+                if whole.last - whole.first <= ACTION_MAX_MILLIS {
+                    actions.push(whole);
+                } else {
+                    actions.extend(part);
+                }
+            }
+        }
+        self.periods = actions;
+    }
+}
+
+impl Period {
+    /// Adds a period that begins no earlier.
+    fn with(self, later: Period) -> Period {
+        let last = self.last.max(later.last);
+        Period { first: self.first, last, writes: self.writes + later.writes, deletes: self.deletes + later.deletes }
+    }
+
+    /// Returns whether it has writes, and whether it has deletes.
+    fn kind(&self) -> (bool, bool) {
+        (self.writes > 0, self.deletes > 0)
     }
 }
 
@@ -92,16 +126,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_an_age_or_has_a_zone() {
-        let now = 1_800_000_000_123;
-        assert_eq!(parse_time("2h", now), Some(now - 7_200_000));
-        assert_eq!(parse_time("1d30m", now), Some(now - 88_200_000));
-        assert_eq!(parse_time("2027-01-15T09:00:00+01:00", now), Some(now - 123));
-        assert_eq!(parse_time("2027-01-15 08:00:00Z", now), Some(now - 123));
-        assert_eq!(parse_time(&exact_time(now), 0), Some(now));
-        for text in ["", "2", "2027-01-15", "2027-01-15T09:00:00", "09:00:00", "09:00", "yesterday", "99999d"] {
-            assert_eq!(parse_time(text, now), None, "{text}");
+    fn an_exact_time_is_read_back() {
+        let time = 1_800_000_000_123;
+        assert_eq!(parse_time(&exact_time(time), 0), Some(time));
+    }
+
+    /// Returns the rows for changes at these times. A negative time is a delete.
+    fn actions(changes: &[i64]) -> Vec<(u64, u64)> {
+        let mut timeline = Timeline::default();
+        for change in changes {
+            let at = change.unsigned_abs();
+            timeline.add(Period { first: at, last: at, writes: (*change > 0).into(), deletes: (*change < 0).into() });
         }
+        timeline.merge_actions();
+        timeline.periods.iter().map(|it| (it.first, it.last)).collect()
+    }
+
+    #[test]
+    fn one_action_is_one_row() {
+        assert_eq!(actions(&[100, 130, 900, 9_000, 9_100]), [(100, 900), (9_000, 9_100)]);
+        assert_eq!(
+            actions(&[100, 130, -400, -450]),
+            [(100, 130), (400, 450)],
+            "a delete after an upload is another action"
+        );
+        assert_eq!(
+            actions(&[100, -130, 200, -230, 300, 9_000]),
+            [(100, 300), (9_000, 9_000)],
+            "a sync does both in turns"
+        );
+    }
+
+    #[test]
+    fn steady_writes_do_not_become_one_row() {
+        let steady = Vec::from_iter((1..=7_200).map(|second| second * 1_000));
+        assert!(actions(&steady).len() > 10);
     }
 
     #[test]

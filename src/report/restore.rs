@@ -5,6 +5,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The most skipped keys, and the most differing ones, that a report names.
+pub const SAMPLES_MAX: usize = 20;
+
 /// What to restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -20,6 +23,9 @@ pub struct RestoreRequest {
     pub into: Option<String>,
     /// Only brings back the objects that were deleted since that time.
     pub undelete: bool,
+    /// Also brings back the noncurrent versions of that time which were permanently deleted since. They get new IDs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub versions: bool,
     /// Goes ahead despite the plan's `objections`.
     pub force: bool,
     /// Carries out the plan. Without this, nothing changes.
@@ -46,9 +52,9 @@ pub enum RestoreState {
     Planned,
     /// The plan has objections, so nothing was changed.
     Refused,
-    /// This site and its peers have every object as it was.
+    /// A comparison has found every object as it was, at this site and at its peers.
     Restored,
-    /// The restore has ended with skipped keys or with doubts.
+    /// The restore has ended with skipped keys, differences or doubts.
     Partial,
     Failed,
     Cancelled,
@@ -74,6 +80,15 @@ pub struct RestoreCounts {
     pub unchanged: u64,
     /// The keys that cannot be restored.
     pub skipped: u64,
+    /// The permanently deleted noncurrent versions that come back.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub versions: u64,
+    /// The permanently deleted noncurrent versions that do not. Only the plan counts them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub versions_left_out: u64,
+    /// The keys of which the stored data cannot tell the state at that time. Only the plan counts them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub uncertain: u64,
     /// The size of the new versions.
     pub bytes: u64,
     /// The first skipped keys, each with the reason.
@@ -82,7 +97,42 @@ pub struct RestoreCounts {
 
 impl RestoreCounts {
     pub fn changes(&self) -> u64 {
-        self.reverted + self.undeleted + self.deleted
+        self.reverted + self.undeleted + self.deleted + self.versions
+    }
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
+/// How the sites' objects compare with the restored time, after everything was written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RestoreComparison {
+    /// The objects that are as they were, at this site.
+    pub objects: u64,
+    /// The peers that were compared with this site.
+    pub peers: Vec<String>,
+    /// The number of differences, at all sites together.
+    pub differences: u64,
+    /// The first keys that differ, each with the reason.
+    pub samples: BTreeMap<String, String>,
+    /// One message for each peer that could not be compared.
+    pub unchecked: Vec<String>,
+}
+
+impl RestoreComparison {
+    /// Records that a key differs.
+    pub fn add(&mut self, key: &str, why: String) {
+        self.differences += 1;
+        if self.samples.len() < SAMPLES_MAX {
+            self.samples.entry(key.into()).or_insert(why);
+        }
+    }
+
+    /// Whether every site was compared, and none differs.
+    pub fn is_equal(&self) -> bool {
+        self.differences == 0 && self.unchecked.is_empty()
     }
 }
 
@@ -99,11 +149,17 @@ pub struct RestoreReport {
     pub began_at: u64,
     /// When this site had all new versions, in Unix milliseconds.
     pub written_at: Option<u64>,
+    /// The same for the first pass over the keys. Another pass follows whenever a peer in `unheard` returns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_written_at: Option<u64>,
     pub creates_bucket: bool,
     /// The peers that receive the new versions from this site.
     pub peers: Vec<String>,
     pub plan: RestoreCounts,
     pub done: RestoreCounts,
+    /// The comparison that decided the final state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<RestoreComparison>,
     /// The key after which an interrupted restore continues.
     pub last_key: Option<String>,
     /// Why the plan is not carried out without `force`.
@@ -136,15 +192,37 @@ impl RestoreReport {
 
     /// Describes the plan or the progress in one line.
     pub fn summary(&self) -> String {
+        let versions = |counts: &RestoreCounts, verb: &str| match counts.versions {
+            0 => String::new(),
+            number => format!(", {} {verb}", count(number, "earlier version")),
+        };
+
         let RestoreCounts { reverted, undeleted, deleted, unchanged, .. } = self.plan;
         if matches!(self.state, RestoreState::Planning | RestoreState::Planned | RestoreState::Refused) {
+            let versions = versions(&self.plan, "to bring back");
             return format!(
-                "{reverted} to revert, {undeleted} to undelete, {deleted} to delete, {unchanged} unchanged"
+                "{reverted} to revert, {undeleted} to undelete, {deleted} to delete{versions}, {unchanged} unchanged"
             );
         }
+
         let RestoreCounts { reverted, undeleted, deleted, .. } = self.done;
         let planned = count(self.plan.changes(), "planned change");
-        format!("{reverted} reverted, {undeleted} undeleted, {deleted} deleted, of {planned}")
+        let versions = versions(&self.done, "brought back");
+        format!("{reverted} reverted, {undeleted} undeleted, {deleted} deleted{versions}, of {planned}")
+    }
+
+    /// Says what was compared, if the restore has come that far.
+    pub fn compared(&self) -> Option<String> {
+        let comparison = self.comparison.as_ref()?;
+        let sites = [&["this site".to_owned()], &comparison.peers[..]].concat().join(" and at ");
+        let result = match comparison.differences {
+            0 => "no difference".into(),
+            number => count(number, "difference"),
+        };
+        Some(format!(
+            "Compared with that time at {sites}: {} as they were, and {result}.",
+            count(comparison.objects, "object")
+        ))
     }
 
     /// Returns the sentences that say what carrying out the plan involves.
@@ -153,7 +231,10 @@ impl RestoreReport {
         let size = bytes(self.plan.bytes);
         let space = format!("The new versions take up to {size} at {sites}, and begin a new expiry period.");
         let created = self.creates_bucket.then(|| format!("Bucket {} will be created.", self.request.target()));
-        created.into_iter().chain((self.plan.reverted + self.plan.undeleted > 0).then_some(space)).collect()
+        created
+            .into_iter()
+            .chain((self.plan.reverted + self.plan.undeleted + self.plan.versions > 0).then_some(space))
+            .collect()
     }
 
     /// Returns one line for each thing that needs attention.
@@ -165,6 +246,26 @@ impl RestoreReport {
         lines.extend(counts.samples.iter().map(|(key, why)| format!("skipped {}: {why}", printable(key))));
         let unnamed = counts.skipped.saturating_sub(counts.samples.len() as u64);
         lines.extend((unnamed > 0).then(|| format!("skipped {}", count(unnamed, "more key"))));
+
+        if let Some(comparison) = &self.comparison {
+            let unexplained = comparison.samples.iter().filter(|(key, _)| !counts.samples.contains_key(*key));
+            lines.extend(unexplained.map(|(key, why)| format!("{} differs: {why}", printable(key))));
+            lines.extend(comparison.unchecked.iter().cloned());
+        }
         lines
+    }
+
+    /// Says how many earlier versions stay deleted, if any do.
+    pub fn left_out(&self) -> Option<String> {
+        let number = Some(self.plan.versions_left_out).filter(|number| *number > 0)?;
+        let why = if self.request.versions {
+            "their data is gone, or their key has too many"
+        } else {
+            "--versions brings them back"
+        };
+        Some(format!(
+            "This leaves out {} of that time that no longer exist; {why}.",
+            count(number, "noncurrent version")
+        ))
     }
 }

@@ -78,6 +78,16 @@ impl Recovery<'_> {
         ask!(self.0, Free(request))
     }
 
+    /// Frees one page of the noncurrent and kept versions that were written after a time.
+    pub async fn free_written(&self, request: FreeWritten) -> Result<Freed, Error> {
+        ask!(self.0, FreeWritten(request))
+    }
+
+    /// Returns how a version was permanently deleted, even if the window no longer keeps it.
+    pub async fn removal(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Removal>, Error> {
+        ask!(self.0, Removal { bucket: bucket.into(), key: key.into(), id: *id.as_bytes() })
+    }
+
     /// Runs one step of an erasure.
     pub async fn erase(&self, request: Erase) -> Result<Erased, Error> {
         ask!(self.0, Erase(request))

@@ -143,7 +143,11 @@ fn removal() -> Vec<Route> {
     vec![
         in_steps(api::FREE_BUCKET, "FreeBucket")
             .about("Free a bucket's recoverable versions at this site before their window ends. It needs admin:*.")
-            .optional::<u32>("older_than_days", "Keep what was deleted more recently."),
+            .optional::<u32>("older_than_days", "Keep what was deleted more recently.")
+            .optional::<String>(
+                "written_after",
+                "Instead, free the noncurrent and recoverable versions that were written after this time.",
+            ),
         in_steps(api::ERASE_OBJECTS, "EraseObjects")
             .about("Remove every version of a key from the drives of one site. It needs admin:*.")
             .optional::<String>("key", "The key.")

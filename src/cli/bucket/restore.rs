@@ -1,7 +1,7 @@
 //! `isthmus bucket restore`: shows a bucket's changes over time, and returns it to an earlier time at all sites.
 use super::{OneBucket, bucket_name};
 use crate::client::{api, call};
-use crate::output::{self, count, utc};
+use crate::output::{self, count};
 use crate::socket::Error;
 use crate::target;
 use isthmus_report::history::{Period, Timeline, exact_time};
@@ -18,7 +18,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Args {
     #[command(flatten)]
     bucket: OneBucket,
-    /// Restore to this time: an age such as 2h, or a time with a zone such as 2027-01-31T09:00:00Z.
+    /// Restore to this time: an age such as 2h, or a time with a zone, as the console and mc print it.
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
     /// Include only the keys with this prefix.
@@ -33,6 +33,9 @@ pub(crate) struct Args {
     /// Only bring back the objects that were deleted since that time, and keep all other changes.
     #[arg(long, requires = "to")]
     undelete: bool,
+    /// Also bring back the noncurrent versions of that time that were permanently deleted. They get new IDs.
+    #[arg(long, requires = "to", conflicts_with_all = ["undelete", "into", "from"])]
+    versions: bool,
     /// Carry out the plan. Without this option, nothing changes.
     #[arg(long, requires = "to")]
     yes: bool,
@@ -63,12 +66,24 @@ impl Args {
         let Some(to) = self.to.clone() else { return self.show_timeline().await };
         let (bucket, prefix) = (self.bucket.name.clone(), self.prefix.clone().unwrap_or_default());
         let (from, into) = (self.from.clone(), self.into.clone());
-        let Args { undelete, force, yes: apply, .. } = *self;
-        let request = RestoreRequest { bucket, to, prefix, from, into, undelete, force, apply };
+        let Args { undelete, versions, force, yes: apply, .. } = *self;
+        let request = RestoreRequest { bucket, to, prefix, from, into, undelete, versions, force, apply };
+        if versions {
+            self.check_versions(&request).await?;
+        }
         let report = self.follow(call(site, api::START_RESTORE).json(&request).send().await?).await?;
         output::data_or(format, &report, || self.print(&report));
         let has_succeeded = matches!(report.state, RestoreState::Planned | RestoreState::Restored);
         Ok(if has_succeeded { exit::OK } else { exit::DEGRADED })
+    }
+
+    /// Refuses `--versions` at a site that would ignore it. Such a site leaves the option out of the plan's report.
+    async fn check_versions(&self, request: &RestoreRequest) -> Result<(), Error> {
+        let plan = RestoreRequest { apply: false, ..request.clone() };
+        if call(&self.bucket.request.socket, api::START_RESTORE).json(&plan).send().await?.request.versions {
+            return Ok(());
+        }
+        Err(Error::refused("the running site does not support --versions; upgrade it"))
     }
 
     async fn restores(&self, bucket: &str) -> Result<Vec<RestoreReport>, Error> {
@@ -110,6 +125,7 @@ impl Args {
         say!("{verdict}  {}/{} to {to}: {}", request.target(), request.prefix, report.summary());
         let warnings = report.warnings();
         warnings.iter().for_each(|line| say!("WARNING  {}", target::addressed(line, &self.bucket.request.socket)));
+        report.compared().into_iter().chain(report.left_out()).for_each(|line| say!("{line}"));
         if matches!(report.state, RestoreState::Planned | RestoreState::Refused) {
             report.consequences().iter().for_each(|line| say!("{line}"));
             let force = !report.objections.is_empty();
@@ -126,7 +142,10 @@ impl Args {
         for (option, value) in [("prefix", prefix), ("from", request.from.as_ref()), ("into", request.into.as_ref())] {
             line.extend(value.map(|value| format!(" --{option}={}", shell_word(value))));
         }
-        line.extend(request.undelete.then_some(" --undelete").into_iter().chain(request.force.then_some(" --force")));
+        for (flag, is_set) in [("undelete", request.undelete), ("versions", request.versions), ("force", request.force)]
+        {
+            line.extend(is_set.then(|| format!(" --{flag}")));
+        }
         line + " --yes" + &target::option_for(&self.bucket.request.socket)
     }
 
@@ -144,6 +163,10 @@ impl Args {
                 break;
             }
         }
+        if self.since.is_none() && self.until.is_none() {
+            timeline.merge_actions();
+        }
+
         let restores = Vec::from_iter(self.restores(name).await?.into_iter().filter(|it| it.request.apply));
         if request.output.is_data() {
             output::data(request.output, &serde_json::json!({ "timeline": timeline, "restores": restores }));
@@ -154,10 +177,17 @@ impl Args {
             None => say!("HISTORY  bucket {name} has no recovery window, so permanent deletes cannot be undone\n"),
         }
         let row = |it: &Period| {
-            vec![exact_time(it.first.saturating_sub(1)), utc(it.last), it.writes.to_string(), it.deletes.to_string()]
+            vec![
+                exact_time(it.first.saturating_sub(1)),
+                exact_time(it.last),
+                it.writes.to_string(),
+                it.deletes.to_string(),
+            ]
         };
         say_all!(output::table(&["AFTER", "UNTIL", "WRITES", "DELETES"], timeline.periods.iter().map(row).collect()));
-        say!("\n\nTo undo a row and all later ones, pass its AFTER time to --to.");
+        say!(
+            "\n\nTo undo a row and all later ones, pass its AFTER time to --to. To keep the row, pass its UNTIL time."
+        );
         if !restores.is_empty() {
             say!("\nRecent restores:");
         }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::recovery::{Erase, Erased, Free, Freed, Recoverable};
+use storage_object::recovery::{Erase, Erased, Free, FreeWritten, Freed, Recoverable};
 
 const TOPIC: &str = "erase";
 const STEP_TIMEOUT: Duration = Duration::from_secs(100);
@@ -29,6 +29,7 @@ pub(super) struct Removal {
     key: String,
     is_prefix: bool,
     older_than_days: u32,
+    written_after: Option<String>,
     dry_run: bool,
     peer: Option<String>,
     step: Option<String>,
@@ -83,11 +84,18 @@ fn adoption(replicator: &Replicator) -> Option<String> {
 pub(super) async fn free(State(replicator): State<Arc<Replicator>>, Query(asked): Query<Removal>) -> Response {
     let freed = async {
         let store = Recovery(&**replicator.store());
-        let (bucket, age_millis) = (asked.bucket.clone(), u64::from(asked.older_than_days) * DAY_MILLIS);
-        let before_millis = if age_millis == 0 { u64::MAX } else { replicator.now_millis().saturating_sub(age_millis) };
-        let Freed { versions, bytes, unsent, next } =
-            store.free(Free { bucket, before_millis, dry_run: asked.dry_run, after: asked.step()? }).await?;
-        Ok::<_, AdminError>(RemovalStep { versions, bytes, unsent, ..step_of(&replicator, next) })
+        let (bucket, dry_run, after) = (asked.bucket.clone(), asked.dry_run, asked.step()?);
+
+        let Freed { versions, bytes, unsent, locked, next } = if let Some(time) = &asked.written_after {
+            let after_millis = replicator.restores.time(time)?;
+            store.free_written(FreeWritten { bucket, after_millis, dry_run, after }).await?
+        } else {
+            let age_millis = u64::from(asked.older_than_days) * DAY_MILLIS;
+            let before_millis =
+                if age_millis == 0 { u64::MAX } else { replicator.now_millis().saturating_sub(age_millis) };
+            store.free(Free { bucket, before_millis, dry_run, after }).await?
+        };
+        Ok::<_, AdminError>(RemovalStep { versions, bytes, unsent, locked, ..step_of(&replicator, next) })
     };
     RouteGroup::Store.respond(freed.await)
 }

@@ -65,8 +65,16 @@ async fn cancel(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
 
 async fn timeline(State(replicator): State<Arc<Replicator>>, Query(it): Query<Selection>) -> Response {
     let keys = replicator.restores.site.history(&it.bucket, it.from.as_deref()).keys(&it.prefix, it.after.as_deref());
+    let is_zoomed = it.since.is_some() || it.until.is_some();
     let time = |text: Option<String>, default| text.map_or(Ok(default), |text| replicator.restores.time(&text));
-    RouteGroup::Store.respond(async { keys.timeline(time(it.since, 0)?..=time(it.until, u64::MAX)?).await }.await)
+    let timeline = async {
+        let mut timeline = keys.timeline(time(it.since, 0)?..=time(it.until, u64::MAX)?).await?;
+        if !is_zoomed {
+            timeline.merge_actions();
+        }
+        Ok::<_, AdminError>(timeline)
+    };
+    RouteGroup::Store.respond(timeline.await)
 }
 
 async fn folder(State(replicator): State<Arc<Replicator>>, Query(it): Query<Selection>) -> Response {

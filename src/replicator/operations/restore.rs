@@ -2,19 +2,23 @@
 //!
 //! A restore is a job in the journal. Any replicator of the site accepts it, and the one with the lease runs it. Each write
 //! depends on the key's current version, so it is harmless if two replicators overlap.
+mod archive;
+mod decisions;
 pub(crate) mod history;
+mod key_history;
 mod plan;
 mod run;
 mod site;
+mod verdict;
 mod write;
 
 use super::jobs::Jobs;
 use crate::outbound::send::claim::{Claimed, Claims};
 use isthmus_journal::{self as journal, LinkId};
-use isthmus_report::history::{exact_time, parse_time};
+use isthmus_report::history::{exact_time, read_time};
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
 use isthmus_routes::error::AdminError;
-pub(crate) use plan::versions_read_alike;
+pub(crate) use key_history::versions_read_alike;
 pub(crate) use site::Site;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,15 +52,21 @@ impl Restores {
     /// Parses a time in the past, to Unix milliseconds.
     pub fn time(&self, text: &str) -> Result<u64, AdminError> {
         let now = self.site.status.clock.now_millis();
-        let advice = format!("expected an age such as 2h, or a time with a zone, up to {}", exact_time(now));
-        let time = parse_time(text, now).filter(|time| *time <= now);
-        time.ok_or(AdminError::Invalid(format!("invalid time {text:?}: {advice}")))
+        let why = match read_time(text, now) {
+            Ok(time) if time <= now => return Ok(time),
+            Ok(time) => format!("{} is in the future; the time at this site is {}", exact_time(time), exact_time(now)),
+            Err(error) => error.to_string(),
+        };
+        Err(AdminError::Invalid(format!("invalid time {text:?}: {why}")))
     }
 
     /// Starts a plan or a restore, or returns the running one of the same request.
     /// With `until`, the restore counts as declared, and leaves the changes after that time alone.
     pub async fn start(&self, request: RestoreRequest, until: Option<u64>) -> Result<RestoreReport, AdminError> {
         let (to, began_at) = (self.time(&request.to)?, until.unwrap_or(self.site.status.clock.now_millis()));
+        if request.versions && (request.undelete || request.into.is_some() || request.from.is_some()) {
+            return Err(AdminError::Invalid("--versions cannot be combined with --undelete, --into or --from".into()));
+        }
         if let Some(peer) = request.from.as_ref().filter(|peer| self.site.connections.get(peer).is_none()) {
             return Err(AdminError::NotFound(format!("no other site is a peer named {peer}; run `isthmus peer list`")));
         }

@@ -289,10 +289,10 @@ impl Committer {
     fn judge(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
         let copied = jobs.iter().map(|job| weight(&job.request)).filter(|bytes| *bytes < LARGE_SHARD_BYTES);
         let mut batch = CommitBatch::with_room_for(jobs.len(), copied.sum());
-        let full = jobs.iter().any(|job| grows(&job.request))
-            && self.disk.space().is_ok_and(|space| Space::from(space).is_full());
+        let needs_space = jobs.iter().any(|job| grows(&job.request));
+        let space = if needs_space { self.disk.space().ok().map(Space::from) } else { None };
         for mut job in jobs {
-            if full && grows(&job.request) {
+            if space.is_some_and(|space| is_refused(&job.request, space)) {
                 answer(job, Err(Error::Full { slot: self.state.slot }));
                 continue;
             }
@@ -508,6 +508,17 @@ fn grows(request: &DriveRequest) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether a drive with this space has no room for the request. A restore must work on the store that an attack has filled.
+fn is_refused(request: &DriveRequest, space: Space) -> bool {
+    if !space.is_full() || !grows(request) {
+        return false;
+    }
+
+    let is_restore =
+        matches!(&request.op, DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } if record.is_restored());
+    !(is_restore && space.fits_restores())
 }
 
 /// Whether the request is about a write attempt above this ballot. Such an attempt began after the slot's previous

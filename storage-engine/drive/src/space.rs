@@ -44,6 +44,11 @@ impl Space {
         self.free < self.reserve()
     }
 
+    /// Whether a full drive still takes the versions of a restore. Deletes and compaction keep the rest of the reserve.
+    pub(crate) fn fits_restores(self) -> bool {
+        self.fits_copies(self.reserve() / 8)
+    }
+
     /// Whether in-flight writes or a compaction could make the drive full.
     pub fn is_nearly_full(self) -> bool {
         self.free < self.slowdown().start

@@ -257,6 +257,12 @@ impl Record {
         version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map() || is_vital
     }
 
+    /// Whether a restore wrote the version. It shares its data or has very little, so a full drive stores it for a while.
+    #[doc(hidden)]
+    pub fn is_restored(&self) -> bool {
+        !self.is_moved() && self.version.birth.as_ref().is_some_and(|birth| birth.restored_from().is_some())
+    }
+
     /// Whether this attempt, once committed, replaces an earlier one because the version has left the set or returned (commit
     /// protocol rule 49).
     pub fn replaces_by_move(&self, earlier: &Record) -> bool {

@@ -119,6 +119,8 @@ const IS_CONDITIONAL: u32 = 14;
 /// The optional field of a [`Birth`] that marks a delete marker which hid no object. Earlier releases pass it on too.
 const HIDES_NOTHING: u32 = 15;
 // Field 16 names the sources of a copy. The object layer reads and writes it.
+/// The optional field of a [`Birth`] that names the version which a restore has brought back. Earlier releases pass it on too.
+const RESTORED_FROM: u32 = 17;
 
 impl Birth {
     /// Records that the version was created by a request with a precondition, such as `If-None-Match`.
@@ -140,6 +142,22 @@ impl Birth {
     /// Whether this delete marker is known to have hidden no object at the site that created it.
     pub fn hides_nothing(&self) -> bool {
         self.has_flag(HIDES_NOTHING)
+    }
+
+    /// Records that a restore created this version as a copy of an earlier one.
+    #[doc(hidden)]
+    pub fn set_restored_from(&mut self, id: VersionId) {
+        self.unknown.put_bytes(RESTORED_FROM, id.as_bytes());
+    }
+
+    /// Returns the version that a restore has brought back as this one. Release 0.3 does not record it.
+    #[doc(hidden)]
+    pub fn restored_from(&self) -> Option<VersionId> {
+        if self.unknown.is_empty() {
+            return None;
+        }
+        let bytes = self.unknown.clone().take_bytes(RESTORED_FROM).ok()??;
+        Some(VersionId::from_bytes(bytes.try_into().ok()?))
     }
 
     fn has_flag(&self, field: u32) -> bool {

@@ -31,6 +31,13 @@ function localizeTimes(root) {
   }
 }
 
+// A date picker works in the browser's zone, so it fills its text field with the same moment in UTC.
+document.addEventListener("change", ({ target }) => {
+  if (!(target instanceof HTMLInputElement) || !target.dataset.fills || !target.value) return;
+  const field = target.form?.elements.namedItem(target.dataset.fills);
+  if (field instanceof HTMLInputElement) field.value = new Date(target.value).toISOString();
+});
+
 /** Remembers this page of a listing as the one before the next, and links to the one before itself. @param {ParentNode} root */
 function linkPages(root) {
   const [next, previous] = [root.querySelector("a[rel=next]"), root.querySelector("a[rel=prev]")];

@@ -28,6 +28,7 @@ pub async fn report(visit: &Visit<'_>) -> Result<Reply> {
     let values = json!({
         "restore": it, "bucket": it.request.target(), "is_running": it.state.is_running(), "undo": it.undo(),
         "summary": it.summary(), "warnings": it.warnings(), "consequences": it.consequences(),
+        "compared": it.compared(), "versions_left_out": it.plan.versions_left_out,
         "done": it.done.changes(), "planned": it.plan.changes(),
     });
     Ok(Reply::Page("restore.html", values))
@@ -36,8 +37,9 @@ pub async fn report(visit: &Visit<'_>) -> Result<Reply> {
 pub async fn start(visit: &Visit<'_>) -> Result<Reply> {
     let [bucket, to, prefix] = ["bucket", "to", "prefix"].map(|name| visit.params.text(name).into());
     let [from, into] = ["peer", "into"].map(|name| visit.params.typed(name).map(String::from));
-    let [undelete, force, apply] = ["undelete", "force", "apply"].map(|name| visit.params.has(name));
-    let request = RestoreRequest { bucket, to, prefix, from, into, undelete, force, apply };
+    let [undelete, versions, force, apply] =
+        ["undelete", "versions", "force", "apply"].map(|name| visit.params.has(name));
+    let request = RestoreRequest { bucket, to, prefix, from, into, undelete, versions, force, apply };
     let report = visit.client.submit(api::START_RESTORE, &[], &request).await?;
     Ok(Reply::Redirect { to: url("/restore", &[("bucket", request.target()), ("id", &report.id)]), notice: None })
 }

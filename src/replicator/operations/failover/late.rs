@@ -129,7 +129,7 @@ pub(crate) async fn write_again(
     let object = wanted.filter(|it| !it.is_delete_marker());
     let source =
         object.map_or(RestoreSource::Marker, |it| RestoreSource::Stored { bucket: bucket.into(), id: source_id(it) });
-    store.restore_version(Restore { bucket: bucket.into(), key: key.into(), expected, source }, None).await
+    store.restore_version(Restore { bucket: bucket.into(), key: key.into(), expected, source, tags: None }, None).await
 }
 
 /// Gives the keys in one page of late writes the state that they last had at `site`. Returns a write of each changed key.

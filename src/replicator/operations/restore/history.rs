@@ -1,5 +1,5 @@
 //! Reads the history of a bucket key by key, from this site's store or from a peer.
-use super::plan::{KeyHistory, Times, date, object, size};
+use super::key_history::{KeyHistory, Times, object, size};
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::history::{PastFolder, PastObject, Period, Timeline};
 use isthmus_routes::error::AdminError;
@@ -133,7 +133,7 @@ impl Keys {
             while let Some(entry) = self.next_of(&key).await? {
                 let is_object = !entry.version.is_delete_marker();
                 for (at, is_write) in
-                    [(Some(date(&entry)), is_object), (entry.removed_millis.filter(|_| is_object), false)]
+                    [(Some(entry.added_at()), is_object), (entry.removed_at().filter(|_| is_object), false)]
                 {
                     if let Some(at) = at.filter(|at| span.contains(at)) {
                         let period =
@@ -161,7 +161,7 @@ impl Keys {
                 (Some(entry), None) => page.objects.push(PastObject {
                     key: key.clone(),
                     bytes: size(&entry.version),
-                    written: date(entry),
+                    written: entry.date(),
                     version_id: entry.removed_millis.is_none().then(|| entry.version.id.to_string()),
                 }),
                 (Some(_), Some(slash)) => {

@@ -1,93 +1,30 @@
 //! Decides what a restore does to each key, and what speaks against it. Pure.
-//!
-//! The state of a key at a time is its newest version that had been written, and not yet permanently deleted.
+use super::key_history::{KeyHistory, object, reads_alike, size};
 use isthmus_report::history::exact_time;
-use isthmus_report::restore::{RestoreCounts, RestoreReport};
-use storage_model::version::{Birth, Order, Version};
+use isthmus_report::restore::{RestoreCounts, RestoreReport, SAMPLES_MAX};
+use storage_model::version::{Order, Version};
 use storage_object::recovery::{Entry, Incarnation};
 
-/// The most skipped keys that a report names.
-const SAMPLES_MAX: usize = 20;
-
-/// The times at which a restore looks, in Unix milliseconds.
-#[derive(Clone, Copy)]
-pub(super) struct Times {
-    pub to: u64,
-    pub began_at: u64,
+/// What a restore brings back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The deleted objects. All other changes stay.
+    Deleted,
+    /// The current object of each key.
+    Current,
+    /// Also the noncurrent versions that were permanently deleted.
+    Versions,
 }
 
-/// What matters of one key's history, however long that is.
-#[derive(Clone, Default)]
-pub(super) struct KeyHistory {
-    /// The current version or marker at [`Times::to`].
-    pub then: Option<Entry>,
-    /// The same at [`Times::began_at`].
-    at_start: Option<Entry>,
-    current: Option<Entry>,
-    /// The last object that clients could read between these two times.
-    last_object: Option<Entry>,
-    /// The date of the oldest delete marker above `last_object`.
-    hidden_at: u64,
-    /// Whether a version was added after [`Times::began_at`], other than by a lifecycle rule.
-    has_later_write: bool,
-}
-
-fn order(entry: &Entry) -> Option<&Order> {
-    entry.version.birth.as_ref().map(|birth| &birth.order)
-}
-
-pub(super) fn date(entry: &Entry) -> u64 {
-    order(entry).map_or(0, |order| order.hlc.millis())
-}
-
-pub(super) fn size(version: &Version) -> u64 {
-    version.birth.as_ref().map_or(0, |birth| birth.size_bytes)
-}
-
-/// Leaves out a delete marker.
-pub(super) fn object(entry: &Option<Entry>) -> Option<&Entry> {
-    entry.as_ref().filter(|entry| !entry.version.is_delete_marker())
-}
-
-impl KeyHistory {
-    /// Adds the key's next older version.
-    pub fn add(&mut self, entry: &Entry, times: Times) {
-        let outlasts = |entry: &Entry, time| entry.removed_millis.is_none_or(|removed| removed > time);
-        let was_readable = outlasts(entry, times.to) || entry.readable_until_millis > Some(times.to);
-        if date(entry) > times.began_at {
-            self.has_later_write |= outlasts(entry, times.began_at) && !entry.version.is_expiry_marker();
-        } else if entry.version.is_delete_marker() && self.last_object.is_none() {
-            self.hidden_at = date(entry);
-        } else if !entry.version.is_delete_marker() && self.then.is_none() && was_readable {
-            // A version that was rolled back before the delete is not the one that the delete hid.
-            let was_hidden = |entry| outlasts(entry, self.hidden_at);
-            if self.last_object.as_ref().is_none_or(|newer| !was_hidden(newer) && was_hidden(entry)) {
-                self.last_object = Some(entry.clone());
-            }
-        }
-        let states = [(&mut self.then, times.to), (&mut self.at_start, times.began_at), (&mut self.current, u64::MAX)];
-        for (state, time) in states {
-            if state.is_none() && date(entry) <= time && outlasts(entry, time) {
-                *state = Some(entry.clone());
-            }
-        }
-    }
-
-    /// Whether a peer knows of a later state at [`Times::to`] that clients can tell from this one.
-    pub fn is_behind(&self, peer: &KeyHistory) -> bool {
-        peer.then.as_ref().map(order) > self.then.as_ref().map(order)
-            && !reads_alike(object(&peer.then), object(&self.then))
-    }
-
-    /// Adds what a peer knows about the key's past. Either site may lack a version, or its data.
-    pub fn merge(&mut self, peer: KeyHistory) {
-        let rank = |entry: &Option<Entry>| entry.as_ref().map(|entry| (order(entry).cloned(), entry.has_data));
-        for (own, other) in [(&mut self.then, peer.then), (&mut self.last_object, peer.last_object)] {
-            if rank(&other) > rank(own) {
-                *own = other;
-            }
-        }
-    }
+/// Why the keys are being read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pass {
+    /// To plan or to write for the first time.
+    First,
+    /// To undo what a returning peer has brought. The first pass ended at this time.
+    Again { written_at: u64 },
+    /// To compare them with the restored time. The first pass ended at this time.
+    Compare { written_at: u64 },
 }
 
 /// Why a key is left as it is.
@@ -115,54 +52,114 @@ pub(super) enum Step {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Write {
+    /// The noncurrent versions to add again first, the oldest first.
+    pub earlier: Vec<Version>,
     /// The version to add again, or `None` to delete the key.
     pub source: Option<Version>,
     /// The current version or marker, on which the write depends.
     pub expected: Option<Order>,
-    /// Whether the key had an object when the restore began.
-    pub replaces: bool,
+    pub effect: Effect,
     /// Whether an earlier attempt has made this write.
     pub is_done: bool,
 }
 
-fn reads_alike(wanted: Option<&Entry>, held: Option<&Entry>) -> bool {
-    versions_read_alike(wanted.map(|it| &it.version), held.map(|it| &it.version))
+/// What a write changes for a client that reads the key, compared with when the restore began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    Reverts,
+    Undeletes,
+    Deletes,
+    /// The write only keeps the key as it is, above the earlier versions that come back.
+    None,
 }
 
-/// Whether a client reads the same from both. A delete marker reads like no version.
-pub(crate) fn versions_read_alike(wanted: Option<&Version>, held: Option<&Version>) -> bool {
-    fn content<'a>(version: &'a Version, it: &'a Birth) -> impl PartialEq + 'a {
-        let tags = version.tags.as_ref().map(|tags| &tags.set).filter(|set| !set.is_empty());
-        let access = version.access.as_ref().map(|access| &access.text);
-        (&it.etag, it.size_bytes, it.sent_crc64nvme(), &it.headers, &it.metadata, &it.encryption, tags, access)
-    }
-    let [wanted, held] = [wanted, held].map(|it| it.filter(|it| !it.is_delete_marker()));
-    let (Some(wanted), Some(held)) = (wanted, held) else { return wanted.is_none() && held.is_none() };
-    let (Some(a), Some(b)) = (&wanted.birth, &held.birth) else { return false };
-    content(wanted, a) == content(held, b)
+/// A step, and what the plan must say about its key.
+pub(super) struct Decision {
+    pub step: Step,
+    pub versions_left_out: u64,
+    pub is_uncertain: bool,
 }
 
 /// Decides on a key. `source` and `target` are the same, unless the restore writes to another bucket.
-pub(super) fn decide(source: &KeyHistory, target: &KeyHistory, only_undeletes: bool, now: u64) -> Step {
+pub(super) fn decide(source: &KeyHistory, target: &KeyHistory, scope: Scope, pass: Pass, now: u64) -> Decision {
+    let step = step(source, target, scope, pass, now);
+    let returned = if let Step::Write(write) = &step { write.earlier.len() as u64 } else { 0 };
+    let versions_left_out = if scope == Scope::Deleted { 0 } else { source.earlier_count - returned };
+    Decision { step, versions_left_out, is_uncertain: source.is_uncertain }
+}
+
+fn step(source: &KeyHistory, target: &KeyHistory, scope: Scope, pass: Pass, now: u64) -> Step {
     let (before, current) = (object(&target.at_start), object(&target.current));
     let unchanged = if current.is_some() { Step::Keep } else { Step::Absent };
-    let wanted = object(if only_undeletes { &source.last_object } else { &source.then });
+
+    let wanted = object(if scope == Scope::Deleted { &source.last_object } else { &source.then });
     let was_deleted = object(&source.at_start).is_none() && wanted.is_some();
-    if only_undeletes && !was_deleted {
+    if scope == Scope::Deleted && !was_deleted {
         return unchanged;
     }
-    let is_done = reads_alike(wanted, current);
-    let has_expired = target.current.as_ref().is_some_and(|it| it.version.is_expiry_marker());
-    if is_done && reads_alike(wanted, before) {
-        unchanged
-    } else if !is_done && (target.has_later_write || before.map(order) != current.map(order) && !has_expired) {
-        Step::Skip(if target.current.as_ref().is_some_and(|it| date(it) > now) { Skip::Future } else { Skip::Changed })
-    } else if !is_done && wanted.is_some_and(|it| !it.has_data) {
-        Step::Skip(Skip::Gone)
-    } else {
-        let expected = target.current.as_ref().and_then(order).cloned();
-        let source = wanted.map(|it| it.version.clone());
-        Step::Write(Write { source, expected, replaces: before.is_some(), is_done })
+
+    // A restore can wait for a peer for days. Lifecycle rules go on meanwhile, and what they expire is not damage.
+    let expired_at = target.current.as_ref().filter(|it| it.version.is_expiry_marker()).map(Entry::added_at);
+    if let Pass::Again { written_at } | Pass::Compare { written_at } = pass
+        && expired_at > Some(written_at)
+    {
+        return unchanged;
+    }
+
+    let earlier = if scope == Scope::Versions { &source.earlier[..] } else { &[] };
+    let is_done = reads_alike(wanted, current) && earlier.is_empty();
+    let effect = match (before, wanted) {
+        _ if reads_alike(wanted, before) => Effect::None,
+        (_, None) => Effect::Deletes,
+        (None, Some(_)) => Effect::Undeletes,
+        (Some(_), Some(_)) => Effect::Reverts,
+    };
+    if is_done && effect == Effect::None {
+        return unchanged;
+    }
+
+    if !is_done {
+        // What a client has written since the restore began is newer than the user's decision, so it stays.
+        // An expiry is not a client's write.
+        let was_replaced = before.map(Entry::order) != current.map(Entry::order) && expired_at.is_none();
+        if target.has_later_write || was_replaced {
+            let is_in_future = target.current.as_ref().is_some_and(|it| it.date() > now);
+            return Step::Skip(if is_in_future { Skip::Future } else { Skip::Changed });
+        }
+        if wanted.is_some_and(|it| !it.has_data) {
+            return Step::Skip(Skip::Gone);
+        }
+
+        // The first pass has dealt with every key that the returning peer has not changed.
+        if matches!(pass, Pass::Again { .. }) && !source.has_late_arrival && !target.has_late_arrival {
+            return unchanged;
+        }
+    }
+
+    // An object that expires during the first pass was there when the restore began, and still needs a write.
+    let effect = if effect == Effect::None && current.is_none() && wanted.is_some() { Effect::Reverts } else { effect };
+    Step::Write(Write {
+        earlier: earlier.iter().rev().cloned().collect(),
+        source: wanted.map(|it| it.version.clone()),
+        expected: target.current.as_ref().and_then(Entry::order).cloned(),
+        effect,
+        is_done,
+    })
+}
+
+impl Step {
+    /// Says how the key differs from the restored time, if it does.
+    pub fn difference(&self) -> Option<String> {
+        match self {
+            Step::Absent | Step::Keep | Step::Write(Write { is_done: true, .. }) => None,
+            Step::Skip(why) => Some(why.to_string()),
+            Step::Write(_) => Some("it has changed since it was checked; restore to this exact time again".into()),
+        }
+    }
+
+    /// Whether the key has the object that it should have.
+    pub fn has_right_object(&self) -> bool {
+        matches!(self, Step::Keep | Step::Write(Write { is_done: true, source: Some(_), .. }))
     }
 }
 
@@ -176,10 +173,15 @@ pub(super) fn count(counts: &mut RestoreCounts, key: &str, step: &Step) {
                 counts.samples.insert(key.into(), why.to_string());
             }
         }
-        Step::Write(Write { source: None, .. }) => counts.deleted += 1,
-        Step::Write(Write { source: Some(version), replaces, .. }) => {
-            *(if *replaces { &mut counts.reverted } else { &mut counts.undeleted }) += 1;
-            counts.bytes += size(version);
+        Step::Write(Write { earlier, source, effect, .. }) => {
+            match effect {
+                Effect::Reverts => counts.reverted += 1,
+                Effect::Undeletes => counts.undeleted += 1,
+                Effect::Deletes => counts.deleted += 1,
+                Effect::None => counts.unchanged += u64::from(source.is_some()),
+            }
+            counts.versions += earlier.len() as u64;
+            counts.bytes += earlier.iter().chain(source).map(size).sum::<u64>();
         }
     }
 }
@@ -204,7 +206,8 @@ pub(super) fn objections(report: &RestoreReport, complete_since: Option<u64>) ->
     let RestoreReport { plan, request, .. } = report;
     // Undeleting replaces nothing, so an incomplete history is no reason to refuse it.
     let too_early = complete_since.filter(|since| report.to < *since && !request.undelete).map(exact_time);
-    let is_empty = plan.reverted + plan.undeleted + plan.unchanged == 0 && (plan.deleted > 0 || plan.skipped == 0);
+    let is_empty =
+        plan.reverted + plan.undeleted + plan.unchanged + plan.versions == 0 && (plan.deleted > 0 || plan.skipped == 0);
     let overwrites = request.target() != request.bucket && plan.reverted + plan.deleted > 0;
     let all = [
         too_early.map(|since| format!("the earliest time that can be restored completely is {since}")),

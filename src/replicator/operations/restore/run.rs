@@ -1,15 +1,19 @@
-//! Takes one restore through its states: planning, restoring, and waiting for the peers. Each can be repeated after a crash.
-use super::history::Keys;
-use super::plan::{self, KeyHistory, Step, Times, incarnation_at};
+//! Takes one restore through its states: planning, restoring, and waiting for the peers, which ends with a comparison.
+//! Each can be repeated after a crash.
+use super::archive::Merger;
+use super::decisions::Decisions;
+use super::key_history::Times;
+use super::plan::{self, Pass, Scope, Step, incarnation_at};
 use super::site::Site;
+use super::verdict::Obstacle;
 use super::write::{BYTES_AT_ONCE, Writer};
 use crate::operations::jobs::Jobs;
-use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
 use isthmus_routes::error::AdminError;
 use isthmus_store::recovery::Recovery;
 use isthmus_store::{BucketInfo, Error, ProvisionRequest};
+use isthmus_support::words::count;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_s3::provision::settings::BucketChange;
@@ -68,32 +72,30 @@ impl Run {
         Ok(())
     }
 
-    /// Joins the histories that the request names, and decides on each key after `last_key`.
-    fn steps(&self) -> BoxStream<'static, Result<(String, Step), AdminError>> {
-        let RestoreRequest { bucket, prefix, from, into, undelete, .. } = self.report.request.clone();
-        let times = Times { to: self.report.to, began_at: self.report.began_at };
-        let keys = |bucket: &str, peer| self.site.history(bucket, peer).keys(&prefix, self.report.last_key.as_deref());
-        let at_peer = from.as_deref().map(|peer| keys(&bucket, Some(peer)));
-        let all: [Option<Keys>; 3] = [Some(keys(&bucket, None)), at_peer, into.map(|into| keys(&into, None))];
-        let steps = stream::try_unfold((all, self.site.clone()), move |(mut all, site)| async move {
-            let mut first: Option<String> = None;
-            for keys in all.iter_mut().flatten() {
-                first = keys.peek().await?.map(String::from).into_iter().chain(first).min();
-            }
-            let Some(key) = first else { return Ok(None) };
-            let mut histories = <[KeyHistory; 3]>::default();
-            for (history, keys) in histories.iter_mut().zip(&mut all) {
-                if let Some(keys) = keys {
-                    *history = keys.take(&key, times).await?;
-                }
-            }
-            let [mut source, at_peer, other] = histories;
-            source.merge(at_peer);
-            let target = if all[2].is_some() { &other } else { &source };
-            let step = plan::decide(&source, target, undelete, site.status.clock.now_millis());
-            Ok::<_, AdminError>(Some(((key, step), (all, site))))
-        });
-        steps.boxed()
+    /// Joins the histories that the request names, and decides on each key after `after`.
+    async fn decisions(&self, pass: Pass, after: Option<&str>) -> Result<Decisions, AdminError> {
+        let RestoreRequest { bucket, prefix, from, into, undelete, versions, .. } = &self.report.request;
+        let keys = |bucket: &str, peer| self.site.history(bucket, peer).keys(prefix, after);
+
+        let mut peer = None;
+        if let Some(name) = from {
+            let merger = Merger::new(self.site.status.store.clone(), bucket, self.report.to).await?;
+            peer = Some((keys(bucket, Some(name)), merger));
+        }
+        let scope = match (undelete, versions) {
+            (true, _) => Scope::Deleted,
+            (false, true) => Scope::Versions,
+            (false, false) => Scope::Current,
+        };
+        Ok(Decisions {
+            own: keys(bucket, None),
+            peer,
+            target: into.as_ref().map(|into| keys(into, None)),
+            times: Times { to: self.report.to, began_at: self.report.began_at },
+            scope,
+            pass,
+            clock: self.site.status.clock.clone(),
+        })
     }
 
     async fn target(&self) -> Result<Option<BucketInfo>, Error> {
@@ -117,6 +119,12 @@ impl Run {
         let needed = incarnation.filter(|_| request.undelete).map_or(*to, |it| it.created_millis.max(*to));
         if since.is_none_or(|since| needed < since) {
             doubts.push(format!("no recovery window covers that time at {site}, so versions may be missing unnoticed"));
+        }
+        if plan.uncertain > 0 {
+            let keys = count(plan.uncertain, "key");
+            doubts.push(format!(
+                "the stored data cannot tell whether {keys} had expired, or had other tags, at that time"
+            ));
         }
         if overview.received_until < Some(*to) {
             doubts.push(format!("{site} may not have received all writes up to that time"));
@@ -153,9 +161,11 @@ impl Run {
             }
         }
         self.report.plan = Default::default();
-        let mut steps = self.steps();
-        while let Some((key, step)) = steps.try_next().await? {
-            plan::count(&mut self.report.plan, &key, &step);
+        let mut decisions = self.decisions(Pass::First, None).await?;
+        while let Some((key, decision)) = decisions.next().await? {
+            plan::count(&mut self.report.plan, &key, &decision.step);
+            self.report.plan.versions_left_out += decision.versions_left_out;
+            self.report.plan.uncertain += u64::from(decision.is_uncertain);
             self.save_progress().await?;
         }
         self.report.creates_bucket = target.is_none();
@@ -197,7 +207,9 @@ impl Run {
         let (site, request) = (self.site.clone(), self.report.request.clone());
         let peer_bucket = site.history(&request.bucket, request.from.as_deref()).bucket;
         let writer = Arc::new(Writer { site, request, peer_bucket, bytes: Semaphore::new(BYTES_AT_ONCE) });
-        let changes = self.steps().try_filter(|(_, step)| future::ready(!matches!(step, Step::Absent | Step::Keep)));
+        let pass = self.report.first_written_at.map_or(Pass::First, |written_at| Pass::Again { written_at });
+        let steps = self.decisions(pass, self.report.last_key.as_deref()).await?.into_steps();
+        let changes = steps.try_filter(|(_, step)| future::ready(!matches!(step, Step::Absent | Step::Keep)));
         let writes = changes.map_ok(move |(key, step)| {
             let task = AbortOnDropHandle::new(tokio::spawn(writer.clone().apply(key, step)));
             task.map(|ended| ended.map_err(|error| AdminError::Unavailable(error.to_string()))?)
@@ -211,7 +223,9 @@ impl Run {
         }
         // The window has moved meanwhile.
         self.check_history().await?;
-        self.report.written_at = Some(self.site.status.clock.now_millis());
+        let now = self.site.status.clock.now_millis();
+        self.report.written_at = Some(now);
+        self.report.first_written_at.get_or_insert(now);
         Ok(RestoreState::Waiting)
     }
 
@@ -220,18 +234,46 @@ impl Run {
         loop {
             let unheard = site.unheard(report).await;
             if report.unheard.iter().any(|peer| !unheard.contains(peer)) {
+                // Release 0.3 saves only `written_at`.
+                report.first_written_at = report.first_written_at.or(report.written_at);
                 (report.unheard, report.last_key, report.done) = (unheard, None, Default::default());
                 return Ok(RestoreState::Restoring);
             }
             let behind = site.behind(report.request.target(), report.written_at.unwrap_or(u64::MAX)).await;
             let has_changed = std::mem::replace(&mut report.behind, behind) != report.behind;
             if report.unheard.is_empty() && report.behind.is_empty() {
-                let is_whole = report.done.skipped == 0 && report.doubts.is_empty();
-                return Ok(if is_whole { RestoreState::Restored } else { RestoreState::Partial });
+                return self.compare().await;
             } else if has_changed {
                 return Ok(RestoreState::Waiting);
             }
             sleep((began.elapsed() / 10).clamp(POLL, PEERS_TIMEOUT)).await;
         }
+    }
+
+    /// Decides the final state by comparing each site's objects with the restored time.
+    async fn compare(&mut self) -> Result<RestoreState, AdminError> {
+        // The peers come first. That waits for their latest writes, so a rival restore has arrived when this site is read.
+        let mut comparison = match self.site.compare_peers(&self.report).await {
+            Ok(comparison) => comparison,
+            Err(Obstacle::Store(error)) => return Err(error),
+            Err(Obstacle::Peer(why)) => {
+                self.report.behind = vec![why];
+                sleep(RETRY_PAUSE).await;
+                return Ok(RestoreState::Waiting);
+            }
+        };
+
+        let written_at = self.report.first_written_at.or(self.report.written_at).unwrap_or(u64::MAX);
+        let mut decisions = self.decisions(Pass::Compare { written_at }, None).await?;
+        while let Some((key, decision)) = decisions.next().await? {
+            comparison.objects += u64::from(decision.step.has_right_object());
+            if let Some(why) = decision.step.difference() {
+                comparison.add(&key, why);
+            }
+        }
+
+        let is_whole = comparison.is_equal() && self.report.done.skipped == 0 && self.report.doubts.is_empty();
+        self.report.comparison = Some(comparison);
+        Ok(if is_whole { RestoreState::Restored } else { RestoreState::Partial })
     }
 }

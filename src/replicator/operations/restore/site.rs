@@ -1,9 +1,10 @@
 //! What a restore needs to know about this site and its peers: who receives a bucket, who is behind, and where space is short.
 use super::history::History;
-use super::plan::Times;
+use super::key_history::Times;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::received::Receipts;
+use crate::outbound::compare::Comparer;
 use crate::outbound::connections::Connections;
 use crate::outbound::drill_registry::Drills;
 use crate::sharing::members::Members;
@@ -27,6 +28,7 @@ pub(crate) struct Site {
     pub connections: Arc<Connections>,
     pub channel: Arc<SiteChannel>,
     pub drills: Arc<Drills>,
+    pub comparer: Comparer,
 }
 
 impl Site {
@@ -142,7 +144,7 @@ impl Site {
         let health = self.status.store.health().await?.unwrap_or_default();
         let mut found = Vec::new();
         for it in health.buckets.iter().filter(|it| it.bucket == bucket) {
-            let objects = ("objects", it.quota.objects, it.objects, plan.reverted + plan.undeleted);
+            let objects = ("objects", it.quota.objects, it.objects, plan.reverted + plan.undeleted + plan.versions);
             for (option, limit, used, added) in [("size", it.quota.bytes, it.bytes, plan.bytes), objects] {
                 if added > 0 && limit.is_some_and(|limit| used + added > limit) {
                     let remedy = format!("isthmus bucket quota {bucket} --{option} {}", used + added);

@@ -1,5 +1,6 @@
 //! Makes the write of a restore for one key, and fetches its data from a peer if this site lacks it.
-use super::plan::{Skip, Step, Write, size};
+use super::key_history::size;
+use super::plan::{Skip, Step, Write};
 use super::site::Site;
 use crate::outbound::peer_reads::{body, with_timeout};
 use backon::{ExponentialBuilder, Retryable};
@@ -7,8 +8,9 @@ use isthmus_peer::frame::read::ReadRequest;
 use isthmus_report::restore::RestoreRequest;
 use isthmus_routes::error::AdminError;
 use isthmus_store::Error;
+use isthmus_store::recovery::{HistoryQuery, Recovery};
 use std::sync::Arc;
-use storage_model::version::Birth;
+use storage_model::version::{Birth, Order, Version};
 use storage_object::copies::{Restore, RestoreSource, Restored};
 use storage_object::recovery::source_id;
 use tokio::sync::Semaphore;
@@ -28,11 +30,10 @@ impl Writer {
     /// Returns what became of the step. It fails only if other keys would fail too.
     pub async fn apply(self: Arc<Self>, key: String, step: Step) -> Result<(String, Step), AdminError> {
         let Step::Write(write @ Write { is_done: false, .. }) = &step else { return Ok((key, step)) };
-        let weight = write.source.as_ref().map_or(0, size).min(BYTES_AT_ONCE as u64 / 4);
-        let _room = self.bytes.acquire_many(weight as u32).await;
-        // These errors mean that nothing was written.
-        let is_of_source = |error: &Error| matches!(error, Error::Body(_) | Error::Tier { .. });
-        let skip = match (|| self.write(&key, write)).retry(ExponentialBuilder::new()).when(is_of_source).await {
+        let largest = write.earlier.iter().chain(&write.source).map(size).max().unwrap_or(0);
+        let _room = self.bytes.acquire_many(largest.min(BYTES_AT_ONCE as u64 / 4) as u32).await;
+
+        let skip = match self.write_all(&key, write).await {
             Ok(Restored::Written) => return Ok((key, step)),
             Ok(Restored::Changed) => Skip::Changed,
             Ok(Restored::SourceGone) => Skip::Gone,
@@ -47,10 +48,47 @@ impl Writer {
         Ok((key, Step::Skip(skip)))
     }
 
-    async fn write(&self, key: &str, Write { source, expected, .. }: &Write) -> Result<Restored, Error> {
+    /// Adds the earlier versions, and then the one that must be current. Each depends on the one before.
+    async fn write_all(&self, key: &str, write: &Write) -> Result<Restored, Error> {
+        let mut expected = write.expected.clone();
+        for version in &write.earlier {
+            match self.write_with_retries(key, Some(version), &expected).await? {
+                Restored::Written => {}
+                // The final comparison reports it. The key must still get its current version.
+                Restored::SourceGone => continue,
+                Restored::Changed => return Ok(Restored::Changed),
+            }
+            let Some(written) = self.order_of_copy(version).await? else { return Ok(Restored::Changed) };
+            expected = Some(written);
+        }
+        self.write_with_retries(key, write.source.as_ref(), &expected).await
+    }
+
+    /// Returns the order of a key's newest version, if that is the restored copy of `source`.
+    async fn order_of_copy(&self, source: &Version) -> Result<Option<Order>, Error> {
+        let query =
+            HistoryQuery { bucket: self.request.target().into(), prefix: source.key.clone(), after: None, limit: 1 };
+        let newest = Recovery(&*self.site.status.store).history(query).await?.entries.into_iter().next();
+        let birth = newest.and_then(|entry| entry.version.birth);
+        Ok(birth.filter(|birth| birth.restored_from() == Some(source_id(source))).map(|birth| birth.order))
+    }
+
+    async fn write_with_retries(
+        &self,
+        key: &str,
+        source: Option<&Version>,
+        expected: &Option<Order>,
+    ) -> Result<Restored, Error> {
+        // These errors mean that nothing was written.
+        let is_of_source = |error: &Error| matches!(error, Error::Body(_) | Error::Tier { .. });
+        (|| self.write(key, source, expected)).retry(ExponentialBuilder::new()).when(is_of_source).await
+    }
+
+    async fn write(&self, key: &str, source: Option<&Version>, expected: &Option<Order>) -> Result<Restored, Error> {
+        let tags = source.and_then(|version| version.tags.as_ref()).map(|tags| &tags.set);
         let restore = |source, body| {
             let (bucket, key, expected) = (self.request.target().into(), key.into(), expected.clone());
-            self.site.status.store.restore_version(Restore { bucket, key, expected, source }, body)
+            self.site.status.store.restore_version(Restore { bucket, key, expected, source, tags: tags.cloned() }, body)
         };
         let Some(version) = source else { return restore(RestoreSource::Marker, None).await };
         let id = source_id(version);

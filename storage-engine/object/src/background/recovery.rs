@@ -1,10 +1,13 @@
 //! Reports and frees what recovery windows keep, and brings deleted buckets back. See `docs/design/recovery.md`.
 mod message;
+mod written;
 
-pub use crate::metadata::bucket::kept::{Entry, source_id};
+pub use crate::metadata::bucket::past::{EarlierTags, Entry, Past, Stored, source_id};
 pub use crate::request::read::history::{HistoryPage, HistoryQuery, Position, WITH_KEPT};
 pub(crate) use message::Stage;
-pub use message::{Erase, EraseStep, Erased, Free, Freed, Incarnation, OPERATION, Recoverable, Request, Response};
+pub use message::{
+    Erase, EraseStep, Erased, Free, FreeWritten, Freed, Incarnation, OPERATION, Recoverable, Removal, Request, Response,
+};
 
 use crate::metadata::bucket::Buckets;
 use crate::metadata::bucket::document::DocumentKind;
@@ -25,7 +28,7 @@ use std::time::Duration;
 use storage_core::worker;
 use storage_drive::sync::Mutex;
 use storage_model::record::{BucketId, Record};
-use storage_model::version::VersionKind;
+use storage_model::version::{Version, VersionId, VersionKind};
 use tokio::time::Instant;
 
 /// The kept records that are freed at the same time, so that they share the syncs of the drives.
@@ -139,6 +142,18 @@ impl Windows {
         created.map_err(|error| if is_race(&error) { Error::BucketExists } else { error })
     }
 
+    /// Returns how a version was permanently deleted from a bucket of this name, if its tombstone says so.
+    pub(crate) async fn removal(&self, name: &str, key: &str, id: VersionId) -> Result<Option<Removal>, Error> {
+        let deleted = self.buckets.deleted(Some(name)).await?.into_iter().map(|it| it.held);
+        for held in Vec::from_iter(deleted.chain(self.buckets.current(name).await?)) {
+            let tombstone = self.writer.packs.tombstone(&held.bucket, key, id).await?;
+            if let Some(purge) = tombstone.as_ref().and_then(Version::purged) {
+                return Ok(Some(Removal { millis: purge.hlc.millis(), is_by_lifecycle: purge.origin.is_lifecycle() }));
+            }
+        }
+        Ok(None)
+    }
+
     /// Frees one page of kept records before their time.
     pub(crate) async fn free(&self, request: Free) -> Result<Freed, Error> {
         let Free { bucket, before_millis, dry_run, after } = request;
@@ -194,9 +209,10 @@ impl Windows {
             pass = Pass { begun_millis: now, ..Pass::default() };
         }
         let notes = self.writer.feed.notes().await?;
+        let window_millis = self.buckets.recovery_window(name).await?.map_or(0, |window| window.millis());
         loop {
             let is_due = |kept: &Kept| {
-                let is_needed = kept.until_millis > now || is_unsent(notes, kept);
+                let is_needed = kept.is_within_window(window_millis, now) || is_unsent(notes, kept);
                 pass.needed.extend(is_needed.then(|| kept.bucket()));
                 !is_needed
             };

@@ -15,6 +15,7 @@ mod lifecycles;
 pub mod lock;
 pub(crate) mod migration;
 pub mod name;
+pub(crate) mod past;
 pub mod quota;
 mod shadow;
 pub mod sharing;

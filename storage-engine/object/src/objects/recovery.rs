@@ -31,6 +31,10 @@ impl Objects {
                     Response::Changes(feed.ordered_changes(&bucket, &consumer, cursor.as_ref(), limit).await?)
                 }
                 Request::Free(request) => Response::Free(windows.free(request).await?),
+                Request::FreeWritten(request) => Response::FreeWritten(windows.free_written(request).await?),
+                Request::Removal { bucket, key, id } => {
+                    Response::Removal(windows.removal(&bucket, &key, VersionId::from_bytes(id)).await?)
+                }
                 Request::Erase(request) => {
                     let publisher = &self.0.publisher;
                     let eraser =

@@ -1,5 +1,6 @@
 //! Writes versions, and changes to them, on behalf of clients, other sites and lifecycle rules.
 mod keep;
+mod keep_tags;
 
 use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;

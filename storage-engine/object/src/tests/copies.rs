@@ -36,7 +36,11 @@ async fn try_restore(
     source: RestoreSource,
 ) -> Result<Restored, Error> {
     let expected = over.map(|version| birth(version).order.clone());
-    objects.0.copies.restore_version(Restore { bucket: bucket.into(), key: "k".into(), expected, source }, None).await
+    objects
+        .0
+        .copies
+        .restore_version(Restore { bucket: bucket.into(), key: "k".into(), expected, source, tags: None }, None)
+        .await
 }
 
 /// Makes `old` the latest version of the key `k` in a bucket, and returns the new record.

@@ -1,6 +1,8 @@
 //! Tests the decision for one key. The restore goes back to 50, and began at 100.
 use super::*;
-use storage_model::version::{Hlc, Origin, VersionId, VersionKind};
+use crate::operations::restore::key_history::Times;
+use storage_model::version::{Birth, Hlc, Origin, VersionId, VersionKind};
+use storage_object::recovery::Stored;
 
 const TIMES: Times = Times { to: 50, began_at: 100 };
 const NOW: u64 = 200;
@@ -15,7 +17,20 @@ fn entry(text: &str) -> Entry {
     let kind = if content == "x" { VersionKind::DeleteMarker } else { VersionKind::Object };
     let birth = Some(Birth { etag: content.into(), ..Birth::blank(order, kind) });
     let version = Version { birth, ..Version::blank("key", version_id) };
-    Entry { version, removed_millis: times.next(), readable_until_millis: None, has_data: content != "lost" }
+    Entry {
+        version,
+        removed_millis: times.next(),
+        readable_until_millis: None,
+        has_data: content != "lost",
+        stored: Some(Stored::At(written)),
+        earlier_tags: Vec::new(),
+    }
+}
+
+/// Returns the marker with which a lifecycle rule hid an object at `stored`, although it was due at `due`.
+fn expiry(object: &Entry, due: u64, stored: u64) -> Entry {
+    let version = Version::expiry_marker("key", object.order().unwrap(), Hlc::from_millis(due));
+    Entry { version, ..entry(&format!("x@{stored}")) }
 }
 
 fn fold(oldest_first: impl DoubleEndedIterator<Item = Entry>) -> KeyHistory {
@@ -29,9 +44,16 @@ fn history(text: &str) -> KeyHistory {
 }
 
 fn outcome(history: &KeyHistory, only_undeletes: bool) -> String {
-    match decide(history, history, only_undeletes, NOW) {
+    outcome_of(history, if only_undeletes { Scope::Deleted } else { Scope::Current }, Pass::First)
+}
+
+fn outcome_of(history: &KeyHistory, scope: Scope, pass: Pass) -> String {
+    let content = |version: Version| version.birth.unwrap().etag;
+    match decide(history, history, scope, pass, NOW).step {
         Step::Write(Write { is_done: true, .. }) => "done".into(),
-        Step::Write(Write { source, .. }) => source.map_or("x".into(), |it| it.birth.unwrap().etag),
+        Step::Write(Write { earlier, source, .. }) => {
+            Vec::from_iter(earlier.into_iter().map(content).chain([source.map_or("x".into(), content)])).join(" ")
+        }
         other => format!("{other:?}"),
     }
 }
@@ -91,9 +113,63 @@ fn a_repeated_run_writes_nothing_twice_and_keeps_later_work() {
 #[test]
 fn lifecycle_rules_that_run_during_a_restore_take_nothing_from_it() {
     check(&[("a@10-110 b@60", "a"), ("a@10-110 x@60-110", "a")]);
-    let bad = entry("b@60");
-    let version = Version::expiry_marker("key", order(&bad).unwrap(), Hlc::from_millis(110));
-    assert_eq!(outcome(&fold([entry("a@10"), bad, Entry { version, ..entry("x@110") }].into_iter()), false), "a");
+    let marker = expiry(&entry("b@60"), 110, 110);
+    assert_eq!(outcome(&fold([entry("a@10"), entry("b@60"), marker].into_iter()), false), "a");
+}
+
+#[test]
+fn an_expiry_counts_from_when_it_was_applied() {
+    let expired_at = |stored| fold([entry("a@10"), expiry(&entry("a@10"), 20, stored)].into_iter());
+    for only_undeletes in [false, true] {
+        assert_eq!(outcome(&expired_at(51), only_undeletes), "a");
+        assert_eq!(outcome(&expired_at(50), only_undeletes), "Absent");
+    }
+
+    let removed_again = Entry { removed_millis: Some(70), ..expiry(&entry("a@10"), 20, 60) };
+    assert_eq!(outcome(&fold([entry("a@10"), removed_again].into_iter()), false), "Keep");
+}
+
+#[test]
+fn a_second_pass_undoes_only_what_arrived_late() {
+    let again = |history: &KeyHistory| outcome_of(history, Scope::Current, Pass::Again { written_at: 120 });
+    let late = Entry { stored: Some(Stored::At(150)), ..entry("bad@60") };
+    assert_eq!(again(&fold([entry("a@10"), late].into_iter())), "a");
+    assert_eq!(again(&fold([Entry { readable_until_millis: Some(150), ..entry("a@10-60") }].into_iter())), "a");
+
+    for stored in [110, 150] {
+        assert_eq!(again(&fold([entry("a@10"), expiry(&entry("a@10"), stored, stored)].into_iter())), "Absent");
+    }
+}
+
+#[test]
+fn the_comparison_finds_what_is_not_as_it_was_but_accepts_a_later_expiry() {
+    let differs = |history: KeyHistory| {
+        decide(&history, &history, Scope::Current, Pass::Compare { written_at: 120 }, NOW).step.difference().is_some()
+    };
+    for text in ["a@10", "a@10 b@60 a@110", "a@60 x@110"] {
+        assert!(!differs(history(text)), "{text}");
+    }
+    for text in ["a@10 b@60", "a@10 b@60 a@110 rival@115", "a@10 x@115", "a@60"] {
+        assert!(differs(history(text)), "{text}");
+    }
+
+    let expired_at = |stored| fold([entry("a@10"), expiry(&entry("a@10"), 20, stored)].into_iter());
+    assert!(differs(expired_at(110)) && !differs(expired_at(130)));
+}
+
+#[test]
+fn earlier_versions_come_back_once_and_below_the_current_one() {
+    let outcome = |history: &KeyHistory| outcome_of(history, Scope::Versions, Pass::First);
+    let purged = history("old@1-5 a@10-60 b@20 lost@25-60 c@30-60 d@40");
+    assert_eq!(outcome(&purged), "a c d");
+    assert_eq!(outcome(&history("a@10-60 x@20")), "a x");
+
+    let left_out = |scope| decide(&purged, &purged, scope, Pass::First, NOW).versions_left_out;
+    assert_eq!([Scope::Current, Scope::Versions].map(left_out), [3, 1]);
+
+    let mut copy = entry("a@70");
+    copy.version.birth.as_mut().unwrap().set_restored_from(entry("a@10").source_id());
+    assert_eq!(outcome(&fold([entry("a@10-60"), entry("b@20"), copy, entry("b@80")].into_iter())), "Keep");
 }
 
 #[test]

@@ -18,6 +18,8 @@ pub enum Request {
     Usage,
     Revive { bucket: String, incarnation: String, as_of_millis: u64 },
     Free(Free),
+    FreeWritten(FreeWritten),
+    Removal { bucket: String, key: String, id: [u8; 16] },
     Erase(Erase),
     SetOrder { bucket: String, consumer: String, setting: Setting },
     Changes { bucket: String, consumer: String, cursor: Option<Cursor>, limit: usize },
@@ -34,6 +36,8 @@ pub enum Response {
     Usage(Vec<Recoverable>),
     Revive(()),
     Free(Freed),
+    FreeWritten(Freed),
+    Removal(Option<Removal>),
     Erase(Erased),
     /// The bits of [`OrderedBatch::ordered_from`].
     SetOrder(u64),
@@ -79,6 +83,23 @@ pub struct Free {
     pub after: Option<Position>,
 }
 
+/// Asks to free the noncurrent and kept versions that were written after a time. Repeat it with each [`Freed::next`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FreeWritten {
+    pub bucket: String,
+    pub after_millis: u64,
+    pub dry_run: bool,
+    pub after: Option<Position>,
+}
+
+/// The permanent delete of a version, as its tombstone records it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Removal {
+    /// The date of the delete. A lifecycle rule dates it with the day on which it was due.
+    pub millis: u64,
+    pub is_by_lifecycle: bool,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Freed {
     pub versions: u64,
@@ -86,6 +107,9 @@ pub struct Freed {
     /// How many of the versions an ordered link has yet to send.
     #[serde(default)]
     pub unsent: u64,
+    /// The selected versions that stay, because Object Lock protects them.
+    #[serde(default)]
+    pub locked: u64,
     pub next: Option<Position>,
 }
 

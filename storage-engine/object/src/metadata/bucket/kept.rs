@@ -2,6 +2,7 @@
 //!
 //! A kept record is a live record in the shadow bucket. It has the key, the date and the blobs of the removed version.
 //! Everything else is a [`Kept`] in the place of its ACL, where the last writer wins, so a repeated delete can renew it.
+use super::past::Entry;
 use crate::Error;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -11,37 +12,6 @@ use uuid::Uuid;
 
 /// How many IDs a version's kept record can have. The ID of a freed record is taken until its tombstone is collected.
 const IDS: u8 = 4;
-
-/// A live or removed version in the history of a bucket name.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Entry {
-    /// An object or a delete marker, with its birth and without purges.
-    #[serde(with = "in_base64")]
-    pub version: Version,
-    /// When the version was permanently deleted or replaced, or `None` if it is live.
-    pub removed_millis: Option<u64>,
-    /// Until when clients could read the removed version at this site. Another site's clock cannot move this into the past.
-    pub readable_until_millis: Option<u64>,
-    /// Whether this store has the data. It does not if another site deleted the version before it was replicated.
-    pub has_data: bool,
-}
-
-impl Entry {
-    pub(crate) fn live(version: Version) -> Entry {
-        let version = Version { purges: Default::default(), ..version };
-        Entry { version, removed_millis: None, readable_until_millis: None, has_data: true }
-    }
-
-    /// Returns the ID by which requests name this version.
-    pub fn source_id(&self) -> VersionId {
-        source_id(&self.version)
-    }
-}
-
-/// Returns an ID that also tells the null versions of a key apart.
-pub fn source_id(version: &Version) -> VersionId {
-    version.displaced_id().unwrap_or(version.id)
-}
 
 /// What a kept record says about its version.
 #[derive(Serialize, Deserialize)]
@@ -58,6 +28,17 @@ impl Kept {
     pub(crate) fn of(record: &Record) -> Result<Kept, Error> {
         let kept = record.version.access.as_ref().and_then(|access| serde_json::from_str(&access.text).ok());
         kept.ok_or_else(|| Error::Corrupt(format!("cannot decode a recoverable version of key {:?}", record.key())))
+    }
+
+    /// Whether the record only keeps the earlier tags of a version, which has a record of its own.
+    pub(crate) fn is_of_tags(&self) -> bool {
+        !self.entry.earlier_tags.is_empty()
+    }
+
+    /// Whether the record must stay. A window that was lengthened also covers what the shorter one had kept.
+    pub(crate) fn is_within_window(&self, present_millis: u64, now_millis: u64) -> bool {
+        let had_window = self.until_millis > 0;
+        had_window && self.until_millis.max(self.since_millis + present_millis) > now_millis
     }
 
     pub(crate) fn bucket(&self) -> BucketId {
@@ -86,6 +67,12 @@ pub(crate) fn kept_ids(source: VersionId) -> impl Iterator<Item = VersionId> {
         let hash = Sha256::new().chain_update(source.as_bytes()).chain_update([number]).finalize();
         VersionId::from_bytes(std::array::from_fn(|at| hash[at]))
     })
+}
+
+/// Returns the ID from which those of the record with a version's earlier tags are derived.
+pub(crate) fn tags_id(source: VersionId) -> VersionId {
+    let hash = Sha256::new().chain_update(b"tags").chain_update(source.as_bytes()).finalize();
+    VersionId::from_bytes(std::array::from_fn(|at| hash[at]))
 }
 
 pub(crate) mod in_base64 {

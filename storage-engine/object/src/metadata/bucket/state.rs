@@ -101,6 +101,13 @@ pub struct Sharing {
 impl Sharing {
     /// Sets the recovery window for what is removed from now on.
     pub fn set_recovery(&mut self, days: Option<u32>, now: Hlc) {
+        // Release 0.3 freed what a window had kept by its length at that time. So its history is only known to be complete
+        // since the last change of that length, which the history window has recorded.
+        if let Some(window) = self.recovery.as_mut().filter(|window| window.began.is_none()) {
+            window.began = Some(window.began().bits());
+            let changed_millis = self.window.map_or(0, |history| Hlc::from_bits(history.hlc).millis());
+            window.since_millis = window.since_millis.max(changed_millis);
+        }
         if self.recovery.map(|window| window.days) == days {
             return;
         }

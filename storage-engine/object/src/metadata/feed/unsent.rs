@@ -6,7 +6,8 @@ pub(super) mod notes;
 
 use super::Feed;
 use super::ordered::Setting;
-use crate::metadata::bucket::kept::{Kept, source_id};
+use crate::metadata::bucket::kept::Kept;
+use crate::metadata::bucket::past::source_id;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::metadata::system::turns::Turns;
 use crate::{Consumer, Error};

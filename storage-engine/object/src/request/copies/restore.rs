@@ -1,6 +1,7 @@
 //! Returns one key to an earlier state, by adding a version or a delete marker. Unlike CopyObject, it keeps the ETag, the
 //! parts and the ACL, needs no customer-provided key, and has no size limit.
 use super::{Copies, References, sent_bytes};
+use crate::metadata::bucket::past::source_id;
 use crate::metadata::quotas::QuotaWrite;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::request::coordination::encoded;
@@ -10,6 +11,7 @@ use crate::set::blob::BlobSet;
 use crate::set::resolve::newest;
 use crate::{Body, Bucket, Conditions, Error, Protection, Versioning};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use storage_model::record::Record;
 use storage_model::version::{AccessList, Birth, MadeBy, Order, Tags, Version, VersionId, VersionKind};
 
@@ -22,6 +24,9 @@ pub struct Restore {
     #[serde(with = "encoded::order")]
     pub expected: Option<Order>,
     pub source: RestoreSource,
+    /// The tags of the new version, if they are not those that its source has now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tags: Option<BTreeMap<String, String>>,
 }
 
 /// The state that a key returns to.
@@ -83,7 +88,9 @@ impl Copies {
         self.operations.quotas.check_quota(&bucket, QuotaWrite::Restore { key, size_bytes: birth.size_bytes }).await?;
         let all = 0..sent_bytes(old);
         let unknown = References::to(from, old, all.clone(), &bucket.name).to_fields();
-        let model = Some((old, Birth { made_by: MadeBy::COPY, unknown, ..birth.clone() }));
+        let mut new_birth = Birth { made_by: MadeBy::COPY, unknown, ..birth.clone() };
+        new_birth.set_restored_from(source_id(old));
+        let model = Some((old, new_birth));
         if let Some(source) = stored.filter(|_| *from == bucket.name && bucket.versioning == Versioning::Enabled)
             && let Some((data, _pin)) = self.share(&bucket, source, old).await
         {
@@ -101,7 +108,7 @@ impl Copies {
     async fn commit(
         &self,
         bucket: &Bucket,
-        Restore { key, expected, .. }: &Restore,
+        Restore { key, expected, tags, .. }: &Restore,
         model: Option<(&Version, Birth)>,
         data: BlobSet,
     ) -> Result<(), Error> {
@@ -133,7 +140,10 @@ impl Copies {
             let guards = bucket.guards_at_birth(&Protection::default(), &stamp, operations.sets.clock.present());
             Version {
                 birth: Some(Birth { order, base, guards, ..birth.clone() }),
-                tags: old.tags.as_ref().map(|tags| Tags::new(stamp.clone(), tags.set.clone())),
+                tags: tags
+                    .as_ref()
+                    .or(old.tags.as_ref().map(|it| &it.set))
+                    .map(|set| Tags::new(stamp.clone(), set.clone())),
                 access: old.access.as_ref().map(|access| AccessList::new(stamp.clone(), access.text.clone())),
                 ..Version::blank(key, version_id)
             }

@@ -72,6 +72,9 @@ impl Operations {
             let admitted = self.coordinator.admit(name, &changed, change).await?;
             let mut version = Version::blank(key, id);
             set(stamp, &mut version);
+            if let Some(tags) = &version.tags {
+                Box::pin(self.writer.keep_tags(&bucket, opened.version(), tags.stamp.hlc)).await?;
+            }
             let done = if id.is_null() {
                 let change = |hlc, version: &mut Version| set(self.writer.stamp(hlc), version);
                 self.writer.rewrite_null(&bucket, &opened.record, &change, traceparent.clone()).await?

@@ -2,7 +2,8 @@
 //!
 //! A version is kept before it is removed, so every reader takes the live bucket first and the shadow bucket second.
 use super::Reader;
-use crate::metadata::bucket::kept::{Entry, Kept, kept_ids, source_id};
+use crate::metadata::bucket::kept::{Kept, kept_ids};
+use crate::metadata::bucket::past::{Entry, source_id};
 use crate::pool::Sets;
 use crate::set::scan::{Depth, ScannedKey};
 use crate::{Error, OpenedVersion};
@@ -60,16 +61,7 @@ impl Reader {
         let buckets: Vec<_> = current.into_iter().chain([BucketId::shadow_of(&query.bucket)]).collect();
         let (records, next) =
             live_records(&self.sets, &buckets, &query.prefix, query.after.as_ref(), query.limit).await?;
-        let mut entries: Vec<_> = records.into_iter().map(entry_of).collect::<Result<_, _>>()?;
-        entries.sort_by_cached_key(|it| {
-            let date = it.version.birth.as_ref().map(|birth| (birth.order.hlc, birth.order.origin.clone()));
-            (
-                it.version.key.clone(),
-                Reverse((date, it.source_id(), it.has_data, it.removed_millis.unwrap_or(u64::MAX))),
-            )
-        });
-        entries.dedup_by(|a, b| a.version.key == b.version.key && a.source_id() == b.source_id());
-        Ok(HistoryPage { entries, next })
+        Ok(HistoryPage { entries: entries_of(records)?, next })
     }
 
     pub(crate) async fn history_entry(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Entry>, Error> {
@@ -120,7 +112,44 @@ impl Reader {
 }
 
 fn entry_of(record: Record) -> Result<Entry, Error> {
-    Ok(if record.bucket.is_shadow() { Kept::of(&record)?.entry } else { Entry::live(record.version) })
+    Ok(if record.bucket.is_shadow() {
+        Kept::of(&record)?.entry
+    } else {
+        Entry::live(record.version.clone(), Some(&record))
+    })
+}
+
+/// Turns live records of a bucket and its shadow bucket into one entry per version, in the order of a [`HistoryPage`].
+pub(crate) fn entries_of(records: Vec<Record>) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::new();
+    let mut earlier_tags = BTreeMap::new();
+    for record in records {
+        if !record.bucket.is_shadow() {
+            entries.push(entry_of(record)?);
+            continue;
+        }
+        let kept = Kept::of(&record)?;
+        if kept.is_of_tags() {
+            earlier_tags.insert((kept.entry.source_id(), kept.entry.version.key), kept.entry.earlier_tags);
+        } else {
+            entries.push(kept.entry);
+        }
+    }
+
+    // A version can have several records. The one with data wins, and of those the live one.
+    entries.sort_by_cached_key(|it| {
+        let date = it.order().map(|order| (order.hlc, order.origin.clone()));
+        (it.version.key.clone(), Reverse((date, it.source_id(), it.has_data, it.removed_millis.unwrap_or(u64::MAX))))
+    });
+    entries.dedup_by(|a, b| a.version.key == b.version.key && a.source_id() == b.source_id());
+
+    if !earlier_tags.is_empty() {
+        for entry in &mut entries {
+            entry.earlier_tags =
+                earlier_tags.remove(&(entry.source_id(), entry.version.key.clone())).unwrap_or_default();
+        }
+    }
+    Ok(entries)
 }
 
 /// Scans several buckets in turn as if they were one. Also returns the last key that is covered, unless the scan is complete.

@@ -176,6 +176,9 @@ impl Replicas {
         if let Some(purge) = after.purged().filter(|_| !superseded || held.birth.is_none()) {
             Box::pin(self.writer.keep(bucket, &whole, purge)).await?;
         }
+        if let Some(tags) = after.tags.as_ref().filter(|_| after.tags != held.tags) {
+            Box::pin(self.writer.keep_tags(bucket, &held, tags.stamp.hlc)).await?;
+        }
         if is_changed {
             self.writer.join(bucket.id, news, &held, traceparent).await?;
             if after.has_void_purge() && !was_void {

@@ -2,7 +2,8 @@
 //!
 //! A crash between the two steps leaves a kept record of a live version. Readers of the history ignore it, and it expires.
 use super::VersionWriter;
-use crate::metadata::bucket::kept::{Entry, Kept, kept_ids};
+use crate::metadata::bucket::kept::{Kept, kept_ids};
+use crate::metadata::bucket::past::Entry;
 use crate::metadata::bucket::state::RecoveryWindow;
 use crate::set::ballot::{NewId, RecordDraft};
 use crate::set::blob::BlobSet;
@@ -10,7 +11,7 @@ use crate::set::union::order;
 use crate::{Bucket, Error};
 use futures::FutureExt;
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Hlc, Stamp, Version, VersionId};
+use storage_model::version::{Birth, Hlc, Stamp, Version, VersionId};
 
 /// How many versions from just before the window are searched for one that hides an expiring version.
 const SUCCESSORS_MAX: usize = 4;
@@ -97,18 +98,14 @@ impl VersionWriter {
             removed_millis: Some(removed.map_or(now, |removed| removed.max(birth.order.hlc).millis().min(now))),
             readable_until_millis: record.map(|_| now),
             has_data: record.is_some() || birth.size_bytes == 0,
-            ..Entry::live(version.clone())
+            ..Entry::live(version.clone(), record)
         };
         // Without a window, only the before-image keeps the record.
         let until_millis = window.map_or(0, |window| now + window.millis());
         let mut kept = Kept { entry, bucket: bucket.id.0.as_u128(), since_millis: now, until_millis };
         for id in kept_ids(kept.entry.source_id()) {
             let Some((held, _)) = self.sets.read_one(shadow, key, id).await? else {
-                let make = |_, _, _| kept.to_version(id, birth);
-                let data = record.map(BlobSet::of).unwrap_or_default();
-                let id = NewId::Given(id);
-                let draft = RecordDraft { bucket: shadow, key, id, make: &make, data, test: None, traceparent: None };
-                return self.sets.rewrite(draft).await.map(drop);
+                return self.create_kept(shadow, id, &kept, birth, record.map(BlobSet::of).unwrap_or_default()).await;
             };
             let Some(earlier) = held.version.is_live().then(|| Kept::of(&held)).transpose()? else { continue };
             if record.is_none() {
@@ -123,6 +120,41 @@ impl VersionWriter {
         Err(Error::Unavailable("the version cannot be kept for the recovery window yet; retry the request".into()))
     }
 
+    /// Commits a new record to a shadow bucket.
+    pub(super) async fn create_kept(
+        &self,
+        shadow: BucketId,
+        id: VersionId,
+        kept: &Kept,
+        birth: &Birth,
+        data: BlobSet,
+    ) -> Result<(), Error> {
+        let make = |_, _, _| kept.to_version(id, birth);
+        let key = &kept.entry.version.key;
+        let draft =
+            RecordDraft { bucket: shadow, key, id: NewId::Given(id), make: &make, data, test: None, traceparent: None };
+        self.sets.rewrite(draft).await.map(drop)
+    }
+
+    /// Replaces a kept record with one that has no data, so that the history still has its version.
+    pub(crate) async fn free_kept_data(&self, seen: &Record) -> Result<(), Error> {
+        let mut kept = Kept::of(seen)?;
+        kept.entry.has_data = false;
+        let Some(birth) = &kept.entry.version.birth else { return self.free_kept(seen).await };
+
+        let turn = self.buckets.shadows.keys.take(seen.key()).await;
+        for id in kept_ids(kept.entry.source_id()) {
+            match self.sets.read_one(seen.bucket, seen.key(), id).await? {
+                Some((held, _)) if !held.version.is_live() || Kept::of(&held)?.entry.has_data => continue,
+                Some(_) => {}
+                None => self.create_kept(seen.bucket, id, &kept, birth, BlobSet::default()).await?,
+            }
+            drop(turn);
+            return self.free_kept(seen).await;
+        }
+        Err(Error::Unavailable("the version cannot be freed yet; retry the request".into()))
+    }
+
     /// Frees a kept record, unless it was renewed or freed since it was read.
     pub(crate) async fn free_kept(&self, seen: &Record) -> Result<(), Error> {
         let _turn = self.buckets.shadows.keys.take(seen.key()).await;
@@ -133,7 +165,11 @@ impl VersionWriter {
         self.change_kept(seen, |id, stamp| Version { purges: stamp.into(), ..Version::blank(seen.key(), id) }).await
     }
 
-    async fn change_kept(&self, held: &Record, change: impl FnOnce(VersionId, Stamp) -> Version) -> Result<(), Error> {
+    pub(super) async fn change_kept(
+        &self,
+        held: &Record,
+        change: impl FnOnce(VersionId, Stamp) -> Version,
+    ) -> Result<(), Error> {
         let stamp = self.stamp(self.sets.clock.stamp(held.version.max_hlc()));
         self.join(held.bucket, change(held.id(), stamp), &held.version, None).await
     }

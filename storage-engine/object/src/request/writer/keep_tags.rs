@@ -1,0 +1,51 @@
+//! Keeps the tags that a version had before they were changed, so that a restore can return them.
+//!
+//! They are in one more record of the shadow bucket, which has no data and expires like any kept record.
+use super::VersionWriter;
+use crate::metadata::bucket::kept::{Kept, kept_ids, tags_id};
+use crate::metadata::bucket::past::{EarlierTags, Entry};
+use crate::set::blob::BlobSet;
+use crate::{Bucket, Error};
+use storage_model::record::BucketId;
+use storage_model::version::{Hlc, Version};
+
+/// The most tag sets that are kept for one version. The history says that earlier ones are unknown.
+const TAG_SETS_MAX: usize = 32;
+
+impl VersionWriter {
+    /// Keeps the tags of `held`, which are about to be replaced by those with the date `until`.
+    pub(crate) async fn keep_tags(&self, bucket: &Bucket, held: &Version, until: Hlc) -> Result<(), Error> {
+        let Some(window) = self.buckets.recovery_window(&bucket.name).await? else { return Ok(()) };
+        let Some(birth) = held.birth.as_ref().filter(|_| held.is_live()) else { return Ok(()) };
+        let _turn = self.buckets.shadows.keys.take(&held.key).await;
+        self.buckets.note_shadow(&bucket.name, 0).await?;
+
+        let live = Entry::live(held.clone(), None);
+        let set = held.tags.as_ref().map(|tags| tags.set.clone()).unwrap_or_default();
+        let replaced = EarlierTags { since_millis: live.tagged_at(), until_millis: until.millis(), set };
+
+        // To a release that does not know these records, this one is a version that never existed.
+        let version = Version { tags: None, access: None, ..live.version.clone() };
+        let entry = Entry { version, removed_millis: Some(live.date()), has_data: false, ..live };
+        let now = self.sets.clock.now_millis();
+        let mut kept =
+            Kept { entry, bucket: bucket.id.0.as_u128(), since_millis: now, until_millis: now + window.millis() };
+        kept.entry.earlier_tags.push(replaced);
+
+        let shadow = BucketId::shadow_of(&bucket.name);
+        for id in kept_ids(tags_id(kept.entry.source_id())) {
+            let Some((record, _)) = self.sets.read_one(shadow, &held.key, id).await? else {
+                return self.create_kept(shadow, id, &kept, birth, BlobSet::default()).await;
+            };
+            if record.version.is_live() {
+                let all = &mut kept.entry.earlier_tags;
+                all.extend(Kept::of(&record)?.entry.earlier_tags);
+                all.retain(|it| it.until_millis >= window.start_millis(now).min(until.millis()));
+                all.truncate(TAG_SETS_MAX);
+                return self.change_kept(&record, |id, stamp| kept.to_change(id, stamp)).await;
+            }
+        }
+        // All of its IDs were freed just now. The history then says that the tags are unknown.
+        Ok(())
+    }
+}
