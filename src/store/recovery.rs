@@ -62,13 +62,23 @@ impl Recovery<'_> {
         ask!(self.0, Incarnations { bucket: bucket.into() })
     }
 
+    /// Lists the settings of one of those buckets that have changed since a time.
+    pub async fn setting_changes(
+        &self,
+        bucket: &str,
+        incarnation: &str,
+        since_millis: u64,
+    ) -> Result<Vec<SettingChange>, Error> {
+        ask!(self.0, SettingChanges { bucket: bucket.into(), incarnation: incarnation.into(), since_millis })
+    }
+
     /// Describes every bucket name that has a recovery window or recoverable data.
     pub async fn usage(&self) -> Result<Vec<Recoverable>, Error> {
         let Some(Response::Usage(all)) = self.0.recovery(Request::Usage).await? else { return Ok(Vec::new()) };
         Ok(all)
     }
 
-    /// Creates an empty bucket with the settings of a deleted one, or fails with [`Error::BucketExists`].
+    /// Creates an empty bucket with the settings that a deleted one had at a time, or fails with [`Error::BucketExists`].
     pub async fn revive(&self, bucket: &str, incarnation: &str, as_of_millis: u64) -> Result<(), Error> {
         ask!(self.0, Revive { bucket: bucket.into(), incarnation: incarnation.into(), as_of_millis })
     }

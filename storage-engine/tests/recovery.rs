@@ -1,6 +1,7 @@
 //! Tests of the recovery window in one store. `random` compares the history with a model, and the others are cases.
 mod erase;
 mod keep;
+mod past;
 mod random;
 
 use crate::growth::rig::{LARGE, PLAIN, Rig, VERSIONED, block_on, body, bytes_of, format, value_of};

@@ -5,7 +5,7 @@ use crate::local::cores;
 use crate::local::rng::Rng;
 use crate::own_site::pair::assert_contains;
 use crate::wait;
-use aws_sdk_s3::types::{Delete, ObjectIdentifier};
+use aws_sdk_s3::types::{Delete, ObjectIdentifier, Tag, Tagging};
 use futures::{StreamExt, stream};
 use isthmus::cli::socket;
 use isthmus_report::history::{PastFolder, Timeline};
@@ -379,6 +379,90 @@ async fn a_restore_names_the_peer_that_removed_the_bucket_before_it_had_sent_eve
     assert_contains(&restore(ams, &format!("{good} --yes"), 1).await, &["PARTIAL", "--from fra"]);
     restore(ams, &format!("{good} --from fra --yes"), 0).await;
     assert_all_have(&sites, "a=sent b=unsent").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn tags_and_purged_versions_come_back_but_no_newer_retention_is_applied() {
+    let sites = start(&[Layout::SeparateRoles, Layout::OneProcess], json!({})).await;
+    let [fra, ams] = sites.first();
+    let purged = [put(fra, "state", "first").await, put(fra, "state", "second").await];
+    put(fra, "state", "third").await;
+    wait::until("the key arrives", async || ams.keys(BUCKET).await == ["state"]).await;
+    let good = moment().await;
+
+    for id in purged {
+        delete(fra, "state", id).await;
+    }
+    let tags = Tagging::builder().tag_set(Tag::builder().key("expire").value("yes").build().unwrap()).build().unwrap();
+    fra.s3.put_object_tagging().bucket(BUCKET).key("state").tagging(tags).send().await.unwrap();
+    fra.run("bucket set data --retention compliance:50y", 0).await;
+
+    let refusal = restore(fra, &format!("{good} --yes"), 1).await;
+    assert_contains(
+        &refusal,
+        &["REFUSED", "1 to revert", "would lock the restored", "leaves out 2 noncurrent versions"],
+    );
+    paste(fra, &refusal).await;
+    let restored = restore(fra, &format!("{good} --yes --versions"), 0).await;
+    assert_contains(&restored, &["RESTORED", "2 earlier versions brought back", "at this site and at ams: 1 object"]);
+    assert_contains(&restore(fra, &format!("{good} --yes --versions"), 0).await, &["of 0 planned changes"]);
+
+    for site in [fra, ams] {
+        let mut contents = Vec::new();
+        for version in site.s3.list_object_versions().bucket(BUCKET).send().await.unwrap().versions() {
+            let read = site.s3.get_object().bucket(BUCKET).key("state").version_id(version.version_id().unwrap());
+            let object = read.send().await.unwrap();
+            assert_eq!(object.object_lock_mode, None);
+            contents.push(String::from_utf8(object.body.collect().await.unwrap().to_vec()).unwrap());
+        }
+        assert_eq!(contents, ["third", "second", "first", "third"], "at {}", site.name);
+        assert_eq!(site.s3.get_object_tagging().bucket(BUCKET).key("state").send().await.unwrap().tag_set, []);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn of_two_rival_restores_only_one_whose_objects_stay_succeeds() {
+    let sites = start(&[Layout::OneProcess; 2], json!({})).await;
+    let [fra, ams] = sites.first();
+    let mut times = Vec::new();
+    for text in ["first", "second", "bad"] {
+        put(fra, "a", text).await;
+        times.push(moment().await);
+    }
+    wait::until("the last write arrives", async || {
+        ams.keys(BUCKET).await == ["a"] && read(ams, BUCKET, "a").await == "bad"
+    })
+    .await;
+
+    // Each site writes its version before it hears of the other's.
+    sites.partition(fra, ams);
+    let begin = async |site: &Site, time: &str| {
+        assert_contains(
+            &site.run(&format!("bucket restore data --to {time} --yes --timeout 0s"), 1).await,
+            &["WAITING"],
+        );
+    };
+    tokio::join!(begin(fra, &times[0]), begin(ams, &times[1]));
+    sites.heal();
+
+    let mut winners = Vec::new();
+    for (site, text) in [(fra, "first"), (ams, "second")] {
+        let report = until_report(site, |it| !it.state.is_running()).await;
+        if report.state == RestoreState::Restored {
+            winners.push(text);
+        } else {
+            assert!(
+                report.warnings().iter().any(|line| line.contains(" a: ") || line.starts_with("a differs")),
+                "{report:#?}"
+            );
+        }
+    }
+    assert!(winners.len() <= 1, "both restores say RESTORED");
+    for text in winners {
+        assert_all_have(&sites, &format!("a={text}")).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

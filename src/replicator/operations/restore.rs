@@ -8,6 +8,7 @@ pub(crate) mod history;
 mod key_history;
 mod plan;
 mod run;
+mod settings;
 mod site;
 mod verdict;
 mod write;

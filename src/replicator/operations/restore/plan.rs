@@ -191,16 +191,6 @@ pub(super) fn incarnation_at(all: &[Incarnation], time: u64) -> Option<&Incarnat
     all.iter().rfind(|it| it.created_millis <= time).or(all.first())
 }
 
-/// Warns of the settings that changed after the restored time, and may therefore be part of the damage.
-pub(super) fn changed_settings(all: &[Incarnation], to: u64) -> Vec<String> {
-    let live = all.last().filter(|it| it.deleted_millis.is_none());
-    let outcome =
-        if live.is_some() { "stays as it is now; check it" } else { "is left out; set it again if you need it" };
-    let settings = live.or(incarnation_at(all, to)).into_iter().flat_map(|it| &it.settings_millis);
-    let changed = settings.filter(|(_, changed)| *changed > to);
-    changed.map(|(name, _)| format!("the bucket's {name} setting changed after that time, and {outcome}")).collect()
-}
-
 /// Lists the signs that a plan is not what its author meant.
 pub(super) fn objections(report: &RestoreReport, complete_since: Option<u64>) -> Vec<String> {
     let RestoreReport { plan, request, .. } = report;

@@ -4,6 +4,7 @@ use super::archive::Merger;
 use super::decisions::Decisions;
 use super::key_history::Times;
 use super::plan::{self, Pass, Scope, Step, incarnation_at};
+use super::settings;
 use super::site::Site;
 use super::verdict::Obstacle;
 use super::write::{BYTES_AT_ONCE, Writer};
@@ -11,7 +12,7 @@ use crate::operations::jobs::Jobs;
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
 use isthmus_routes::error::AdminError;
-use isthmus_store::recovery::Recovery;
+use isthmus_store::recovery::{Recovery, SettingChange};
 use isthmus_store::{BucketInfo, Error, ProvisionRequest};
 use isthmus_support::words::count;
 use std::sync::Arc;
@@ -169,21 +170,40 @@ impl Run {
             self.save_progress().await?;
         }
         self.report.creates_bucket = target.is_none();
-        if request.into.is_none() {
-            let incarnations = Recovery(&*site.status.store).incarnations(&request.bucket).await?;
-            self.report.changed_settings = plan::changed_settings(&incarnations, self.report.to);
-        }
         self.report.peers = site.receivers(request.target()).await;
+
+        let changes = self.setting_changes().await?;
+        self.report.changed_settings = settings::warnings(&changes, self.report.creates_bucket);
+
         let since = self.check_history().await?;
         let copies = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);
         let shortages = site.shortages(&self.report, copies).await?;
         self.report.objections = [plan::objections(&self.report, since), shortages].concat();
         self.report.objections.extend(since.and(site.late_writes_at(&request.bucket, self.report.to)));
+        let adds_objects = self.report.plan.reverted + self.report.plan.undeleted + self.report.plan.versions > 0;
+        if adds_objects && !self.report.creates_bucket {
+            self.report.objections.extend(settings::objection(&changes, request.target()));
+        }
+
         Ok(match (request.apply, request.force || self.report.objections.is_empty()) {
             (false, _) => RestoreState::Planned,
             (true, false) => RestoreState::Refused,
             (true, true) => RestoreState::Restoring,
         })
+    }
+
+    /// Lists the settings that have changed since the restored time, in the bucket that gets the objects or is created again.
+    async fn setting_changes(&self) -> Result<Vec<SettingChange>, AdminError> {
+        let RestoreReport { request, to, creates_bucket, .. } = &self.report;
+        if request.into.is_some() {
+            return Ok(Vec::new());
+        }
+
+        let store = Recovery(&*self.site.status.store);
+        let all = store.incarnations(&request.bucket).await?;
+        let bucket = if *creates_bucket { incarnation_at(&all, *to) } else { all.last() };
+        let Some(bucket) = bucket else { return Ok(Vec::new()) };
+        Ok(store.setting_changes(&request.bucket, &bucket.id, *to).await?)
     }
 
     /// Creates the target, with the settings of the deleted bucket if this site still has them.

@@ -2,6 +2,7 @@
 mod message;
 mod written;
 
+pub use crate::metadata::bucket::earlier_settings::{Revival, SettingChange};
 pub use crate::metadata::bucket::past::{EarlierTags, Entry, Past, Stored, source_id};
 pub use crate::request::read::history::{HistoryPage, HistoryQuery, Position, WITH_KEPT};
 pub(crate) use message::Stage;
@@ -11,9 +12,10 @@ pub use message::{
 
 use crate::metadata::bucket::Buckets;
 use crate::metadata::bucket::document::DocumentKind;
+use crate::metadata::bucket::earlier_settings::{PastSettings, RISKY};
 use crate::metadata::bucket::kept::Kept;
 use crate::metadata::bucket::quota::Usage;
-use crate::metadata::bucket::state::{DAY_MILLIS, Sharing};
+use crate::metadata::bucket::state::{DAY_MILLIS, Sharing, StoredBucket};
 use crate::metadata::feed::unsent::is_unsent;
 use crate::metadata::system::document::is_race;
 use crate::pool::Sets;
@@ -35,8 +37,6 @@ use tokio::time::Instant;
 const AT_ONCE: usize = 64;
 /// The time from the start of one pass over a shadow bucket to the next.
 const PASS_EVERY_MILLIS: u64 = DAY_MILLIS / 4;
-/// The settings with which a mistake or an intruder would expose or delete the restored objects too.
-const RISKY_SETTINGS: [DocumentKind; 3] = [DocumentKind::Policy, DocumentKind::Acl, DocumentKind::Lifecycle];
 
 /// Administers the shadow buckets and deleted buckets of a store.
 pub(crate) struct Windows {
@@ -110,35 +110,50 @@ impl Windows {
                 deleted_millis,
                 complete_since_millis: held.recovery_window().map(|window| window.start_millis(now).max(freed_millis)),
                 object_lock: held.bucket.lock.is_some(),
-                settings_millis: RISKY_SETTINGS.into_iter().filter_map(changed).collect(),
+                settings_millis: RISKY.into_iter().filter_map(changed).collect(),
             });
         }
         Ok(all)
     }
 
-    /// Creates an empty bucket with the settings of a deleted one, except for the risky ones that changed after `as_of_millis`.
-    /// To other sites it is a new bucket.
+    /// Returns the live or deleted bucket of a name that has this ID.
+    async fn incarnation(&self, name: &str, id: &str) -> Result<StoredBucket, Error> {
+        let deleted = self.buckets.deleted(Some(name)).await?.into_iter().map(|it| it.held);
+        let mut all = deleted.chain(self.buckets.current(name).await?);
+        all.find(|it| it.bucket.id.0.to_string() == id).ok_or(Error::NoSuchBucket(name.into()))
+    }
+
+    /// Lists the settings of a live or deleted bucket that have changed since a time.
+    pub(crate) async fn setting_changes(
+        &self,
+        name: &str,
+        id: &str,
+        since_millis: u64,
+    ) -> Result<Vec<SettingChange>, Error> {
+        Ok(self.buckets.settings_at(&self.incarnation(name, id).await?, since_millis).await?.changes)
+    }
+
+    /// Creates an empty bucket with the settings that a deleted one had at a time. To other sites it is a new bucket.
     pub(crate) async fn revive(&self, name: &str, incarnation: &str, as_of_millis: u64) -> Result<(), Error> {
         if self.buckets.current(name).await?.is_some() {
             return Err(Error::BucketExists);
         }
-        let mut deleted = self.buckets.deleted(Some(name)).await?.into_iter().map(|it| it.held);
-        let old =
-            deleted.find(|it| it.bucket.id.0.to_string() == incarnation).ok_or(Error::NoSuchBucket(name.into()))?;
-        let Bucket { id, versioning, lock, quota, is_quota_managed, encryption, owner, .. } = old.bucket;
+        let old = self.incarnation(name, incarnation).await?;
+        let PastSettings { bucket, documents, .. } = self.buckets.settings_at(&old, as_of_millis).await?;
+
+        let Bucket { versioning, lock, quota, is_quota_managed, encryption, owner, .. } = bucket;
         let bucket =
             Bucket { lock, quota, is_quota_managed, encryption, owner, ..self.buckets.new_bucket(name, versioning) };
-        for stored in self.buckets.stored_documents(id).await?.into_values() {
-            if RISKY_SETTINGS.contains(&stored.document.kind) && stored.document.stamp.hlc.millis() > as_of_millis {
-                continue;
-            }
+        for stored in documents {
             self.buckets.swap_bucket_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
         }
+
         let Sharing { stamps, owner, window, recovery, team, .. } =
             Arc::unwrap_or_clone(old.sharing.unwrap_or_default());
         let ids = [(bucket.id.0.as_simple().to_string(), 0)].into();
         let sharing = Sharing { ids, stamps, owner, window, recovery, team, ..Sharing::default() };
         let created = self.buckets.swap_shared_bucket(&bucket, &sharing, None).await;
+        self.buckets.revivals.send_replace(());
         created.map_err(|error| if is_race(&error) { Error::BucketExists } else { error })
     }
 
@@ -235,8 +250,12 @@ impl Windows {
                 self.buckets.forget_deleted(&deleted.held.bucket).await?;
             }
         }
+
+        let window_millis = self.buckets.recovery_window(name).await?.map_or(0, |window| window.millis());
+        let has_settings = self.buckets.free_earlier_settings(name, window_millis).await?;
         // Tombstones count, because they are only collected while the bucket is listed.
-        if self.sets.scan(BucketId::shadow_of(name), "", None, 1, Depth::Latest).await?.keys.is_empty() {
+        if !has_settings && self.sets.scan(BucketId::shadow_of(name), "", None, 1, Depth::Latest).await?.keys.is_empty()
+        {
             self.buckets.forget_shadow(name).await?;
         }
         Ok(())

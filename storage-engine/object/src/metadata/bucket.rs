@@ -9,6 +9,7 @@
 mod cache;
 mod configured;
 pub mod document;
+pub(crate) mod earlier_settings;
 pub(crate) mod gate;
 pub(crate) mod kept;
 mod lifecycles;
@@ -54,13 +55,15 @@ pub struct Buckets {
     unconfigured: Unconfigured,
     pub(crate) lifecycles: KnownLifecycles,
     pub(crate) shadows: shadow::Shadows,
+    /// Notified when a deleted bucket was created again with its configurations.
+    pub(crate) revivals: watch::Sender<()>,
 }
 
 impl Buckets {
     pub(crate) fn new(system: Arc<SystemObjects>) -> Self {
-        let (cache, unconfigured, lifecycles, shadows) = Default::default();
+        let (cache, unconfigured, lifecycles, shadows, revivals) = Default::default();
         let batches = gate::BatchGate::new(system.clone());
-        Buckets { fences: Arc::default(), batches, system, cache, unconfigured, lifecycles, shadows }
+        Buckets { fences: Arc::default(), batches, system, cache, unconfigured, lifecycles, shadows, revivals }
     }
 
     /// Creates a bucket.
@@ -321,6 +324,7 @@ impl Buckets {
             let before = held.bucket.clone();
             change(&mut held.bucket)?;
             self.stamp_changes(&before, &mut held)?;
+            Box::pin(self.keep_own_settings(&held)).await?;
             match self.swap_bucket(name, Some(&held.order), Some(&held.content(false))).await {
                 Err(err) if is_race(&err) => {}
                 swapped => return swapped.map(|_| ()),

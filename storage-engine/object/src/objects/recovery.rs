@@ -20,6 +20,9 @@ impl Objects {
                     Response::Entry(reader.history_entry(&bucket, &key, VersionId::from_bytes(id)).await?)
                 }
                 Request::Incarnations { bucket } => Response::Incarnations(windows.incarnations(&bucket).await?),
+                Request::SettingChanges { bucket, incarnation, since_millis } => {
+                    Response::SettingChanges(windows.setting_changes(&bucket, &incarnation, since_millis).await?)
+                }
                 Request::Usage => Response::Usage(windows.usage().await?),
                 Request::Revive { bucket, incarnation, as_of_millis } => {
                     windows.revive(&bucket, &incarnation, as_of_millis).await.map(Response::Revive)?
@@ -43,6 +46,12 @@ impl Objects {
                 }
             })
         })
+    }
+
+    /// Returns a receiver that is notified when a deleted bucket was created again, with configurations that no client has set.
+    #[doc(hidden)]
+    pub fn revivals(&self) -> tokio::sync::watch::Receiver<()> {
+        self.0.buckets.revivals.subscribe()
     }
 
     /// Lists the deleted buckets of a name that are still recoverable, oldest first.

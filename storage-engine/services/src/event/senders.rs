@@ -60,10 +60,15 @@ impl EventSenders {
         let mut allowed = self.book.allowed.subscribe();
         let look = async {
             let worker = Worker::start("events");
+            let mut revivals = self.objects.revivals();
             self.look_at_all(&worker).await;
             loop {
                 let changed = tokio::select! {
                     changed = self.book.changed() => changed,
+                    Ok(()) = revivals.changed() => {
+                        self.look_at_all(&worker).await;
+                        continue;
+                    }
                     Ok(()) = allowed.changed() => {
                         self.look_at_all(&worker).await;
                         continue;

@@ -8,6 +8,7 @@ mod search;
 
 use super::Healer;
 use crate::error::unavailable;
+use crate::metadata::bucket::earlier_settings;
 use crate::metadata::damage;
 use crate::metadata::system::passes::{Pass, PassKind};
 use crate::request::buckets::FORMER;
@@ -36,8 +37,19 @@ const OVERDUE_AFTER: Duration = Duration::from_hours(72);
 /// Changes, keys or tombstones that are handled at a time.
 const PAGE: usize = 256;
 /// The prefixes of the system objects that come and go in large numbers, and whose delete markers are dropped.
-const PREFIXES: [&str; 10] =
-    [COLD_COPIES, PACKS, JOURNAL, damage::PREFIX, "upload/", "part/", "piece/", "lifecycle/", FORMER, RECOVERABLE];
+const PREFIXES: [&str; 11] = [
+    earlier_settings::PREFIX,
+    COLD_COPIES,
+    PACKS,
+    JOURNAL,
+    damage::PREFIX,
+    "upload/",
+    "part/",
+    "piece/",
+    "lifecycle/",
+    FORMER,
+    RECOVERABLE,
+];
 
 /// The progress of tombstone garbage collection.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! The requests of the private API about recoverable data and the ordered change feed, and their responses.
 //! Times are Unix milliseconds.
-use super::{Entry, HistoryPage, HistoryQuery, Position};
+use super::{Entry, HistoryPage, HistoryQuery, Position, SettingChange};
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use serde::{Deserialize, Serialize};
 use storage_core::feed::Cursor;
@@ -15,6 +15,7 @@ pub enum Request {
     History(HistoryQuery),
     Entry { bucket: String, key: String, id: [u8; 16] },
     Incarnations { bucket: String },
+    SettingChanges { bucket: String, incarnation: String, since_millis: u64 },
     Usage,
     Revive { bucket: String, incarnation: String, as_of_millis: u64 },
     Free(Free),
@@ -33,6 +34,7 @@ pub enum Response {
     History(HistoryPage),
     Entry(Option<Entry>),
     Incarnations(Vec<Incarnation>),
+    SettingChanges(Vec<SettingChange>),
     Usage(Vec<Recoverable>),
     Revive(()),
     Free(Freed),
@@ -70,7 +72,7 @@ pub struct Incarnation {
     /// The earliest time whose state is fully kept, or `None` without a recovery window.
     pub complete_since_millis: Option<u64>,
     pub object_lock: bool,
-    /// The settings that can expose or delete objects, each with the time of its last change.
+    /// The settings that can expose or delete objects, each with the time of its last change. Only release 0.3 reads this.
     pub settings_millis: Vec<(String, u64)>,
 }
 

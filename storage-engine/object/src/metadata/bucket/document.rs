@@ -77,13 +77,21 @@ pub struct StoredDocument {
     pub order: Order,
 }
 
+impl StoredDocument {
+    pub(super) fn read(kind: DocumentKind, held: SystemDocument) -> Result<StoredDocument, Error> {
+        let as_sent = held.content.fields.get(AS_SENT).map(|json| serde_json::from_str::<Register>(json)).transpose();
+        let as_sent = as_sent.map_err(|_| Error::Corrupt(format!("cannot decode system object {}", held.key)))?;
+        Ok(StoredDocument { document: read(kind, &held)?, as_sent, order: held.order })
+    }
+}
+
 /// Fields of a document.
 const AS_SENT: &str = "as_sent";
 const TEXT: &str = "text";
 const HLC: &str = "hlc";
 const ORIGIN: &str = "origin";
 
-fn key(bucket: BucketId, kind: DocumentKind) -> String {
+pub(super) fn key(bucket: BucketId, kind: DocumentKind) -> String {
     format!("{PREFIX}{}/{}", bucket.0.as_simple(), kind.name())
 }
 
@@ -207,10 +215,7 @@ impl Buckets {
         let mut all = BTreeMap::new();
         for held in self.system.documents(&prefix).await? {
             let Some(kind) = DocumentKind::named(&held.key[prefix.len()..]) else { continue };
-            let as_sent =
-                held.content.fields.get(AS_SENT).map(|json| serde_json::from_str::<Register>(json)).transpose();
-            let as_sent = as_sent.map_err(|_| Error::Corrupt(format!("cannot decode system object {}", held.key)))?;
-            all.insert(kind, StoredDocument { document: read(kind, &held)?, as_sent, order: held.order });
+            all.insert(kind, StoredDocument::read(kind, held)?);
         }
         Ok(all)
     }
@@ -226,6 +231,8 @@ impl Buckets {
         if document.kind.is_replicated() {
             self.unconfigured.set(bucket.id, false);
         }
+        Box::pin(self.keep_document(bucket, document.kind, document.stamp.hlc)).await?;
+
         let mut content = write(document);
         content.fields.extend(as_sent.map(|value| (AS_SENT.to_owned(), serde_json::json!(value).to_string())));
         let _changing = self.system.sets.activity.changing(&bucket.name);

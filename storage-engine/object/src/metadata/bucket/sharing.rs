@@ -76,6 +76,16 @@ impl Buckets {
         seen: Option<&Order>,
     ) -> Result<(), Error> {
         name::check(&bucket.name)?;
+        if let Some(order) = seen.cloned() {
+            let sharing = Some(Arc::new(sharing.clone()));
+            Box::pin(self.keep_own_settings(&StoredBucket {
+                bucket: bucket.clone(),
+                order,
+                is_marked: false,
+                sharing,
+            }))
+            .await?;
+        }
         let swapped = self.swap_bucket(&bucket.name, seen, Some(&to_content(bucket, Some(sharing), false))).await;
         self.lifecycles.forget(bucket.id);
         swapped.map(drop)

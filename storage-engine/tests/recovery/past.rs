@@ -1,0 +1,168 @@
+//! Tests what the history says about an earlier time: expiry, changed windows, tags and settings.
+use super::*;
+use std::collections::BTreeMap;
+use storage_model::version::guard::RetentionMode;
+use storage_object::{BucketLock, DefaultRetention, Period, Quota};
+
+impl Rig {
+    /// Returns a time that no change has, and lets a day pass.
+    async fn moment(&self) -> u64 {
+        self.pass_days(1).await;
+        let now = self.objects.now_millis();
+        self.pass_days(1).await;
+        now
+    }
+
+    /// Returns the current version of the key `k` at a time.
+    async fn current_at(&self, time: u64) -> Option<Past> {
+        self.history(VERSIONED, 1_000).await.iter().filter(|it| it.version.key == "k").find_map(|it| it.at(time))
+    }
+
+    async fn changes_since(&self, since_millis: u64) -> Vec<(String, Revival, bool)> {
+        let incarnation = ask!(self, Incarnations { bucket: VERSIONED.into() }).remove(0).id;
+        let changes = ask!(self, SettingChanges { bucket: VERSIONED.into(), incarnation, since_millis });
+        changes.into_iter().map(|it| (it.name, it.revival, it.locks)).collect()
+    }
+}
+
+#[test]
+fn an_object_is_there_until_a_new_rule_hides_it_and_after_its_data_has_expired() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        rig.put(VERSIONED, "k", 1).await;
+        rig.pass_days(60).await;
+        let before = rig.moment().await;
+        let actions = "<Expiration><Days>7</Days></Expiration>\
+                       <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
+        rig.set_rules(VERSIONED, &format!("<Rule><Status>Enabled</Status><Filter/>{actions}</Rule>")).await;
+        let after = rig.moment().await;
+
+        for _ in 0..4 {
+            let past = rig.current_at(before).await.unwrap();
+            assert_eq!((value_of(&past.entry.version), past.is_certain), (Some(1), true));
+            assert!(rig.current_at(after).await.unwrap().entry.version.is_delete_marker());
+            rig.pass_days(1).await;
+        }
+        assert_eq!(rig.kept(VERSIONED).await, [1], "the rule has removed the data by now");
+    });
+}
+
+#[test]
+fn a_longer_window_keeps_what_the_shorter_one_had_kept() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let version = rig.put_with(VERSIONED, "k", 1, NewObject::default()).await.unwrap();
+        rig.purge(VERSIONED, &version).await;
+        rig.pass_days(2).await;
+        rig.set_window(VERSIONED, Some(3 * DAYS)).await;
+
+        rig.pass_days(3 * DAYS - 3).await;
+        assert_eq!(rig.kept(VERSIONED).await, [1]);
+        rig.pass_days(2).await;
+        assert!(rig.kept(VERSIONED).await.is_empty());
+    });
+}
+
+#[test]
+fn earlier_tags_are_kept_for_one_window_and_outlast_their_version() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let version = rig.put_with(VERSIONED, "k", 1, NewObject::default()).await.unwrap();
+        let mut moments = vec![(rig.moment().await, BTreeMap::new())];
+        for value in ["good", "bad"] {
+            let tags = BTreeMap::from([("state".to_owned(), value.to_owned())]);
+            rig.objects.set_tags(VERSIONED, "k", None, tags.clone()).await.unwrap();
+            moments.push((rig.moment().await, tags));
+        }
+
+        for is_purged in [false, true] {
+            if is_purged {
+                rig.purge(VERSIONED, &version).await;
+            }
+            assert_eq!(rig.history(VERSIONED, 1_000).await.len(), 1);
+            for (time, tags) in &moments {
+                let past = rig.current_at(*time).await.unwrap();
+                assert_eq!((&past.entry.version.tags.unwrap().set, past.is_certain), (tags, true));
+            }
+        }
+
+        rig.pass_days(DAYS - 1).await;
+        assert!(!rig.current_at(moments[0].0).await.unwrap().is_certain, "the earlier tags have left the window");
+    });
+}
+
+#[test]
+fn a_deleted_bucket_returns_with_the_settings_of_that_time() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let set = async |kind, text: Option<&str>| {
+            Box::pin(rig.objects.set_bucket_document(VERSIONED, kind, text.map(String::from))).await.unwrap();
+        };
+        let quota = Quota { bytes: Some(1 << 30), objects: None };
+        set(DocumentKind::PublicAccess, Some("blocked")).await;
+        set(DocumentKind::Tags, Some("same")).await;
+        rig.objects.set_quota(VERSIONED, quota).await.unwrap();
+        let good = rig.moment().await;
+
+        set(DocumentKind::PublicAccess, Some("open")).await;
+        set(DocumentKind::PublicAccess, None).await;
+        set(DocumentKind::Cors, Some("anybody")).await;
+        set(DocumentKind::Tags, Some("same")).await;
+        let default_retention = Some(DefaultRetention { mode: RetentionMode::Compliance, period: Period::Years(50) });
+        rig.objects.set_lock(VERSIONED, BucketLock { default_retention }).await.unwrap();
+        rig.objects.set_quota(VERSIONED, Quota::default()).await.unwrap();
+        rig.objects.delete_bucket(VERSIONED).await.unwrap();
+
+        let expected = [
+            ("Object Lock", Revival::LeftOut, false),
+            ("default retention", Revival::LeftOut, true),
+            ("quota", Revival::Earlier, false),
+            ("cors", Revival::LeftOut, false),
+            ("public-access", Revival::Earlier, false),
+        ];
+        assert_eq!(rig.changes_since(good).await, expected.map(|(name, revival, locks)| (name.into(), revival, locks)));
+
+        let incarnation = ask!(rig, Incarnations { bucket: VERSIONED.into() }).remove(0).id;
+        ask!(rig, Revive { bucket: VERSIONED.into(), incarnation, as_of_millis: good });
+        let bucket = rig.objects.bucket(VERSIONED).await.unwrap();
+        assert_eq!((bucket.lock, bucket.quota), (None, quota));
+        for (kind, text) in [
+            (DocumentKind::PublicAccess, Some("blocked")),
+            (DocumentKind::Tags, Some("same")),
+            (DocumentKind::Cors, None),
+        ] {
+            assert_eq!(rig.objects.bucket_document(VERSIONED, kind).await.unwrap().as_deref(), text);
+        }
+
+        rig.pass_days(DAYS + 1).await;
+        assert!(rig.objects.0.system.documents("earlier-setting/").await.unwrap().is_empty());
+    });
+}
+
+#[test]
+fn freeing_what_was_written_after_a_time_keeps_the_originals_and_the_current_version() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let put = async |value| rig.put_with(VERSIONED, "k", value, NewObject::default()).await.unwrap();
+        let original = put(1).await;
+        let good = rig.moment().await;
+        rig.purge(VERSIONED, &put(2).await).await;
+        put(3).await;
+        rig.purge(VERSIONED, &original).await;
+        let bad = rig.moment().await;
+        put(4).await;
+
+        let free = async |dry_run| {
+            ask!(rig, FreeWritten(FreeWritten { bucket: VERSIONED.into(), after_millis: good, dry_run, after: None }))
+                .versions
+        };
+        assert_eq!([free(true).await, free(false).await, free(false).await], [2, 2, 0]);
+        assert_eq!(rig.kept(VERSIONED).await, [1]);
+
+        let state = async |time| rig.current_at(time).await.map(|it| (value_of(&it.entry.version), it.entry.has_data));
+        assert_eq!(state(good).await, Some((Some(1), true)));
+        assert_eq!(state(bad).await, Some((Some(3), false)), "a restore to that time must not take an older version");
+        assert_eq!(state(u64::MAX - 1).await, Some((Some(4), true)));
+        assert!(rig.recoverable(VERSIONED).await.unwrap().complete_since_millis < Some(good));
+    });
+}
