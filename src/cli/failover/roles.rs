@@ -270,10 +270,11 @@ async fn follow(
     let deadline = Instant::now() + limit;
     loop {
         let is_late = Instant::now() >= deadline;
-        match find(request, group).await {
+        let found = find(request, group).await;
+        output::progress("");
+        match found {
             Ok(Some(report)) => {
                 if let Some((word, code)) = verdict(&report).or(is_late.then_some(("PENDING", exit::UNKNOWN))) {
-                    output::progress("");
                     show(request, word, &report);
                     return Ok(code);
                 }
