@@ -43,7 +43,7 @@ use storage_drive::sync::Mutex;
 use storage_model::version::{Origin, Stamp};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use walk::Rules;
+use walk::BucketRules;
 
 const LOG_TARGET: &str = "storage_engine::object::lifecycle";
 
@@ -88,7 +88,7 @@ pub struct Expirer {
 
 /// A bucket's lifecycle rules, with the time and origin of their last change.
 struct SetRules {
-    rules: Rules,
+    rules: BucketRules,
     stamp: Stamp,
 }
 
@@ -116,7 +116,7 @@ impl SetRules {
         let mut rules = text.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
         // Rules from another site may name tiers that only that site has.
         rules.retain_classes(|class| tiers.has(class));
-        Ok(Some(SetRules { rules: Rules::new(rules, window), stamp }))
+        Ok(Some(SetRules { rules: BucketRules::new(rules, window), stamp }))
     }
 }
 

@@ -2,7 +2,7 @@
 use super::*;
 use crate::background::lifecycle::LifecyclePass;
 use crate::background::lifecycle::removal::{Removed, Remover};
-use crate::background::lifecycle::walk::Rules;
+use crate::background::lifecycle::walk::BucketRules;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::ManualClock;
@@ -231,7 +231,7 @@ async fn a_scan_in_progress_waits_for_a_new_consumer_and_for_a_floor_that_moved_
     let remover = Remover { sets: &store.sets, writer: &store.writer };
     let due = store
         .lifecycles
-        .due_page(bucket.id, &Rules::new(rules.clone(), None), None, None, NOON + 9 * DAY, &mut |_| {})
+        .due_page(bucket.id, &BucketRules::new(rules.clone(), None), None, None, NOON + 9 * DAY, &mut |_| {})
         .await
         .expect("R")
         .due;
@@ -265,7 +265,7 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     let remover = Remover { sets: &store.sets, writer: &store.writer };
     let due = store
         .lifecycles
-        .due_page(bucket.id, &Rules::new(rules.clone(), None), None, None, NOON + 9 * DAY, &mut |_| {})
+        .due_page(bucket.id, &BucketRules::new(rules.clone(), None), None, None, NOON + 9 * DAY, &mut |_| {})
         .await
         .expect("R")
         .due;

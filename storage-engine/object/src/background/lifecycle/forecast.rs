@@ -1,6 +1,6 @@
 //! A dry run of lifecycle rules, so that an operator can see what they would remove before applying them. It also
 //! reports the progress of the active rules.
-use super::walk::{Place, Rules};
+use super::walk::{BucketRules, Place};
 use super::{LifecyclePass, SetRules};
 use crate::metadata::bucket::Buckets;
 use crate::metadata::packed::Packs;
@@ -142,7 +142,7 @@ impl Lifecycles {
     ) -> Result<Forecast, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?;
         let rules = match rules {
-            Some(rules) => Rules::new(rules, self.buckets.history_window(&bucket).await?),
+            Some(rules) => BucketRules::new(rules, self.buckets.history_window(&bucket).await?),
             None => SetRules::read(&self.buckets, &self.tiers, &bucket).await?.map(|set| set.rules).unwrap_or_default(),
         };
         let until_millis = midnight_after(self.sets.clock.now_millis(), 0);

@@ -34,21 +34,23 @@ pub struct Place {
 
 /// A bucket's own lifecycle rules together with its history window.
 #[derive(Default)]
-pub(crate) struct Rules {
+pub(crate) struct BucketRules {
     pub(crate) all: Lifecycle,
     /// The index of the window's rule. There is none if the bucket's own rules expire all noncurrent versions.
     pub(crate) window_rule: Option<usize>,
     earlier: Option<EarlierHistory>,
 }
 
-impl Rules {
-    pub(crate) fn new(mut all: Lifecycle, window: Option<HistoryLimit>) -> Rules {
-        let Some(window) = window.filter(|_| !all.bounds_history()) else { return Rules { all, ..Rules::default() } };
+impl BucketRules {
+    pub(crate) fn new(mut all: Lifecycle, window: Option<HistoryLimit>) -> BucketRules {
+        let Some(window) = window.filter(|_| !all.bounds_history()) else {
+            return BucketRules { all, ..BucketRules::default() };
+        };
 
         let rule = all.rules.len();
         all.add_history_window(window.days);
         let earlier = window.spares_until.map(|until| EarlierHistory { rule, until });
-        Rules { all, window_rule: Some(rule), earlier }
+        BucketRules { all, window_rule: Some(rule), earlier }
     }
 }
 
@@ -77,7 +79,7 @@ impl Lifecycles {
     pub(crate) async fn due_page(
         &self,
         bucket: BucketId,
-        rules: &Rules,
+        rules: &BucketRules,
         rules_set: Option<Hlc>,
         place: Option<&Place>,
         until_millis: u64,
