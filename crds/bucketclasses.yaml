@@ -169,8 +169,8 @@ spec:
               recoveryWindow:
                 description: |-
                   How many days this site can restore whatever was overwritten, deleted or expired, such as `30d`. Deletes of versions
-                  and buckets then take effect at every peer that has one too. It includes a historyWindow of at least that length.
-                  Default: none.
+                  and buckets then take effect at every peer that has one too. Versions expire that long after they become noncurrent,
+                  except for those that already were. Default: none.
                 maxLength: 6
                 pattern: ^[1-9][0-9]{0,4}d$
                 type: string

@@ -231,14 +231,8 @@ impl RestoreReport {
         let size = bytes(self.plan.bytes);
         let space = format!("The new versions take up to {size} at {sites}, and begin a new expiry period.");
         let created = self.creates_bucket.then(|| format!("Bucket {} will be created.", self.request.target()));
-        let is_revived_at_peers = self.creates_bucket && self.request.into.is_none() && !self.peers.is_empty();
-        let local = is_revived_at_peers.then(|| {
-            "The peers get its shared settings. Set their own notifications, transitions and inventories again."
-                .to_owned()
-        });
         created
             .into_iter()
-            .chain(local)
             .chain((self.plan.reverted + self.plan.undeleted + self.plan.versions > 0).then_some(space))
             .collect()
     }

@@ -2,7 +2,9 @@
 use super::*;
 use std::collections::BTreeMap;
 use storage_model::version::guard::RetentionMode;
-use storage_object::{BucketLock, DefaultRetention, Period, Quota};
+use storage_object::bucket::lock::{DefaultRetention, Period};
+use storage_object::copies::{Restore, RestoreSource, Restored};
+use storage_object::{BucketLock, Quota};
 
 impl Rig {
     /// Returns a time that no change has, and lets a day pass.
@@ -164,5 +166,35 @@ fn freeing_what_was_written_after_a_time_keeps_the_originals_and_the_current_ver
         assert_eq!(state(bad).await, Some((Some(3), false)), "a restore to that time must not take an older version");
         assert_eq!(state(u64::MAX - 1).await, Some((Some(4), true)));
         assert!(rig.recoverable(VERSIONED).await.unwrap().complete_since_millis < Some(good));
+    });
+}
+
+#[test]
+fn a_full_store_takes_a_restore_until_its_share_of_the_reserve_is_used() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let mut originals = Vec::new();
+        for (key, value) in [("large", IN_FILES), ("small", 1)] {
+            let original = rig.put(VERSIONED, key, value).await;
+            rig.purge(VERSIONED, &original).await;
+            originals.push(original);
+        }
+        let restore = async |original: &Version| {
+            let source = RestoreSource::Stored { bucket: VERSIONED.into(), id: original.id };
+            let restore =
+                Restore { bucket: VERSIONED.into(), key: original.key.clone(), expected: None, source, tags: None };
+            rig.objects.0.copies.restore_version(restore, None).await
+        };
+
+        // The reserve of these drives is 512 MiB.
+        rig.set_free(1, Some(300 << 20));
+        assert!(matches!(restore(&originals[0]).await, Err(Error::Full)));
+
+        rig.set_free(1, Some(400 << 20));
+        assert!(matches!(rig.put_with(VERSIONED, "new", 3, NewObject::default()).await, Err(Error::Full)));
+        for original in &originals {
+            assert_eq!(restore(original).await.unwrap(), Restored::Written, "{}", original.key);
+        }
+        assert_eq!(rig.kept(VERSIONED).await, [IN_FILES, 1]);
     });
 }

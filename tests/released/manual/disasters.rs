@@ -5,6 +5,8 @@ use crate::local::full_disk::Small;
 use crate::process::free_ports;
 use isthmus::exit;
 
+/// A write begins a new row of the history after this pause.
+const NEXT_ROW: std::time::Duration = std::time::Duration::from_millis(2_500);
 const PAGE: &str = "docs/operations/disaster-recovery.md";
 const CAT: &str = "photos/cat.jpg";
 const HELLO: &str = "hello\n";
@@ -197,6 +199,7 @@ async fn a_stolen_key_ends_and_its_writes_are_undone() {
     let site = format!("ISTHMUS_SITE=http://{}", reader.address("ams"));
     let thief = format!("{site} ISTHMUS_ACCESS_KEY=stolen ISTHMUS_SECRET_KEY=stolen-secret isthmus object");
     reader.until(&format!("{thief} list photos"), "cat.jpg").await;
+    tokio::time::sleep(NEXT_ROW).await;
     reader.shell(&format!("{thief} upload secret {CAT}"), 0).await;
 
     reader.open(PAGE, "A key was stolen");
@@ -204,6 +207,21 @@ async fn a_stolen_key_ends_and_its_writes_are_undone() {
     assert_eq!(reader.download("ams", CAT).await, HELLO);
     reader.until("isthmus user list --site ams", "gallery  enabled").await;
     reader.shell(&format!("{thief} list photos"), exit::USAGE).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_versions_of_an_attack_are_freed_and_the_originals_stay() {
+    let mut reader = Reader::with_two_sites().await;
+    tokio::time::sleep(NEXT_ROW).await;
+    reader.shell(&format!("echo ransom > bad; isthmus object upload bad {CAT} --site fra"), 0).await;
+
+    reader.open(PAGE, "An attack has filled the store");
+    reader.finish().await;
+    for site in ["fra", "ams"] {
+        assert_eq!(reader.download(site, CAT).await, HELLO);
+    }
+    reader.until("isthmus bucket list --site fra", "BUCKET\nphotos 2").await;
 }
 
 #[tokio::test]

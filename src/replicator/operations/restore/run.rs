@@ -174,6 +174,10 @@ impl Run {
 
         let changes = self.setting_changes().await?;
         self.report.changed_settings = settings::warnings(&changes, self.report.creates_bucket);
+        let is_revived = self.report.creates_bucket && request.into.is_none();
+        if is_revived && !self.report.peers.is_empty() {
+            self.report.changed_settings.push(settings::OF_PEERS.into());
+        }
 
         let since = self.check_history().await?;
         let copies = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);

@@ -1,6 +1,10 @@
 //! Says what a restore does about the settings that have changed since the restored time. Pure.
 use storage_object::recovery::{Revival, SettingChange};
 
+/// To its peers, a bucket that is created again is a new one.
+pub(super) const OF_PEERS: &str =
+    "the peers get only the shared settings; set their own notifications, transitions and inventories again";
+
 /// Warns of each change, because it may be part of the damage. `is_revived` is whether the restore creates the bucket again.
 pub(super) fn warnings(changes: &[SettingChange], is_revived: bool) -> Vec<String> {
     let warning = |change: &SettingChange| {
