@@ -89,7 +89,9 @@ fn request(client: &Rest, head: &str, body: &str) -> Request {
 
 async fn send(request: Request) -> (u16, String) {
     let response = request.send_unchecked().await.unwrap();
-    (response.status.as_u16(), String::from_utf8(response.bytes(1 << 20).await.unwrap().to_vec()).unwrap())
+    let status = response.status.as_u16();
+    // Some of MinIO's admin routes encrypt their responses.
+    (status, String::from_utf8_lossy(&response.bytes(1 << 20).await.unwrap()).into_owned())
 }
 
 #[track_caller]
