@@ -260,6 +260,8 @@ impl RestoreReport {
         let number = Some(self.plan.versions_left_out).filter(|number| *number > 0)?;
         let why = if self.request.versions {
             "their data is gone, or their key has too many"
+        } else if self.request.into.is_some() || self.request.from.is_some() {
+            "a restore in place with --versions brings them back"
         } else {
             "--versions brings them back"
         };

@@ -86,6 +86,9 @@ await run({
     await admin.go("/browse", { bucket, prefix: "past/" });
     await admin.follow("History");
     await admin.inspect("history");
+    await admin.page.getByLabel("Pick a date and time").fill("2027-01-04T06:37:17");
+    const picked = await admin.page.evaluate(() => new Date(2027, 0, 4, 6, 37, 17).toISOString());
+    assert.equal(await admin.page.getByLabel("Age or time").inputValue(), picked);
     await admin.follow("Browse before", admin.page.locator("tbody tr").first());
     await admin.sees("a <b>.txt");
     await admin.inspect("past-folder");
