@@ -93,10 +93,10 @@ impl Windows {
 
     /// Frees the data of a kept record. Returns whether an ordered link has yet to send it.
     async fn free_data(&self, record: &Record, dry_run: bool) -> Result<bool, Error> {
-        let is_unsent = is_unsent(self.writer.feed.notes().await?, &Kept::of(record)?);
+        let is_in_backlog = is_unsent(self.writer.feed.notes().await?, &Kept::of(record)?);
         if !dry_run {
             Box::pin(self.writer.free_kept_data(record)).await?;
         }
-        Ok(is_unsent)
+        Ok(is_in_backlog)
     }
 }
