@@ -13,7 +13,7 @@ mod roster;
 pub mod window;
 
 pub use detours::Detour;
-pub use effects::BucketNote;
+pub use effects::WindowNote;
 pub use introductions::Introductions;
 
 use super::Joining;
@@ -67,7 +67,7 @@ pub struct SiteOutcome {
     pub resources: Vec<SharedSite>,
     /// What the windows change in each bucket.
     #[serde(default)]
-    pub bucket_notes: Vec<BucketNote>,
+    pub bucket_notes: Vec<WindowNote>,
 }
 
 /// A SiteReplication after a change.

@@ -1,14 +1,14 @@
 //! What the windows of `isthmus replicate BUCKET` change in that bucket.
 use super::{Args, all};
 use crate::{lifecycle, output, socket};
-use isthmus_admin::joining::group::{BucketNote, SiteRequest};
+use isthmus_admin::joining::group::{SiteRequest, WindowNote};
 use storage_core::lifecycle::HISTORY_RULE;
 use storage_object::LifecycleQuestion;
 
 /// Checks that the site can set the recovery window, and returns the notes on what that will change.
 ///
 /// A process of an earlier version would ignore the window, and replicate permanent deletes. It refuses this request.
-pub(super) async fn check_recovery(args: &Args) -> Result<Vec<BucketNote>, socket::Error> {
+pub(super) async fn check_recovery(args: &Args) -> Result<Vec<WindowNote>, socket::Error> {
     let Some(days) = args.recovery_days() else { return Ok(Vec::new()) };
     let request = SiteRequest { dry_run: true, ..SiteRequest::for_window(args.bucket.clone(), Some(days)) };
     let notes = all::submit(&args.request, &request).await?.bucket_notes;
@@ -18,16 +18,16 @@ pub(super) async fn check_recovery(args: &Args) -> Result<Vec<BucketNote>, socke
 }
 
 /// Returns the note on what the history window, which has just been set, is about to delete.
-pub(super) async fn expiring_history(args: &Args) -> Option<BucketNote> {
+pub(super) async fn expiring_history(args: &Args) -> Option<WindowNote> {
     args.history_days()?;
     let bucket = args.bucket();
     let question = LifecycleQuestion { bucket: bucket.into(), ..LifecycleQuestion::default() };
     let forecast = match lifecycle::forecast(&args.request, question).await {
         Ok(answer) => answer.forecast,
-        Err(error) => return Some(BucketNote::unknown(bucket, &error.reason())),
+        Err(error) => return Some(WindowNote::unknown(bucket, &error.reason())),
     };
 
     let rule = forecast.rules.iter().find(|rule| rule.id == HISTORY_RULE && rule.purges > 0)?;
     let amount = format!("{} ({})", output::count(rule.purges, "old version"), output::bytes(rule.bytes));
-    Some(BucketNote::expiring(bucket, &amount))
+    Some(WindowNote::expiring(bucket, &amount))
 }

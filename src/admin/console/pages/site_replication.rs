@@ -3,7 +3,7 @@ use super::{Reply, Visit};
 use crate::api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::Params;
-use crate::joining::group::BucketNote;
+use crate::joining::group::WindowNote;
 use crate::joining::token::Token;
 use serde_json::{Value as Json, json};
 
@@ -29,7 +29,7 @@ fn request(params: &Params, peer: Option<&str>, on_join: bool, dry_run: bool) ->
 }
 
 /// Sends a request, and returns what its windows change in each bucket.
-async fn submit(visit: &Visit<'_>, request: Json) -> Result<Vec<BucketNote>> {
+async fn submit(visit: &Visit<'_>, request: Json) -> Result<Vec<WindowNote>> {
     Ok(visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], request).await?.bucket_notes)
 }
 
@@ -47,7 +47,7 @@ pub async fn save(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 /// Returns to the list of sites, unless there are notes, which stay until the user has read them.
-fn done(message: &str, bucket_notes: &[BucketNote]) -> Reply {
+fn done(message: &str, bucket_notes: &[WindowNote]) -> Reply {
     if bucket_notes.is_empty() {
         return Reply::done("/sites", message);
     }
@@ -62,7 +62,7 @@ pub async fn stop(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 /// Agrees to site replication with a new peer, if the form asks for it. A dry run finds mistakes before a token is used.
-async fn consent(visit: &Visit<'_>, peer: &str, on_join: bool, dry_run: bool) -> Result<Vec<BucketNote>> {
+async fn consent(visit: &Visit<'_>, peer: &str, on_join: bool, dry_run: bool) -> Result<Vec<WindowNote>> {
     let request = request(&visit.params, Some(peer), on_join, dry_run);
     if visit.params.has("all") { submit(visit, request).await } else { Ok(Vec::new()) }
 }

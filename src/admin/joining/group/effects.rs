@@ -14,27 +14,27 @@ const EXPIRES_NOW: &str = "will be deleted permanently by midnight (UTC), beginn
 
 /// What a change of the windows does to one bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BucketNote {
+pub struct WindowNote {
     /// Whether versions that the bucket has now may be deleted within a day.
     pub is_warning: bool,
     pub message: String,
 }
 
-impl BucketNote {
+impl WindowNote {
     /// Returns the warning that this amount, such as `3 old versions (1.0KiB)`, is about to be deleted.
-    pub fn expiring(bucket: &str, amount: &str) -> BucketNote {
-        BucketNote { is_warning: true, message: format!("{bucket}: {amount} {EXPIRES_NOW}") }
+    pub fn expiring(bucket: &str, amount: &str) -> WindowNote {
+        WindowNote { is_warning: true, message: format!("{bucket}: {amount} {EXPIRES_NOW}") }
     }
 
     /// Returns the warning that the old versions of a bucket could not be counted.
-    pub fn unknown(bucket: &str, why: &str) -> BucketNote {
+    pub fn unknown(bucket: &str, why: &str) -> WindowNote {
         let message =
             format!("Cannot tell which old versions will expire: {why}. Run: isthmus bucket lifecycle {bucket}");
-        BucketNote { is_warning: true, message }
+        WindowNote { is_warning: true, message }
     }
 }
 
-impl fmt::Display for BucketNote {
+impl fmt::Display for WindowNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}  {}", if self.is_warning { "WARNING" } else { "BUCKET" }, self.message)
     }
@@ -42,7 +42,7 @@ impl fmt::Display for BucketNote {
 
 impl Joining<'_> {
     /// Returns one note for each bucket whose windows the request changes. Call it before the request is carried out.
-    pub(in crate::joining) async fn bucket_notes(&self, request: &SiteRequest) -> Vec<BucketNote> {
+    pub(in crate::joining) async fn bucket_notes(&self, request: &SiteRequest) -> Vec<WindowNote> {
         // The request itself reports why it is invalid.
         let Ok(groups) = self.groups_after(request).await else { return Vec::new() };
         let windows = Vec::from_iter(groups.iter().filter_map(proposed));
@@ -56,7 +56,7 @@ impl Joining<'_> {
             Ok(_) => "the store runs an earlier release".to_owned(),
             Err(error) => error.to_string(),
         };
-        vec![BucketNote::unknown(request.bucket.as_deref().unwrap_or("BUCKET"), &why)]
+        vec![WindowNote::unknown(request.bucket.as_deref().unwrap_or("BUCKET"), &why)]
     }
 
     /// Returns the site's resources as they would be after the request.
@@ -84,7 +84,7 @@ fn proposed(SiteGroup { spec, .. }: &SiteGroup) -> Option<ProposedWindows> {
 }
 
 /// Describes an effect, or returns `None` if the notes on the whole site say all there is.
-fn describe(effect: &WindowEffect) -> Option<BucketNote> {
+fn describe(effect: &WindowEffect) -> Option<WindowNote> {
     let WindowEffect { bucket, days, .. } = effect;
     let mut sentences = Vec::new();
     if effect.enables_versioning {
@@ -109,7 +109,7 @@ fn describe(effect: &WindowEffect) -> Option<BucketNote> {
     let may_expire_now =
         effect.old_versions.is_some_and(|old| old.due.versions > 0 || !old.is_complete && !effect.spares_history);
     (!sentences.is_empty())
-        .then(|| BucketNote { is_warning: may_expire_now, message: format!("{bucket}: {}", sentences.join(" ")) })
+        .then(|| WindowNote { is_warning: may_expire_now, message: format!("{bucket}: {}", sentences.join(" ")) })
 }
 
 /// Says what happens to the noncurrent versions that a bucket has now.
