@@ -117,12 +117,10 @@ pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
         output::data(args.request.output, &report);
     } else if let Some(time) = time {
         let what = format!("{} of bucket {}, written after {time}", amount(&sum), args.bucket);
-        let rest =
-            "Current versions stay, so restore the bucket first. Other sites keep their data until it is freed there.";
         if args.yes {
-            say!("FREED  {what}. {rest}")
+            say!("FREED  {what}. Other sites keep their data until it is freed there.")
         } else {
-            say!("PLANNED  {what}, can be freed. {rest}\n{ONLY_PLANNED}")
+            say!("PLANNED  {what}, can be freed at this site. Current versions stay.\n{ONLY_PLANNED}")
         }
     } else if args.yes {
         say!("FREED  {} of bucket {}. Other sites keep theirs.", amount(&sum), args.bucket);

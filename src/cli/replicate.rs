@@ -222,9 +222,7 @@ async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket:
     }
     bucket_notes.extend(windows::expiring_history(args).await);
     // What expires must not wait for the copy, which can take hours.
-    for note in &bucket_notes {
-        if args.request.output.is_data() { eprintln!("{note}") } else { say!("{note}") }
-    }
+    all::say_window_notes(&args.request, &bucket_notes, args.request.output.is_data());
 
     let finish = call(&args.request.socket, api::FINISH_REPLICATION_SETUP).query(&[("bucket", args.bucket())]);
     let reach = match finish.within(TIMEOUT).send().await {

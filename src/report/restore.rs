@@ -220,7 +220,7 @@ impl RestoreReport {
             number => count(number, "difference"),
         };
         Some(format!(
-            "Compared with that time at {sites}: {} as they were, and {result}.",
+            "Compared with that time at {sites}: {} as before, and {result}.",
             count(comparison.objects, "object")
         ))
     }

@@ -103,11 +103,11 @@ async fn setting_a_window_says_what_it_changes_in_each_bucket() {
         fra.put("state", "key").await;
     }
 
-    let stays = "state: 2 old versions (6B) will stay until you run `isthmus bucket expire state --noncurrent 30d`.";
-    let quota = "scratch: Versioning is turned on. Whatever is overwritten or deleted counts towards its quota of 1.0MiB for 30d";
+    let stays = "state: 2 old versions (6B) will stay. To delete them instead, run: isthmus bucket expire state --noncurrent 30d --site";
+    let quota = "scratch: Whatever is overwritten or deleted counts towards its quota of 1.0MiB for 30d";
     for options in ["--dry-run", ""] {
         let said = fra.run(format!("replicate --all --recovery-window 30d {options}").trim(), 0).await;
-        assert_says(&said, &[stays, quota, "isthmus bucket quota scratch"]);
+        assert_says(&said, &[stays, quota, "scratch: Versioning is turned on.", "run: isthmus bucket list"]);
     }
     until_kept(fra, "state", (Some(30), 0)).await;
     let again = fra.run("replicate --all --recovery-window 30d", 0).await;
@@ -116,7 +116,9 @@ async fn setting_a_window_says_what_it_changes_in_each_bucket() {
     fra.put("state", "key").await;
     let shorter = fra.run("replicate --all --recovery-window 7d", 0).await;
     assert_says(&shorter, &["state: 1 old version (3B) will expire within 7d. 2 old versions (6B) will stay"]);
-    assert_says(&fra.run("bucket expire state --noncurrent 7d", 0).await, &["SET  the rules were applied"]);
+
+    let remedy = shorter.lines().find_map(|line| line.split_once("instead, run: isthmus ")).expect(&shorter).1;
+    assert_says(&fra.run(remedy.split_once(" --site").expect(remedy).0, 0).await, &["SET  the rules were applied"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

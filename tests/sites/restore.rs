@@ -397,6 +397,9 @@ async fn tags_and_purged_versions_come_back_but_no_newer_retention_is_applied() 
     let tags = Tagging::builder().tag_set(Tag::builder().key("expire").value("yes").build().unwrap()).build().unwrap();
     fra.s3.put_object_tagging().bucket(BUCKET).key("state").tagging(tags).send().await.unwrap();
     fra.run("bucket set data --retention compliance:50y", 0).await;
+    let timeline: Timeline =
+        socket::get(&fra.socket(), &format!("/history/timeline?since={good}&bucket=data")).await.unwrap();
+    assert_eq!(timeline.periods.iter().fold((0, 0), |sum, it| (sum.0 + it.writes, sum.1 + it.deletes)), (1, 2));
 
     let refusal = restore(fra, &format!("{good} --yes"), 1).await;
     assert_contains(

@@ -3,8 +3,8 @@ use super::{BLOCKED_MAX, INTERVAL, NOT_AWAITED, State, TIMEOUT, confirm};
 use crate::client::{api, call};
 use crate::invite::say_files;
 use crate::socket::Error;
-use crate::{RequestArgs, output};
-use isthmus_admin::joining::group::{SiteOutcome, SiteRequest};
+use crate::{RequestArgs, output, target};
+use isthmus_admin::joining::group::{SiteOutcome, SiteRequest, WindowNote};
 use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_report::sites::{Flow, FlowState};
 use isthmus_rule::resource::site_replication::SitePeer;
@@ -49,12 +49,18 @@ pub(crate) fn options_for<'a>(outcome: &'a SiteOutcome, peer: &str) -> &'a str {
 }
 
 /// Prints what this site has agreed to.
-pub(crate) fn say_notes(outcome: &SiteOutcome) {
+pub(crate) fn say_notes(args: &RequestArgs, outcome: &SiteOutcome) {
     for note in outcome.resources.iter().flat_map(|resource| &resource.notes) {
         say!("{note}");
     }
-    for note in &outcome.bucket_notes {
-        say!("{note}");
+    say_window_notes(args, &outcome.bucket_notes, false);
+}
+
+/// Prints what windows change in each bucket. If the output is data, the notes go to the standard error.
+pub(super) fn say_window_notes(args: &RequestArgs, notes: &[WindowNote], is_data: bool) {
+    for note in notes {
+        let line = target::addressed(&note.to_string(), &args.socket);
+        if is_data { eprintln!("{line}") } else { say!("{line}") }
     }
 }
 
@@ -66,8 +72,7 @@ pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, 
         output::data(args.output, &Printed { outcome: &outcome, peers: &peers });
     } else if request.dry_run {
         say_all!(Vec::from_iter(outcome.resources.iter().map(|resource| resource.yaml.as_str())).join("---\n"));
-        // The YAML may be redirected to a file.
-        outcome.bucket_notes.iter().for_each(|note| eprintln!("{note}"));
+        say_window_notes(args, &outcome.bucket_notes, true);
     } else {
         for PeerVerdict { peer, verdict, message, run_at_peer } in &peers {
             say!("{}  {peer}: {message}", verdict.word());
@@ -76,7 +81,7 @@ pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, 
             }
         }
         say_files("written here", &outcome.files);
-        say_notes(&outcome);
+        say_notes(args, &outcome);
     }
     Ok(peers.iter().filter(|_| waits).map(|peer| peer.verdict.code(is_strict)).max().unwrap_or(exit::OK))
 }

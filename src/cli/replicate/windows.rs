@@ -19,7 +19,7 @@ pub(super) async fn check_recovery(args: &Args) -> Result<Vec<WindowNote>, socke
 
 /// Returns the note on what the history window, which has just been set, is about to delete.
 pub(super) async fn expiring_history(args: &Args) -> Option<WindowNote> {
-    args.history_days()?;
+    let days = args.history_days()?;
     let bucket = args.bucket();
     let question = LifecycleQuestion { bucket: bucket.into(), ..LifecycleQuestion::default() };
     let forecast = match lifecycle::forecast(&args.request, question).await {
@@ -27,7 +27,12 @@ pub(super) async fn expiring_history(args: &Args) -> Option<WindowNote> {
         Err(error) => return Some(WindowNote::unknown(bucket, &error.reason())),
     };
 
-    let rule = forecast.rules.iter().find(|rule| rule.id == HISTORY_RULE && rule.purges > 0)?;
+    let rule = forecast.rules.iter().find(|rule| rule.id == HISTORY_RULE)?;
+    if rule.purges == 0 {
+        let message = format!("{bucket}: 0 old versions are past the window. Any others expire within {days}d.");
+        return Some(WindowNote { is_warning: false, message });
+    }
+
     let amount = format!("{} ({})", output::count(rule.purges, "old version"), output::bytes(rule.bytes));
     Some(WindowNote::expiring(bucket, &amount))
 }

@@ -28,8 +28,9 @@ impl WindowNote {
 
     /// Returns the warning that the old versions of a bucket could not be counted.
     pub fn unknown(bucket: &str, why: &str) -> WindowNote {
-        let message =
-            format!("Cannot tell which old versions will expire: {why}. Run: isthmus bucket lifecycle {bucket}");
+        let message = format!(
+            "Cannot tell which old versions will expire: {why}. To check, run: isthmus bucket lifecycle {bucket}"
+        );
         WindowNote { is_warning: true, message }
     }
 }
@@ -52,7 +53,7 @@ impl Joining<'_> {
         };
 
         let why = match store.share_buckets(Request::PreviewWindows { windows }).await {
-            Ok(Some(Response::Effects(effects))) => return effects.iter().filter_map(describe).collect(),
+            Ok(Some(Response::Effects(effects))) => return effects.iter().flat_map(describe).collect(),
             Ok(_) => "the store runs an earlier release".to_owned(),
             Err(error) => error.to_string(),
         };
@@ -83,9 +84,15 @@ fn proposed(SiteGroup { spec, .. }: &SiteGroup) -> Option<ProposedWindows> {
     Some(ProposedWindows { include: buckets.include, exclude: buckets.exclude, recovery_days, history_days })
 }
 
-/// Describes an effect, or returns `None` if the notes on the whole site say all there is.
-fn describe(effect: &WindowEffect) -> Option<WindowNote> {
+/// Describes an effect, unless the notes on the whole site say all there is. A note ends with its command, if it has one, so
+/// that the CLI can add the site.
+fn describe(effect: &WindowEffect) -> Vec<WindowNote> {
     let WindowEffect { bucket, days, .. } = effect;
+    let note = |is_warning, sentences: &[String]| WindowNote {
+        is_warning,
+        message: format!("{bucket}: {}", sentences.join(" ")),
+    };
+
     let mut sentences = Vec::new();
     if effect.enables_versioning {
         sentences.push("Versioning is turned on.".to_owned());
@@ -94,22 +101,22 @@ fn describe(effect: &WindowEffect) -> Option<WindowNote> {
         Some(old) => sentences.extend(fate(effect, old)),
         None => sentences.push("Its own lifecycle rules decide when old versions expire.".into()),
     }
+    let may_expire_now =
+        effect.old_versions.is_some_and(|old| old.due.versions > 0 || !old.is_complete && !effect.spares_history);
+    let mut notes = Vec::from_iter((!sentences.is_empty()).then(|| note(may_expire_now, &sentences)));
 
     let limits = [effect.quota_bytes.map(bytes), effect.quota_objects.map(|limit| count(limit, "object"))];
     let limits = Vec::from_iter(limits.into_iter().flatten());
     if !limits.is_empty() {
         let period = if effect.old_versions.is_some() { format!("for {days}d") } else { "until it expires".into() };
-        sentences.push(format!(
+        let sentence = format!(
             "Whatever is overwritten or deleted counts towards its quota of {} {period}, so writes can be refused. To \
-             see its use, run: isthmus bucket quota {bucket}",
+             see how much is used, run: isthmus bucket list",
             limits.join(" and ")
-        ));
+        );
+        notes.push(note(false, &[sentence]));
     }
-
-    let may_expire_now =
-        effect.old_versions.is_some_and(|old| old.due.versions > 0 || !old.is_complete && !effect.spares_history);
-    (!sentences.is_empty())
-        .then(|| WindowNote { is_warning: may_expire_now, message: format!("{bucket}: {}", sentences.join(" ")) })
+    notes
 }
 
 /// Says what happens to the noncurrent versions that a bucket has now.
@@ -128,14 +135,14 @@ fn fate(effect: &WindowEffect, old: &OldVersions) -> Vec<String> {
         sentences.push(format!("{} will expire within {days}d.", amount(old.later)));
     }
 
-    let expire = format!("until you run `isthmus bucket expire {bucket} --noncurrent {days}d`.");
+    let expire = format!("To delete them instead, run: isthmus bucket expire {bucket} --noncurrent {days}d");
     if old.spared.versions > 0 {
-        sentences.push(format!("{} will stay {expire}", amount(old.spared)));
+        sentences.push(format!("{} will stay. {expire}", amount(old.spared)));
     } else if !old.is_complete && effect.spares_history {
-        sentences.push(format!("Any old versions from before the window will stay {expire}"));
+        sentences.push(format!("Any old versions from before the window will stay. {expire}"));
     }
     if !old.is_complete && !effect.spares_history {
-        sentences.push(format!("For the full count of what expires now, run `isthmus bucket lifecycle {bucket}`."));
+        sentences.push(format!("For the full count of what expires now, run: isthmus bucket lifecycle {bucket}"));
     }
     sentences
 }
@@ -150,19 +157,19 @@ mod tests {
 
     #[test]
     fn a_bucket_in_which_nothing_changes_gets_no_note() {
-        assert_eq!(describe(&effect(OldVersions { is_complete: true, ..OldVersions::default() }, true)), None);
+        assert_eq!(describe(&effect(OldVersions { is_complete: true, ..OldVersions::default() }, true)), []);
     }
 
     #[test]
     fn an_unfinished_count_is_never_taken_for_nothing() {
-        let spared = describe(&effect(OldVersions::default(), true)).unwrap().to_string();
+        let spared = describe(&effect(OldVersions::default(), true))[0].to_string();
         assert!(spared.starts_with("BUCKET  logs: Any old versions from before the window will stay"), "{spared}");
 
-        let unknown = describe(&effect(OldVersions::default(), false)).unwrap().to_string();
+        let unknown = describe(&effect(OldVersions::default(), false))[0].to_string();
         assert!(unknown.starts_with("WARNING") && unknown.contains("isthmus bucket lifecycle logs"), "{unknown}");
 
         let due = Amount { versions: 7, bytes: 1024 };
-        let partly = describe(&effect(OldVersions { due, ..OldVersions::default() }, false)).unwrap().to_string();
+        let partly = describe(&effect(OldVersions { due, ..OldVersions::default() }, false))[0].to_string();
         assert!(partly.contains("At least 7 old versions (1.0KiB) will be deleted"), "{partly}");
     }
 }

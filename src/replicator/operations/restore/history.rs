@@ -122,7 +122,7 @@ impl Keys {
         Ok(history)
     }
 
-    /// Counts the writes and deletes within a span of Unix milliseconds.
+    /// Counts the writes and deletes within a span of Unix milliseconds. Changing tags counts as a write.
     pub(crate) async fn timeline(mut self, span: RangeInclusive<u64>) -> Result<Timeline, AdminError> {
         let (all, began) = (self.history.existing().await?.incarnations, Instant::now());
         let complete_since = all.iter().rev().map_while(|it| it.complete_since_millis).min();
@@ -132,9 +132,9 @@ impl Keys {
         {
             while let Some(entry) = self.next_of(&key).await? {
                 let is_object = !entry.version.is_delete_marker();
-                for (at, is_write) in
-                    [(Some(entry.added_at()), is_object), (entry.removed_at().filter(|_| is_object), false)]
-                {
+                let changes = [(Some(entry.added_at()), is_object), (entry.removed_at().filter(|_| is_object), false)];
+                let taggings = entry.earlier_tags.iter().map(|tags| (Some(tags.until_millis), true));
+                for (at, is_write) in changes.into_iter().chain(taggings) {
                     if let Some(at) = at.filter(|at| span.contains(at)) {
                         let period =
                             Period { first: at, last: at, writes: is_write.into(), deletes: (!is_write).into() };
