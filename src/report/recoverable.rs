@@ -1,5 +1,5 @@
 //! The reports on the space that recovery windows take, and on freeing and erasing it.
-use isthmus_support::words::{bytes, count, some_of};
+use isthmus_support::words::{bytes, count, seconds, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -14,16 +14,25 @@ pub struct RecoverableReport {
     pub unknown: Option<String>,
     /// The command that adds a recovery window, if replicated buckets lack one.
     pub adopt_with: Option<String>,
+    /// How far back the longest history of a bucket reaches. It is shorter than its window while that is new.
+    pub history_seconds: Option<u64>,
 }
 
 impl RecoverableReport {
     /// Says how far back buckets can be restored, by the shortest window.
     pub fn reach(&self) -> String {
         let days = Vec::from_iter(self.buckets.iter().filter(|it| !it.is_deleted).filter_map(|it| it.days));
-        match days.iter().min() {
-            _ if self.unknown.is_some() => "unknown".into(),
-            Some(least) => format!("up to {} back, in {}", count(least, "day"), count(days.len(), "bucket")),
-            None => "no bucket has a recovery window".into(),
+        if self.unknown.is_some() {
+            return "unknown".into();
+        }
+        let Some(least) = days.iter().min() else { return "no bucket has a recovery window".into() };
+
+        let reach = format!("up to {} back, in {}", count(least, "day"), count(days.len(), "bucket"));
+        match self.history_seconds {
+            Some(so_far) if so_far < u64::from(*least) * 86_400 => {
+                format!("{reach}; so far {}", seconds(so_far as f64))
+            }
+            _ => reach,
         }
     }
 

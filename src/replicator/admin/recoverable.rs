@@ -49,6 +49,10 @@ pub(super) async fn report(replicator: &Replicator) -> RecoverableReport {
     }
     match tokio::time::timeout(USAGE_TIMEOUT, Recovery(&**replicator.store()).usage()).await {
         Ok(Ok(all)) => {
+            // The store has read its clock earlier, so a full history is not shorter than its window by this one.
+            let earliest = all.iter().filter(|it| !it.is_deleted).filter_map(|it| it.complete_since_millis).min();
+            report.history_seconds =
+                earliest.map(|since| replicator.status.clock.now_millis().saturating_sub(since).div_ceil(1_000));
             for Recoverable { bucket, is_deleted, days, versions, bytes, limit_bytes, is_at_limit, .. } in all {
                 let row = RecoverableBucket { bucket, is_deleted, days, versions, bytes, limit_bytes, is_at_limit };
                 report.buckets.push(row);
