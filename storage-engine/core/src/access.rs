@@ -13,6 +13,7 @@ mod pattern;
 mod policy;
 mod team_scope;
 mod users;
+pub mod view;
 
 pub use acl::{Acl, ListKind, Ownership, Permission};
 pub use condition::{

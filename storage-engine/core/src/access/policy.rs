@@ -6,6 +6,7 @@ mod warnings;
 
 use super::condition::{CLAIM, Condition};
 use super::pattern::Pattern;
+use super::view::View;
 use super::{AccessRequest, Facts, Nothing, TeamScope, action};
 use anyhow::{Context, anyhow, bail, ensure};
 use serde_json::{Map, Value};
@@ -35,6 +36,8 @@ pub enum Owner<'a> {
 pub struct Policy {
     statements: Vec<Statement>,
     reads_tags: bool,
+    /// Set if the policy gives a key a view of the past.
+    pub(super) view: Option<View>,
     /// Set if the store has derived the policy from a BucketAccess.
     #[doc(hidden)]
     pub team_scope: Option<TeamScope>,
@@ -92,6 +95,7 @@ impl Policy {
     /// # Errors
     /// A message that says which part is invalid or unsupported.
     pub fn parse(document: &Value, owner: Owner<'_>) -> Result<Policy, String> {
+        let view = View::of_policy(document);
         let document = document.as_object().ok_or("A policy must be a JSON object.")?;
         only_fields(document, &["Version", "Id", "ID", "Statement"]).map_err(|why| why.to_string())?;
         let has_variables = match document.get("Version").map(Value::as_str) {
@@ -115,7 +119,7 @@ impl Policy {
         let statements = statements.into_iter().enumerate().map(read).collect::<anyhow::Result<Vec<_>>>();
         let statements = statements.map_err(|why| why.to_string())?;
         let reads_tags = statements.iter().any(|statement| statement.conditions.iter().any(Condition::reads_tags));
-        Ok(Policy { statements, reads_tags, team_scope: None })
+        Ok(Policy { statements, reads_tags, view, team_scope: None })
     }
 
     /// Returns the statements that match this request.

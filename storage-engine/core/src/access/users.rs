@@ -1,5 +1,6 @@
 //! The users of a store with their policies.
 use super::policy::{Effect, Owner, Policy};
+use super::view::View;
 use super::{AccessRequest, Verdict, action};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde_json::{Value, json};
@@ -44,6 +45,12 @@ impl User {
     #[doc(hidden)]
     pub fn needed_claims(&self) -> impl Iterator<Item = &str> {
         self.policies.iter().chain(&self.session).flat_map(|named| named.policy.claims())
+    }
+
+    /// Returns the view to which the user's key or session is limited.
+    #[doc(hidden)]
+    pub fn view(&self) -> Option<&View> {
+        self.session.as_ref()?.policy.view.as_ref()
     }
 
     /// Returns the denial if the user's session policy does not allow the request. Returns `None` if there is no session
