@@ -74,6 +74,7 @@ pub use request::operation::multipart::UploadedPart;
 pub use request::operation::put::{NewObject, WrittenVersion};
 pub use request::read::list::{ListEntry, ListMarker, ListPage, ListQuery};
 pub use request::read::neighbour::{Neighbour, RemoteVersion};
+pub use request::read::past::{PastBucket, PastVersion};
 pub use request::read::{OpenedVersion, list};
 pub use request::replica::apply::Applied;
 pub use request::replica::pieces::PieceLayout;

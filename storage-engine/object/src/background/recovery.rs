@@ -1,5 +1,6 @@
 //! Reports and frees what recovery windows keep, and brings deleted buckets back. See `docs/design/recovery.md`.
 mod message;
+mod own_settings;
 mod written;
 
 pub use crate::metadata::bucket::earlier_settings::{Revival, SettingChange};

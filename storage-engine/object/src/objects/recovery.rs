@@ -3,7 +3,7 @@ use super::Store;
 use crate::background::erase::Eraser;
 use crate::background::recovery::{Request, Response};
 use crate::metadata::bucket::state::StoredBucket;
-use crate::{Error, Objects};
+use crate::{Error, Objects, PastBucket};
 use futures::future::BoxFuture;
 use storage_core::with_clones;
 use storage_model::version::VersionId;
@@ -27,6 +27,9 @@ impl Objects {
                 Request::Revive { bucket, incarnation, as_of_millis } => {
                     windows.revive(&bucket, &incarnation, as_of_millis).await.map(Response::Revive)?
                 }
+                Request::ReviveOwnSettings { bucket, as_of_millis } => {
+                    windows.revive_own_settings(&bucket, as_of_millis).await.map(Response::ReviveOwnSettings)?
+                }
                 Request::SetOrder { bucket, consumer, setting } => {
                     Response::SetOrder(feed.set_order(&bucket, &consumer, setting).await?.bits())
                 }
@@ -46,6 +49,15 @@ impl Objects {
                 }
             })
         })
+    }
+
+    /// Returns a bucket as it was at a time, in Unix milliseconds.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`] if there was none. [`Error::Conflict`] if its recovery window does not cover that time.
+    #[doc(hidden)]
+    pub fn past_bucket<'a>(&'a self, name: &'a str, at_millis: u64) -> BoxFuture<'a, Result<PastBucket, Error>> {
+        Box::pin(self.0.reader.past_bucket(name, at_millis))
     }
 
     /// Returns a receiver that is notified when a deleted bucket was created again, with configurations that no client has set.

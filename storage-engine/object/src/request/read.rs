@@ -5,6 +5,7 @@
 pub(crate) mod history;
 pub mod list;
 pub(crate) mod neighbour;
+pub(crate) mod past;
 
 use crate::metadata::bucket::Buckets;
 use crate::metadata::completeness::CompletenessState;

@@ -43,7 +43,9 @@ pub struct SettingChange {
 pub enum Revival {
     /// The value of that time.
     Earlier,
-    /// None, because it had none, or because its earlier value is unknown and the last one may do harm.
+    /// None, because it had none.
+    Unset,
+    /// None, because its earlier value is unknown and the last one may do harm.
     LeftOut,
     /// The last value, because the earlier one is unknown.
     Last,
@@ -162,7 +164,8 @@ impl Buckets {
             let is_same = is_known && earlier_text == stored.document.text.as_ref();
             let (revival, value) = match earlier_text {
                 Some(_) => (Revival::Earlier, earlier),
-                None if is_known || RISKY.contains(&kind) => (Revival::LeftOut, None),
+                None if is_known => (Revival::Unset, None),
+                None if RISKY.contains(&kind) => (Revival::LeftOut, None),
                 None => (Revival::Last, Some(stored)),
             };
             past.documents.extend(value);
@@ -196,10 +199,10 @@ fn own_settings_at(last: &StoredBucket, earlier: Option<&StoredBucket>, time: u6
     let mut note = |setting: Setting, revival, locks| {
         changes.push(SettingChange { name: setting.name().into(), revival, locks });
     };
-    let by_value = |is_set: bool| if is_set { Revival::Earlier } else { Revival::LeftOut };
+    let by_value = |is_set: bool| if is_set { Revival::Earlier } else { Revival::Unset };
 
     if earlier.is_some_and(|it| it.bucket.lock.is_none()) && bucket.lock.take().is_some() {
-        note(Setting::Lock, Revival::LeftOut, false);
+        note(Setting::Lock, Revival::Unset, false);
     }
 
     // An unknown retention is left out, because nobody could remove it from the restored objects.
@@ -207,7 +210,8 @@ fn own_settings_at(last: &StoredBucket, earlier: Option<&StoredBucket>, time: u6
     let then = known(Setting::Retention).map(retention);
     if changed_at(last, Setting::Retention) > time && then != Some(retention(&last.bucket)) {
         bucket.lock = bucket.lock.map(|_| BucketLock { default_retention: then.flatten() });
-        note(Setting::Retention, by_value(then.flatten().is_some()), retention(&last.bucket).is_some());
+        let revival = then.map_or(Revival::LeftOut, |then| by_value(then.is_some()));
+        note(Setting::Retention, revival, retention(&last.bucket).is_some());
     }
 
     if changed_at(last, Setting::Encryption) > time {

@@ -10,7 +10,7 @@ use super::kept::in_base64;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::record::Record;
-use storage_model::version::{Order, Tags, Version, VersionId};
+use storage_model::version::{Order, Version, VersionId};
 
 /// A live or removed version in the history of a bucket name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -135,26 +135,24 @@ impl Entry {
     /// Returns the version as it was at this time, if it existed. Of a key's versions, the first in the order of the history
     /// that existed was the current one.
     pub fn at(&self, time: u64) -> Option<Past> {
+        if self.existed_at(time) { self.clone().into_past(time) } else { None }
+    }
+
+    /// Like [`Entry::at`], without a copy.
+    pub(crate) fn into_past(mut self, time: u64) -> Option<Past> {
         if !self.existed_at(time) {
             return None;
         }
 
-        let tags = self.tags_at(time);
-        let is_certain = tags.is_some() && self.is_known_to_exist_at(time);
-        let mut entry = Entry { earlier_tags: Vec::new(), ..self.clone() };
-        if let Some((present, set)) = self.version.tags.as_ref().zip(tags) {
-            entry.version.tags = Some(Tags { set, ..present.clone() });
-        }
-        Some(Past { entry, is_certain })
-    }
+        let has_present_tags = self.tagged_at() <= time;
+        let mut earlier = std::mem::take(&mut self.earlier_tags).into_iter();
+        let earlier = earlier.find(|it| !has_present_tags && (it.since_millis..it.until_millis).contains(&time));
+        let is_certain = (has_present_tags || earlier.is_some()) && self.is_known_to_exist_at(time);
 
-    /// Returns the tags of this time, or `None` if they were not kept.
-    fn tags_at(&self, time: u64) -> Option<BTreeMap<String, String>> {
-        if self.tagged_at() <= time {
-            return Some(self.version.tags.as_ref().map(|tags| tags.set.clone()).unwrap_or_default());
+        if let Some((tags, earlier)) = self.version.tags.as_mut().zip(earlier) {
+            tags.set = earlier.set;
         }
-        let earlier = self.earlier_tags.iter().find(|it| (it.since_millis..it.until_millis).contains(&time))?;
-        Some(earlier.set.clone())
+        Some(Past { entry: self, is_certain })
     }
 
     /// Whether a version that is dated before this time was added before it too.
@@ -176,7 +174,7 @@ pub fn source_id(version: &Version) -> VersionId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage_model::version::{Birth, Hlc, Origin, Stamp, VersionKind};
+    use storage_model::version::{Birth, Hlc, Origin, Stamp, Tags, VersionKind};
 
     fn object(version_id: VersionId, date: u64) -> Entry {
         let order = Order { hlc: Hlc::from_millis(date), origin: Origin::new("fra"), version_id };

@@ -3,16 +3,15 @@
 //! A version is kept before it is removed, so every reader takes the live bucket first and the shadow bucket second.
 use super::Reader;
 use crate::metadata::bucket::kept::{Kept, kept_ids};
-use crate::metadata::bucket::past::{Entry, source_id};
+use crate::metadata::bucket::past::{Entry, Stored, source_id};
 use crate::pool::Sets;
 use crate::set::scan::{Depth, ScannedKey};
 use crate::{Error, OpenedVersion};
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Hlc, VersionId};
+use storage_model::version::{Hlc, Version, VersionId};
 
 /// The most keys in a page.
 pub(crate) const PAGE_MAX: usize = 1_000;
@@ -86,7 +85,12 @@ impl Reader {
     }
 
     /// Returns the live record of a version, or else its kept record, preferably one with data.
-    async fn find_recoverable(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Record>, Error> {
+    pub(super) async fn find_recoverable(
+        &self,
+        bucket: &str,
+        key: &str,
+        id: VersionId,
+    ) -> Result<Option<Record>, Error> {
         if let Some(held) = self.buckets.current(bucket).await? {
             for stored in [id, VersionId::NULL] {
                 let record = self.live_record(held.bucket.id, key, stored).await?;
@@ -119,37 +123,76 @@ fn entry_of(record: Record) -> Result<Entry, Error> {
     })
 }
 
+/// A version in the history, and where its data is.
+pub(super) struct Held {
+    pub(super) entry: Entry,
+    /// The record, with the ID of the version's own bucket. Its `version` means nothing, because the entry has that.
+    pub(super) record: Record,
+}
+
 /// Turns live records of a bucket and its shadow bucket into one entry per version, in the order of a [`HistoryPage`].
 pub(crate) fn entries_of(records: Vec<Record>) -> Result<Vec<Entry>, Error> {
-    let mut entries = Vec::new();
+    Ok(held_of(records)?.into_iter().map(|held| held.entry).collect())
+}
+
+/// Like [`entries_of`], with the record of each entry.
+pub(super) fn held_of(records: Vec<Record>) -> Result<Vec<Held>, Error> {
+    let mut all = Vec::with_capacity(records.len());
     let mut earlier_tags = BTreeMap::new();
-    for record in records {
+    for mut record in records {
         if !record.bucket.is_shadow() {
-            entries.push(entry_of(record)?);
+            let stored = Some(Stored::of(&record));
+            let version = std::mem::replace(&mut record.version, Version::blank("", VersionId::NULL));
+            all.push(Held { entry: Entry { stored, ..Entry::live(version, None) }, record });
             continue;
         }
         let kept = Kept::of(&record)?;
         if kept.is_of_tags() {
             earlier_tags.insert((kept.entry.source_id(), kept.entry.version.key), kept.entry.earlier_tags);
         } else {
-            entries.push(kept.entry);
+            record.bucket = kept.bucket();
+            all.push(Held { entry: kept.entry, record });
         }
     }
 
     // A version can have several records. The one with data wins, and of those the live one.
-    entries.sort_by_cached_key(|it| {
-        let date = it.order().map(|order| (order.hlc, order.origin.clone()));
-        (it.version.key.clone(), Reverse((date, it.source_id(), it.has_data, it.removed_millis.unwrap_or(u64::MAX))))
+    all.sort_by(|Held { entry: a, .. }, Held { entry: b, .. }| {
+        let rank = |it: &Entry| (it.source_id(), it.has_data, it.removed_millis.unwrap_or(u64::MAX));
+        let [date_of_a, date_of_b] = [a, b].map(|it| it.order().map(|order| (order.hlc, &order.origin)));
+        a.version.key.cmp(&b.version.key).then(date_of_b.cmp(&date_of_a)).then_with(|| rank(b).cmp(&rank(a)))
     });
-    entries.dedup_by(|a, b| a.version.key == b.version.key && a.source_id() == b.source_id());
+    all.dedup_by(|a, b| a.entry.version.key == b.entry.version.key && a.entry.source_id() == b.entry.source_id());
 
     if !earlier_tags.is_empty() {
-        for entry in &mut entries {
+        for Held { entry, .. } in &mut all {
             entry.earlier_tags =
                 earlier_tags.remove(&(entry.source_id(), entry.version.key.clone())).unwrap_or_default();
         }
     }
-    Ok(entries)
+    Ok(all)
+}
+
+/// Returns the live records of a key in several buckets that are dated `from` or earlier, about `limit` of each bucket. Also
+/// returns the date from which the next ones must be read.
+pub(super) async fn records_of_key(
+    sets: &Sets,
+    buckets: &[BucketId],
+    key: &str,
+    from: Option<Hlc>,
+    limit: usize,
+) -> Result<(Vec<Record>, Option<Hlc>), Error> {
+    let mut records = Vec::new();
+    let mut rest = None;
+    for bucket in buckets {
+        let older = sets.older_versions(*bucket, key, from, limit.min(VERSIONS_MAX)).await?;
+        rest = rest.max(older.next);
+        records.extend(older.records);
+    }
+
+    // The page must end at the same date in every bucket, or it could miss a version between two others.
+    let date = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.hlc);
+    records.retain(|it| it.version.is_live() && date(it) > rest && (from.is_none() || date(it) <= from));
+    Ok((records, rest))
 }
 
 /// Scans several buckets in turn as if they were one. Also returns the last key that is covered, unless the scan is complete.
@@ -192,19 +235,13 @@ pub(crate) async fn live_records(
         }
         key => scan_together(sets, buckets, prefix, key.map(String::as_str), limit).await?,
     };
-    let date = |record: &Record| record.version.birth.as_ref().map(|birth| birth.order.hlc);
     let (mut page, mut bytes) = (Vec::new(), 0);
     for (key, ScannedKey { mut records, has_more, .. }) in keys {
         let mut rest = None;
         if has_more {
-            records.clear();
-            for bucket in buckets {
-                let older = sets.older_versions(*bucket, &key, from, limit.min(VERSIONS_MAX)).await?;
-                rest = rest.max(older.next);
-                records.extend(older.records);
-            }
+            (records, rest) = records_of_key(sets, buckets, &key, from, limit).await?;
         }
-        records.retain(|it| it.version.is_live() && date(it) > rest && (from.is_none() || date(it) <= from));
+        records.retain(|it| it.version.is_live());
         bytes += records.iter().map(|record| record.version.to_bytes().len()).sum::<usize>();
         page.extend(records);
         if rest.is_some() || bytes >= PAGE_BYTES {

@@ -2,6 +2,8 @@
 //!
 //! [`ListWalk`] does no I/O: it takes keys in order, groups them into entries and common prefixes, and decides where
 //! the page ends. The rest of this file feeds it with keys from `scan.rs`.
+mod past;
+
 use super::Reader;
 use crate::metadata::tier::ColdId;
 use crate::pool::Sets;
@@ -107,12 +109,18 @@ impl Reader {
         let between_batches = self.buckets.batches.listing(bucket, &list.prefix).await?;
         let mut page = list_page(&self.sets, bucket.id, list, time).await?;
         drop(between_batches);
+        self.add_cold_copies(bucket, &mut page).await?;
+        Ok(page)
+    }
+
+    /// Notes which entries have their data in a storage tier.
+    async fn add_cold_copies(&self, bucket: &Bucket, page: &mut ListPage) -> Result<(), Error> {
         if bucket.uses_tiers {
             for entry in &mut page.entries {
                 entry.cold = self.tiers.cold_copy_to_read(entry.cold_id).await?.map(Box::new);
             }
         }
-        Ok(page)
+        Ok(())
     }
 
     /// Lists up to `limit` visible versions after the given one, sorted by key and then newest first.
@@ -277,6 +285,11 @@ impl ListWalk {
         after.is_some_and(|after| after.starts_with(under)).then(|| beyond(under))
     }
 
+    /// Whether the key is under the common prefix that was listed last.
+    fn has_listed_prefix_of(&self, key: &str) -> bool {
+        self.under.as_deref().is_some_and(|under| key.starts_with(under))
+    }
+
     /// Returns how many more entries fit in the page.
     fn room(&self) -> usize {
         self.list.limit.saturating_sub(self.page.entries.len() + self.page.common_prefixes.len())
@@ -307,8 +320,7 @@ impl ListWalk {
 
     /// Takes some records of a key. `latest`: the newest live version of the key, which may not be among them.
     fn take_some(&mut self, key: &str, mut shown: Vec<Record>, latest: Option<VersionId>) {
-        let is_listed = self.under.as_deref().is_some_and(|under| key.starts_with(under));
-        if self.more || is_listed || !key.starts_with(&self.list.prefix) {
+        if self.more || self.has_listed_prefix_of(key) || !key.starts_with(&self.list.prefix) {
             return;
         }
         let is_latest = |r: &Record| latest == Some(r.id());
