@@ -98,8 +98,8 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteBucketInput>) 
     Ok(())
 }
 
-pub async fn head(handler: &S3Handler, input: HeadBucketInput) -> S3Result<HeadBucketOutput> {
-    handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+pub async fn head(handler: &S3Handler, request: S3Request<HeadBucketInput>) -> S3Result<HeadBucketOutput> {
+    handler.bucket_seen(&request.extensions, &request.input.bucket).await?;
     let bucket_region = Some(handler.region.to_string());
     Ok(HeadBucketOutput { bucket_region, ..Default::default() })
 }
@@ -118,11 +118,15 @@ pub async fn list(
     let after = input.continuation_token.unwrap_or_default();
     let limit = usize::try_from(input.max_buckets.unwrap_or(10_000)).ok().filter(|n| (1..=10_000).contains(n));
     let limit = limit.ok_or_else(|| s3_error!(InvalidArgument, "max-buckets must be between 1 and 10000."))?;
-    let mut all = handler.objects.listed_buckets().await.map_err(|e| handler.unread(e))?;
+    let mut all = match &sender.view {
+        Some(view) => vec![view.past.bucket.clone()],
+        None => handler.objects.listed_buckets().await.map_err(|e| handler.unread(e))?,
+    };
     let recreated = handler.accounts.now().recreated.clone();
     all.iter_mut().for_each(|b| b.owner = recreated.owner(b));
     let compatibility = handler.objects.minio_compatibility().await.map_err(|e| handler.unread(e))?;
-    all.retain(|b| b.name.starts_with(&prefix) && b.name > after && sender.sees(b, compatibility.covers(b)));
+    all.retain(|b| b.name.starts_with(&prefix) && b.name > after);
+    all.retain(|b| sender.view.is_some() || sender.sees(b, compatibility.covers(b)));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     let continuation_token = if all.len() > limit { Some(all[limit - 1].name.clone()) } else { None };
     let shown = all.into_iter().take(limit).map(|b| Bucket {
@@ -135,15 +139,21 @@ pub async fn list(
     Ok(S3Response::new(ListBucketsOutput { buckets, continuation_token, owner, prefix: input.prefix }))
 }
 
-pub async fn location(handler: &S3Handler, input: GetBucketLocationInput) -> S3Result<GetBucketLocationOutput> {
-    handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+pub async fn location(
+    handler: &S3Handler,
+    request: S3Request<GetBucketLocationInput>,
+) -> S3Result<GetBucketLocationOutput> {
+    handler.bucket_seen(&request.extensions, &request.input.bucket).await?;
     let named =
         (&*handler.region != REGION_WITHOUT_NAME).then(|| BucketLocationConstraint::from(handler.region.to_string()));
     Ok(GetBucketLocationOutput { location_constraint: named })
 }
 
-pub async fn versioning(handler: &S3Handler, input: GetBucketVersioningInput) -> S3Result<GetBucketVersioningOutput> {
-    let bucket = handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+pub async fn versioning(
+    handler: &S3Handler,
+    request: S3Request<GetBucketVersioningInput>,
+) -> S3Result<GetBucketVersioningOutput> {
+    let bucket = handler.bucket_seen(&request.extensions, &request.input.bucket).await?;
     let status = match bucket.versioning {
         Versioning::Unversioned => None,
         Versioning::Enabled => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::ENABLED)),

@@ -17,7 +17,7 @@ use storage_core::access::{Acl, Ownership};
 use storage_core::metrics::Metrics;
 use storage_core::trace::TracedRequest;
 use storage_model::version::{Version, VersionId};
-use storage_object::{DocumentKind, Error, Objects, OpenedVersion, Upload};
+use storage_object::{Bucket, DocumentKind, Error, Objects, OpenedVersion, Upload};
 use storage_services::account::Accounts;
 use storage_services::event::EventRegistry;
 
@@ -107,6 +107,14 @@ impl S3Handler {
         own.unwrap_or_else(|| self.owner_of(rules).to_owned())
     }
 
+    /// Returns the bucket of a request. In a view, that is the one which had the name at the time.
+    pub async fn bucket_seen(&self, extensions: &Extensions, name: &str) -> S3Result<Bucket> {
+        match &sender(extensions)?.view {
+            Some(view) => Ok(view.past.bucket.clone()),
+            None => self.objects.bucket(name).await.map_err(|e| self.unread(e)),
+        }
+    }
+
     /// Opens the version that was used to authorize the request or, if none was, the requested version.
     pub async fn open_seen(
         &self,
@@ -115,7 +123,7 @@ impl S3Handler {
         key: &str,
         id: Option<&str>,
     ) -> S3Result<OpenedVersion> {
-        match sender(extensions)?.seen(bucket, key, version_id(id)?) {
+        match sender(extensions)?.seen(bucket, key, version_id(id)?)? {
             Some(seen) => Ok(seen),
             None => self.open(bucket, key, id).await,
         }

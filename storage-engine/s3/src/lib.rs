@@ -100,7 +100,7 @@ pub fn limited_gate(
     let metrics = objects.metrics().clone();
     let region: Arc<str> = settings.region.as_str().into();
     let domains = Domains::new(&settings.s3_domains);
-    let book = Arc::new(KnownRules::new(accounts.clone()));
+    let book = Arc::new(KnownRules::new(&objects, accounts.clone()));
     let first_user: Arc<str> = settings.users.first().map_or("isthmus", |user| &user.name).into();
     let relay = admin::relay::Relay::default();
     let authorizer = Authorizer {
@@ -238,10 +238,10 @@ macro_rules! operations {
 operations! {
     create_bucket(CreateBucketInput) -> CreateBucketOutput = bucket::create(request).map(plain);
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = bucket::delete(request).map(empty);
-    head_bucket(HeadBucketInput) -> HeadBucketOutput = bucket::head(request.input).map(plain);
+    head_bucket(HeadBucketInput) -> HeadBucketOutput = bucket::head(request).map(plain);
     list_buckets(ListBucketsInput) -> ListBucketsOutput = bucket::list(request);
-    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = bucket::location(request.input).map(plain);
-    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = bucket::versioning(request.input).map(plain);
+    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = bucket::location(request).map(plain);
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = bucket::versioning(request).map(plain);
     put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput = bucket::set_versioning(request.input).map(empty);
 
     get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = tag::bucket(request.input).map(plain);

@@ -8,6 +8,7 @@ use crate::bucket::listen;
 use crate::handler::{S3Handler, version_id};
 use crate::minio::listing::Details;
 use crate::request::text::is_beyond_xml;
+use crate::security::access::sender;
 use crate::security::rules::BucketRules;
 use crate::server::budget::{self, Need};
 use storage_core::percent;
@@ -15,13 +16,13 @@ use storage_object::{ListEntry, ListMarker, ListPage, ListQuery};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use hyper::http::Extensions;
 use s3s::dto::{
     CommonPrefix, EncodingType, ListObjectVersionsInput, ListObjectVersionsOutput, ListObjectsInput, ListObjectsOutput,
     ListObjectsV2Input, ListObjectsV2Output,
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Most rows of a page, as in S3; a client that asks for more gets this many.
@@ -70,13 +71,18 @@ impl Names {
 }
 
 /// One page; with `limit` 0 it only checks that the bucket exists.
-async fn page(handler: &S3Handler, bucket: &str, list: ListQuery) -> S3Result<ListPage> {
+async fn page(handler: &S3Handler, extensions: &Extensions, bucket: &str, list: ListQuery) -> S3Result<ListPage> {
     if list.limit == 0 {
-        handler.objects.bucket(bucket).await.map_err(|e| handler.unread(e))?;
+        handler.bucket_seen(extensions, bucket).await?;
         return Ok(ListPage::default());
     }
     crate::serving::check_listing(&handler.objects, bucket)?;
     budget::reserve(Need::LISTING).await?;
+    if let Some(view) = &sender(extensions)?.view {
+        // Nothing remembers the keys that a view has passed, so a retry would get no further than an empty page does.
+        return Box::pin(view.past.list(list, PAGE_TIME)).await.map_err(|e| handler.unread(e));
+    }
+
     let page = handler.objects.list_within(bucket, list, PAGE_TIME).await.map_err(|e| handler.unread(e))?;
     // Many clients take an empty page for an empty directory, even if it is truncated.
     if page.next.is_some() && page.entries.is_empty() && page.common_prefixes.is_empty() {
@@ -88,15 +94,12 @@ async fn page(handler: &S3Handler, bucket: &str, list: ListQuery) -> S3Result<Li
 /// Whose the versions of a bucket are.
 struct Owners<'a> {
     handler: &'a S3Handler,
-    rules: Arc<BucketRules>,
+    rules: &'a BucketRules,
 }
 
 impl Owners<'_> {
-    async fn of_bucket<'a>(handler: &'a S3Handler, bucket: &str) -> S3Result<Owners<'a>> {
-        Ok(Owners { handler, rules: handler.rules(bucket).await? })
-    }
     fn of(&self, entry: &ListEntry) -> Cow<'_, str> {
-        self.handler.owner_of_version(&self.rules, &entry.version)
+        self.handler.owner_of_version(self.rules, &entry.version)
     }
 }
 
@@ -118,11 +121,11 @@ pub async fn objects(
     let names = Names::new(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys, "max-keys")?;
     let list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), input.marker.clone(), limit);
-    let page = page(handler, &input.bucket, list).await?;
+    let page = page(handler, &request.extensions, &input.bucket, list).await?;
     let names = names.that_fit(&page);
-    let owners = Owners::of_bucket(handler, &input.bucket).await?;
+    let owners = Owners { handler, rules: sender(&request.extensions)?.rules()? };
     // Without a delimiter clients continue from the last key they got, and S3 returns no marker.
-    let next = page.next.as_ref().filter(|_| input.delimiter.is_some());
+    let next = page.next.as_ref().filter(|_| input.delimiter.is_some() || page.entries.is_empty());
     Ok(ListRows::of_objects(&page, &names, Some(&owners), None).within(ListObjectsOutput {
         name: Some(input.bucket),
         prefix: Some(names.write(input.prefix.as_deref().unwrap_or_default())),
@@ -149,10 +152,10 @@ pub async fn objects_v2(
         _ => input.start_after.clone(),
     };
     let list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), after, limit);
-    let page = page(handler, &input.bucket, list).await?;
+    let page = page(handler, &request.extensions, &input.bucket, list).await?;
     let names = names.that_fit(&page);
     let rows = page.entries.len() + page.common_prefixes.len();
-    let owners = Owners::of_bucket(handler, &input.bucket).await?;
+    let owners = Owners { handler, rules: sender(&request.extensions)?.rules()? };
     let with_owner = Some(&owners).filter(|_| input.fetch_owner == Some(true));
     let details = Details::of(&request.uri, &request.extensions, &input.bucket, false);
     Ok(ListRows::of_objects(&page, &names, with_owner, details.as_ref()).within(ListObjectsV2Output {
@@ -187,9 +190,9 @@ pub async fn versions(
         })?;
         marker.version = Some(id);
     }
-    let page = page(handler, &input.bucket, list).await?;
+    let page = page(handler, &request.extensions, &input.bucket, list).await?;
     let names = names.that_fit(&page);
-    let owners = Owners::of_bucket(handler, &input.bucket).await?;
+    let owners = Owners { handler, rules: sender(&request.extensions)?.rules()? };
     let details = Details::of(&request.uri, &request.extensions, &input.bucket, true);
     Ok(ListRows::of_versions(&page, &names, &owners, details.as_ref()).within(ListObjectVersionsOutput {
         common_prefixes: names.prefixes(&page.common_prefixes),

@@ -7,7 +7,7 @@ use crate::minio::compatibility;
 use crate::request::body::outgoing;
 use crate::request::checksum::{self, show_checksums};
 use crate::request::lenient;
-use crate::security::access::sender;
+use crate::security::access::{Sender, sender};
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, StatusCode};
@@ -208,11 +208,14 @@ pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3R
     let mut output = GetObjectOutput::default();
     describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
     encryption::show_key!(output, key);
-    output.expiration = expiration(handler, &input.bucket, &opened).await;
-    output.replication_status = replication::status(handler, &input.bucket, &opened).await;
+    let sender = sender(&extensions)?;
+    if sender.view.is_none() {
+        output.expiration = expiration(handler, &input.bucket, &opened).await;
+        output.replication_status = replication::status(handler, &input.bucket, &opened).await;
+    }
     output.tag_count = Some(tag_count(&opened)).filter(|n| *n > 0).and_then(|n| i32::try_from(n).ok());
     output.body = Some(outgoing(&opened, span.bytes).await?);
-    let mut headers = read_from(&opened);
+    let mut headers = read_from(sender, &opened);
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
@@ -237,8 +240,11 @@ pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S
     let mut output = HeadObjectOutput::default();
     describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
     encryption::show_key!(output, key);
-    output.expiration = expiration(handler, &input.bucket, &opened).await;
-    output.replication_status = replication::status(handler, &input.bucket, &opened).await;
+    let sender = sender(&extensions)?;
+    if sender.view.is_none() {
+        output.expiration = expiration(handler, &input.bucket, &opened).await;
+        output.replication_status = replication::status(handler, &input.bucket, &opened).await;
+    }
     output.cache_control = input.response_cache_control.or(output.cache_control);
     output.content_disposition = input.response_content_disposition.or(output.content_disposition);
     output.content_encoding = input.response_content_encoding.or(output.content_encoding);
@@ -246,7 +252,7 @@ pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S
     output.content_type = input.response_content_type.or(output.content_type);
     output.expires = input.response_expires.or(output.expires);
     let mut headers = tag::count_header(tag_count(&opened));
-    headers.extend(read_from(&opened));
+    headers.extend(read_from(sender, &opened));
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
@@ -315,7 +321,7 @@ async fn open_anywhere(
     id: Option<&str>,
 ) -> S3Result<OpenedVersion> {
     let id = version_id(id)?;
-    if let Some(seen) = sender(extensions)?.seen(bucket, key, id) {
+    if let Some(seen) = sender(extensions)?.seen(bucket, key, id)? {
         return Ok(seen);
     }
     let opened = handler.objects.open_anywhere(bucket, key, id).await;
@@ -327,8 +333,11 @@ async fn expiration(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -
     if opened.is_latest { lifecycle::expiration(handler, bucket, opened.version()).await } else { None }
 }
 
-/// The header that says which other store a version was read from.
-fn read_from(opened: &OpenedVersion) -> HeaderMap {
+/// The headers that say which other store a version was read from, or that the history leaves a doubt about it.
+fn read_from(sender: &Sender, opened: &OpenedVersion) -> HeaderMap {
+    if sender.view.as_ref().is_some_and(|view| !view.is_certain) {
+        return HeaderMap::from_iter([(header("x-isthmus-uncertain"), HeaderValue::from_static("true"))]);
+    }
     let place = opened.elsewhere.as_ref().and_then(|e| HeaderValue::try_from(&e.place).ok());
     place.into_iter().map(|place| (header("x-isthmus-read-from"), place)).collect()
 }

@@ -10,6 +10,7 @@ pub mod minio;
 pub mod needs;
 pub mod ongoing;
 mod options;
+mod view;
 
 use super::audit::{CopySource, describe_document};
 use super::auth::{self, RequestLabels, SessionToken};
@@ -44,6 +45,7 @@ use storage_core::access::{self, AccessRequest, ListKind, Policy, Terms, User, V
 use storage_model::version::VersionId;
 use storage_object::{Bucket, Error, Fences, Objects, OpenedVersion};
 use storage_services::account::Accounts;
+use view::Viewed;
 
 /// The owner that clients may still expect for a bucket without a recorded owner.
 const FORMER_OWNER: &str = "isthmus";
@@ -120,6 +122,8 @@ pub struct Sender {
     seen: Vec<SeenVersion>,
     /// The request is allowed by bucket ownership or an ACL, not by a policy.
     is_at_home: bool,
+    /// Set if the request reads its bucket as it was at an earlier time.
+    pub view: Option<Box<Viewed>>,
 }
 
 /// A version that decided about a request.
@@ -245,10 +249,16 @@ impl Sender {
     }
 
     /// Returns this object version if it was already opened to authorize the request, and otherwise `None`.
-    pub fn seen(&self, bucket: &str, key: &str, id: Option<VersionId>) -> Option<OpenedVersion> {
+    ///
+    /// # Errors
+    /// 403 in a view, where an operation must never open a version of the present instead.
+    pub fn seen(&self, bucket: &str, key: &str, id: Option<VersionId>) -> S3Result<Option<OpenedVersion>> {
         let found =
             self.seen.iter().find(|seen| (seen.bucket.as_str(), seen.key.as_str(), seen.id) == (bucket, key, id));
-        found.map(|seen| seen.opened.clone())
+        if found.is_none() && self.view.is_some() {
+            return Err(s3_error!(AccessDenied, "Access Denied"));
+        }
+        Ok(found.map(|seen| seen.opened.clone()))
     }
 }
 
@@ -369,6 +379,12 @@ impl Authorizer {
             let _ = labels.user.set(user.name.clone()); // only the first codec knows it
         }
         let target = Target::of(context)?;
+        if view::is_asked(user.as_deref(), context.headers()) {
+            let sender = Box::pin(self.permit_view(operation, user.zip(signed), &target, context, labels)).await?;
+            context.extensions_mut().insert(sender);
+            return Ok(());
+        }
+
         let needs = needs(operation, &target, context.headers());
         let rules = match &target.bucket {
             Some(name) if operation != "CreateBucket" => Some(self.rules_of(name).await?),
@@ -464,7 +480,7 @@ impl Authorizer {
                 pinned,
             });
         }
-        context.extensions_mut().insert(Sender { user, facts, rules, seen, is_at_home });
+        context.extensions_mut().insert(Sender { user, facts, rules, seen, is_at_home, view: None });
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::access::User;
+use storage_core::access::view;
 use storage_drive::entropy;
 use storage_object::Objects;
 use storage_services::account::{Accounts, SignerError};
@@ -120,7 +121,7 @@ pub fn check_headers(method: &Method, headers: &HeaderMap) -> S3Result<()> {
         return Err(s3_error!(RequestHeaderSectionTooLarge, "The headers are larger than 16 KiB."));
     }
     for name in headers.keys().map(|n| n.as_str()) {
-        if RESERVED.iter().any(|prefix| name.starts_with(prefix)) {
+        if RESERVED.iter().any(|prefix| name.starts_with(prefix)) && name != view::HEADER {
             return Err(s3_error!(InvalidRequest, "The header {name} is reserved."));
         }
         supported::headers::check_name(name)?;
@@ -232,13 +233,13 @@ fn scope_matches<'a>(scope: &'a str, region: &'a str, service: &'a str) -> Resul
     }
 }
 
-/// Checks that `host` and every `x-amz-*` header are signed, and that every signed header was sent.
+/// Checks that `host`, the time of a view and every `x-amz-*` header are signed, and that every signed header was sent.
 fn headers_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
     let signed: Vec<&str> = signed.split(';').collect();
     if let Some(missing) = signed.iter().find(|name| !headers.contains_key(**name)) {
         return Err(s3_error!(AccessDenied, "The signed header {missing} was not sent."));
     }
-    let must = |name: &str| name == "host" || name.starts_with("x-amz-");
+    let must = |name: &str| name == "host" || name == view::HEADER || name.starts_with("x-amz-");
     match headers.keys().map(|n| n.as_str()).find(|name| must(name) && !signed.contains(name)) {
         Some(name) => {
             Err(s3_error!(AccessDenied, "There were headers present in the request which were not signed: {name}."))

@@ -17,6 +17,7 @@ use storage_object::bucket::document::EditText;
 use storage_object::migration::Upstream;
 use storage_object::{DocumentKind, Error, Objects};
 use storage_services::account::{Accounts, RecreatedUsers};
+use tokio::sync::watch;
 
 /// The access settings of a bucket: policy, owner, object ownership, ACL and public access block.
 pub struct BucketRules {
@@ -104,8 +105,9 @@ impl BucketRules {
 /// A cache of each bucket's access settings. It is correct only while every change goes through this cache in this process.
 pub struct KnownRules(Mutex<Known>, Arc<Accounts>);
 
-#[derive(Default)]
 struct Known {
+    /// Signals that a restore has written configurations, which do not go through this cache.
+    revivals: watch::Receiver<()>,
     /// Counts changes, so that a slow reader does not bring back old rules.
     generation: u64,
     rules: BTreeMap<BucketId, Arc<BucketRules>>,
@@ -116,8 +118,26 @@ struct Known {
 }
 
 impl KnownRules {
-    pub fn new(accounts: Arc<Accounts>) -> KnownRules {
-        KnownRules(Mutex::default(), accounts)
+    pub fn new(objects: &Objects, accounts: Arc<Accounts>) -> KnownRules {
+        let (generation, rules, doubtful, warned) = Default::default();
+        KnownRules(Mutex::new(Known { revivals: objects.revivals(), generation, rules, doubtful, warned }), accounts)
+    }
+
+    /// Returns the access settings for the history of a deleted bucket. Only user policies give access to that.
+    pub fn of_deleted(&self, name: &str) -> BucketRules {
+        BucketRules {
+            name: name.to_owned(),
+            policy: HeldPolicy::None,
+            owner: None,
+            team: None,
+            ownership: Ownership::Enforced,
+            acl: None,
+            block: Default::default(),
+            counted: BTreeMap::new(),
+            recreated: self.1.now().recreated.clone(),
+            accounts: self.1.clone(),
+            upstream: None,
+        }
     }
 
     /// Returns the access settings of a bucket, from the cache if possible.
@@ -128,7 +148,8 @@ impl KnownRules {
         let bucket = objects.bucket(name).await?;
         let roster = self.1.now();
         let generation = {
-            let known = self.0.lock();
+            let mut known = self.0.lock();
+            known.forget_all_after_revival();
             if let Some(rules) =
                 known.rules.get(&bucket.id).filter(|rules| Arc::ptr_eq(&rules.recreated, &roster.recreated))
                 && Upstream::is_current(rules.upstream.as_ref(), &bucket)
@@ -231,6 +252,14 @@ impl KnownRules {
 }
 
 impl Known {
+    fn forget_all_after_revival(&mut self) {
+        if self.revivals.has_changed().unwrap_or(false) {
+            self.revivals.mark_unchanged();
+            self.generation += 1;
+            self.rules.clear();
+        }
+    }
+
     fn forget(&mut self, bucket: BucketId, is_doubtful: bool) {
         self.generation += 1;
         self.rules.remove(&bucket);

@@ -136,6 +136,23 @@ impl Caller {
         decide(&AccessRequest { user: Some(&self.user), action, resource, facts: &facts }, Terms::default())
     }
 
+    /// Evaluates a question about the history of a bucket, which may have been deleted, on the caller's connection.
+    ///
+    /// # Errors
+    /// As [`check_own`](Self::check_own).
+    #[doc(hidden)]
+    pub async fn check_for_history(&self, user: &User, question: &AccessQuestion) -> Result<Decision, Error> {
+        let mut facts = self.facts.clone();
+        facts.extend(question.conditions.iter().map(|(key, value)| (key.to_lowercase(), vec![value.clone()])));
+        match self.check(Some(user), facts.clone(), question).await {
+            Err(Error::NoSuchBucket(_)) => {
+                let (action, resource) = (&question.action, question.resource.clone());
+                Ok(decide(&AccessRequest { user: Some(user), action, resource, facts: &facts }, Terms::default()))
+            }
+            decision => decision,
+        }
+    }
+
     /// Returns up to `limit` pairs of a bucket and a prefix that the caller's policies name. They may not be accessible.
     #[doc(hidden)]
     pub fn named_folders(&self, limit: usize) -> Vec<(String, String)> {
