@@ -121,6 +121,29 @@ pub struct PastObject {
     pub version_id: Option<String>,
 }
 
+/// One page of the permanently deleted versions that a recovery window keeps.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct KeptVersions {
+    /// Sorted by key, and then newest first. A page can be empty although it is not the last.
+    pub versions: Vec<KeptVersion>,
+    /// The position at which the next page begins; absent on the last page.
+    pub next: Option<String>,
+}
+
+/// A permanently deleted version.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct KeptVersion {
+    pub key: String,
+    pub version_id: String,
+    pub bytes: u64,
+    /// When it was written, in Unix milliseconds.
+    pub written: u64,
+    /// The last time at which it existed, in Unix milliseconds. A view of that time can read it by its ID.
+    pub last_seen: u64,
+    /// Whether this site has its data.
+    pub has_data: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -242,7 +242,11 @@ impl RestoreReport {
         let counts = if self.written_at.is_some() { &self.done } else { &self.plan };
         let mut lines =
             [self.error.as_slice(), &self.objections, &self.doubts, &self.changed_settings, &self.behind].concat();
-        lines.extend(self.unheard.iter().map(|peer| format!("earlier writes of {peer} may not have arrived yet")));
+        lines.extend(
+            self.unheard.iter().map(|peer| {
+                format!("earlier writes of {peer} may not have arrived yet; to see why, run: isthmus status")
+            }),
+        );
         lines.extend(counts.samples.iter().map(|(key, why)| format!("skipped {}: {why}", printable(key))));
         let unnamed = counts.skipped.saturating_sub(counts.samples.len() as u64);
         lines.extend((unnamed > 0).then(|| format!("skipped {}", count(unnamed, "more key"))));

@@ -19,7 +19,7 @@ use isthmus_report::contents::ContentsReport;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::failover::{GroupReport, LateWrites};
 use isthmus_report::guarantee::MovedRole;
-use isthmus_report::history::{PastFolder, Timeline};
+use isthmus_report::history::{KeptVersions, PastFolder, Timeline};
 use isthmus_report::lock::LockPage;
 use isthmus_report::lost::LostReport;
 use isthmus_report::migration::MigrationReport;
@@ -44,7 +44,7 @@ use storage_api::PoolList;
 use storage_object::LifecycleAnswer;
 use storage_object::locations::Locations;
 use storage_s3::admin::Decision;
-use storage_services::account::{AccountAnswer, AccountList, ListedKey, Secret};
+use storage_services::account::{AccountAnswer, AccountList, ListedKey, NewKey, Secret};
 
 /// One method of one path, which answers with a `T` as JSON.
 #[derive(Clone)]
@@ -93,6 +93,7 @@ operations! {
     CHANGE_ACCOUNTS: POST "/accounts" => AccountAnswer;
     LIST_KEYS: GET "/keys" => UserKeys;
     ADD_KEY: POST "/keys" => AccountAnswer;
+    ADD_VIEW_KEY: POST "/keys/view" => ViewKey;
     CHANGE_KEY: POST "/keys/settings" => AccountAnswer;
     REVOKE_KEY: POST "/keys/revoke" => Vec<String>;
     CHECK_ACCESS: POST "/access-check" => Decision;
@@ -141,6 +142,7 @@ operations! {
     GET_RECOVERY: GET "/recovery" => ContentsReport;
     GET_TIMELINE: GET "/history/timeline" => Timeline;
     LIST_PAST_FOLDER: GET "/history/folder" => PastFolder;
+    LIST_KEPT_VERSIONS: GET "/history/kept" => KeptVersions;
     LIST_DELETED_BUCKETS: GET "/deleted-buckets" => Vec<String>;
     START_RESTORE: POST "/restores" => RestoreReport;
     LIST_RESTORES: GET "/restores" => Vec<RestoreReport>;
@@ -214,6 +216,14 @@ pub struct KeySettings {
     pub remove_expiry: bool,
     /// The secret key. A new key gets a random one by default.
     pub secret_key: Option<Secret>,
+}
+
+/// A new key that reads a bucket as it was.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ViewKey {
+    pub key: NewKey,
+    /// The time that the key reads, in Unix milliseconds.
+    pub at: u64,
 }
 
 /// The access keys of one user, without their secrets.

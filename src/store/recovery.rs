@@ -83,6 +83,11 @@ impl Recovery<'_> {
         ask!(self.0, Revive { bucket: bucket.into(), incarnation: incarnation.into(), as_of_millis })
     }
 
+    /// Gives a bucket that a peer has created again the settings of a time that belong to this site, such as notifications.
+    pub async fn revive_own_settings(&self, bucket: &str, as_of_millis: u64) -> Result<(), Error> {
+        ask!(self.0, ReviveOwnSettings { bucket: bucket.into(), as_of_millis })
+    }
+
     /// Frees one page of kept versions before their time.
     pub async fn free(&self, request: Free) -> Result<Freed, Error> {
         ask!(self.0, Free(request))

@@ -5,7 +5,7 @@ use crate::local::cores;
 use crate::local::rng::Rng;
 use crate::own_site::pair::assert_contains;
 use crate::wait;
-use aws_sdk_s3::types::{Delete, ObjectIdentifier, Tag, Tagging};
+use aws_sdk_s3::types::{Delete, MetricsConfiguration, ObjectIdentifier, Tag, Tagging};
 use futures::{StreamExt, stream};
 use isthmus::cli::socket;
 use isthmus_report::history::{PastFolder, Timeline};
@@ -14,10 +14,10 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const BUCKET: &str = "data";
+pub(super) const BUCKET: &str = "data";
 
 /// Starts sites with a recovery window that share the bucket. `template` is that of their rules.
-async fn start(layouts: &[Layout], template: Json) -> Sites {
+pub(super) async fn start(layouts: &[Layout], template: Json) -> Sites {
     let sites = Sites::start_as(layouts).await;
     for site in &sites.all {
         let peers = Vec::from_iter(sites.all.iter().map(|it| it.name).filter(|name| *name != site.name));
@@ -38,11 +38,11 @@ pub(super) async fn moment() -> String {
     now
 }
 
-async fn put(site: &Site, key: &str, text: &str) -> Option<String> {
+pub(super) async fn put(site: &Site, key: &str, text: &str) -> Option<String> {
     site.s3.put_object().bucket(BUCKET).key(key).body(Vec::from(text).into()).send().await.expect(key).version_id
 }
 
-async fn delete(site: &Site, key: &str, version: Option<String>) -> Option<String> {
+pub(super) async fn delete(site: &Site, key: &str, version: Option<String>) -> Option<String> {
     site.s3.delete_object().bucket(BUCKET).key(key).set_version_id(version).send().await.expect(key).version_id
 }
 
@@ -95,7 +95,17 @@ async fn one_command_brings_an_overwritten_purged_and_removed_bucket_back_at_thr
     for (site, key) in sites.all.iter().flat_map(|site| ["a", "b", "c"].map(|key| (site, key))) {
         wait::until("the key arrives", async || site.keys(BUCKET).await.contains(&key.into())).await;
     }
+    let metrics = MetricsConfiguration::builder().id("own").build().unwrap();
+    waw.s3
+        .put_bucket_metrics_configuration()
+        .bucket(BUCKET)
+        .id("own")
+        .metrics_configuration(metrics)
+        .send()
+        .await
+        .unwrap();
     let good = moment().await;
+    waw.s3.delete_bucket_metrics_configuration().bucket(BUCKET).id("own").send().await.unwrap();
     for key in ["a", "b", "c", "ransom"] {
         put(fra, key, "bad").await;
     }
@@ -122,6 +132,8 @@ async fn one_command_brings_an_overwritten_purged_and_removed_bucket_back_at_thr
     for site in &sites.all {
         let error = site.s3.get_bucket_policy().bucket(BUCKET).send().await.unwrap_err().into_service_error();
         assert_eq!(error.meta().code(), Some("NoSuchBucketPolicy"), "at {}", site.name);
+        let own = site.s3.get_bucket_metrics_configuration().bucket(BUCKET).id("own").send().await;
+        assert_eq!(own.is_ok(), site.name == "waw", "each site gets its own settings back: {own:?}");
     }
     assert_contains(&restore(fra, &format!("{good} --yes"), 0).await, &["of 0 planned changes"]);
 }

@@ -31,6 +31,7 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::CANCEL_RESTORES, cancel)
         .serve(api::GET_TIMELINE, timeline)
         .serve(api::LIST_PAST_FOLDER, folder)
+        .serve(api::LIST_KEPT_VERSIONS, kept)
         .serve(api::LIST_DELETED_BUCKETS, deleted)
 }
 
@@ -80,6 +81,11 @@ async fn timeline(State(replicator): State<Arc<Replicator>>, Query(it): Query<Se
 async fn folder(State(replicator): State<Arc<Replicator>>, Query(it): Query<Selection>) -> Response {
     let keys = replicator.restores.site.history(&it.bucket, None).keys(&it.prefix, it.after.as_deref());
     RouteGroup::Store.respond(async { keys.folder(replicator.restores.time(&it.at)?).await }.await)
+}
+
+async fn kept(State(replicator): State<Arc<Replicator>>, Query(it): Query<Selection>) -> Response {
+    let history = replicator.restores.site.history(&it.bucket, None);
+    RouteGroup::Store.respond(history.kept(&it.prefix, it.after.as_deref()).await)
 }
 
 async fn deleted(State(replicator): State<Arc<Replicator>>) -> Response {

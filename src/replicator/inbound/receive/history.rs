@@ -1,10 +1,10 @@
-//! Lets a peer read the history of a bucket, for `isthmus bucket restore --from`.
+//! Lets a peer read the history of a bucket, for `isthmus bucket restore --from`, and bring back this site's own settings.
 //!
 //! A peer may read the past of what it may read now. A member also may after the bucket was deleted at either site.
 use super::SiteReceiver;
 use crate::inbound::read::lend::PeerReader;
 use crate::monitoring::received::Receipts;
-use crate::operations::restore::history::{OVERVIEW_TOPIC, Overview, PAGE_TOPIC};
+use crate::operations::restore::history::{OVERVIEW_TOPIC, OWN_SETTINGS_TOPIC, Overview, PAGE_TOPIC};
 use futures::{FutureExt, TryStreamExt};
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
@@ -34,6 +34,20 @@ pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, chann
         };
         overview.map(move |overview| overview.map_err(refusal)).boxed()
     });
+    let site = receiver.clone();
+    channel.serve(OWN_SETTINGS_TOPIC, move |caller: Caller, (bucket, as_of): (String, u64)| {
+        revive_own_settings(site.clone(), caller, bucket, as_of).map(move |done| done.map_err(refusal)).boxed()
+    });
+}
+
+/// Only a member that may write the bucket can have created it again.
+async fn revive_own_settings(site: Arc<SiteReceiver>, caller: Caller, bucket: String, as_of: u64) -> Result<(), Error> {
+    let grant =
+        site.drills.grants.members.get().and_then(|all| all.with(&caller.peer, |it, _| it.grant(&bucket, None)));
+    if grant.flatten().is_none() {
+        return Err(Error::Invalid(format!("bucket {bucket} is not shared with {}", caller.peer)));
+    }
+    Recovery(&*site.store).revive_own_settings(&bucket, as_of).await
 }
 
 pub(super) async fn reader(site: &SiteReceiver, peer: &str, bucket: &str) -> Result<PeerReader, Error> {

@@ -1,7 +1,7 @@
 //! Reads the history of a bucket key by key, from this site's store or from a peer.
 use super::key_history::{KeyHistory, Times, object, size};
 use isthmus_peer::channel::{CallError, SiteChannel};
-use isthmus_report::history::{PastFolder, PastObject, Period, Timeline};
+use isthmus_report::history::{KeptVersion, KeptVersions, PastFolder, PastObject, Period, Timeline};
 use isthmus_routes::error::AdminError;
 use isthmus_store::recovery::Recovery;
 use isthmus_store::{Error, Store};
@@ -18,7 +18,9 @@ use tokio::time::Instant;
 pub(crate) const PAGE_TOPIC: &str = "history";
 /// Sends a bucket's name for an [`Overview`].
 pub(crate) const OVERVIEW_TOPIC: &str = "history-overview";
-const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Sends the name of a bucket that was created again, and the time whose settings the peer shall give its copy.
+pub(crate) const OWN_SETTINGS_TOPIC: &str = "restore-own-settings";
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE_KEYS: usize = 1_000;
 /// The most names on a page of a folder.
 const FOLDER_ROWS: usize = 100;
@@ -74,6 +76,29 @@ impl History {
         let site = self.peer.as_deref().unwrap_or("this site");
         let unknown = format!("{site} has no bucket {}, and keeps no deleted one of that name", self.bucket);
         Some(self.overview().await?).filter(|it| !it.incarnations.is_empty()).ok_or(AdminError::NotFound(unknown))
+    }
+
+    /// Lists the permanently deleted objects in one page of this site's history. `after` is the last page's `next`.
+    pub(crate) async fn kept(self, prefix: &str, after: Option<&str>) -> Result<KeptVersions, AdminError> {
+        self.existing().await?;
+        let after = after.filter(|text| !text.is_empty()).map(serde_json::from_str).transpose();
+        let after = after.map_err(|_| AdminError::Invalid("after must be the position that a page returned".into()))?;
+        let query = HistoryQuery { bucket: self.bucket, prefix: prefix.into(), after, limit: PAGE_KEYS };
+        let HistoryPage { entries, next } = Recovery(&*self.store).history(query).await?;
+
+        let kept = |entry: Entry| {
+            let last_seen = entry.removed_at()?.saturating_sub(1);
+            (entry.existed_at(last_seen) && !entry.version.is_delete_marker()).then(|| KeptVersion {
+                version_id: entry.version.id.to_string(),
+                bytes: size(&entry.version),
+                written: entry.date(),
+                last_seen,
+                has_data: entry.has_data,
+                key: entry.version.key,
+            })
+        };
+        let next = next.map(|position| serde_json::json!(position).to_string());
+        Ok(KeptVersions { versions: entries.into_iter().filter_map(kept).collect(), next })
     }
 
     pub(crate) fn keys(self, prefix: &str, after: Option<&str>) -> Keys {

@@ -10,7 +10,8 @@ use super::verdict::Obstacle;
 use super::write::{BYTES_AT_ONCE, Writer};
 use crate::operations::jobs::Jobs;
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
-use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
+use isthmus_peer::channel::CallError;
+use isthmus_report::restore::{RestoreComparison, RestoreReport, RestoreRequest, RestoreState};
 use isthmus_routes::error::AdminError;
 use isthmus_store::recovery::{Recovery, SettingChange};
 use isthmus_store::{BucketInfo, Error, ProvisionRequest};
@@ -106,6 +107,11 @@ impl Run {
         }
     }
 
+    /// Whether the restore creates a deleted bucket again.
+    fn revives_bucket(&self) -> bool {
+        self.report.creates_bucket && self.report.request.into.is_none()
+    }
+
     /// Renews the doubts, and returns since when the history is complete.
     async fn check_history(&mut self) -> Result<Option<u64>, AdminError> {
         let RestoreReport { request, to, plan, .. } = &self.report;
@@ -174,10 +180,6 @@ impl Run {
 
         let changes = self.setting_changes().await?;
         self.report.changed_settings = settings::warnings(&changes, self.report.creates_bucket);
-        let is_revived = self.report.creates_bucket && request.into.is_none();
-        if is_revived && !self.report.peers.is_empty() {
-            self.report.changed_settings.push(settings::OF_PEERS.into());
-        }
 
         let since = self.check_history().await?;
         let copies = request.into.is_some() || request.from.is_some() || target.is_some_and(|it| it.object_lock);
@@ -227,6 +229,10 @@ impl Run {
         if self.report.creates_bucket && self.report.written_at.is_none() && self.target().await?.is_none() {
             self.create_bucket().await?;
             self.site.members.compare_all(PEERS_TIMEOUT).await;
+            // A peer's notifications should exist before the objects arrive. The comparison asks every peer again.
+            if self.revives_bucket() {
+                drop(self.site.revive_own_settings(&self.report).await);
+            }
         }
         let (site, request) = (self.site.clone(), self.report.request.clone());
         let peer_bucket = site.history(&request.bucket, request.from.as_deref()).bucket;
@@ -274,10 +280,26 @@ impl Run {
         }
     }
 
+    /// Gives the peers their own settings back, and compares their objects with this site's.
+    async fn finish_at_peers(&mut self) -> Result<RestoreComparison, Obstacle> {
+        let failures =
+            if self.revives_bucket() { self.site.revive_own_settings(&self.report).await } else { Vec::new() };
+        for (peer, error) in failures {
+            if !matches!(error, CallError::TooOld | CallError::Refused(_)) {
+                return Err(Obstacle::Peer(format!("{peer} has not got its own settings back yet: {error}")));
+            }
+            let warning = settings::of_peer(&peer, &error.to_string());
+            if !self.report.changed_settings.contains(&warning) {
+                self.report.changed_settings.push(warning);
+            }
+        }
+        self.site.compare_peers(&self.report).await
+    }
+
     /// Decides the final state by comparing each site's objects with the restored time.
     async fn compare(&mut self) -> Result<RestoreState, AdminError> {
         // The peers come first. That waits for their latest writes, so a rival restore has arrived when this site is read.
-        let mut comparison = match self.site.compare_peers(&self.report).await {
+        let mut comparison = match self.finish_at_peers().await {
             Ok(comparison) => comparison,
             Err(Obstacle::Store(error)) => return Err(error),
             Err(Obstacle::Peer(why)) => {

@@ -1,9 +1,12 @@
 //! Says what a restore does about the settings that have changed since the restored time. Pure.
 use storage_object::recovery::{Revival, SettingChange};
 
-/// To its peers, a bucket that is created again is a new one.
-pub(super) const OF_PEERS: &str =
-    "the peers get only the shared settings; set their own notifications, transitions and inventories again";
+/// Warns of a peer that cannot give its copy of a revived bucket the settings that sites do not share.
+pub(super) fn of_peer(peer: &str, why: &str) -> String {
+    format!(
+        "{peer} got only the shared settings, so set its own notifications, transitions and inventories again: {why}"
+    )
+}
 
 /// Warns of each change, because it may be part of the damage. `is_revived` is whether the restore creates the bucket again.
 pub(super) fn warnings(changes: &[SettingChange], is_revived: bool) -> Vec<String> {
@@ -11,7 +14,8 @@ pub(super) fn warnings(changes: &[SettingChange], is_revived: bool) -> Vec<Strin
         let outcome = match change.revival {
             _ if !is_revived => "stays as it is now; check it",
             Revival::Earlier => "returns to its value of that time",
-            Revival::LeftOut => "is left out; set it again if you need it",
+            Revival::Unset => "is left out, because it was not set then",
+            Revival::LeftOut => "is left out, because its earlier value is unknown; set it again if you need it",
             Revival::Last => "keeps its last value, because the earlier one is unknown; check it",
         };
         format!("the bucket's {} setting changed after that time, and {outcome}", change.name)

@@ -1,5 +1,5 @@
 //! What a restore needs to know about this site and its peers: who receives a bucket, who is behind, and where space is short.
-use super::history::History;
+use super::history::{History, OWN_SETTINGS_TOPIC, PEER_TIMEOUT};
 use super::key_history::Times;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
@@ -8,7 +8,7 @@ use crate::outbound::compare::Comparer;
 use crate::outbound::connections::Connections;
 use crate::outbound::drill_registry::Drills;
 use crate::sharing::members::Members;
-use isthmus_peer::channel::SiteChannel;
+use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::LinkReport;
 use isthmus_report::restore::RestoreReport;
 use isthmus_routes::error::AdminError;
@@ -100,6 +100,18 @@ impl Site {
             }
         }
         Ok(false)
+    }
+
+    /// Asks the members that get a revived bucket to give their copies their own settings of the restored time. Returns those
+    /// that have not done so.
+    pub(super) async fn revive_own_settings(&self, report: &RestoreReport) -> Vec<(String, CallError)> {
+        let request = (report.request.target(), report.to);
+        let mut failures = Vec::new();
+        for peer in self.members.select(|it, _| report.peers.contains(&it.peer).then(|| it.peer.clone())) {
+            let done: Result<(), _> = self.channel.call(&peer, OWN_SETTINGS_TOPIC, &request, PEER_TIMEOUT).await;
+            failures.extend(done.err().map(|error| (peer, error)));
+        }
+        failures
     }
 
     /// Describes the peers that are not known to have this site's writes to a bucket up to a time.
