@@ -97,7 +97,13 @@ async fn every_request_needs_exactly_its_actions_and_is_audited() {
     for Case { actions, status, request } in cases() {
         for missing in &actions {
             let suffices = |action: &str| request == "GET /accounts" && action.starts_with("admin:List");
-            let of_s3 = ["s3:PutLifecycleConfiguration", "s3:GetObjectVersion", "s3:PutObject", "s3:DeleteObject"];
+            let of_s3 = [
+                "s3:PutLifecycleConfiguration",
+                "s3:ListBucketVersions",
+                "s3:GetObjectVersion",
+                "s3:PutObject",
+                "s3:DeleteObject",
+            ];
             let others = ADMIN.iter().chain(&of_s3).filter(|it| *it != missing && !suffices(it));
             site.set_policy("probe", allow(&Vec::from_iter(others))).await;
             let (status, error) = probe.call(request).await;

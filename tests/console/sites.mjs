@@ -43,6 +43,20 @@ await run({
     await show(fra, "rules-derived");
   },
 
+  async "the history offers a purged object, and a key for its time"() {
+    await fra.put(bucket, "past/gone", "good");
+    await fra.go("/object", { bucket, key: "past/gone" });
+    const at = new Date().toISOString();
+    await fra.confirm("Delete version");
+    await fra.go("/history", { bucket, prefix: "past/", at });
+    const link = await fra.page.locator(".entry", { hasText: "Deleted since" }).getAttribute("href");
+    assert.equal(await (await fra.context.request.get(new URL(link, fra.page.url()).href)).text(), "good");
+    await fra.click("Create a read-only key");
+    await fra.click("Create the key");
+    await fra.sees("The key of photos-history is ready");
+    await fra.inspect("view-key");
+  },
+
   async "the card changes only the edited options"() {
     await fra.go("/sites");
     await fra.sees(/^Ready$/);

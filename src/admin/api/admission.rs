@@ -25,8 +25,12 @@ pub struct Admission {
 impl Admission {
     pub fn of(call: &AdminCall, route: &Route) -> Admission {
         let limit = if matches!(route.handler, Handler::Migrate) { JsonLimit::Import } else { JsonLimit::Document };
-        let is_self_service = matches!(route.handler, Handler::ListKeys | Handler::AddKey | Handler::ChangeKey)
-            && route.actions.iter().all(|action| !call.caller.may(action) && self_service::admit(call, action).is_ok());
+        let is_self_service =
+            matches!(route.handler, Handler::ListKeys | Handler::AddKey | Handler::AddViewKey | Handler::ChangeKey)
+                && route
+                    .actions
+                    .iter()
+                    .all(|action| !call.caller.may(action) && self_service::admit(call, action).is_ok());
         let bytes_max = match route.request {
             Some(_) if is_self_service => self_service::BODY_BYTES_MAX,
             Some(_) => BODY_BYTES_MAX,

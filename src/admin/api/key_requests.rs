@@ -1,6 +1,7 @@
 //! The admin API's requests about single keys. They are authorized by `keys`, because their users need no admin action.
 use super::accounts::{CREATE_KEY, LIST_KEYS, REMOVE_KEY, UPDATE_KEY};
 use super::keys::{self, KeyError};
+use super::view_key::ViewRequest;
 use super::{ApiError, ErrorCode};
 use bytes::Bytes;
 use isthmus_routes::KeySettings;
@@ -12,6 +13,7 @@ use storage_services::account::{AccountAnswer, AccountRequest, GivenKey, KeyChan
 pub enum KeyRequest {
     List { user: Option<String> },
     Add { user: Option<String>, access_key: Option<String>, change: KeyChange },
+    AddView(ViewRequest),
     Change { access_key: String, change: KeyChange },
     Remove { access_key: String },
 }
@@ -37,7 +39,7 @@ impl KeyRequest {
     pub fn action(&self) -> &'static str {
         match self {
             KeyRequest::List { .. } => LIST_KEYS,
-            KeyRequest::Add { .. } => CREATE_KEY,
+            KeyRequest::Add { .. } | KeyRequest::AddView(_) => CREATE_KEY,
             KeyRequest::Change { .. } => UPDATE_KEY,
             KeyRequest::Remove { .. } => REMOVE_KEY,
         }
@@ -46,7 +48,9 @@ impl KeyRequest {
     /// Authorizes and runs the request, and returns its JSON response.
     pub async fn answer(&self, call: &AdminCall) -> Result<Bytes, ApiError> {
         let result = self.run(call).await.map_err(|error| match error {
-            KeyError::LacksAction { .. } | KeyError::Denied(_) => ApiError::denied(error.to_string()),
+            KeyError::LacksAction { .. } | KeyError::Denied(_) | KeyError::Unreadable(_) => {
+                ApiError::denied(error.to_string())
+            }
             KeyError::NotFound(..) => ApiError::new(ErrorCode::NotFound, error),
             KeyError::Store(error) => error.into(),
         });
@@ -68,6 +72,7 @@ impl KeyRequest {
                 let user = user.as_deref().unwrap_or(own);
                 answer.key = Some(keys::add(call, user, access_key.as_deref(), change, None).await?);
             }
+            KeyRequest::AddView(request) => return Box::pin(request.run(call)).await.map(|added| json!(added)),
             KeyRequest::Change { access_key, change } => keys::change(call, access_key, change, None).await?,
             KeyRequest::Remove { access_key } => keys::remove(call, access_key).await?,
         }

@@ -19,6 +19,8 @@ pub enum KeyError {
     LacksAction { user: String, action: &'static str, why: &'static str },
     #[error(transparent)]
     Denied(#[from] Denied),
+    #[error("Access denied: {0}. A view needs that.")]
+    Unreadable(String),
     #[error("the {0} {1:?} does not exist")]
     NotFound(&'static str, String),
     #[error(transparent)]

@@ -2,6 +2,7 @@
 use super::input::{JoinRequest, Query, UnknownFields, encode, parse_body};
 use super::key_requests::{KeyRequest, change_of};
 use super::route::{Handler, Intent, Route};
+use super::view_key::ViewRequest;
 use super::{ApiError, accounts};
 use crate::joining::group::SiteRequest;
 use crate::joining::migrate::Change;
@@ -20,8 +21,16 @@ use storage_services::account::AccountRequest;
 use storage_services::config::redact_url;
 
 /// The operations that concern only the bucket in their query. Others that name one also affect peers, teams or the site.
-const OF_ONE_BUCKET: [&str; 7] =
-    ["CancelRestores", "GetQuota", "GetTimeline", "ListLocks", "ListPastFolder", "ListRestores", "SetQuota"];
+const OF_ONE_BUCKET: [&str; 8] = [
+    "CancelRestores",
+    "GetQuota",
+    "GetTimeline",
+    "ListKeptVersions",
+    "ListLocks",
+    "ListPastFolder",
+    "ListRestores",
+    "SetQuota",
+];
 
 /// A parsed request.
 pub struct Plan {
@@ -146,6 +155,15 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         Handler::AddKey => {
             let [user, access_key] = ["user", "access_key"].map(|name| query.get(name).map(String::from));
             Work::Keys(KeyRequest::Add { user, access_key, change: change_of(parse_body(&body, unknown)?)? })
+        }
+        Handler::AddViewKey => {
+            let [user, access_key] = ["user", "access_key"].map(|name| query.get(name).map(String::from));
+            let [prefix, at] = ["prefix", "at"].map(|name| query.get(name).unwrap_or_default().to_owned());
+            let change = change_of(parse_body(&body, unknown)?)?;
+            if change.policy.is_some() {
+                return Err(ApiError::invalid("the key of a view cannot have a policy; limit it with a prefix"));
+            }
+            Work::Keys(KeyRequest::AddView(ViewRequest { bucket, prefix, at, user, access_key, change }))
         }
         Handler::ChangeKey => {
             let access_key = query.get("access_key").unwrap_or_default().to_owned();

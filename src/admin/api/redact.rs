@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use storage_api::PoolList;
 
 /// The action that permits seeing the object keys of all buckets.
-pub const INSPECT_OBJECTS: &str = "admin:InspectObjects";
+pub const INSPECT_OBJECTS: &str = storage_core::access::view::READ_HISTORY;
 const HIDDEN: &str = "the details need admin:InspectObjects";
 
 /// A report that can mention object keys.

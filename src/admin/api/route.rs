@@ -67,6 +67,7 @@ pub enum Handler {
     ChangeAccounts,
     ListKeys,
     AddKey,
+    AddViewKey,
     ChangeKey,
     RevokeKey,
     CheckAccess,

@@ -53,6 +53,9 @@ fn restores() -> Vec<Route> {
         of_history(Route::new(api::LIST_PAST_FOLDER, "ListPastFolder", INSPECT))
             .about("List a page of a folder as it was. It also needs s3:ListBucketVersions.")
             .required::<String>("at", "An age such as 2h, or a time with a zone."),
+        of_history(Route::new(api::LIST_KEPT_VERSIONS, "ListKeptVersions", INSPECT)).about(
+            "List a page of the permanently deleted versions that are kept. It also needs s3:ListBucketVersions.",
+        ),
         Route::new(api::LIST_DELETED_BUCKETS, "ListDeletedBuckets", INSPECT)
             .about("List the deleted buckets that can be restored."),
         Route::new(api::START_RESTORE, "StartRestore", &["admin:ConfigureReplication", INSPECT_OBJECTS])
@@ -94,6 +97,17 @@ fn store() -> Vec<Route> {
             .optional::<String>("user", "The user. Default: the caller.")
             .optional::<String>("access_key", "The access key. Default: a random one.")
             .body::<KeySettings>(Handler::AddKey),
+        Route::new(api::ADD_VIEW_KEY, "AddViewKey", &[accounts::CREATE_KEY])
+            .about(
+                "Create a key that reads a bucket as it was. It also needs admin:InspectObjects, s3:ListBucketVersions and \
+                 s3:GetObjectVersion.",
+            )
+            .required::<String>("bucket", "The bucket, which may have been deleted.")
+            .required::<String>("at", "An age such as 2h, or a time with a zone.")
+            .optional::<String>("prefix", "Only keys with this prefix.")
+            .optional::<String>("user", "The user. Default: BUCKET-history if the caller may create it, or else the caller.")
+            .optional::<String>("access_key", "The access key. Default: a random one.")
+            .body::<KeySettings>(Handler::AddViewKey),
         Route::new(api::CHANGE_KEY, "ChangeKey", &[accounts::UPDATE_KEY])
             .about("Change the secret, name, policy or expiry time of an access key.")
             .required::<String>("access_key", "The access key.")

@@ -101,6 +101,7 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/browse/delete" => selection::apply(visit).boxed(),
         "/browse/abort" => transfer::discard_upload(visit).boxed(),
         "/archive" => archive::of_selection(visit).boxed(),
+        "/history/key" => history::create_key(visit).boxed(),
         "/restore" => history::start(visit).boxed(),
         "/restore/cancel" => history::cancel(visit).boxed(),
         "/object/delete" => object::delete(visit).boxed(),

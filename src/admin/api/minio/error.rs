@@ -63,7 +63,7 @@ impl MinioError {
 impl From<KeyError> for MinioError {
     fn from(error: KeyError) -> MinioError {
         match error {
-            KeyError::LacksAction { .. } | KeyError::Denied(_) => MinioError::denied(error),
+            KeyError::LacksAction { .. } | KeyError::Denied(_) | KeyError::Unreadable(_) => MinioError::denied(error),
             KeyError::NotFound(kind, name) => MinioError::missing("XMinioInvalidIAMCredentials", kind, &name),
             KeyError::Store(error) => error.into(),
         }

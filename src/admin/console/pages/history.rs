@@ -1,6 +1,6 @@
-//! The pages that show a folder as it was, and restore it.
+//! The pages that show a folder as it was, open it to an application, and restore it.
 use super::{Reply, Visit};
-use crate::api::operations as api;
+use crate::api::operations::{self as api, KeySettings};
 use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use hyper::StatusCode;
@@ -32,6 +32,13 @@ pub async fn report(visit: &Visit<'_>) -> Result<Reply> {
         "done": it.done.changes(), "planned": it.plan.changes(),
     });
     Ok(Reply::Page("restore.html", values))
+}
+
+pub async fn create_key(visit: &Visit<'_>) -> Result<Reply> {
+    let query = ["bucket", "prefix", "at"].map(|name| (name, visit.params.text(name)));
+    let settings = KeySettings { ends_millis: super::keys::expiry(visit)?, ..KeySettings::default() };
+    let added = visit.client.submit(api::ADD_VIEW_KEY, &query, settings).await?;
+    Ok(Reply::result(json!({ "key": added.key })))
 }
 
 pub async fn start(visit: &Visit<'_>) -> Result<Reply> {

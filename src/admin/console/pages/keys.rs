@@ -90,7 +90,7 @@ pub async fn change_secret(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::done("/login", "Your secret key was changed. Log in with the new one."))
 }
 
-fn expiry(visit: &Visit<'_>) -> Result<Option<u64>> {
+pub fn expiry(visit: &Visit<'_>) -> Result<Option<u64>> {
     match visit.params.number("days")? {
         Some(36_501..) => Err(Error::invalid("Enter at most 36,500 days.")),
         days => Ok(days.map(|days| visit.now_millis() + days * 86_400_000)),

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use std::time::Duration;
+use storage_core::access::view;
 use storage_core::percent::encode_component;
 
 /// The longest lifetime of a presigned URL.
@@ -50,7 +51,8 @@ pub fn attachment(name: &str, content_type: &str) -> hyper::http::response::Buil
 pub async fn download(visit: &Visit<'_>) -> Result<Reply> {
     let (request, key) = (&visit.head.headers, visit.params.text("key"));
     // A resumed download must not continue with the bytes of a newer version.
-    let headers = [("range", header(request, "range")), ("if-match", header(request, "if-range"))];
+    let (range, etag) = (header(request, "range"), header(request, "if-range"));
+    let headers = [("range", range), ("if-match", etag), (view::HEADER, visit.params.text("at"))];
     let (head, body) = visit.client.send(Method::GET, &visit.object_path("")?, &headers, "").await?.into_parts();
     let media = media_type(header(&head.headers, "content-type"), key).filter(|_| visit.params.has("preview"));
     let name = key.rsplit('/').find(|name| !name.is_empty()).unwrap_or("object");
