@@ -20,6 +20,7 @@ mod teams;
 mod traffic;
 mod uploads;
 mod verdicts;
+mod views;
 
 use crate::process::files::{self, Scratch};
 pub use crate::process::{Layout, Site};

@@ -1,5 +1,6 @@
 //! `isthmus object`: does with single objects what the console does. S3 clients are better for many.
 mod inspect;
+mod past;
 mod transfer;
 
 use super::remote::{NOT_HTTP, Remote, is_not_http};
@@ -25,7 +26,12 @@ pub(super) enum ObjectCommand {
     /// List the objects and folders below a prefix.
     List(inspect::ListArgs),
     /// Show an object's size, metadata, tags and lock.
-    Show(OneVersion),
+    Show {
+        #[command(flatten)]
+        object: OneVersion,
+        #[command(flatten)]
+        at: past::AtArg,
+    },
     /// Show which sites have an object, and why the others do not.
     #[command(alias = "explain")]
     Locate(super::explain::OneObject),
@@ -37,6 +43,8 @@ pub(super) enum ObjectCommand {
         object: OneVersion,
         /// File to create.
         file: PathBuf,
+        #[command(flatten)]
+        at: past::AtArg,
     },
     /// Print a link with which anyone can download an object.
     Share {
@@ -151,10 +159,10 @@ impl ObjectCommand {
         let command: futures::future::LocalBoxFuture<'_, _> = match self {
             Self::Erase(args) => Box::pin(super::recoverable::erase(args)),
             Self::List(args) => Box::pin(inspect::list(args)),
-            Self::Show(object) => Box::pin(inspect::show(object)),
+            Self::Show { object, at } => Box::pin(inspect::show(object, at)),
             Self::Locate(it) => Box::pin(async move { Ok(super::explain::object(&it.request, &it.object).await) }),
             Self::Upload(args) => Box::pin(transfer::upload(args)),
-            Self::Download { object, file } => Box::pin(transfer::download(object, file)),
+            Self::Download { object, file, at } => Box::pin(transfer::download(object, file, at)),
             Self::Share { object, expires } => Box::pin(object.share(expires)),
             Self::Set { object, settings } => Box::pin(object.set(settings)),
             Self::Restore(object) => Box::pin(object.restore()),

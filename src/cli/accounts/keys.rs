@@ -1,5 +1,5 @@
 //! `isthmus key`. Names, policies and one's own keys go through the admin API, because the socket has no user.
-use super::{KeyArgs, KeyVerb, Named, bucket_key, print, print_answer, print_key, read};
+use super::{KeyArgs, KeyVerb, Named, bucket_key, print, print_answer, print_key, read, view_key};
 use crate::RequestArgs;
 use crate::client::{api, call};
 use crate::explain_access::print_warnings;
@@ -22,9 +22,12 @@ pub(crate) enum KeyCommand {
         /// Limit the key to the objects of this bucket. A new user's key works at every site that shares accounts.
         #[arg(long, value_name = "BUCKET[/PREFIX]", conflicts_with = "policy_file")]
         bucket: Option<String>,
-        /// Choose what the key may do there. Only read-write includes deleting.
-        #[arg(long, value_parser = ["read", "write", "read-write"], default_value = "read-write", requires = "bucket")]
-        access: String,
+        /// Choose what the key may do there. Only read-write includes deleting. Default: read-write.
+        #[arg(long, value_parser = ["read", "write", "read-write"], requires = "bucket")]
+        access: Option<String>,
+        /// Make the key read-only, and show it the bucket as it was at this time: an age such as 2h, or a time with a zone.
+        #[arg(long, value_name = "TIME", requires = "bucket")]
+        at: Option<String>,
         #[command(flatten)]
         details: Details,
         #[command(flatten)]
@@ -141,11 +144,21 @@ impl KeyCommand {
             {
                 KeyVerb::Add { user, key, request }
             }
-            Self::Add { user, bucket, access, details, key, request } => {
+            Self::Add { user, bucket: Some(path), access, at: Some(at), details, key, request } => {
+                if access.is_some_and(|access| access != "read") {
+                    return Err(Error::refused("a key with --at can only read; leave out --access"));
+                }
+                let key = key.given().map_err(Error::refused)?;
+                let settings = details.settings(key.clone()).map_err(Error::refused)?;
+                let (path, user) = (path.trim_start_matches("s3://"), user.as_deref());
+                let wanted = view_key::Wanted { path, at: &at, user, access_key: key.access_key.as_deref() };
+                return view_key::add(&request, wanted, &settings).await;
+            }
+            Self::Add { user, bucket, access, details, key, request, .. } => {
                 let key = key.given().map_err(Error::refused)?;
                 let mut settings = details.settings(key.clone()).map_err(Error::refused)?;
                 if let Some(path) = bucket.as_deref().map(|path| path.trim_start_matches("s3://")) {
-                    let policy = bucket_key::policy(path, &access)?;
+                    let policy = bucket_key::policy(path, access.as_deref().unwrap_or("read-write"))?;
                     bucket_key::warn(&request, path).await;
                     if let Some(answer) = bucket_key::issue(&request, user.as_deref(), &policy, key.clone()).await? {
                         return print_and_label(&request, &answer, &settings).await;

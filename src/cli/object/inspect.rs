@@ -1,5 +1,6 @@
 //! `isthmus object list` and `show`.
-use super::{OneVersion, about, connect, failed};
+use super::past::{AtArg, list_kept};
+use super::{OneVersion, about, failed};
 use crate::socket::Error;
 use crate::{RequestArgs, output};
 use aws_sdk_s3::primitives::DateTime;
@@ -19,6 +20,11 @@ pub(crate) struct ListArgs {
     /// List all versions and delete markers.
     #[arg(long)]
     versions: bool,
+    /// List the permanently deleted versions that the recovery window keeps, also in folders below the prefix.
+    #[arg(long, conflicts_with = "at")]
+    kept: bool,
+    #[command(flatten)]
+    at: AtArg,
     #[command(flatten)]
     request: RequestArgs,
 }
@@ -38,10 +44,14 @@ fn entry(key: Option<&str>, size: Option<i64>, time: Option<DateTime>, id: Optio
     Entry { key, size_bytes: size.map(i64::unsigned_abs), modified_millis, version_id: id.map(String::from) }
 }
 
-pub(super) async fn list(ListArgs { path, versions, request }: ListArgs) -> Result<u8, Error> {
+pub(super) async fn list(ListArgs { path, versions, kept, at, request }: ListArgs) -> Result<u8, Error> {
     let path = path.trim_start_matches("s3://");
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-    let s3 = connect(&request).await?;
+    if kept {
+        return list_kept(&request, bucket, prefix).await;
+    }
+
+    let s3 = at.connect(&request).await?;
     let mut entries = Vec::new();
     let mut next = Some((None, None));
     while let Some((marker, id)) = next {
@@ -83,8 +93,8 @@ pub(super) async fn list(ListArgs { path, versions, request }: ListArgs) -> Resu
     Ok(exit::OK)
 }
 
-pub(super) async fn show(object: OneVersion) -> Result<u8, Error> {
-    let s3 = connect(&object.request).await?;
+pub(super) async fn show(object: OneVersion, at: AtArg) -> Result<u8, Error> {
+    let s3 = at.connect(&object.request).await?;
     let head = about!(object, s3.head_object()).send().await.map_err(failed)?;
     let tagging = about!(object, s3.get_object_tagging()).send().await.map_err(failed);
     let tags = match &tagging {

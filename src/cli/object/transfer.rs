@@ -1,4 +1,5 @@
 //! `isthmus object upload` and `download`. Neither leaves a partial result.
+use super::past::AtArg;
 use super::{OneVersion, about, bucket_and_key, connect, failed};
 use crate::socket::Error;
 use crate::{RequestArgs, output};
@@ -68,11 +69,11 @@ pub(super) async fn upload(UploadArgs { file, mut path, content_type, request }:
     sent.map(|_| done())
 }
 
-pub(super) async fn download(object: OneVersion, file: PathBuf) -> Result<u8, Error> {
+pub(super) async fn download(object: OneVersion, file: PathBuf, at: AtArg) -> Result<u8, Error> {
     if file.symlink_metadata().is_ok() || file == Path::new("-") {
         return Err(Error::Refused(format!("{} is not the name of a new file", file.display())));
     }
-    let mut body = about!(object, connect(&object.request).await?.get_object()).send().await.map_err(failed)?.body;
+    let mut body = about!(object, at.connect(&object.request).await?.get_object()).send().await.map_err(failed)?.body;
     let save = async {
         let file = std::path::absolute(&file)?;
         let directory = file.parent().context("it has no directory")?;

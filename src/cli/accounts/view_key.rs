@@ -1,0 +1,56 @@
+//! `isthmus key add --at`: creates a key that reads a bucket as it was.
+use crate::client::{api, call};
+use crate::remote::Remote;
+use crate::socket::Error;
+use crate::{RequestArgs, output};
+use isthmus_report::history::exact_time;
+use isthmus_support::exit;
+use serde_json::json;
+use storage_core::access::view::View;
+
+/// What the command line says about the key.
+pub(super) struct Wanted<'a> {
+    /// The bucket, and perhaps a prefix.
+    pub path: &'a str,
+    pub at: &'a str,
+    pub user: Option<&'a str>,
+    pub access_key: Option<&'a str>,
+}
+
+/// Creates and prints the key.
+pub(super) async fn add(request: &RequestArgs, wanted: Wanted<'_>, settings: &api::KeySettings) -> Result<u8, Error> {
+    let (bucket, prefix) = wanted.path.split_once('/').unwrap_or((wanted.path, ""));
+    let mut query = vec![("bucket", bucket), ("prefix", prefix), ("at", wanted.at)];
+    query.extend(wanted.user.map(|user| ("user", user)));
+    query.extend(wanted.access_key.map(|key| ("access_key", key)));
+
+    let remote = Remote::of_site(&request.socket)?;
+    let add = call(&request.socket, api::ADD_VIEW_KEY).through(&remote).query(&query).json(settings);
+    let api::ViewKey { key, at } = add.send().await?;
+
+    let view = View { bucket: bucket.into(), prefix: prefix.into(), at_millis: at };
+    warn_of_missing_writes(request, &view).await;
+    let data =
+        json!({"user": key.user, "access_key": key.access_key, "secret_key": key.secret_key, "at": exact_time(at)});
+    output::data_or(request.output, &data, || {
+        say!("DONE  created a read-only key of {} for {view}\n", key.user);
+        say!("access key  {}\nsecret key  {}\n", key.access_key, key.secret_key.0);
+        say!("The secret is not shown again.");
+    });
+    Ok(exit::OK)
+}
+
+/// Names the peers whose writes from before the view's time may not be here yet.
+async fn warn_of_missing_writes(request: &RequestArgs, view: &View) {
+    let Ok(site) = call(&request.socket, api::GET_SITES).query(&[("local", "true")]).send().await else { return };
+    for peer in site.received.iter().flat_map(|received| &received.peers) {
+        let Some(bucket) = peer.buckets.iter().find(|it| it.bucket == view.bucket) else { continue };
+        if bucket.until < Some(view.at_millis) {
+            let known = bucket.until.map_or(String::new(), |until| format!(" after {}", exact_time(until)));
+            eprintln!(
+                "WARNING  writes of {}{known} may not have arrived; the view lacks them until they do",
+                peer.peer
+            );
+        }
+    }
+}
