@@ -114,17 +114,17 @@ class Run(unittest.TestCase):
     def test_the_recovery_seeds_take_turns_and_one_that_fails_is_repeated(self) -> None:
         self.assertIn("LEFT OUT: the recovery seeds", self.ci("recovery", code=1, FAILING="run.sh"))
         failed, passed = self.calls("run.sh"), []
-        for _ in range(6):
+        for _ in range(10):
             self.ci("recovery")
             passed += self.calls("run.sh")
         self.assertEqual(passed[:1], failed)
-        self.assertCountEqual([call.split()[1] for call in passed], "123457")
+        self.assertCountEqual([int(call.split()[1]) for call in passed], [1, 2, 3, 4, 5, 7, 13, 15, 17, 19])
 
     def test_all_leaves_nothing_out(self) -> None:
         summary = self.ci("--all")
         self.assertNotIn("LEFT OUT", summary)
         self.assertIn("Ran 3 of 3 slow tests, with 3 selected ones.", summary)
-        self.assertEqual(self.calls("run.sh"), ["target/debug/isthmus 1 2 3 4 5 7 --jobs 6"])
+        self.assertEqual(self.calls("run.sh"), ["target/debug/isthmus 1 2 3 4 5 7 13 15 17 19 --jobs 6"])
 
     def test_a_step_that_fails_in_the_background_fails_the_run(self) -> None:
         self.assertRegex(self.ci(code=1, FAILING="fixtures"), r"fixtures +FAILED")

@@ -31,6 +31,8 @@ def test(stack: ExitStack, directory: Path, options: argparse.Namespace) -> None
         events = [scenario.new_bucket, *events, scenario.forced_failover]
     if options.ceph:
         events.insert(1, scenario.taken_name)
+    else:
+        events.insert(0, scenario.undo_at_peer)
     for event in events:
         if options.only and event.__name__ not in options.only:
             continue

@@ -11,6 +11,8 @@ from . import servers
 
 
 class Replicator(Site):
+    HAS_BUNDLED_STORE = False
+
     def __init__(self, stack: ExitStack, binary: Path, directory: Path, s3: S3, *options: str) -> None:
         self.s3 = s3
         keys = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}

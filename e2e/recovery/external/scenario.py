@@ -10,7 +10,7 @@ from pathlib import Path
 from harness.expect import Failure, expect, expect_refusal, hold, log, wait
 from harness.paths import REPOSITORY
 from harness.s3 import translated_errors
-from recovery import checks, clients, contents, group, roles
+from recovery import checks, clients, contents, group, own, roles, undo
 from recovery.clients import KEYS, PHOTOS, PLACES
 from recovery.model import Version
 from recovery.s3 import S3, etag
@@ -24,6 +24,8 @@ from .member import Replicator
 NEW_BUCKET_SECONDS_MAX = 30
 # The name of the route between the replicators and their store.
 STORE = "store"
+# A bucket that the external store had before it was replicated. Only recorded moments say what it must hold.
+LEGACY = "legacy"
 
 
 def _delete_any(world: World, site: Site) -> None:
@@ -51,6 +53,9 @@ class Scenario:
         world.members = [self.fra, self.ams]
         for bucket in KEYS:
             clients.create_bucket(world, self.fra if bucket == PHOTOS else self.ams, bucket)
+        s3.writer.create_bucket(Bucket=LEGACY)
+        world.own_buckets.append(LEGACY)
+        own.put(world, self.fra, LEGACY, "overwritten", "deleted", "hidden", "untouched")
         self.fra.do("replicate --all --with ams --no-wait")
         self.ams.until_succeeds("replicate --all --with fra")
 
@@ -97,6 +102,15 @@ class Scenario:
             written = time.time()
             hold("RECEIVED stays before the missing write", lambda: received_until() < written, 5)
             wait("the health URL fails", lambda: not roles.asks_for_clients(self.fra), interval=0.2)
+
+    def undo_at_peer(self) -> None:
+        """A client destroys objects from before the replication, and the peer restores them from its window."""
+        self.fra.do("replicate --all --with ams --version-deletes --no-wait")
+        self.ams.do("replicate --all --with fra --recovery-window 30d --no-wait")
+        checks.await_window(self.world, self.ams, LEGACY, 30)
+        undo.undo_null_versions(self.world, LEGACY, self.fra, self.ams)
+        self.ams.do("replicate --all --recovery-window none")
+        self.fra.do("replicate --all --with ams --no-version-deletes --no-wait")
 
     def taken_name(self) -> None:
         """The peer creates a bucket whose name another account of the gateway has. Only that bucket waits."""

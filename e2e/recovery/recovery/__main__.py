@@ -37,14 +37,15 @@ def run_seed(options: argparse.Namespace, seed: int) -> tuple[int, bool, str]:
     history = directory / "history.log"
     try:
         with history.open("w", buffering=1) as output, redirect_stdout(output), ExitStack() as stack:
-            events = plan.run(World(stack, options.binary, directory, seed, options.timeout), seed)
+            events = plan.run(World(stack, options.binary, directory, seed, options.timeout), seed, options.events)
     except Exception as error:
         cause = str(error) if isinstance(error, Failure | Violation) else traceback.format_exc()
+        events_option = f" --events {' '.join(options.events)}" if options.events else ""
         lines = [
             f"\nHistory of seed {seed}:\n{history.read_text()}",
             f"seed {seed} FAILED: {cause}",
             f"The sites, their logs and the output of every command are in {directory}.",
-            f"Replay: e2e/recovery/run.sh {options.binary} {seed}\n",
+            f"Replay: e2e/recovery/run.sh {options.binary} {seed}{events_option}\n",
         ]
         return seed, False, "\n".join(lines)
     finally:
@@ -68,6 +69,9 @@ def main() -> int:
         default=TIMEOUT_SECONDS,
         help="wait this many seconds for a fact (default: %(default)s)",
     )
+    parser.add_argument(
+        "--events", nargs="+", choices=plan.BY_NAME, default=[], metavar="EVENT", help="replace the seeds' events"
+    )
     parser.add_argument("--keep", action="store_true", help="also keep the directories of seeds that pass")
     options = parser.parse_args()
     if not os.access(options.binary, os.X_OK):
@@ -80,6 +84,9 @@ def main() -> int:
             print(report)
             if not has_passed:
                 failed[seed] = report[report.index(f"seed {seed} FAILED") :]
+        # An idle process can miss the pool's SIGTERM, and the pool would then wait for it forever.
+        pool.close()
+        pool.join()
     # The causes are repeated, because CI's summary shows only the end of the output.
     print(*failed.values(), sep="\n")
     print(f"{len(seeds) - len(failed)} of {len(seeds)} seeds passed.")

@@ -65,6 +65,14 @@ def await_alarm(world: World, site: Site) -> None:
     world.eventually(f"{site} is degraded", check)
 
 
+def await_window(world: World, site: Site, bucket: str, days: int) -> None:
+    def check() -> None:
+        answer = site.ask(f"bucket show {bucket}")
+        expect(f"{days} days" in answer.text, str(answer))
+
+    world.eventually(f"{site} keeps {bucket} for {days} days", check)
+
+
 def audit(world: World, directions: list[tuple[Site, Site]]) -> None:
     """Checks every byte at every site, and every verdict in these directions."""
     settle(world)

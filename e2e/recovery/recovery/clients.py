@@ -84,6 +84,14 @@ def delete(world: World, site: Site, bucket: str, key: str) -> None:
     world.model[bucket].add(key, Version(label, world.clock.today(), response["VersionId"]))
 
 
+def tag(world: World, site: Site, bucket: str) -> None:
+    """Gives every object new tags, which only recorded moments know. The site must have caught up."""
+    label = next(world.labels)
+    log(f"  {site}: tag the objects of {bucket} with {label}")
+    for key in site.s3.objects(bucket):
+        site.s3.writer.put_object_tagging(Bucket=bucket, Key=key, Tagging={"TagSet": [{"Key": "at", "Value": label}]})
+
+
 def put_any(world: World, site: Site) -> None:
     put(world, site, *world.random.choice(PLACES))
 
@@ -150,23 +158,26 @@ def delete_version(world: World, site: Site) -> None:
 
 def erase(world: World, site: Site) -> None:
     """Sends the requests of `mc rm --versions --force`, often for an object that has just been deleted."""
-    candidates = [
-        (bucket, key, history) for bucket, key, history in _erasable(world) if not history.has_withheld_delete
-    ]
+    candidates = [(bucket, key) for bucket, key, history in _erasable(world) if not history.has_withheld_delete]
     if candidates:
-        bucket, key, history = world.random.choice(candidates)
+        bucket, key = world.random.choice(candidates)
         if world.chance(0.5):
             delete(world, site, bucket, key)
-        _catch_up(world, site)
-        log(f"  {site}: erase all versions of {bucket}/{key}")
-        entries = [entry for entry in site.s3.entries(bucket) if entry.key == key]
-        _delete_entries(site, bucket, entries)
-        if world.has_recovery_window:
-            history.purge_everywhere([entry.version_id for entry in entries], world.clock.today())
-            # An archive may have older versions, which must not return.
-            history.versions.append(Version("erased", world.clock.today(), "erased"))
-        else:
-            history.erase(site.name)
+        erase_key(world, site, bucket, key)
+
+
+def erase_key(world: World, site: Site, bucket: str, key: str) -> None:
+    history = world.model[bucket].keys[key]
+    _catch_up(world, site)
+    log(f"  {site}: erase all versions of {bucket}/{key}")
+    entries = [entry for entry in site.s3.entries(bucket) if entry.key == key]
+    _delete_entries(site, bucket, entries)
+    if world.has_recovery_window:
+        history.purge_everywhere([entry.version_id for entry in entries], world.clock.today())
+        # An archive may have older versions, which must not return.
+        history.versions.append(Version("erased", world.clock.today(), "erased"))
+    else:
+        history.erase(site.name)
 
 
 # These actions do not depend on earlier writes, so they are also possible on both sides of a cut.

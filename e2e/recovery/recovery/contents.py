@@ -17,7 +17,8 @@ def check_listings(world: World, sites: list[Site]) -> None:
     found = []
     for site in sites:
         names = site.s3.buckets()
-        found += [f"{site} has the unknown bucket {name}" for name in names if name not in world.model]
+        known = [*world.model, *world.own_buckets]
+        found += [f"{site} has the unknown bucket {name}" for name in names if name not in known]
         for name, bucket in world.model.items():
             if name in names:
                 found += _wrong_listings(world, site, name, bucket, today)

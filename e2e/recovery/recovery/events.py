@@ -107,6 +107,7 @@ def snapshot(world: World) -> None:
     with world.network.isolating(site.name):
         site.restore(copy)
         world.forget_purges(site)
+        world.forget_history(site)
         if world.chance(0.5):
             clients.work(world, [site], WRITES)
     checks.probe(world, site)
@@ -121,6 +122,7 @@ def old_snapshot(world: World) -> None:
     _delete_and_forget(world)
     site.restore(copy)
     world.forget_purges(site)
+    world.forget_history(site)
 
 
 def new_member(world: World) -> None:
@@ -201,6 +203,7 @@ def mistaken_expiry(world: World) -> None:
 def _wipe(world: World, site: Site) -> None:
     site.wipe(loses_journal=world.chance(0.5))
     world.forget_purges(site)
+    world.forget_history(site)
 
 
 def _successor(world: World, lost: Site) -> str:

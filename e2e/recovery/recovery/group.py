@@ -1,10 +1,12 @@
 """Adds and removes sites with the commands of the README and the manual."""
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from harness.expect import expect
 
-from . import verdicts
+from . import checks, verdicts
 from .model import ARCHIVE, ARCHIVE_WINDOW_DAYS, WINDOW_DAYS
 from .network import Network
 from .sites import Answer, Site
@@ -18,6 +20,16 @@ def join(world: World, site: Site) -> None:
     for member in world.members:
         route(world.network, member, site)
     world.members.append(site)
+
+
+@contextmanager
+def guest(world: World, site: Site) -> Iterator[None]:
+    """Makes a site a member for the time of the body, and then destroys it."""
+    join(world, site)
+    yield
+    checks.drain(world)
+    site.destroy()
+    remove(world, site)
 
 
 def make_peers(world: World, inviter: Site, site: Site) -> None:

@@ -54,7 +54,7 @@ def _check_rules(world: World, sites: list[Site]) -> None:
 
 def _await_scans(world: World, sites: list[Site]) -> None:
     midnight = (world.clock.today() + 1) * DAY
-    pending = [(site, bucket) for site in sites for bucket in world.model]
+    pending = [(site, bucket) for site in sites for bucket in (*world.model, *world.own_buckets)]
     undisturbed_until = 0.0
     pause_seconds = UNDISTURBED_SECONDS
 

@@ -7,8 +7,9 @@ from functools import partial
 from harness.expect import Failure, expect, log, wait
 
 from . import roles
+from .own import own_bucket
 from .sites import Site, Violation
-from .stream import BUCKET, KEYS, Stream, own_bucket, repeating
+from .stream import BUCKET, KEYS, Stream, repeating
 from .world import World
 
 SLOW_MBIT = 4
@@ -19,7 +20,7 @@ UNORDERED_ROUNDS_MAX = 20
 
 def backlog(world: World) -> None:
     """A peer is killed, a site is cut off and the writing site is killed, in any order."""
-    with own_bucket(world):
+    with own_bucket(world, BUCKET):
         stream = Stream(world, world.random.choice(world.members))
         _await_state(world, "Consistent")
         with stream.reading():
@@ -38,7 +39,7 @@ def backlog(world: World) -> None:
 def forced_failover(world: World) -> None:
     """The active site is lost during a backlog. When it returns, its late writes change nothing that clients read."""
     lost, survivor = world.random.sample(world.members, 2)
-    with own_bucket(world), roles.group(world):
+    with own_bucket(world, BUCKET), roles.group(world):
         roles.switch(lost, lost)
         stream = Stream(world, lost)
         _await_state(world, "Consistent")
@@ -65,7 +66,7 @@ def forced_failover(world: World) -> None:
 
 def unordered(world: World) -> None:
     """The operator turns the order off for a while. The readers must notice, or the other events prove nothing."""
-    with own_bucket(world):
+    with own_bucket(world, BUCKET):
         _set_ordering(world, "none")
         _await_state(world, "Unordered")
         stream = Stream(world, world.members[0])

@@ -16,9 +16,10 @@ from harness.s3 import translated_errors
 
 from . import checks
 from .group import join, remove
+from .own import own_bucket
 from .s3 import S3, etag
 from .sites import Site, SmallSite, Violation
-from .stream import BUCKET, own_bucket, repeating
+from .stream import BUCKET, repeating
 from .world import World
 
 # No client may hang for longer. The history has the real pauses, which depend on the machine's load.
@@ -30,7 +31,7 @@ REFUSALS_IN_A_ROW = 3
 def planned_switches(world: World) -> None:
     """The role moves there and back, and a client reads each of its writes."""
     first, second = world.random.sample(world.members, 2)
-    with own_bucket(world), group(world), _balancer(world, first, second) as front:
+    with own_bucket(world, BUCKET), group(world), _balancer(world, first, second) as front:
         switch(first, first)
         with repeating(partial(_write_and_read, front), WATCH_SECONDS):
             for site in (second, first):
@@ -42,7 +43,7 @@ def planned_switches(world: World) -> None:
 def frozen_site(world: World) -> None:
     """The site that has the clients stops answering, first as one of several active sites and then as the only one."""
     sick, other = world.random.sample(world.members, 2)
-    with own_bucket(world), group(world), _balancer(world, sick, other) as front:
+    with own_bucket(world, BUCKET), group(world), _balancer(world, sick, other) as front:
         with sick.frozen():
             _time_pause(front)
         switch(sick, sick)
@@ -58,7 +59,7 @@ def full_site(world: World) -> None:
     sick = world.new_site_of(SmallSite, next(world.names))
     join(world, sick)
     checks.drain(world)
-    with own_bucket(world), group(world), _balancer(world, sick, other) as front:
+    with own_bucket(world, BUCKET), group(world), _balancer(world, sick, other) as front:
         with sick.full():
             _time_pause(front)
         switch(sick, sick)

@@ -46,6 +46,7 @@ class Answer(NamedTuple):
 class Site:
     # The words before the server's command.
     WRAPPER: tuple[str, ...] = ()
+    HAS_BUNDLED_STORE = True
 
     def __init__(
         self, stack: ExitStack, binary: Path, directory: Path, environment: dict[str, str], *options: str
@@ -109,6 +110,14 @@ class Site:
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             with suppress(OSError):
                 holder.bind(("127.0.0.1", port))
+
+    def restart_with(self, key: str, value: object) -> None:
+        """Sets a key in the configuration of the store."""
+        self.kill()
+        file = self._directory / "site.yaml"
+        setting = f"store:\n  {key}: {json.dumps(value)}\n"
+        file.write_text(re.sub(rf"store:\n(  {key}: .*\n)?", setting, file.read_text(), count=1))
+        self.start()
 
     def _end(self) -> None:
         if self._process:
@@ -226,13 +235,14 @@ class SmallSite(Site):
         super().start(*options, "--drives", f"{self._directory.parent}/disk/{{0...3}}")
 
     @contextmanager
-    def full(self) -> Iterator[None]:
+    def full(self, except_bytes: int = 0) -> Iterator[None]:
         assert self._process
         log(f"  the disk of {self} fills up")
         ballast = Path(f"/proc/{self._process.pid}/cwd/disk/ballast")
         with ballast.open("wb", buffering=0) as file, suppress(OSError):
             for _ in range(512):
                 file.write(bytes(1 << 20))
+        os.truncate(ballast, ballast.stat().st_size - except_bytes)
         yield
         log(f"  the disk of {self} has room again")
         ballast.unlink()

@@ -44,26 +44,6 @@ def repeating(step: Callable[[], object], pause_seconds: float = PAUSE_SECONDS) 
             running.result()
 
 
-@contextmanager
-def own_bucket(world: World) -> Iterator[None]:
-    """Adds the bucket for the time of the body. Its removal needs a recovery window to reach every site."""
-
-    def check(exists: bool) -> None:
-        for site in world.sites:
-            expect((BUCKET in site.s3.buckets()) == exists, f"{site} differs")
-
-    s3 = world.members[0].s3
-    s3.writer.create_bucket(Bucket=BUCKET)
-    world.eventually(f"every site has the bucket {BUCKET}", partial(check, True))
-    yield
-    for site in world.members:
-        site.until_succeeds("rule backlog")
-    for entry in s3.entries(BUCKET):
-        s3.writer.delete_object(Bucket=BUCKET, Key=entry.key, VersionId=entry.version_id)
-    s3.writer.delete_bucket(Bucket=BUCKET)
-    world.eventually(f"no site has the bucket {BUCKET}", partial(check, False))
-
-
 class Stream:
     def __init__(self, world: World, source: Site) -> None:
         self.source = source

@@ -10,9 +10,10 @@ from unittest.mock import patch
 
 from harness.expect import wait
 
-from .clock import Clock
-from .model import Bucket
+from .clock import DAY, Clock
+from .model import WINDOW_DAYS, Bucket
 from .network import Network
+from .sight import Moment
 from .sites import Site
 
 S = TypeVar("S", bound=Site)
@@ -33,6 +34,7 @@ class World:
         self.random = Random(seed)
         # The other seeds have only a history window.
         self.has_recovery_window = seed >= 5 and seed % 2 == 1
+        self.window_days = WINDOW_DAYS
         # Such a store has its own clock and its own version IDs.
         self.has_external_store = has_external_store
         self.clock = Clock(directory, is_real=has_external_store)
@@ -40,6 +42,9 @@ class World:
         stack.enter_context(patch("botocore.auth.get_current_datetime", self.clock.date))
         self.network = Network()
         self.model: dict[str, Bucket] = {}
+        # The buckets that events have added for a while, and that the model does not know.
+        self.own_buckets: list[str] = []
+        self.moments: list[Moment] = []
         # The sites that take clients. The archive receives from the first one.
         self.members: list[Site] = []
         self.archive: Site | None = None
@@ -54,6 +59,10 @@ class World:
     @property
     def sites(self) -> list[Site]:
         return [*self.members, self.archive] if self.archive else list(self.members)
+
+    @property
+    def bundled_members(self) -> list[Site]:
+        return [member for member in self.members if member.HAS_BUNDLED_STORE]
 
     @property
     def directions(self) -> list[tuple[Site, Site]]:
@@ -71,7 +80,7 @@ class World:
         return self.new_site_of(Site, name, *options)
 
     def new_site_of(self, kind: type[S], name: str, *options: str) -> S:
-        site = kind(self._stack, self._binary, self.directory / name, self.clock.environment, *options)
+        site = kind(self._stack, self._binary, self.directory / name, self.clock.environment_of(name), *options)
         self._started.append(site)
         self.forget_purges(site)
         return site
@@ -79,6 +88,23 @@ class World:
     def forget_purges(self, site: Site) -> None:
         for bucket in self.model.values():
             bucket.forget_purges(site.name)
+
+    def covers(self, site: Site, moment: Moment) -> bool:
+        """Whether the site has promised to keep this moment."""
+        is_recent = self.clock.now() - moment.time.timestamp() < self.window_days * DAY
+        return is_recent and site in moment.sights and site not in moment.lost_at
+
+    def change_window(self, days: int) -> None:
+        """A longer window does not bring back the moments that have left the shorter one."""
+        for moment in self.moments:
+            moment.lost_at.update([site for site in moment.sights if not self.covers(site, moment)])
+        self.window_days = days
+
+    def forget_history(self, site: Site, bucket: str | None = None) -> None:
+        """Allows the site to refuse the moments so far, of one bucket or of all."""
+        for moment in self.moments:
+            if bucket in (None, moment.bucket):
+                moment.lost_at.add(site)
 
     def check_processes(self) -> None:
         for site in self._started:
