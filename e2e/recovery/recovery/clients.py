@@ -174,8 +174,8 @@ def erase_key(world: World, site: Site, bucket: str, key: str) -> None:
     _delete_entries(site, bucket, entries)
     if world.has_recovery_window:
         history.purge_everywhere([entry.version_id for entry in entries], world.clock.today())
-        # An archive may have older versions, which must not return.
-        history.versions.append(Version("erased", world.clock.today(), "erased"))
+        # An archive may still serve a version that had expired at the members, where it must not return.
+        history.versions.append(Version("erased", world.clock.today()))
     else:
         history.erase(site.name)
 

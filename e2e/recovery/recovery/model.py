@@ -24,7 +24,7 @@ class Version:
     # The name in the history. Unlike the ID, it is the same in every replay.
     label: str
     day: int
-    # None for a marker that a lifecycle rule has made.
+    # None for a marker that an archive lacks, such as that of a lifecycle rule.
     version_id: str | None = None
     # None for a delete marker.
     etag: str | None = None
