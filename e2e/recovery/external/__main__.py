@@ -19,7 +19,15 @@ from .scenario import Scenario
 
 
 def test(stack: ExitStack, directory: Path, options: argparse.Namespace) -> None:
-    world = World(stack, options.binary, directory, options.seed, options.timeout, has_external_store=True)
+    world = World(
+        stack,
+        options.binary,
+        directory,
+        options.seed,
+        options.timeout,
+        has_external_store=True,
+        checks_views=not options.no_views,
+    )
     stack.callback(world.check_processes)
     scenario = Scenario(stack, world, options.binary, options.ceph, options.postgres)
 
@@ -53,6 +61,7 @@ def main() -> None:
         "--short", action="store_true", help="run one client, without the new bucket and the forced failovers"
     )
     command.add_argument("--only", nargs="+", metavar="EVENT", help="skip the other events")
+    command.add_argument("--no-views", action="store_true", help="test a release that lacks `key add --at`")
     command.add_argument("--switches", type=int, default=10)
     command.add_argument("--seed", type=int, default=2)
     command.add_argument("--timeout", type=float, default=TIMEOUT_SECONDS, help="wait this long for the model")

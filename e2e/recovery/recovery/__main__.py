@@ -37,15 +37,17 @@ def run_seed(options: argparse.Namespace, seed: int) -> tuple[int, bool, str]:
     history = directory / "history.log"
     try:
         with history.open("w", buffering=1) as output, redirect_stdout(output), ExitStack() as stack:
-            events = plan.run(World(stack, options.binary, directory, seed, options.timeout), seed, options.events)
+            world = World(stack, options.binary, directory, seed, options.timeout, checks_views=not options.no_views)
+            events = plan.run(world, seed, options.events)
     except Exception as error:
         cause = str(error) if isinstance(error, Failure | Violation) else traceback.format_exc()
         events_option = f" --events {' '.join(options.events)}" if options.events else ""
+        views_option = " --no-views" if options.no_views else ""
         lines = [
             f"\nHistory of seed {seed}:\n{history.read_text()}",
             f"seed {seed} FAILED: {cause}",
             f"The sites, their logs and the output of every command are in {directory}.",
-            f"Replay: e2e/recovery/run.sh {options.binary} {seed}{events_option}\n",
+            f"Replay: e2e/recovery/run.sh {options.binary} {seed}{views_option}{events_option}\n",
         ]
         return seed, False, "\n".join(lines)
     finally:
@@ -72,6 +74,7 @@ def main() -> int:
     parser.add_argument(
         "--events", nargs="+", choices=plan.BY_NAME, default=[], metavar="EVENT", help="replace the seeds' events"
     )
+    parser.add_argument("--no-views", action="store_true", help="test a release that lacks `key add --at`")
     parser.add_argument("--keep", action="store_true", help="also keep the directories of seeds that pass")
     options = parser.parse_args()
     if not os.access(options.binary, os.X_OK):

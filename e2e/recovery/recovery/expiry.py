@@ -5,7 +5,7 @@ from typing import Any
 
 from harness.expect import expect, log
 
-from . import checks, clients, group, lifecycle, obstacles, own, past, sight
+from . import checks, clients, group, lifecycle, obstacles, own, past, sight, views
 from .clients import EXPIRING, PHOTOS
 from .model import WINDOW_DAYS
 from .own import own_bucket
@@ -133,6 +133,7 @@ def changed_window(world: World) -> None:
         _set_window(world, bucket, WINDOW_DAYS)
         answer = past.attempt(world, old, site)
         expect(answer.lines("REFUSED"), f"that time has left the window, but {answer}")
+        views.check_closed(world, old, site)
         past.restore(world, recent, site)
 
 

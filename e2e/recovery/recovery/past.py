@@ -1,15 +1,15 @@
 """Records moments, restores them, and compares the result and the verdict with the record."""
 
 import re
-from collections.abc import Iterable
 from functools import partial
 
 from harness.expect import expect, log
 
-from . import sight
+from . import sight, views
+from .clients import EXPIRING
 from .model import Bucket, Version
 from .s3 import Entry
-from .sight import Moment, differences, forbid
+from .sight import Content, Moment, differences, forbid
 from .sites import Answer, Site
 from .world import World
 
@@ -38,11 +38,13 @@ def restore(world: World, moment: Moment, site: Site, options: str = "", time: s
     """Runs a restore that must succeed. `time` is another way to write the moment's time."""
     answer = attempt(world, moment, site, options, time)
     expect(answer.lines("RESTORED") and answer.code == 0, str(answer))
+    views.check(world, moment, world.sites)
     return answer
 
 
 def attempt(world: World, moment: Moment, site: Site, options: str = "", time: str = "") -> Answer:
     """Runs a restore that may fail. If it reports success, that must be true at once."""
+    views.check(world, moment, [site])
     bucket = moment.bucket
     was_removed = bucket not in site.s3.buckets()
     before = site.s3.entries(bucket)
@@ -54,8 +56,10 @@ def attempt(world: World, moment: Moment, site: Site, options: str = "", time: s
     if answer.code == 0:
         world.eventually("the sites answer", partial(check_objects, world, moment, site, answer))
     if answer.code == 0 and world.covers(site, moment):
-        check_settings = _check_revived_settings if was_removed else _check_named_settings
-        check_settings(world, moment, site, answer)
+        if was_removed:
+            _check_revived_settings(world, moment, answer)
+        else:
+            _check_named_settings(moment, site, answer)
     if bucket not in world.own_buckets and bucket in site.s3.buckets():
         _add_to_model(world, bucket, set(site.s3.entries(bucket)).difference(before))
     return answer
@@ -65,36 +69,32 @@ def check_objects(world: World, moment: Moment, restorer: Site, verdict: object)
     expected = moment.seen_at(restorer).objects
     for site in world.sites:
         found = sight.objects(site.s3, moment.bucket)
-        # An archive also has what has expired at the members.
         if site is world.archive:
-            found = {
-                key: content for key, content in found.items() if key in expected or key not in _kept(moment, site)
-            }
+            found = {key: it for key, it in found.items() if key in expected or not _has_expired(moment, site, key, it)}
         forbid(differences(found, expected), f"{moment.bucket} at {site} is not as it was at {moment}", verdict)
 
 
-def _kept(moment: Moment, archive: Site) -> Iterable[str]:
-    return moment.sights[archive].objects if archive in moment.sights else ()
+def _has_expired(moment: Moment, archive: Site, key: str, content: Content) -> bool:
+    """Whether an archive's object may have expired at the members, by a rule or as an old version."""
+    return key.startswith(EXPIRING) or any(row.content == content for row in moment.seen_at(archive).versions.values())
 
 
-def _check_named_settings(_: World, moment: Moment, site: Site, answer: Answer) -> None:
+def _check_named_settings(moment: Moment, site: Site, answer: Answer) -> None:
     """A bucket that exists keeps its settings, so the restore must name each one that has changed."""
     now, then = sight.settings(site.s3, moment.bucket), moment.settings[site]
     unnamed = [name for name in sight.SETTINGS if now.get(name) != then.get(name) and not _warns_of(answer, name)]
     forbid(unnamed, "the restore does not name these changed settings", answer)
 
 
-def _check_revived_settings(world: World, moment: Moment, restorer: Site, answer: Answer) -> None:
-    """A removed bucket returns with its earlier settings. A peer may lack its own only if the restore says so."""
+def _check_revived_settings(world: World, moment: Moment, answer: Answer) -> None:
+    """A removed bucket returns with its earlier settings, and each site gets back its own."""
 
     def check(site: Site) -> None:
-        found, expected = sight.settings(site.s3, moment.bucket), dict(moment.settings[site])
-        if site is not restorer and "notification" not in found and _warns_of(answer, "notification"):
-            expected.pop("notification", None)
+        found, expected = sight.settings(site.s3, moment.bucket), moment.settings[site]
         expect(found == expected, "\n  ".join([f"at {site}", *differences(found, expected), str(answer)]))
 
     for member in world.members:
-        if member in moment.settings:
+        if world.covers(member, moment):
             world.eventually("the bucket has its earlier settings", partial(check, member))
 
 

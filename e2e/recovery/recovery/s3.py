@@ -31,6 +31,7 @@ class Entry(NamedTuple):
 class S3:
     def __init__(self, port: int, access_key: str = ACCESS_KEY, secret_key: str = SECRET_KEY) -> None:
         self.port = port
+        self.access_key, self.secret_key = access_key, secret_key
         self.url = f"http://127.0.0.1:{port}"
         # The checks repeat their reads themselves.
         self.reader, self.writer = (

@@ -52,7 +52,7 @@ def changed_settings(world: World) -> None:
 
 
 def removed_notifications(world: World) -> None:
-    """A bucket with notifications at each site is removed. Every site that shows them afterwards must send events."""
+    """A bucket with notifications at each site is removed. After the restore, every site must send events again."""
     bucket, site = "inbox", world.random.choice(world.members)
 
     def check_event(key: str) -> None:
@@ -60,9 +60,8 @@ def removed_notifications(world: World) -> None:
 
     def expect_events(name: str) -> None:
         for member in world.members:
-            if "notification" in sight.settings(member.s3, bucket):
-                own.put(world, member, bucket, key := f"{name}-at-{member}")
-                world.eventually(f"{member} has sent an event", partial(check_event, key))
+            own.put(world, member, bucket, key := f"{name}-at-{member}")
+            world.eventually(f"{member} has sent an event", partial(check_event, key))
 
     with _webhook(world) as reported, own_bucket(world, bucket):
         for member in world.members:

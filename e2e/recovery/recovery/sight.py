@@ -70,6 +70,8 @@ class Moment:
     settings: dict[Site, dict[str, object]]
     # The sites that have lost or freed their history since.
     lost_at: set[Site] = field(default_factory=set)
+    # The clients whose keys were made for this moment.
+    views: dict[Site, S3] = field(default_factory=dict)
 
     def seen_at(self, site: Site) -> Sight:
         """Returns what the site showed, or what the first member did if the site is newer than the moment."""

@@ -5,13 +5,16 @@ from datetime import datetime, timedelta, timezone
 
 from harness.expect import expect
 
-from . import checks, clients, events, group, own, past, sight
+from . import checks, clients, events, group, own, past, sight, views
 from .clients import EVERYTHING, KEYS, SCRATCH
 from .clock import HOUR
 from .own import own_bucket
 from .sight import Moment
 from .sites import Site
 from .world import World
+
+# So many moments are opened at the end of a run.
+LAST_VIEWS = 3
 
 
 def undo_writes(world: World) -> None:
@@ -37,6 +40,8 @@ def look_back(world: World) -> None:
     moment = world.random.choice([moment for moment in world.moments if moment.bucket in KEYS])
     site = world.random.choice(world.members)
     checks.drain(world)
+    for viewed in world.random.sample(world.moments, min(LAST_VIEWS, len(world.moments))):
+        views.check(world, viewed, world.sites)
     (past.restore if world.covers(site, moment) else past.attempt)(world, moment, site)
 
 

@@ -29,6 +29,7 @@ class World:
         seed: int,
         timeout_seconds: float,
         has_external_store: bool = False,
+        checks_views: bool = True,
     ) -> None:
         # No choice may depend on timing or on what a site answers, or the seed could not be replayed.
         self.random = Random(seed)
@@ -37,6 +38,7 @@ class World:
         self.window_days = WINDOW_DAYS
         # Such a store has its own clock and its own version IDs.
         self.has_external_store = has_external_store
+        self.checks_views = checks_views
         self.clock = Clock(directory, is_real=has_external_store)
         # A site refuses a signature whose date is far from its own.
         stack.enter_context(patch("botocore.auth.get_current_datetime", self.clock.date))
