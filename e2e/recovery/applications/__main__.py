@@ -1,6 +1,7 @@
 """Kills a site during a backlog, and lets real programs check their data at the survivor.
 
-They then continue there, and check again at every site once the lost one has returned.
+They then continue there, and check again at every site once the lost one has returned. On `isthmus`, their data is
+finally destroyed, and they read it through a view from before.
 Exits with 1 if a program fails on `isthmus`, or if a trial cannot be completed.
 """
 
@@ -16,10 +17,9 @@ from pathlib import Path
 from random import Random
 
 from harness.expect import expect
-from recovery.s3 import ACCESS_KEY, SECRET_KEY
 
 from . import litestream, pgbackrest, restic, tables, trial
-from .systems import NAMES, SYSTEMS
+from .systems import NAMES, SYSTEMS, Isthmus
 from .trial import Application, Outcome, Stage
 from .workload import REGION, Workload
 
@@ -70,6 +70,9 @@ def run_trial(options: argparse.Namespace, name: str, buckets: list[str], seed: 
         workloads = [WORKLOADS[bucket](stack, bucket, directory) for bucket in buckets]
         applications = [Application(workload, system, random, int(options.mib * 2**20)) for workload in workloads]
         trial.run(system, applications, share)
+        if name == JUDGED:
+            assert isinstance(system, Isthmus)
+            trial.destroy_and_view(system, applications)
     outcomes = {application.bucket: application.outcome for application in applications}
     behind = sum(outcome.was_behind for outcome in outcomes.values())
     print(f"  {behind} of {len(buckets)} workloads had a backlog; {time.monotonic() - began:.0f} s")
@@ -95,10 +98,12 @@ def measure(options: argparse.Namespace, name: str) -> dict[str, list[Outcome]]:
 
 
 def print_table(name: str, rows: dict[str, list[Outcome]]) -> None:
-    print(f"\n| {name} | Kills | With a part of the backlog | Failed after the kill | Failed after the return |")
-    print("|---|---|---|---|---|")
+    stages = [stage for stage in Stage if stage is not Stage.VIEW or name == JUDGED]
+    columns = [name, "Kills", "With a part of the backlog", *(f"Failed {stage.value}" for stage in stages)]
+    print(f"\n| {' | '.join(columns)} |")
+    print("|---" * len(columns) + "|")
     for title, outcomes in rows.items():
-        failed = (sum(stage in outcome.errors for outcome in outcomes) for stage in Stage)
+        failed = (sum(stage in outcome.errors for outcome in outcomes) for stage in stages)
         partial = sum(outcome.was_behind and outcome.had_advanced for outcome in outcomes)
         print(f"| {title}", len(outcomes), partial, *failed, sep=" | ", end=" |\n")
     print()
@@ -107,7 +112,7 @@ def print_table(name: str, rows: dict[str, list[Outcome]]) -> None:
 def main() -> int:
     options = parse_options()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    os.environ.update(AWS_ACCESS_KEY_ID=ACCESS_KEY, AWS_SECRET_ACCESS_KEY=SECRET_KEY, AWS_REGION=REGION)
+    os.environ.update(AWS_REGION=REGION)
     has_failed = False
     for name in options.systems:
         counted = measure(options, name)

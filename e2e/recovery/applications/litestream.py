@@ -45,6 +45,7 @@ class Litestream(Workload):
 
     def _configure(self, site: S3, file: Path) -> Path:
         replica = {"type": "s3", "bucket": self.bucket, "path": "db", "endpoint": site.url, "region": REGION}
+        replica |= {"access-key-id": site.access_key, "secret-access-key": site.secret_key}
         configuration = file.with_suffix(".yml")
         configuration.write_text(json.dumps({"dbs": [{"path": str(file), "replica": replica}]}))
         return configuration

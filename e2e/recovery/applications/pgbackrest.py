@@ -11,7 +11,7 @@ from pathlib import Path
 from harness.expect import expect, wait
 from harness.process import run
 from recovery.network import Network
-from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
+from recovery.s3 import S3
 
 from .workload import REGION, Commits, Workload
 
@@ -23,7 +23,7 @@ POLL_SECONDS = 0.2
 class Database:
     """One server, whose repository is at one site."""
 
-    def __init__(self, directory: Path, bucket: str, tls_address: str) -> None:
+    def __init__(self, directory: Path, bucket: str, site: S3, tls_address: str) -> None:
         self._directory = directory
         self._programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
         self._pgbackrest = ("pgbackrest", f"--config={directory}/pgbackrest.conf", "--stanza=db")
@@ -36,8 +36,8 @@ class Database:
             "repo1-s3-endpoint": tls_address,
             "repo1-s3-region": REGION,
             "repo1-s3-uri-style": "path",
-            "repo1-s3-key": ACCESS_KEY,
-            "repo1-s3-key-secret": SECRET_KEY,
+            "repo1-s3-key": site.access_key,
+            "repo1-s3-key-secret": site.secret_key,
             "repo1-storage-verify-tls": "n",
             "repo1-retention-full": 1,
             "repo1-bundle": "y",
@@ -119,7 +119,7 @@ class Postgres(Workload):
 
     def _database(self, site: S3) -> closing[Database]:
         address = self._proxies.proxy((self.bucket, site.url), site.port, self._tls)
-        return closing(Database(self._new_directory(), self.bucket, address))
+        return closing(Database(self._new_directory(), self.bucket, site, address))
 
 
 class FullBackup(Postgres):

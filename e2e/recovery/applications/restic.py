@@ -41,7 +41,8 @@ class Backup(Workload):
 
     def _restic(self, site: S3, *arguments: str | Path) -> None:
         repository = f"s3:{site.url}/{self.bucket}"
-        run("env", f"RESTIC_PASSWORD={PASSWORD}", "restic", "-q", "--no-cache", "-r", repository, *arguments)
+        keys = (f"AWS_ACCESS_KEY_ID={site.access_key}", f"AWS_SECRET_ACCESS_KEY={site.secret_key}")
+        run("env", *keys, f"RESTIC_PASSWORD={PASSWORD}", "restic", "-q", "--no-cache", "-r", repository, *arguments)
 
 
 class Prune(Backup):

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from harness.expect import TIMEOUT_SECONDS, Failure, expect, wait
 from harness.process import run
-from recovery import group
+from recovery import group, views
 from recovery.network import Network
 from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
 from recovery.sites import Site
@@ -95,6 +95,10 @@ class Isthmus(System):
         for site in self._sites.values():
             site.until_succeeds("rule backlog")
         self.converge()
+
+    def view(self, name: str, bucket: str, time: str) -> S3:
+        """Returns a client for which a site's bucket is as it was at that time."""
+        return views.client(self._sites[name], views.add_key(self._sites[name], bucket, time))
 
 
 class Unordered(Isthmus):

@@ -9,7 +9,7 @@ import zarr
 from deltalake import DeltaTable, QueryBuilder, write_deltalake
 from pyiceberg.catalog.memory import InMemoryCatalog
 
-from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
+from recovery.s3 import S3
 
 from .workload import REGION, Commits, Workload
 
@@ -38,7 +38,8 @@ class DeltaAppend(Workload):
         return DeltaTable(f"s3://{self.bucket}/table", storage_options=self._options(site))
 
     def _options(self, site: S3) -> dict[str, str]:
-        return {"endpoint_url": site.url, "allow_http": "true", "conditional_put": "etag"}
+        keys = {"access_key_id": site.access_key, "secret_access_key": site.secret_key}
+        return keys | {"endpoint_url": site.url, "allow_http": "true", "conditional_put": "etag"}
 
 
 class DeltaCompaction(DeltaAppend):
@@ -66,7 +67,7 @@ class Iceberg(Workload):
         return self._catalog(site).register_table("trial.commits", f"s3://{self.bucket}/{newest}")
 
     def _catalog(self, site: S3) -> Any:
-        keys = {"s3.access-key-id": ACCESS_KEY, "s3.secret-access-key": SECRET_KEY}
+        keys = {"s3.access-key-id": site.access_key, "s3.secret-access-key": site.secret_key}
         endpoint = {"s3.endpoint": site.url, "s3.region": REGION, "s3.resolve-region": "false"}
         catalog = InMemoryCatalog("trial", warehouse=f"s3://{self.bucket}", **keys, **endpoint)
         catalog.create_namespace("trial")
@@ -92,8 +93,8 @@ class Icechunk(Workload):
             prefix="repository",
             endpoint_url=site.url,
             region=REGION,
-            access_key_id=ACCESS_KEY,
-            secret_access_key=SECRET_KEY,
+            access_key_id=site.access_key,
+            secret_access_key=site.secret_key,
             allow_http=True,
             force_path_style=True,
         )

@@ -5,13 +5,15 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from enum import Enum
 from random import Random
 
 from harness.expect import expect, log, wait
+from harness.process import parallel
 from recovery.s3 import S3
 
-from .systems import LOST, SURVIVOR, System
+from .systems import LOST, SURVIVOR, Isthmus, System
 from .workload import Workload
 
 # The first commit is replicated in full, the next ones form the backlog, and the last one is made at the survivor.
@@ -26,6 +28,7 @@ ARRIVAL_SECONDS = 1
 class Stage(Enum):
     KILL = "after the kill"
     RETURN = "after the return"
+    VIEW = "in a view"
 
 
 @dataclass
@@ -78,6 +81,25 @@ class Application:
             if Stage.RETURN not in self.outcome.errors:
                 with self._judging(Stage.RETURN, name):
                     self._read(site, self._required | {LAST})
+
+    def destroy(self) -> None:
+        """Deletes every version by its ID, and then the bucket."""
+        self._last_intact = datetime.now(UTC).isoformat(timespec="milliseconds")
+        # No delete may have the same millisecond.
+        time.sleep(0.01)
+        site = self._s3[SURVIVOR]
+        entries = site.entries(self.bucket)
+        site.writer.delete_objects(
+            Bucket=self.bucket, Delete={"Objects": [{"Key": it.key, "VersionId": it.version_id} for it in entries]}
+        )
+        site.writer.delete_bucket(Bucket=self.bucket)
+
+    def check_view(self, system: Isthmus) -> None:
+        """Reads at the standby, which has only received the deletes."""
+        wait(f"{LOST} has lost {self.bucket} too", lambda: not self._s3[LOST].objects(self.bucket), interval=0.2)
+        if Stage.RETURN not in self.outcome.errors:
+            with self._judging(Stage.VIEW, LOST):
+                self._read(system.view(LOST, self.bucket, self._last_intact), self._required | {LAST})
 
     def _read(self, site: S3, required: set[int]) -> list[int]:
         """A reader may fail beside a prune at any store, so an error counts only if the bucket has not changed."""
@@ -139,6 +161,12 @@ def run(system: System, applications: list[Application], share: float) -> None:
     each(Application.continue_at_survivor)
     system.bring_back()
     each(Application.check_everywhere)
+
+
+def destroy_and_view(system: Isthmus, applications: list[Application]) -> None:
+    log("Step destroy_and_view")
+    parallel(Application.destroy, applications)
+    parallel(lambda application: application.check_view(system), applications)
 
 
 def _carry(system: System, total_bytes: float) -> None:
