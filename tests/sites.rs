@@ -3,6 +3,7 @@
 //! The proxies run on the test's runtime, so give it worker threads.
 mod accounts;
 mod consistency;
+mod erasure;
 mod failover;
 mod following;
 mod membership;

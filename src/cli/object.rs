@@ -67,7 +67,7 @@ pub(super) enum ObjectCommand {
     /// Delete an object, or one of its versions permanently.
     Remove(OneVersion),
     /// Remove every version of a key or prefix from the drives of all sites, beyond recovery.
-    Erase(super::recoverable::EraseArgs),
+    Erase(super::recoverable::erase::Args),
 }
 
 #[derive(clap::Args, Debug)]
@@ -157,7 +157,7 @@ use about;
 impl ObjectCommand {
     pub async fn run(self) -> Result<u8, Error> {
         let command: futures::future::LocalBoxFuture<'_, _> = match self {
-            Self::Erase(args) => Box::pin(super::recoverable::erase(args)),
+            Self::Erase(args) => Box::pin(super::recoverable::erase::run(args)),
             Self::List(args) => Box::pin(inspect::list(args)),
             Self::Show { object, at } => Box::pin(inspect::show(object, at)),
             Self::Locate(it) => Box::pin(async move { Ok(super::explain::object(&it.request, &it.object).await) }),

@@ -1,16 +1,14 @@
-//! `isthmus bucket free` and `isthmus object erase`, and the line of `bucket show` about recoverable data.
+//! `isthmus bucket free`, and the steps that it shares with `isthmus object erase`.
+pub(super) mod erase;
+
 use crate::client::{api, call};
-use crate::site::lines::quoted;
 use crate::socket::Error;
 use crate::{RequestArgs, output};
 use isthmus_report::history::{exact_time, read_time};
 use isthmus_report::recoverable::RemovalStep;
 use isthmus_rule::site_replication::recovery::parse_days;
 use isthmus_support::exit;
-use isthmus_support::words::printable;
-use serde::Serialize;
-use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
+use serde_json::json;
 use std::time::{Duration, Instant};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,21 +28,6 @@ pub(super) struct FreeArgs {
     #[arg(long, value_name = "TIME", conflicts_with = "older_than")]
     written_after: Option<String>,
     /// Free the versions, instead of only counting them.
-    #[arg(long)]
-    yes: bool,
-    #[command(flatten)]
-    request: RequestArgs,
-}
-
-#[derive(clap::Args, Debug)]
-pub(super) struct EraseArgs {
-    /// Bucket and key of the object. The bucket may have been deleted.
-    #[arg(value_name = "BUCKET/KEY")]
-    path: String,
-    /// Erase all keys that begin with KEY, which may be empty.
-    #[arg(long)]
-    prefix: bool,
-    /// Erase the versions, instead of only counting them.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -81,6 +64,10 @@ fn add(sum: RemovalStep, mut step: RemovalStep) -> RemovalStep {
     step.bytes = step.bytes.saturating_add(sum.bytes);
     step.unsent = step.unsent.saturating_add(sum.unsent);
     step.locked = step.locked.saturating_add(sum.locked);
+    step.uploads = step.uploads.saturating_add(sum.uploads);
+    step.remnants = step.remnants.saturating_add(sum.remnants);
+    step.later = step.later.saturating_add(sum.later);
+    step.matched.extend(sum.matched);
     step.needs_administrator |= sum.needs_administrator;
     step.remaining.extend(sum.remaining);
     step.remaining.sort();
@@ -139,83 +126,3 @@ fn fixed_time(text: &str) -> Result<String, Error> {
     Ok(exact_time(time))
 }
 
-/// What has become of the versions at one site.
-#[derive(Clone, Copy, Debug, Serialize)]
-#[serde(rename_all = "UPPERCASE")]
-enum Verdict {
-    Planned,
-    Erased,
-    Absent,
-    Remains,
-    Unknown,
-}
-
-/// Judges one site's answer. `command` is what its own administrator would run.
-fn judge(answer: &Result<RemovalStep, Error>, is_done: bool, command: &str) -> (Verdict, String) {
-    match answer {
-        Err(error) => (Verdict::Unknown, format!("it may still have the data: {}", error.reason())),
-        Ok(sum) if sum.needs_administrator && sum.versions == 0 && sum.locked == 0 => {
-            (Verdict::Absent, "it has no such version; only its own administrator can check its drives".into())
-        }
-        Ok(sum) if sum.locked > 0 && (!sum.needs_administrator || sum.versions == 0) => {
-            let locked = output::count(sum.locked, "version");
-            (Verdict::Remains, format!("Object Lock protects {locked}, but not the other {}", amount(sum)))
-        }
-        Ok(sum) if sum.needs_administrator => {
-            (Verdict::Remains, format!("{}; its administrator must run: {command}", amount(sum)))
-        }
-        Ok(sum) if !sum.remaining.is_empty() => (Verdict::Remains, sum.remaining.join("; ")),
-        Ok(sum) if is_done => (Verdict::Erased, format!("{}; the bytes have left the drives", amount(sum))),
-        Ok(sum) => (Verdict::Planned, amount(sum)),
-    }
-}
-
-/// Exit code: 0 for a plan or if no site has the data any more, and otherwise 1.
-pub(super) async fn erase(args: EraseArgs) -> Result<u8, Error> {
-    let parts = args.path.trim_start_matches("s3://").split_once('/').filter(|(_, key)| args.prefix || !key.is_empty());
-    let (bucket, key) =
-        parts.ok_or_else(|| Error::refused("expected a form such as photos/cat.jpg, or photos/ --prefix"))?;
-    let at = async |peer: Option<&String>, erases: bool| {
-        let (is_prefix, dry_run) = (args.prefix.to_string(), (!erases).to_string());
-        let mut query = vec![("bucket", bucket), ("key", key), ("is_prefix", &is_prefix), ("dry_run", &dry_run)];
-        query.extend(peer.map(|peer| ("peer", peer.as_str())));
-        all_steps(&args.request, || api::ERASE_OBJECTS, &query).await
-    };
-    let here = at(None, args.yes).await?;
-    let peers = here.peers.clone();
-    let mut answers = BTreeMap::from([(here.site.clone(), Ok(here))]);
-    for (site, peer) in &peers {
-        answers.insert(site.clone(), at(Some(peer), args.yes).await);
-    }
-    // A version may have arrived at one site while the others were erasing.
-    for (site, answer) in answers.iter_mut().filter(|_| args.yes) {
-        let Some(first) = answer.as_ref().ok().filter(|it| !it.needs_administrator).cloned() else { continue };
-        if !at(peers.get(site), false).await.is_ok_and(|left| left.versions == 0) {
-            *answer = at(peers.get(site), true).await.map(|again| add(RemovalStep { locked: 0, ..first }, again));
-        }
-    }
-    let command =
-        format!("isthmus object erase {}{} --yes", quoted(&args.path), if args.prefix { " --prefix" } else { "" });
-    for site in Vec::from_iter(answers.values().flatten().flat_map(|sum| sum.peers.keys().cloned())) {
-        answers
-            .entry(site)
-            .or_insert_with(|| Err(Error::Refused(format!("it is not a direct peer; run there: {command}"))));
-    }
-    let verdicts = Vec::from_iter(answers.iter().map(|(site, answer)| (site, judge(answer, args.yes, &command))));
-    if args.request.output.is_data() {
-        let rows = verdicts
-            .iter()
-            .map(|(site, (verdict, message))| json!({"site": site, "verdict": verdict, "message": message}));
-        output::data(args.request.output, &Json::from_iter(rows));
-    } else {
-        for (site, (verdict, message)) in &verdicts {
-            say!("{}  {}", format!("{verdict:?}").to_uppercase(), printable(&format!("{site}: {message}")));
-        }
-        say!("Copies under other keys or in other buckets are separate objects, and stay.");
-        if !args.yes {
-            say!("{ONLY_PLANNED}");
-        }
-    }
-    let is_gone = verdicts.iter().all(|(_, (verdict, _))| matches!(verdict, Verdict::Erased | Verdict::Absent));
-    Ok(if is_gone || !args.yes { exit::OK } else { exit::DEGRADED })
-}

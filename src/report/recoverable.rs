@@ -2,7 +2,7 @@
 use isthmus_support::words::{bytes, count, seconds, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a site keeps out of its clients' sight.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -80,12 +80,24 @@ pub struct RemovalStep {
     pub unsent: u64,
     /// The versions that Object Lock protects.
     pub locked: u64,
+    /// The unfinished multipart uploads that an erasure has found.
+    pub uploads: u64,
+    /// The deleted versions and uploads of which an erasure has found only metadata or tags.
+    pub remnants: u64,
+    /// The versions that an erasure spares, because they were written after it began.
+    pub later: u64,
+    /// The keys or prefixes of an erasure under which something was found.
+    pub matched: BTreeSet<String>,
+    /// The site's time during an erasure, in Unix milliseconds; absent if its release leaves metadata and tags on the drives.
+    pub now_millis: Option<u64>,
     /// Where bytes may still be, in sentences.
     pub remaining: Vec<String>,
     /// Whether the site has only counted, because only its own administrator may erase there.
     pub needs_administrator: bool,
-    /// The site IDs and Peer names of those with which the site replicates the bucket.
+    /// The site IDs and Peer names of those that may have the bucket's data, including former peers.
     pub peers: BTreeMap<String, String>,
+    /// The site's other peers, which are not known to have replicated the bucket.
+    pub unrelated: Vec<String>,
     /// The `step` of the next request; absent after the last.
     pub next: Option<String>,
 }

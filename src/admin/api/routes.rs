@@ -165,7 +165,9 @@ fn removal() -> Vec<Route> {
         in_steps(api::ERASE_OBJECTS, "EraseObjects")
             .about("Remove every version of a key from the drives of one site. It needs admin:*.")
             .optional::<String>("key", "The key.")
-            .optional::<bool>("is_prefix", "Erase all keys that begin with `key`.")
+            .optional::<String>("more_keys", "Further keys, as a JSON array.")
+            .optional::<bool>("is_prefix", "Erase all keys that begin with one of these keys.")
+            .optional::<u64>("through_millis", "Spare what was written after this time, in Unix milliseconds.")
             .optional::<String>("peer", "Erase at this peer instead of this site."),
     ]
 }

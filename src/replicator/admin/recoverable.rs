@@ -1,33 +1,34 @@
-//! Reports on the space of recovery windows, frees it early, and erases objects here and at peers.
+//! Reports on the space of buckets, and frees what their recovery windows hold.
 //!
-//! Each request does one bounded step at one site, and the caller repeats it. A peer may erase only where its
-//! administrators are administrators anyway. Any other peer of the bucket just learns how much is left.
+//! Each request that frees or erases does one bounded step at one site, and the caller repeats it.
+pub(super) mod erase;
+mod partners;
+
 use crate::Replicator;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use isthmus_peer::channel::{CallError, Caller};
 use isthmus_report::recoverable::{RecoverableBucket, RecoverableReport, RemovalStep};
 use isthmus_routes::error::{AdminError, RouteGroup};
 use isthmus_store::recovery::Recovery;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::recovery::{Erase, Erased, Free, FreeWritten, Freed, Recoverable};
+use storage_object::recovery::{Free, FreeWritten, Freed, Recoverable};
 
-const TOPIC: &str = "erase";
-const STEP_TIMEOUT: Duration = Duration::from_secs(100);
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const DAY_MILLIS: u64 = 86_400_000;
 
 /// The parameters of both commands, and the request to a peer.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Removal {
+pub(crate) struct Removal {
     bucket: String,
     key: String,
+    /// A JSON array, because a query has no lists.
+    more_keys: Option<String>,
     is_prefix: bool,
+    through_millis: Option<u64>,
     older_than_days: u32,
     written_after: Option<String>,
     dry_run: bool,
@@ -109,84 +110,3 @@ fn step_of(replicator: &Replicator, next: Option<impl Serialize>) -> RemovalStep
     RemovalStep { site: replicator.site_id.clone(), next, ..RemovalStep::default() }
 }
 
-pub(super) async fn erase(State(replicator): State<Arc<Replicator>>, Query(mut asked): Query<Removal>) -> Response {
-    let Some(peer) = asked.peer.take() else { return RouteGroup::Store.respond(erase_here(&replicator, asked).await) };
-    let set = replicator.links.applied();
-    if let Some((_, to)) = set.links_of(&replicator.site).find(|(it, to)| it.bucket == asked.bucket && to.peer == peer)
-    {
-        asked.bucket.clone_from(&to.bucket);
-    }
-    let answer = if set.foreign.contains_key(&peer) {
-        Err(AdminError::Conflict(format!(
-            "it is an external store; delete the versions in its bucket {}",
-            asked.bucket
-        )))
-    } else {
-        let answer = replicator.channel.call::<_, RemovalStep>(&peer, TOPIC, &asked, STEP_TIMEOUT).await;
-        answer.map_err(|error| AdminError::Unavailable(error.to_string()))
-    };
-    RouteGroup::Store.respond(answer)
-}
-
-async fn erase_here(replicator: &Replicator, asked: Removal) -> Result<RemovalStep, AdminError> {
-    let (step, peers) = (asked.step()?, peers_of(replicator, &asked.bucket, None));
-    let Removal { bucket, key, is_prefix, dry_run, .. } = asked;
-    let request = Erase { bucket, key, is_prefix, through_millis: u64::MAX, dry_run, step };
-    let Erased { versions, bytes, locked, remaining, next } = Recovery(&**replicator.store()).erase(request).await?;
-    Ok(RemovalStep { versions, bytes, locked, remaining, peers, ..step_of(replicator, next) })
-}
-
-/// Returns the Peer names, by site ID, of those that replicate any part of a bucket, or all keys that begin with `key`.
-fn peers_of(replicator: &Replicator, bucket: &str, key: Option<&str>) -> BTreeMap<String, String> {
-    let set = replicator.links.applied();
-    let covers = |prefix: &str| key.is_none_or(|key| key.starts_with(prefix));
-    // A deleted bucket has neither rules nor grants, and its class is no longer known.
-    let is_unlisted = key.is_none() && set.links_of(&replicator.site).all(|(rule, _)| rule.bucket != bucket);
-    let mut names = replicator.members.select(|it, _| {
-        (it.buckets.contains(bucket) || is_unlisted && !it.classes.is_empty()).then(|| it.peer.clone())
-    });
-    let links = set.links_of(&replicator.site).filter(|(rule, _)| rule.bucket == bucket && covers(&rule.filter.prefix));
-    names.extend(links.map(|(_, to)| to.peer.clone()));
-    let senders = set.peers.values().filter(|peer| peer.grant(bucket).is_some_and(|grant| covers(&grant.prefix)));
-    names.extend(senders.map(|peer| peer.name.clone()));
-    names.into_iter().map(|name| (set.peers.get(&name).map_or(&name, |peer| &peer.site_id).clone(), name)).collect()
-}
-
-/// Answers the peers from now on.
-pub(super) fn serve(replicator: &Arc<Replicator>) {
-    let site = replicator.clone();
-    replicator.channel.serve(TOPIC, move |caller, asked| answer(site.clone(), caller, asked));
-}
-
-async fn answer(replicator: Arc<Replicator>, caller: Caller, mut asked: Removal) -> Result<RemovalStep, CallError> {
-    let (peer, bucket) = (caller.peer, asked.bucket.clone());
-    replicator.channel.until_released(&peer).await?;
-    if !peers_of(&replicator, &bucket, Some(&asked.key)).contains_key(&caller.site) {
-        return Err(CallError::Refused("it does not replicate all of these keys with this site".into()));
-    }
-    let may_erase = replicator.members.with(&peer, |member, known| {
-        // A bucket in conflict may be an unrelated one.
-        let is_same =
-            known.buckets.as_ref().is_some_and(|all| all.buckets.get(&bucket).is_none_or(|it| it.binding.is_some()));
-        is_same
-            && member.accounts
-            && member.sends
-            && member.receives
-            && member.buckets.contains(&bucket)
-            && !member.is_suspended
-    });
-    // So may one that its class keeps from the peer.
-    let mut sharers = BTreeSet::from([peer.clone()]);
-    replicator.restores.site.confine(&bucket, &mut sharers).await;
-    let needs_administrator = may_erase != Some(true) || sharers.is_empty();
-    asked.dry_run |= needs_administrator;
-    if !asked.dry_run && asked.step.is_none() {
-        storage_core::warn!(peer, bucket, "Erasing objects at the request of a peer's administrator.");
-    }
-    match erase_here(&replicator, asked).await {
-        Ok(step) => Ok(RemovalStep { needs_administrator, ..step }),
-        // Without a bucket, the drives have not been checked.
-        Err(AdminError::NotFound(_)) => Ok(RemovalStep { needs_administrator: true, ..RemovalStep::default() }),
-        Err(error) => Err(CallError::Unavailable(error.to_string())),
-    }
-}

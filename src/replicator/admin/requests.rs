@@ -51,7 +51,7 @@ pub(crate) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::PREVIEW_LIFECYCLE, lifecycle)
         .serve(api::LIST_LOCKS, super::locks::page)
         .serve(api::FREE_BUCKET, super::recoverable::free)
-        .serve(api::ERASE_OBJECTS, super::recoverable::erase)
+        .serve(api::ERASE_OBJECTS, super::recoverable::erase::erase)
 }
 
 /// Returns the result of a command as JSON, or its error as text.

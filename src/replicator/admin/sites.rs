@@ -60,8 +60,8 @@ struct Answer {
 pub fn serve(replicator: Arc<Replicator>) -> impl Future<Output = ()> + Send {
     let site = replicator.clone();
     replicator.channel.serve(TOPIC, move |caller: Caller, question: Question| answer(site.clone(), caller, question));
-    super::recoverable::serve(&replicator);
-    Box::pin(async move { replicator.protection.run().await })
+    let partners = super::recoverable::erase::serve(&replicator);
+    Box::pin(async move { tokio::join!(replicator.protection.run(), partners).0 })
 }
 
 pub(super) async fn get(

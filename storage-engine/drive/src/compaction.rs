@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use storage_model::quorum::participant::{Effect, VersionState};
 use storage_model::record::BucketId;
+use storage_model::record::description::ErasedKeys;
 use storage_model::version::{Ballot, VersionId};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
@@ -32,10 +33,17 @@ const COPIED_PER_FORGOTTEN_BYTE: u64 = 8;
 
 /// A version with entries in the log segment that is being compacted. Its state is rewritten at the end of the log.
 pub struct RestatedVersion {
-    bucket: BucketId,
-    key: String,
-    id: VersionId,
-    entries: Entries,
+    pub(super) bucket: BucketId,
+    pub(super) key: String,
+    pub(super) id: VersionId,
+    /// `None` if the version is only logged again to remove its description, before the segment is compacted.
+    entries: Option<Entries>,
+}
+
+impl RestatedVersion {
+    pub(super) fn without_description((bucket, key, id): (BucketId, String, VersionId)) -> Self {
+        RestatedVersion { bucket, key, id, entries: None }
+    }
 }
 
 /// What those entries hold.
@@ -179,31 +187,37 @@ impl LocalDrive {
         Some(oldest)
     }
 
-    /// Implements [`erase_from_log`](super::interface::DriveMaintenance::erase_from_log).
-    pub(super) async fn erase_segment(&self, prefix: &str, from: u64) -> Result<Option<u64>, Error> {
+    /// Compacts the first segment from number `from` on, if it has freed shards or outdated descriptions of erased keys.
+    /// Returns the number to continue with, or `None` after the newest segment.
+    pub(super) async fn erase_segment(&self, keys: &ErasedKeys, from: u64) -> Result<Option<u64>, Error> {
         self.state().check_online()?;
         let head = *self.head().borrow();
         let Some((segment, records)) = self.usage().first_from(from) else { return Ok(None) };
+
+        // The whole segment is read, because each of its tombstones must lose its description before it is copied.
         let mut reader = SegmentReader::new(segment, records.start..records.end.min(head + 1));
-        while !reader.is_at_end()
-            && let Step::Restate(rest, versions) = self.read_part(reader).await?
-        {
+        let mut has_traces = false;
+        while !reader.is_at_end() {
+            let (rest, found) = self.read_entries(reader).await?;
             reader = rest;
-            // Parts and transfer chunks are system objects, whose keys do not tell which object they became.
-            let meant = versions.iter().filter(|it| it.bucket == BucketId::SYSTEM || it.key.starts_with(prefix));
-            let blobs: Vec<_> = meant.flat_map(|version| &version.entries.shards).map(|(id, _)| *id).collect();
-            let index = self.index().clone();
-            let are_live = self.files().blocking(move |_| {
-                index.shards_in(segment, &blobs).map(|live| blobs.iter().all(|id| live.contains(id)))
-            });
-            if !are_live.await.map_err(|e| self.corrupt(&e))? {
-                let _turn = self.turn_to_copy(segment).await;
-                self.reclaim(|answer| ReclaimMessage::Restate(segment, Vec::new(), answer)).await?;
-                Compaction::complete(Compaction::of(self, segment)).await?;
-                break;
-            }
+            has_traces |= self.erase_entries(segment, keys, found).await?;
+        }
+
+        if has_traces {
+            let _turn = self.turn_to_copy(segment).await;
+            self.reclaim(|answer| ReclaimMessage::Restate(segment, Vec::new(), answer)).await?;
+            Compaction::complete(Compaction::of(self, segment)).await?;
         }
         Ok((records.end != Lsn::MAX).then_some(segment + 1))
+    }
+
+    async fn read_entries(&self, mut reader: SegmentReader) -> Result<(SegmentReader, Vec<ReplayedRecord>), Error> {
+        let incarnation = self.id();
+        let read = self.files().blocking(move |files| {
+            let found = reader.read(&*files.disk, incarnation, STEP_BYTES);
+            found.map(|found| (reader, found))
+        });
+        read.await.map_err(|e| self.corrupt(&e))
     }
 
     async fn read_part(&self, mut reader: SegmentReader) -> Result<Step, Error> {
@@ -214,10 +228,10 @@ impl LocalDrive {
         });
         let (reader, mut versions) = read.await.map_err(|e| self.corrupt(&e))?;
         if planted::has(Planted::ShardsNotMoved) {
-            versions.iter_mut().for_each(|version| version.entries.shards.clear());
+            versions.iter_mut().flat_map(|version| &mut version.entries).for_each(|it| it.shards.clear());
         }
         if planted::has(Planted::ForgottenReturns) {
-            versions.iter_mut().for_each(|version| version.entries.was_forgotten = false);
+            versions.iter_mut().flat_map(|version| &mut version.entries).for_each(|it| it.was_forgotten = false);
         }
         Ok(Step::Restate(reader, versions))
     }
@@ -252,7 +266,7 @@ fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
         entries.shards.extend(shards);
         (entries.highest, entries.last) = (entries.highest.max(highest), lsn);
     }
-    versions.into_iter().map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries }).collect()
+    versions.into_iter().map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries: Some(entries) }).collect()
 }
 
 impl Committer {
@@ -267,16 +281,23 @@ impl Committer {
             self.superblock.is_compacted = true;
             self.store_superblock()?;
         }
+        let (versions, erased): (Vec<_>, Vec<_>) = versions.into_iter().partition(|it| it.entries.is_some());
+        if !erased.is_empty() {
+            self.erase_descriptions(erased)?;
+        }
+
         let mut batch = CommitBatch::with_room_for(versions.len(), STEP_BYTES as usize);
         batch.needs_sync = true;
         // Earlier segments may still have entries of what was forgotten; a rebuild must not take those for its state.
         let is_oldest = self.log.usage().is_oldest(segment);
         let wanted: Vec<_> = versions.iter().map(|version| (version.bucket, &*version.key, version.id)).collect();
         let states = self.index.versions(&wanted).map_err(|e| self.damaged(&e))?;
-        let blobs: Vec<_> = versions.iter().flat_map(|version| &version.entries.shards).map(|(id, _)| *id).collect();
+        let shards = versions.iter().flat_map(|version| &version.entries).flat_map(|it| &it.shards);
+        let blobs: Vec<_> = shards.map(|(id, _)| *id).collect();
         // The other shards were moved or freed before.
         let live = self.index.shards_in(segment, &blobs).map_err(|e| self.damaged(&e))?;
-        for (RestatedVersion { bucket, key, mut entries, .. }, state) in versions.into_iter().zip(states) {
+        for (RestatedVersion { bucket, key, entries, .. }, state) in versions.into_iter().zip(states) {
+            let Some(mut entries) = entries else { continue };
             entries.shards.retain(|(blob, _)| live.contains(blob));
             // If this segment does not say that it was forgotten, a later one does.
             let is_forgotten = state.is_empty() && (is_oldest || !entries.was_forgotten);

@@ -22,6 +22,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
+use storage_model::record::description::ErasedKeys;
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
@@ -228,6 +229,16 @@ pub trait DriveMaintenance: Send + Sync + 'static {
     /// # Errors
     /// The default always fails, so that a drive which cannot do this never confirms an erasure.
     async fn erase_from_log(&self, _prefix: &str, _segment: u64) -> Result<Option<u64>, Error> {
+        Err(Error::Offline { slot: 0, why: "this kind of drive cannot erase data from its log".into() })
+    }
+    /// Runs one step that removes the freed inline shards, the metadata and the tags of deleted versions from the log and the
+    /// index. Begin at place 0, and repeat it with each result until there is none. After the last step,
+    /// [`unnamed_blobs`](Self::unnamed_blobs) knows every file.
+    ///
+    /// # Errors
+    /// The default always fails, so that a drive which cannot do this never confirms an erasure.
+    #[doc(hidden)]
+    async fn erase_traces(&self, _keys: &ErasedKeys, _place: u64) -> Result<Option<u64>, Error> {
         Err(Error::Offline { slot: 0, why: "this kind of drive cannot erase data from its log".into() })
     }
     /// Returns up to `limit` blobs that a version stopped referencing within the given range of log sequence numbers,

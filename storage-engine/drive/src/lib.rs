@@ -28,6 +28,7 @@ pub mod deadline;
 pub mod descriptors;
 pub mod disk;
 pub mod entropy;
+mod erase;
 pub mod floor;
 pub mod folder;
 pub mod histogram;

@@ -31,6 +31,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Weak};
+use storage_model::record::description::ErasedKeys;
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Recent, Record};
@@ -568,6 +569,15 @@ impl DriveMirror for LocalDrive {
     }
 }
 
+impl LocalDrive {
+    /// Advances the search for shard files that no record names. Returns whether it has seen every file.
+    pub(super) async fn hurry_orphan_search(&self) -> Result<bool, Error> {
+        let (index, orphans) = (self.0.index.clone(), self.0.orphans.clone());
+        let is_complete = self.0.files.blocking(move |files| orphans.lock().hurry(files, &index)).await;
+        is_complete.map_err(|e| self.corrupt(&e))
+    }
+}
+
 #[async_trait]
 impl DriveMaintenance for LocalDrive {
     async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error> {
@@ -589,7 +599,11 @@ impl DriveMaintenance for LocalDrive {
     }
     async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
         let _alone = self.0.compacting.lock().await;
-        self.erase_segment(prefix, segment).await
+        self.erase_segment(&ErasedKeys::new(vec![prefix.into()], true, Vec::new()), segment).await
+    }
+    async fn erase_traces(&self, keys: &ErasedKeys, place: u64) -> Result<Option<u64>, Error> {
+        let _alone = self.0.compacting.lock().await;
+        self.erase_step(keys, place).await
     }
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {
         self.wait_for_index(move |index| index.dropped(from, through, limit)).await

@@ -28,6 +28,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use storage_model::record::description::ErasedKeys;
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
@@ -247,6 +248,7 @@ impl DriveMaintenance for MemoryDrive {
     async fn check_log(&self, after: Lsn, through: Lsn) -> Result<Option<Lsn>, Error>;
     async fn compact(&self, least_dead: f64) -> Result<bool, Error>;
     async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error>;
+    async fn erase_traces(&self, keys: &ErasedKeys, place: u64) -> Result<Option<u64>, Error>;
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error>;
     async fn dead_shard_bytes(&self, blob: Uuid) -> Result<u64, Error>;
     async fn unnamed_blobs(&self, folder: u8) -> Result<Vec<Uuid>, Error>;

@@ -1,6 +1,8 @@
 //! [`Record`]: a version as a drive stores it. It combines the state that all sites share with local details, such as
 //! the ballot and the blobs that hold the data.
 #[doc(hidden)]
+pub mod description;
+#[doc(hidden)]
 pub mod reading;
 mod recent;
 mod short;

@@ -5,9 +5,17 @@ use storage_object::{PartRef, PieceLayout, Protection};
 
 async fn erase(rig: &Rig, bucket: &str, key: &str, dry_run: bool) -> (u64, u64, Vec<String>) {
     let is_prefix = key.ends_with('/');
-    let mut request =
-        Erase { bucket: bucket.into(), key: key.into(), is_prefix, through_millis: u64::MAX, dry_run, step: None };
-    let mut total = (0, 0, Vec::new());
+    let total = run(rig, Erase { is_prefix, dry_run, ..request(bucket, key) }).await;
+    (total.versions, total.locked, total.remaining)
+}
+
+fn request(bucket: &str, key: &str) -> Erase {
+    Erase { bucket: bucket.into(), key: key.into(), through_millis: u64::MAX, ..Erase::default() }
+}
+
+/// Runs all steps, and adds up their results.
+async fn run(rig: &Rig, mut request: Erase) -> Erased {
+    let mut total = Erased::default();
     loop {
         // A step waits for the drives that are behind, so the healer must run as it does in a store.
         let is_done = std::cell::Cell::new(false);
@@ -23,7 +31,12 @@ async fn erase(rig: &Rig, bucket: &str, key: &str, dry_run: bool) -> (u64, u64, 
             }
         };
         let (done, ()) = tokio::join!(step, heal);
-        total = (total.0 + done.versions, total.1 + done.locked, [total.2, done.remaining].concat());
+        total.versions += done.versions;
+        total.remnants += done.remnants;
+        total.later += done.later;
+        total.locked += done.locked;
+        total.matched.extend(done.matched);
+        total.remaining.extend(done.remaining);
         let Some(next) = done.next else { return total };
         request.step = Some(next);
     }
@@ -124,5 +137,67 @@ fn unfinished_transfers_and_staged_versions_are_erased() {
         assert_eq!(rig.objects.pieces(VERSIONED, other.id, layout).await.unwrap(), [0]);
         assert_eq!(erase(&rig, VERSIONED, "dir/", false).await, (0, 0, vec![]));
         assert!(rig.objects.pieces(VERSIONED, other.id, layout).await.unwrap().is_empty());
+    });
+}
+
+const SECRET: &str = "Ann-Example-1970";
+
+fn described() -> NewObject {
+    let secret = || [("name".to_owned(), SECRET.to_owned())].into();
+    NewObject { metadata: secret(), tags: secret(), ..Default::default() }
+}
+
+/// Whether any file of any drive has [`SECRET`].
+fn has_secret(rig: &Rig) -> bool {
+    fn search(disk: &MemoryDisk, name: &str) -> bool {
+        match disk.len(name).unwrap() {
+            Some(len) => String::from_utf8_lossy(&disk.read_at(name, 0, len as usize).unwrap()).contains(SECRET),
+            None => disk.list(name).unwrap().iter().any(|inner| search(disk, &format!("{name}/{inner}"))),
+        }
+    }
+    (0..4).any(|slot| ["log", "data", "index"].iter().any(|folder| search(&rig.bay(slot).disk(), folder)))
+}
+
+#[test]
+fn the_descriptions_of_packed_tombstones_and_of_many_versions_are_erased_for_good() {
+    block_on(async {
+        let mut rig = Rig::new(format(1, 4)).await;
+        // Only a bucket that has had a peer packs its tombstones.
+        rig.objects.register(VERSIONED, "ams", true).await.unwrap();
+        rig.objects.deregister(VERSIONED, "ams").await.unwrap();
+        rig.purge(VERSIONED, &rig.put_with(VERSIONED, "packed", 1, described()).await.unwrap()).await;
+        rig.collect().await;
+        assert!(rig.objects.bucket(VERSIONED).await.unwrap().packed_through.is_some());
+        for value in 0..6 {
+            rig.put_with(VERSIONED, "many", value, described()).await.unwrap();
+        }
+        assert!(has_secret(&rig));
+
+        let both = Erase { more_keys: vec!["many".into(), "mistyped".into()], ..request(VERSIONED, "packed") };
+        let total = run(&rig, both.clone()).await;
+        assert_eq!((total.versions, total.remnants, total.remaining), (6, 1, vec![]));
+        assert_eq!(Vec::from_iter(total.matched), ["many", "packed"]);
+        rig.restart(Loss::All);
+        rig.heal().await;
+        assert!(!has_secret(&rig));
+
+        let tombstones = rig.objects.stretch(VERSIONED, "", None, 99).await.unwrap().versions;
+        assert_eq!(tombstones.iter().filter(|it| it.purged().is_some() && !it.has_description()).count(), 7);
+        assert!(run(&rig, both).await.matched.is_empty());
+    });
+}
+
+#[test]
+fn what_was_written_after_the_erasure_began_stays_whole() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let first = rig.put(VERSIONED, "k", INLINE).await;
+        rig.clock.0.fetch_add(1, Relaxed);
+        rig.purge(VERSIONED, &rig.put(VERSIONED, "k", 2).await).await;
+        let later = rig.put_with(VERSIONED, "k", 3, described()).await.unwrap();
+
+        let total = run(&rig, Erase { through_millis: first.max_hlc().millis(), ..request(VERSIONED, "k") }).await;
+        assert_eq!((total.versions, total.later, rig.has_bytes(INLINE)), (1, 1, false));
+        assert_eq!((rig.read(VERSIONED, "k", None).await.unwrap().0, rig.kept(VERSIONED).await), (later, vec![2]));
     });
 }

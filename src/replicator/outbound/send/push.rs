@@ -174,6 +174,7 @@ impl Route {
         traceparent: Option<String>,
         passage: Passage,
     ) -> Pushed {
+        let live_id = version.is_live().then(|| source_id(version));
         let Some(mut version) = to_send(settings, version) else { return Pushed::Done(Outcome::Superseded) };
         // An older peer would refuse it, and enough refused versions stop the link. The continuous comparison sends it once
         // the peer is upgraded.
@@ -196,6 +197,13 @@ impl Route {
         let has_bytes = version.is_live()
             && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::Object && b.size_bytes > 0);
         let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
+        // The link may have read the change before an erasure. Otherwise, reading its data finds that out.
+        let needs_no_data = turn.may_refer(0..size) || (!has_bytes && version.has_description());
+        if let Some(id) = live_id.filter(|_| needs_no_data && !self.is_import)
+            && matches!(Box::pin(Recovery(&*self.store).entry(&self.bucket, &version.key, id)).await, Ok(None))
+        {
+            return self.dropped();
+        }
         if turn.may_refer(0..size) {
             let outgoing = self.outgoing(version.clone(), settings.forward_all);
             let outgoing = Outgoing { traceparent: traceparent.clone(), ..outgoing };

@@ -11,6 +11,7 @@ use futures::FutureExt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use storage_engine::record::description::ErasedKeys;
 use storage_engine::drive::commit::weight;
 use storage_engine::drive::interface::{
     DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, StoreDrive,
@@ -258,6 +259,11 @@ impl DriveMaintenance for NodeDrive {
     }
     async fn erase_from_log(&self, prefix: &str, segment: u64) -> Result<Option<u64>, Error> {
         let op = ChangeOp::EraseFromLog { prefix: prefix.to_owned(), segment };
+        expect!(self, self.change(op), Reply::Position(next) => next).map_err(as_offline)
+    }
+    async fn erase_traces(&self, keys: &ErasedKeys, place: u64) -> Result<Option<u64>, Error> {
+        let ErasedKeys { keys, are_prefixes, spared, .. } = keys.clone();
+        let op = ChangeOp::EraseTraces { keys, are_prefixes, spared, place };
         expect!(self, self.change(op), Reply::Position(next) => next).map_err(as_offline)
     }
     async fn dropped_blobs(&self, from: Lsn, through: Lsn, limit: usize) -> Result<Vec<DroppedBlob>, Error> {

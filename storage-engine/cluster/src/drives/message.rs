@@ -154,6 +154,7 @@ messages! {
         UnnamedBlobs(value: u8) = 11,
         FreeBlobs(value: Vec<DroppedBlob>) = 12,
         EraseFromLog { prefix: String, segment: u64 } = 13,
+        EraseTraces { keys: Vec<String>, are_prefixes: bool, spared: Vec<BucketId>, place: u64 } = 14,
     }
 
     /// A step in writing a shard file.

@@ -6,6 +6,7 @@ use super::host::{DriveHost, HostedSlot};
 use super::message::{ChangeOp, DriveReport, Fence, OpenedDrive, ReadOp, Reply, Request, ShardOp, SourceOp, Vacancy};
 use std::collections::HashMap;
 use std::sync::Arc;
+use storage_engine::record::description::ErasedKeys;
 use storage_engine::drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, RequestError, ShardStream};
 use storage_engine::drive::local::LocalDrive;
 use storage_engine::drive::planted::{self, Planted};
@@ -241,6 +242,9 @@ async fn change(drive: &LocalDrive, op: ChangeOp) -> Result<Reply, RequestError>
         ChangeOp::DeadShardBytes(blob) => Reply::Number(drive.dead_shard_bytes(blob).await?),
         ChangeOp::UnnamedBlobs(folder) => Reply::Blobs(drive.unnamed_blobs(folder).await?),
         ChangeOp::EraseFromLog { prefix, segment } => Reply::Position(drive.erase_from_log(&prefix, segment).await?),
+        ChangeOp::EraseTraces { keys, are_prefixes, spared, place } => {
+            Reply::Position(drive.erase_traces(&ErasedKeys::new(keys, are_prefixes, spared), place).await?)
+        }
         ChangeOp::FreeBlobs(blobs) => drive.free_blobs(blobs).await.map(done)?,
     })
 }

@@ -51,6 +51,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ("unnamed blobs", "04 07 0b ff"),
     ("free blobs", "04 07 0c 01 09 ID ID"),
     ("erase from log", "04 07 0d TEXT 09"),
+    ("erase traces", "04 07 0e 01 TEXT 00 01 ID 09"),
     ("create shard", "05 06 00 07 ID"),
     ("write shard", "05 06 01 DATA 01 8020"),
     ("seal shard", "05 06 02"),

@@ -82,6 +82,11 @@ struct RowState {
     memtables_flushed: u64,
     /// The disk is full, and the writer keeps retrying.
     is_full: bool,
+    /// The last step of a merge could not be written. It is tried again after the next memtable.
+    is_stuck: bool,
+    /// The tickets of the last merge of all runs that was asked for, and of the last that has ended.
+    rewrite_wanted: u64,
+    rewrite_done: u64,
     /// Why no more rows are accepted.
     failed: Option<Error>,
     is_closed: bool,
@@ -110,6 +115,9 @@ impl LsmTree {
             runs: shown,
             memtables_flushed: 0,
             is_full: false,
+            is_stuck: false,
+            rewrite_wanted: 0,
+            rewrite_done: 0,
             failed: None,
             is_closed: false,
         };
@@ -305,6 +313,26 @@ impl RowTable for LsmTree {
             state = self.shared.wait(state, false);
         }
         Ok(())
+    }
+
+    fn drop_replaced_rows(&self, ticket: Option<u64>) -> Result<Option<u64>, Error> {
+        // A higher ticket is from before the index was opened.
+        let wanted = self.shared.state.lock().rewrite_wanted;
+        let Some(ticket) = ticket.filter(|ticket| *ticket <= wanted) else {
+            self.save()?;
+            let mut state = self.shared.state.lock();
+            state.rewrite_wanted += 1;
+            state.is_stuck = false;
+            self.shared.changed.notify_all();
+            return Ok(Some(state.rewrite_wanted));
+        };
+
+        let state = self.shared.state.lock();
+        state.check_open().and(state.check_writer())?;
+        if state.is_stuck {
+            return Err(Error::Table("its files cannot be compacted".into()));
+        }
+        Ok((state.rewrite_done < ticket).then_some(ticket))
     }
 
     fn is_in_place(&self) -> bool {

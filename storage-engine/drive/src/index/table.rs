@@ -73,6 +73,12 @@ pub trait RowTable: Send + Sync + 'static {
     fn save_soon(&self) -> bool {
         true
     }
+    /// Removes the replaced and deleted rows from the table's files, in the background. Call it without a ticket, and then with
+    /// each one that it returns, until there is none. An in-memory table has no such rows.
+    #[doc(hidden)]
+    fn drop_replaced_rows(&self, _ticket: Option<u64>) -> Result<Option<u64>, Error> {
+        Ok(None)
+    }
     /// Whether the table is unusable until it is opened again.
     fn has_failed(&self) -> bool {
         false

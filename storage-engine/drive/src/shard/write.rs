@@ -29,8 +29,8 @@ const DIRECT: Pace = Pace { write_bytes: 512 << 10, sync_bytes: 32 << 20 };
 /// that announces more than it sends holds no more than this.
 const AHEAD_BYTES: u64 = 4 << 20;
 
-/// The most new files that wait for the search for orphans. Any others are found after the next start.
-const UNCHECKED_MAX: usize = 1 << 16;
+/// The most new files that wait for the search for orphans. Beyond that, it makes another pass over all files.
+pub(super) const UNCHECKED_MAX: usize = 1 << 16;
 
 pub struct ShardWriter {
     file: Arc<NewFile>,

@@ -1,33 +1,33 @@
-//! Erases a key or prefix: deletes its live and kept versions, and removes their data from the drives and tiers.
+//! Erases keys or prefixes: deletes their versions and uploads, and removes their data, metadata and tags from the drives and tiers.
 //!
 //! The caller carries the position from step to step. Every step can be repeated, and so can the whole erasure.
 mod drives;
+mod request;
+mod versions;
 
 use super::collect::uploads::bucket_of;
 use super::recovery::{Erase, EraseStep, Erased, Stage};
 use crate::metadata::bucket::Buckets;
-use crate::metadata::bucket::kept::Kept;
-use crate::metadata::bucket::past::source_id;
 use crate::metadata::cluster::Cluster;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::tier::{ColdCopy, Tiers};
-use crate::metadata::upload::state::UploadDocument;
+use crate::metadata::upload::state::{UploadDocument, UploadState};
 use crate::pool::Sets;
+use crate::request::buckets::FORMER;
 use crate::request::operation::Operations;
 use crate::request::publication::Publisher;
-use crate::request::read::history::scan_together;
-use crate::request::replica::pieces::{clean_applied, clean_pieces, erase_pieces};
+use crate::request::replica::pieces::{clean_pieces, erase_pieces};
 use crate::request::writer::VersionWriter;
 use crate::{Bucket, Error};
-use futures::future::join_all;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage_model::record::{BucketId, COLD_COPIES, Record};
-use storage_model::version::{Version, VersionId, VersionKind};
+use storage_model::record::description::ErasedKeys;
+use storage_model::record::{BucketId, COLD_COPIES};
 use uuid::Uuid;
+use versions::VersionEraser;
 
-/// The keys that one step erases, all at the same time.
-const KEYS_AT_ONCE: usize = 128;
+/// The tombstone packs that one step reads.
+const PACKS_AT_ONCE: usize = 64;
 
 pub(crate) struct Eraser {
     pub(crate) sets: Arc<Sets>,
@@ -40,26 +40,6 @@ pub(crate) struct Eraser {
     pub(crate) publisher: Arc<Publisher>,
 }
 
-/// What was found of one key.
-#[derive(Default)]
-struct ErasedKey {
-    /// The size of each erased object, by its source ID.
-    sizes: BTreeMap<VersionId, u64>,
-    locked: u64,
-    /// The blobs of those objects, and of earlier tombstones.
-    blobs: BTreeSet<Uuid>,
-}
-
-impl Erase {
-    fn covers(&self, key: &str) -> bool {
-        if self.is_prefix { key.starts_with(&self.key) } else { key == self.key }
-    }
-
-    fn is_old_enough(&self, record: &Record) -> bool {
-        record.version.birth.as_ref().is_some_and(|birth| birth.order.hlc.millis() <= self.through_millis)
-    }
-}
-
 impl Eraser {
     /// Runs one step of an erasure.
     pub(crate) async fn erase(&self, mut request: Erase) -> Result<Erased, Error> {
@@ -68,38 +48,86 @@ impl Eraser {
             return Err(Error::NoSuchBucket(request.bucket));
         }
         current.iter().try_for_each(Bucket::check_not_migrating)?;
-        let first = if request.dry_run { Stage::Versions(None) } else { Stage::Uploads(None) };
-        let mut done = Erased::default();
+
+        let mut done = Erased { now_millis: Some(self.sets.clock.present().millis()), ..Erased::default() };
         if request.step.is_none() {
-            done.versions = self.publisher.erase(&request.bucket, |key| request.covers(key), request.dry_run);
+            self.erase_staged(&request, &mut done);
         }
-        let next = match request.step.take().map_or(first, |step| step.0) {
-            Stage::Versions(after) => match self.erase_versions(&request, current.as_ref(), after, &mut done).await? {
-                None => (!request.dry_run).then_some(Stage::Tiers(None)),
-                after => Some(Stage::Versions(after)),
-            },
-            _ if request.dry_run => None,
-            Stage::Uploads(after) => Some(self.erase_uploads(&request, current.as_ref(), after).await?),
-            Stage::Tiers(after) => Some(self.erase_tiered(&request, after).await?),
-            Stage::Shards => {
-                Box::pin(self.erase_transfers(&request, current.as_ref(), &mut done)).await?;
-                // Object Lock may still need the deleted data of other keys.
-                let locked = self.buckets.locked().await?.into_keys();
-                let spared = self.buckets.list_stored().await?.into_iter();
-                let spared = spared.filter(|it| it.name != request.bucket).map(|it| it.id).chain(locked).collect();
-                Some(Stage::Logs(drives::free_dropped(&self.sets, &spared, &mut done.remaining).await))
+        let (stage, current) = (request.step.take().map_or(Stage::Uploads(None), |step| step.0), current.as_ref());
+        let next = match stage {
+            Stage::Uploads(after) => Some(Box::pin(self.erase_uploads(&request, current, after, &mut done)).await?),
+            Stage::Versions(number, after) => {
+                let eraser = VersionEraser { writer: &self.writer, system: &self.system, request: &request, current };
+                Some(Box::pin(eraser.erase_page(number, after, &mut done)).await?)
             }
-            Stage::Logs(places) => {
+            Stage::Packs(search, from) => Box::pin(self.erase_packed(&request, search, from, &mut done)).await?,
+            _ if request.dry_run => None,
+            Stage::Tiers(after) => Some(self.erase_tiered(&request, after, &mut done).await?),
+            Stage::Shards => {
+                Box::pin(self.erase_transfers(&request, current, &mut done)).await?;
+                // Object Lock may still need the deleted data of other keys.
+                let mut spared = self.other_buckets(&request).await?;
+                spared.extend(self.buckets.locked().await?.into_keys());
+                Some(Stage::Drives(drives::free_dropped(&self.sets, &spared, &mut done.remaining).await))
+            }
+            Stage::Drives(places) => {
                 // A node of an earlier release would close its connection at the unknown request.
                 let nodes = self.cluster.cluster_report().into_iter().flat_map(|report| report.nodes);
                 if nodes.filter_map(|node| node.release).collect::<BTreeSet<_>>().len() > 1 {
                     return Err(Error::Conflict("the nodes run different releases; finish the upgrade first".into()));
                 }
-                let places = drives::rewrite_logs(&self.sets, &request.key, &places, &mut done.remaining).await;
-                (!places.is_empty()).then_some(Stage::Logs(places))
+                let spared = Vec::from_iter(self.other_buckets(&request).await?);
+                let keys = ErasedKeys::new(request.keys().into_iter().map(String::from).collect(), request.is_prefix, spared);
+                let places = drives::erase_traces(&self.sets, &keys, &places, &mut done.remaining).await;
+                (!places.is_empty()).then_some(Stage::Drives(places))
             }
         };
         Ok(Erased { next: next.map(EraseStep), ..done })
+    }
+
+    async fn other_buckets(&self, request: &Erase) -> Result<BTreeSet<BucketId>, Error> {
+        let all = self.buckets.list_stored().await?.into_iter();
+        Ok(all.filter(|it| it.name != request.bucket).map(|it| it.id).collect())
+    }
+
+    /// Discards the versions that wait for their publication.
+    fn erase_staged(&self, request: &Erase, done: &mut Erased) {
+        let now = self.sets.clock.now_millis();
+        let is_meant = |version: &_| !request.spares(version, now) && request.covers(&version.key);
+        for key in self.publisher.erase(&request.bucket, is_meant, request.dry_run) {
+            done.versions += 1;
+            request.note_match(&key, done);
+        }
+    }
+
+    /// Removes the descriptions from some tombstone packs.
+    async fn erase_packed(
+        &self,
+        request: &Erase,
+        mut search: usize,
+        mut from: Option<String>,
+        done: &mut Erased,
+    ) -> Result<Option<Stage>, Error> {
+        // A deleted bucket's packs outlive its name for a while.
+        let stored = self.buckets.list_stored().await?;
+        let own = stored.iter().filter(|it| it.name == request.bucket && it.packed_through.is_some()).map(|it| it.id);
+        let former = self.system.documents(FORMER).await?;
+        let former = former.iter().filter_map(|it| Uuid::try_parse(it.key.strip_prefix(FORMER)?).ok().map(BucketId));
+        let buckets = Vec::from_iter(own.chain(former.filter(|id| stored.iter().all(|it| it.id != *id))));
+
+        let keys = request.keys();
+        for _ in 0..PACKS_AT_ONCE {
+            let Some(bucket) = buckets.get(search / keys.len()) else {
+                return Ok((!request.dry_run).then_some(Stage::Tiers(None)));
+            };
+            let sought = (keys[search % keys.len()], request.is_prefix);
+            let (found, next) = self.writer.packs.erase_descriptions(*bucket, sought, from, request.dry_run).await?;
+            done.remnants += found.len() as u64;
+            found.iter().for_each(|key| request.note_match(key, done));
+            search += usize::from(next.is_none());
+            from = next;
+        }
+        Ok(Some(Stage::Packs(search, from)))
     }
 
     /// Deletes the data of versions that have not arrived completely, or that were staged.
@@ -108,18 +136,22 @@ impl Eraser {
         let present: BTreeSet<_> = self.buckets.list().await?.iter().map(|bucket| bucket.id).collect();
         clean_pieces(&self.system, &present).await?;
         let Some(bucket) = current else { return Ok(()) };
-        if erase_pieces(&self.system, bucket.id, (!request.is_prefix).then_some(request.key.as_str())).await? {
-            done.remaining.push("A large transfer of the last ten minutes may have had such a key.".into());
+        let keys = if request.is_prefix { vec![None] } else { request.keys().into_iter().map(Some).collect() };
+        for key in keys {
+            if erase_pieces(&self.system, bucket.id, key).await? {
+                done.remaining.push("A large transfer of the last ten minutes may have had such a key.".into());
+            }
         }
         Ok(())
     }
 
-    /// Aborts open multipart uploads, and deletes the parts that finished ones have left, also in deleted buckets.
+    /// Aborts open multipart uploads, and removes the parts and descriptions that finished ones have left, also in deleted buckets.
     async fn erase_uploads(
         &self,
         request: &Erase,
         current: Option<&Bucket>,
         after: Option<String>,
+        done: &mut Erased,
     ) -> Result<Stage, Error> {
         let (documents, through) = self.system.documents_after("upload/", after.as_deref()).await?;
         let present: BTreeSet<_> = self.buckets.list().await?.iter().map(|bucket| bucket.id).collect();
@@ -130,6 +162,18 @@ impl Eraser {
             if !is_meant || (bucket.is_some() && bucket != current.map(|it| it.id)) {
                 continue;
             }
+
+            // A completed upload counts as its version.
+            let is_remnant = !found.can_complete() && found.has_description();
+            done.uploads += u64::from(found.is_in_progress());
+            done.remnants += u64::from(is_remnant);
+            if found.is_in_progress() || is_remnant {
+                request.note_match(&found.upload.key, done);
+            }
+            if request.dry_run {
+                continue;
+            }
+
             if bucket.is_some() && found.is_in_progress() {
                 match self.operations.abort_upload(&request.bucket, &found.upload.key, &found.upload.id).await {
                     Ok(()) | Err(Error::NoSuchUpload) => {}
@@ -137,87 +181,17 @@ impl Eraser {
                 }
             }
             self.operations.clean_upload(document, false).await?;
-        }
-        Ok(if through.is_some() { Stage::Uploads(through) } else { Stage::Versions(None) })
-    }
-
-    /// Erases one page of keys, and returns the last one unless all are done.
-    async fn erase_versions(
-        &self,
-        request: &Erase,
-        current: Option<&Bucket>,
-        after: Option<String>,
-        done: &mut Erased,
-    ) -> Result<Option<String>, Error> {
-        let buckets: Vec<_> = current.iter().map(|it| it.id).chain([BucketId::shadow_of(&request.bucket)]).collect();
-        let (keys, through) = scan_together(&self.sets, &buckets, &request.key, after.as_deref(), KEYS_AT_ONCE).await?;
-        let erasures: Vec<_> =
-            keys.keys().filter(|key| request.covers(key)).map(|key| self.erase_key(request, current, key)).collect();
-        let mut blobs = Vec::new();
-        for erased in join_all(erasures).await {
-            let erased = erased?;
-            done.versions += erased.sizes.len() as u64;
-            done.bytes += erased.sizes.values().sum::<u64>();
-            done.locked += erased.locked;
-            blobs.extend(erased.blobs);
-        }
-        if !request.dry_run {
-            drives::free_blobs(&self.sets, &blobs, &mut done.remaining).await;
-        }
-        Ok(through.filter(|_| request.is_prefix))
-    }
-
-    async fn erase_key(&self, request: &Erase, current: Option<&Bucket>, key: &str) -> Result<ErasedKey, Error> {
-        let mut erased = ErasedKey::default();
-        if let Some(bucket) = current {
-            // The oldest version goes first and a marker above a locked version stays, so that nothing deleted reappears.
-            for record in self.sets.read_key(bucket.id, key).await?.iter().rev() {
-                let version = &record.version;
-                if !request.is_old_enough(record) || (erased.locked > 0 && version.is_delete_marker()) {
-                    continue;
-                }
-                if version.is_live() && version.guards().permit_purge(self.sets.clock.now_millis()).is_err() {
-                    erased.locked += 1;
-                    continue;
-                }
-                if version.is_live() && !request.dry_run {
-                    Box::pin(self.writer.purge_version(bucket, key, version.id)).await?;
-                }
-                self.note(request, record, (bucket.id, version), &mut erased).await?;
+            // The system object stays for its usual time, so that a part which is still arriving gets deleted too.
+            if found.has_description() || found.can_complete() {
+                let ended = UploadDocument { state: UploadState::Aborted, ..found.without_description() };
+                self.system.put_document(&document.key, &ended.to_content()).await?;
             }
         }
-        for record in &self.sets.read_key(BucketId::shadow_of(&request.bucket), key).await? {
-            if request.is_old_enough(record) {
-                if record.version.is_live() && !request.dry_run {
-                    Box::pin(self.writer.free_kept(record)).await?;
-                }
-                let kept = Kept::of(record)?;
-                self.note(request, record, (kept.bucket(), &kept.entry.version), &mut erased).await?;
-            }
-        }
-        Ok(erased)
-    }
-
-    /// Counts a record of a version, and deletes the transfer chunks that may still share its data.
-    async fn note(
-        &self,
-        request: &Erase,
-        record: &Record,
-        (bucket, version): (BucketId, &Version),
-        erased: &mut ErasedKey,
-    ) -> Result<(), Error> {
-        let birth =
-            record.version.birth.as_ref().filter(|it| record.version.is_live() && it.kind == VersionKind::Object);
-        erased.sizes.extend(birth.map(|birth| (source_id(version), birth.size_bytes)));
-        erased.blobs.extend(record.blobs.iter().map(|blob| blob.id));
-        if !request.dry_run {
-            Box::pin(clean_applied(&self.system, bucket, source_id(version))).await?;
-        }
-        Ok(())
+        Ok(if through.is_some() { Stage::Uploads(through) } else { Stage::Versions(0, None) })
     }
 
     /// Deletes the tiered data that no version needs. That of versions which were deleted earlier is only found this way.
-    async fn erase_tiered(&self, request: &Erase, after: Option<String>) -> Result<Stage, Error> {
+    async fn erase_tiered(&self, request: &Erase, after: Option<String>, done: &mut Erased) -> Result<Stage, Error> {
         let (documents, through) = self.system.documents_after(COLD_COPIES, after.as_deref()).await?;
         let buckets = self.buckets.list_stored().await?;
         for document in &documents {
@@ -226,7 +200,11 @@ impl Eraser {
                 && buckets.iter().all(|it| it.id != copy.bucket || it.name == request.bucket)
                 && self.tiers.holder(&copy, Some(&request.bucket), false).await?.is_none()
             {
-                self.tiers.delete_chunks(&copy).await?;
+                // The drives and the other sites are erased all the same.
+                if let Err(error) = self.tiers.delete_chunks(&copy).await {
+                    done.remaining.push(format!("A tier may still have the data: {error}."));
+                    return Ok(Stage::Shards);
+                }
                 self.system.delete_document(document).await?;
             }
         }

@@ -275,6 +275,40 @@ impl Packs {
         Ok(Stretch { versions: all.into_values().collect(), through: stretch.through })
     }
 
+    /// Removes the descriptions of a key, or of the keys with a prefix, from the pack at `from` or else from their first pack.
+    /// Returns the key of each tombstone that had one, and where to continue.
+    pub(crate) async fn erase_descriptions(
+        &self,
+        bucket: BucketId,
+        (key, is_prefix): (&str, bool),
+        from: Option<String>,
+        dry_run: bool,
+    ) -> Result<(Vec<String>, Option<String>), Error> {
+        let from = from.unwrap_or_else(|| before_key(key));
+        let mut stored = self.pack_at(bucket, &from).await?;
+        // The parts of a split that was cut off may exist already, with the same tombstones.
+        if !dry_run && !stored.pack.cuts().is_empty() {
+            return self.split(bucket, stored).await.map(|()| (Vec::new(), Some(from)));
+        }
+
+        let is_meant = |it: &Version| if is_prefix { it.key.starts_with(key) } else { it.key == key };
+        let mut found = Vec::new();
+        for version in stored.pack.0.values_mut().filter(|it| is_meant(it) && it.has_description()) {
+            version.erase_description();
+            found.push(version.key.clone());
+        }
+        if !dry_run && !found.is_empty() {
+            match self.write_pack(bucket, &stored).await {
+                Err(error) if is_race(&error) => return Ok((Vec::new(), Some(from))),
+                written => drop(written?),
+            }
+        }
+
+        let end = stored.range.end;
+        let has_more = if is_prefix { end.starts_with(&before_key(key)) } else { end < behind_key(key) };
+        Ok((found, has_more.then_some(end)))
+    }
+
     /// Deletes the tombstone archives (packs) of a bucket that no longer exists.
     pub(crate) async fn delete_packs(&self, bucket: BucketId) -> Result<(), Error> {
         let mut after = None;

@@ -13,19 +13,19 @@ pub use message::*;
 pub use queue::STAGED_CHANGES_MAX;
 
 use super::replica::Replicas;
-use super::replica::apply::BytesSource;
+use super::replica::apply::{BytesSource, drop_description};
 use crate::metadata::feed::Feed;
 use crate::{Applied, Body, Error, PieceLayout};
 use batch::{Batches, Target};
 use change::{Change, Holders};
 use futures::future::BoxFuture;
 use queue::{Admission, JOINED_CHANGES, Queue};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
 use storage_drive::sync::Mutex;
-use storage_model::version::Birth;
+use storage_model::version::{Birth, Version};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -136,6 +136,10 @@ impl Publisher {
         let target = Target { id: bucket.id, name: bucket.name.clone() };
         let run = self.run_of(target, link, (epoch, slot.run), slot.published)?;
         let mut change = Change::new(*stage.version, stage.traceparent);
+        // The redo log must not store it either. Only a lock could cancel the delete.
+        if bucket.lock.is_none() && change.version.purged().is_some() && !change.version.id.is_null() {
+            drop_description(&mut change.version);
+        }
         let bytes = change.version.birth.as_ref().filter(|_| change.version.is_live()).map_or(0, Birth::sent_bytes);
         let is_small = bytes <= BUFFERED_BYTES_MAX;
         // This is backpressure: spilling to the drives would slow publication further.
@@ -242,18 +246,21 @@ impl Publisher {
         }
     }
 
-    /// Counts the staged objects that an erasure `covers`. Unless it is a dry run, their links lose all that they have staged.
-    pub(crate) fn erase(&self, bucket: &str, covers: impl Fn(&str) -> bool, dry_run: bool) -> u64 {
-        let mut total = 0;
+    /// Returns the key of each staged version with data or a description that an erasure `covers`. Unless it is a dry run,
+    /// their links lose all that they have staged.
+    pub(crate) fn erase(&self, bucket: &str, covers: impl Fn(&Version) -> bool, dry_run: bool) -> Vec<String> {
+        let mut all = BTreeSet::new();
         for run in self.runs.lock().values().filter(|run| run.target.name == bucket) {
             let mut state = run.state.lock();
-            let found = state.queue.staged().filter(|it| it.data.is_some() && covers(&it.version.key)).count();
-            if found > 0 && !dry_run {
+            let staged = state.queue.staged().filter(|it| it.data.is_some() || it.version.has_description());
+            let found = staged.filter(|it| covers(&it.version)).map(|it| (it.version.key.clone(), it.version.id));
+            let found = Vec::from_iter(found);
+            if !found.is_empty() && !dry_run {
                 state.queue.clear();
             }
-            total += found as u64;
+            all.extend(found);
         }
-        total
+        all.into_iter().map(|(key, _)| key).collect()
     }
 
     /// Runs [`Publisher::maintain`] whenever it has work, until `stop` is cancelled.

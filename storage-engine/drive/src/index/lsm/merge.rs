@@ -25,6 +25,12 @@ impl Merge {
         Some(merge)
     }
 
+    /// Starts a compaction of all runs, after which no file has a replaced row.
+    pub(super) fn of_all(runs: &mut Vec<Run>) -> Merge {
+        runs.push(Run::default());
+        Merge(0..runs.len() - 1)
+    }
+
     /// Returns the position of the first run that is newer than this compaction's input and output runs.
     pub fn end(&self) -> usize {
         self.0.end + 1

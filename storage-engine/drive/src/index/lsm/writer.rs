@@ -4,7 +4,7 @@ use super::memtable::Memtable;
 use super::merge::Merge;
 use super::run::Run;
 use super::sstable::{SsTable, SsTableWriter, SsTables};
-use super::{SharedRows, manifest};
+use super::{RowState, SharedRows, manifest};
 use crate::index::Error;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ pub struct IndexWriter {
     number: u64,
     /// The compactions in progress. Each covers newer runs than the previous one, and finishes before that one resumes.
     merges: Vec<Merge>,
-    /// The last step of a merge could not be written; it is tried again after the next memtable.
-    is_stuck: bool,
+    /// The ticket of the merge of all runs that is in progress.
+    rewriting: Option<u64>,
     /// The change of the runs that could not be stored in a manifest yet. No other change starts until it is.
     unpublished: Option<RunChange>,
     /// Files that no run has any more, and that somebody may still read.
@@ -55,7 +55,7 @@ impl IndexWriter {
             manifest,
             number: manifest,
             merges,
-            is_stuck: false,
+            rewriting: None,
             unpublished: None,
             replaced,
         }
@@ -77,16 +77,18 @@ impl IndexWriter {
     }
 
     fn work(&mut self) -> Result<(), Error> {
+        let shared = self.shared.clone();
         loop {
             self.remove_replaced();
+            let mut state = shared.state.lock();
+            self.follow_rewrites(&mut state);
             let first_free = self.merges.last().map_or(0, Merge::end);
             self.merges.extend(Merge::begin(&mut self.runs, first_free));
-            let can_merge = !self.merges.is_empty() && !self.is_stuck;
-            let mut state = self.shared.state.lock();
+            let can_merge = !self.merges.is_empty() && !state.is_stuck;
             let is_idle = state.frozen.is_none() && !can_merge && self.unpublished.is_none();
             if (is_idle || state.is_full) && !state.is_closed && state.failed.is_none() {
                 let for_a_moment = state.is_full || !self.replaced.is_empty();
-                state = self.shared.wait(state, for_a_moment);
+                state = shared.wait(state, for_a_moment);
             }
             state.failed.clone().map_or(Ok(()), Err)?;
             let (frozen, is_closed) = (state.frozen.clone(), state.is_closed);
@@ -111,6 +113,20 @@ impl IndexWriter {
         }
     }
 
+    /// Confirms a merge of all runs once its inputs have left the disk, and begins the next one that is wanted.
+    fn follow_rewrites(&mut self, state: &mut RowState) {
+        if !self.merges.is_empty() || self.unpublished.is_some() {
+            return;
+        }
+        if let Some(ticket) = self.rewriting.take_if(|_| self.replaced.is_empty()) {
+            state.rewrite_done = ticket;
+        }
+        if self.rewriting.is_none() && state.rewrite_wanted > state.rewrite_done {
+            self.rewriting = Some(state.rewrite_wanted);
+            self.merges.push(Merge::of_all(&mut self.runs));
+        }
+    }
+
     fn next_number(&mut self) -> u64 {
         self.number += 1;
         self.number
@@ -122,7 +138,7 @@ impl IndexWriter {
         let mut file = SsTableWriter::new(&self.files, number);
         memtable.rows_from(&[]).try_for_each(|(name, value)| file.add(name, value))?;
         self.runs.push(Run { files: file.finish()?.map(Arc::new).into_iter().collect(), from: Vec::new() });
-        self.is_stuck = false;
+        self.shared.state.lock().is_stuck = false;
         self.publish(RunChange::Flush)
     }
 
@@ -138,7 +154,7 @@ impl IndexWriter {
             // There may still be room for memtables, which matter more.
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "Index compaction failed and will be retried.");
-                self.is_stuck = true;
+                self.shared.state.lock().is_stuck = true;
                 Ok(())
             }
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use storage_drive::interface::{DriveMaintenance, RequestError, StoreDrive};
 use storage_drive::{DroppedBlob, Error};
 use storage_model::record::BucketId;
+use storage_model::record::description::ErasedKeys;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -20,6 +21,8 @@ const PAGE: usize = 16_384;
 /// How long a drive gets to catch up with the others, and how often it is checked meanwhile.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 const CATCH_UP_POLL: Duration = Duration::from_millis(100);
+/// How long the readers of deleted data get to finish. A link or the healer needs only a moment.
+const READERS_MAX: Duration = Duration::from_secs(3);
 
 /// A drive with its erasure set.
 struct Member {
@@ -33,7 +36,7 @@ pub(super) async fn free_blobs(sets: &Sets, blobs: &[Uuid], remaining: &mut Vec<
 }
 
 /// Frees the shards that no record names any more, such as those of an overwritten null version, except in the buckets
-/// `spared`. Returns the drives whose logs can be rewritten next.
+/// `spared`. Returns the first place of each drive that can go on.
 pub(super) async fn free_dropped(
     sets: &Sets,
     spared: &BTreeSet<BucketId>,
@@ -45,21 +48,26 @@ pub(super) async fn free_dropped(
     on_each(sets, remaining, |member| member.free_dropped(spared).boxed()).await
 }
 
-/// Removes freed inline shards from the next log segment of each drive in `places`, and returns the places after that.
-pub(super) async fn rewrite_logs(
+/// Runs the next step of each drive in `places`, and returns the places after that. After its last step, a drive's files that no
+/// record names are deleted.
+pub(super) async fn erase_traces(
     sets: &Sets,
-    prefix: &str,
+    keys: &ErasedKeys,
     places: &[(usize, u64)],
     remaining: &mut Vec<String>,
 ) -> Vec<(usize, u64)> {
-    let rewrite = async |member: Member| {
-        let Some((_, segment)) = places.iter().find(|(number, _)| *number == member.number()) else { return Ok(None) };
-        Ok(member.maintenance()?.erase_from_log(prefix, *segment).await?)
+    let step = async |member: Member| {
+        let Some((_, place)) = places.iter().find(|(number, _)| *number == member.number()) else { return Ok(None) };
+        let next = member.maintenance()?.erase_traces(keys, *place).await?;
+        if next.is_none() {
+            member.free_strays().await?;
+        }
+        Ok(next)
     };
-    on_each(sets, remaining, |member| rewrite(member).boxed()).await
+    on_each(sets, remaining, |member| step(member).boxed()).await
 }
 
-/// Runs `work` on all drives at once, and returns the log segment that each of them names.
+/// Runs `work` on all drives at once, and returns the place that each of them names.
 async fn on_each<'a>(
     sets: &Sets,
     remaining: &mut Vec<String>,
@@ -106,8 +114,35 @@ impl Member {
         }
     }
 
+    async fn wait_for_readers(&self, blobs: &[Uuid]) {
+        let begun = Instant::now();
+        while blobs.iter().any(|blob| self.set.pins.has(*blob)) && begun.elapsed() < READERS_MAX {
+            sleep(CATCH_UP_POLL).await;
+        }
+    }
+
+    /// Deletes the files of uploads that were refused or cut off. Nothing says which keys they were meant for.
+    async fn free_strays(&self) -> Result<()> {
+        let mut strays = Vec::new();
+        for folder in 0..=u8::MAX {
+            strays.extend(self.maintenance()?.unnamed_blobs(folder).await?);
+        }
+        // A writer pins its blob until it has committed, and some drive has the record by then.
+        strays.retain(|blob| !self.set.pins.has(*blob));
+        for blob in strays {
+            let needs = join_all(self.set.drives.iter().map(|drive| drive.needs_blob(blob))).await;
+            let needs = needs.into_iter().collect::<Result<Vec<_>, _>>().context("another drive does not answer")?;
+            if !needs.contains(&true) {
+                self.caught_up().await?.free_blobs(vec![DroppedBlob { lsn: 0, blob, bucket: BucketId::SYSTEM }]).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn free_blobs(self, blobs: &[Uuid]) -> Result<Option<u64>> {
         let blobs: Vec<_> = blobs.iter().copied().filter(|blob| SetId::of_blob(*blob) == self.set.id).collect();
+        self.wait_for_readers(&blobs).await;
+
         // A writer that shares a blob pins it until it has committed, and the wait then gives the drive that record.
         let unpinned = blobs.iter().filter(|blob| !self.set.pins.has(**blob));
         let unpinned = unpinned.map(|blob| DroppedBlob { lsn: 0, blob: *blob, bucket: BucketId::SYSTEM }).collect();
@@ -138,6 +173,7 @@ impl Member {
                 }
                 // The blob may belong to another key, whose readers need their time to begin.
                 tokio::time::sleep_until(grace_ends).await;
+                self.wait_for_readers(&[dropped.blob]).await;
                 let is_shared = self.set.is_needed_elsewhere(&*self.drive, dropped.bucket, dropped.blob).await;
                 ensure!(!is_shared && !self.set.pins.has(dropped.blob), "deleted data is still being read or healed");
                 local.free_blobs(vec![dropped]).await?;

@@ -3,6 +3,7 @@
 use super::{Entry, HistoryPage, HistoryQuery, Position, SettingChange};
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use storage_core::feed::Cursor;
 
 /// The name of a [`Request`] in the private API.
@@ -117,13 +118,16 @@ pub struct Freed {
     pub next: Option<Position>,
 }
 
-/// Asks to erase the live and kept versions of a key or prefix. Repeat it with each [`Erased::next`].
+/// Asks to erase the live and kept versions of keys or prefixes. Repeat it with each [`Erased::next`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Erase {
     pub bucket: String,
     pub key: String,
+    /// Release 0.3 ignores these.
+    #[serde(default)]
+    pub more_keys: Vec<String>,
     pub is_prefix: bool,
-    /// Versions with a later date stay.
+    /// When the erasure began. What was written later stays.
     pub through_millis: u64,
     pub dry_run: bool,
     pub step: Option<EraseStep>,
@@ -131,9 +135,20 @@ pub struct Erase {
 
 /// The result of one step. The data has left the drives if no step reports anything as `locked` or `remaining`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Erased {
+    /// The store's time. Release 0.3 sends none, and leaves metadata, tags and refused uploads on its drives.
+    pub now_millis: Option<u64>,
     pub versions: u64,
     pub bytes: u64,
+    /// The unfinished multipart uploads.
+    pub uploads: u64,
+    /// The versions and uploads that were deleted before, and whose metadata or tags were left.
+    pub remnants: u64,
+    /// The versions that stay, because they were written after the erasure began.
+    pub later: u64,
+    /// The keys or prefixes of the request under which something was found.
+    pub matched: BTreeSet<String>,
     /// The versions that Object Lock protects.
     pub locked: u64,
     /// Sentences that say where data may be left.
@@ -150,9 +165,12 @@ pub struct EraseStep(pub(crate) Stage);
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Stage {
     Uploads(Option<String>),
-    Versions(Option<String>),
+    /// With the position among the request's keys.
+    Versions(usize, Option<String>),
+    /// The position among the searches for each key in each bucket, and where that search continues.
+    Packs(usize, Option<String>),
     Tiers(Option<String>),
     Shards,
-    /// The number of each unfinished drive, and its next log segment.
-    Logs(Vec<(usize, u64)>),
+    /// The number of each unfinished drive, and the place of its next step.
+    Drives(Vec<(usize, u64)>),
 }

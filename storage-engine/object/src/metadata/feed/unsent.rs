@@ -18,7 +18,7 @@ use storage_drive::LogPlaces;
 use storage_drive::sync::Mutex;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::{BucketId, UNSENT, reading};
-use storage_model::version::{Hlc, VersionId};
+use storage_model::version::{Hlc, Version, VersionId};
 use tokio::sync::{MutexGuard, OnceCell};
 use uuid::Uuid;
 
@@ -145,6 +145,24 @@ impl Feed {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the before-images of erased versions. The order is then exact only from now on.
+    pub(crate) async fn erase_images(
+        &self,
+        bucket: BucketId,
+        is_erased: &(dyn Fn(&Version) -> bool + Sync),
+    ) -> Result<(), Error> {
+        let is_meant = |_, note: &Note| {
+            matches!(note, Note::Image(image) if image.record().is_some_and(|it| is_erased(&it.version)))
+        };
+        if !self.with_notes(bucket, |notes| notes.all.iter().any(|(at, note)| is_meant(*at, note))).await? {
+            return Ok(());
+        }
+        for consumer in self.ordered_consumers(bucket).await? {
+            self.set_order_of(bucket, &consumer, Setting::Restarted).await?;
+        }
+        self.delete_notes(bucket, &is_meant).await
     }
 
     /// Whether kept records of a bucket have become unnecessary since the last call.

@@ -113,6 +113,16 @@ impl UploadDocument {
         !matches!(self.state, UploadState::Aborted | UploadState::Failed)
     }
 
+    /// Whether the upload has content headers, user metadata or tags.
+    pub(crate) fn has_description(&self) -> bool {
+        !(self.headers.is_empty() && self.metadata.is_empty() && self.tags.is_empty())
+    }
+
+    pub(crate) fn without_description(self) -> Self {
+        let (headers, metadata, tags) = Default::default();
+        UploadDocument { headers, metadata, tags, options: None, ..self }
+    }
+
     /// A version with only what replication rules select by: the upload's key, metadata and tags.
     pub(crate) fn outline(&self) -> Version {
         let order = Order { hlc: Hlc::ZERO, origin: Origin::default(), version_id: VersionId::NULL };

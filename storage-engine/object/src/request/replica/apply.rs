@@ -60,6 +60,12 @@ pub(crate) fn applicable_default(birth: &Birth, default: Option<Encryption>) -> 
     })
 }
 
+/// Removes the description of a version that arrives deleted. No client can read it, and it may belong to an erased object.
+pub(crate) fn drop_description(version: &mut Version) {
+    version.birth.iter_mut().for_each(Birth::remove_description);
+    version.tags = None;
+}
+
 impl Replicas {
     /// Merges a replica from another site into this store. It keeps its version ID, order and origin.
     ///
@@ -119,7 +125,7 @@ impl Replicas {
     pub(super) async fn apply_joined(
         &self,
         bucket: &Bucket,
-        version: Version,
+        mut version: Version,
         source: BytesSource,
         protect: Protect,
         traceparent: Option<String>,
@@ -145,6 +151,13 @@ impl Replicas {
         let superseded = held.purged().is_some();
         let mut whole = held.clone();
         merge::join(&mut whole, &version);
+        // A lock can cancel the delete, and only the site that has it then sends the version again.
+        let is_final = version.purged().is_some() || bucket.lock.is_none();
+        if whole.purged().is_some() && is_final && version.has_description() {
+            drop_description(&mut version);
+            whole = held.clone();
+            merge::join(&mut whole, &version);
+        }
         let was_void = held.has_void_purge() && held.purges == whole.purges;
         // The birth of a version that stays purged is never shown, so its bytes are not needed.
         if let (None, Some(birth), None) = (&held.birth, &version.birth, whole.purged()) {
@@ -167,7 +180,8 @@ impl Replicas {
         }
         let mut news = version.clone();
         news.birth = None;
-        if held.birth.is_some() && version.birth.is_some() && held.birth != version.birth {
+        let has_both = held.birth.is_some() && version.birth.is_some();
+        if has_both && whole.purged().is_none() && held.birth != version.birth {
             tracing::error!(target: LOG_TARGET, key = version.key, version_id = %version.id, "Two different versions have the same version ID.");
         }
         let mut after = held.clone();
@@ -176,7 +190,7 @@ impl Replicas {
         if let Some(purge) = after.purged().filter(|_| !superseded || held.birth.is_none()) {
             Box::pin(self.writer.keep(bucket, &whole, purge)).await?;
         }
-        if let Some(tags) = after.tags.as_ref().filter(|_| after.tags != held.tags) {
+        if let Some(tags) = after.tags.as_ref().filter(|_| after.tags != held.tags && after.purged().is_none()) {
             Box::pin(self.writer.keep_tags(bucket, &held, tags.stamp.hlc)).await?;
         }
         if is_changed {

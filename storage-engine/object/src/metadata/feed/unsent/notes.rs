@@ -44,8 +44,12 @@ impl Image {
         Image { record, source_id: Uuid::from_bytes(*source_id.as_bytes()), places, kept_bytes }
     }
 
+    pub(crate) fn record(&self) -> Option<Record> {
+        Record::from_bytes(&STANDARD.decode(&self.record).ok()?).ok()
+    }
+
     fn entry(&self, lsn: Lsn, reader: &Places) -> Option<Entry> {
-        let record = Record::from_bytes(&STANDARD.decode(&self.record).ok()?).ok()?;
+        let record = self.record()?;
         let (at, is_moved) = (reading::of(&record), record.is_moved());
         let state = if has_passed(reader, &self.places) { State::Skipped } else { State::Committed(record.into()) };
         Some(Entry { lsn, at, is_moved, state })

@@ -1,0 +1,149 @@
+//! Erases objects here and at peers.
+//!
+//! A peer may erase only where its administrators are administrators anyway. Any other peer of the bucket just learns how much is
+//! left, and a member or former peer whether there is such a bucket.
+use super::{Removal, partners, step_of};
+use crate::Replicator;
+use axum::extract::{Query, State};
+use axum::response::Response;
+use isthmus_peer::channel::{CallError, Caller};
+use isthmus_report::recoverable::RemovalStep;
+use isthmus_routes::error::{AdminError, RouteGroup};
+use isthmus_store::recovery::{Erase, Erased, Recovery};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+const TOPIC: &str = "erase";
+const STEP_TIMEOUT: Duration = Duration::from_secs(100);
+
+impl Removal {
+    fn more_keys(&self) -> Result<Vec<String>, AdminError> {
+        let keys = self.more_keys.as_deref().map_or(Ok(Vec::new()), serde_json::from_str);
+        keys.map_err(|_| AdminError::Invalid("invalid more_keys: expected a JSON array of strings".into()))
+    }
+}
+
+pub(crate) async fn erase(State(replicator): State<Arc<Replicator>>, Query(mut asked): Query<Removal>) -> Response {
+    RouteGroup::Store.respond(match asked.peer.take() {
+        Some(peer) => erase_at(&replicator, &peer, asked).await,
+        None => erase_for_administrator(&replicator, asked).await,
+    })
+}
+
+async fn erase_for_administrator(replicator: &Replicator, asked: Removal) -> Result<RemovalStep, AdminError> {
+    let mut step = erase_here(replicator, asked).await?;
+
+    // A member may have had the bucket before an earlier release excluded it, which left no record.
+    let set = replicator.links.applied();
+    for name in replicator.members.select(|it, _| set.peers.contains_key(&it.peer).then(|| it.peer.clone())) {
+        step.peers.insert(partners::site_of(&set, &name), name);
+    }
+
+    let all = set.peers.keys().chain(set.foreign.keys());
+    step.unrelated = all.filter(|name| !step.peers.values().any(|asked| asked == *name)).cloned().collect();
+    Ok(step)
+}
+
+async fn erase_at(replicator: &Replicator, peer: &str, mut asked: Removal) -> Result<RemovalStep, AdminError> {
+    let set = replicator.links.applied();
+    let link = set.links_of(&replicator.site).find(|(it, to)| it.bucket == asked.bucket && to.peer == peer);
+    if let Some((_, to)) = link {
+        asked.bucket.clone_from(&to.bucket);
+    } else if let Some(name) = partners::of(replicator, &asked.bucket).await?.remove(&partners::site_of(&set, peer)) {
+        asked.bucket = name;
+    }
+
+    let bucket = &asked.bucket;
+    if set.foreign.contains_key(peer) {
+        return Err(AdminError::Conflict(format!("it is an external store; delete the versions in its bucket {bucket}")));
+    }
+    if !set.peers.contains_key(peer) {
+        return Err(AdminError::Conflict(format!("it is no longer a peer; erase the versions in its bucket {bucket}")));
+    }
+    let answer = replicator.channel.call(peer, TOPIC, &asked, STEP_TIMEOUT).await;
+    answer.map_err(|error| AdminError::Unavailable(error.to_string()))
+}
+
+async fn erase_here(replicator: &Replicator, asked: Removal) -> Result<RemovalStep, AdminError> {
+    let (step, more_keys) = (asked.step()?, asked.more_keys()?);
+    let set = replicator.links.applied();
+    let mut peers = peers_of(replicator, &asked.bucket, None);
+    for site in partners::of(replicator, &asked.bucket).await?.into_keys() {
+        let peer = set.peers.values().find(|peer| peer.site_id == site);
+        peers.insert(site.clone(), peer.map_or(site, |peer| peer.name.clone()));
+    }
+
+    let Removal { bucket, key, is_prefix, through_millis, dry_run, .. } = asked;
+    let through_millis = through_millis.unwrap_or(u64::MAX);
+    let request = Erase { bucket, key, more_keys, is_prefix, through_millis, dry_run, step };
+    let Erased { now_millis, versions, bytes, uploads, remnants, later, matched, locked, remaining, next } =
+        Recovery(&**replicator.store()).erase(request).await?;
+    let step = step_of(replicator, next);
+    Ok(RemovalStep { now_millis, versions, bytes, uploads, remnants, later, matched, locked, remaining, peers, ..step })
+}
+
+/// Returns the Peer names, by site ID, of those that replicate any part of a bucket, or all keys that begin with `key`.
+fn peers_of(replicator: &Replicator, bucket: &str, key: Option<&str>) -> BTreeMap<String, String> {
+    let set = replicator.links.applied();
+    let covers = |prefix: &str| key.is_none_or(|key| key.starts_with(prefix));
+    // A deleted bucket has neither rules nor grants, and its class is no longer known.
+    let is_unlisted = key.is_none() && set.links_of(&replicator.site).all(|(rule, _)| rule.bucket != bucket);
+    let mut names = replicator.members.select(|it, _| {
+        (it.buckets.contains(bucket) || is_unlisted && !it.classes.is_empty()).then(|| it.peer.clone())
+    });
+    let links = set.links_of(&replicator.site).filter(|(rule, _)| rule.bucket == bucket && covers(&rule.filter.prefix));
+    names.extend(links.map(|(_, to)| to.peer.clone()));
+    let senders = set.peers.values().filter(|peer| peer.grant(bucket).is_some_and(|grant| covers(&grant.prefix)));
+    names.extend(senders.map(|peer| peer.name.clone()));
+    names.into_iter().map(|name| (partners::site_of(&set, &name), name)).collect()
+}
+
+/// Answers the peers from now on. The future records which sites replicate each bucket.
+pub(crate) fn serve(replicator: &Arc<Replicator>) -> impl Future<Output = ()> + Send + use<> {
+    let site = replicator.clone();
+    replicator.channel.serve(TOPIC, move |caller, asked| answer(site.clone(), caller, asked));
+    partners::record(replicator.clone())
+}
+
+async fn answer(replicator: Arc<Replicator>, caller: Caller, mut asked: Removal) -> Result<RemovalStep, CallError> {
+    let unavailable = |error: AdminError| CallError::Unavailable(error.to_string());
+    let (peer, bucket) = (caller.peer, asked.bucket.clone());
+    replicator.channel.until_released(&peer).await?;
+    // Without a bucket, the drives have not been checked.
+    let absent = RemovalStep { needs_administrator: true, now_millis: Some(replicator.now_millis()), ..Default::default() };
+
+    let keys = [asked.more_keys().map_err(unavailable)?, vec![asked.key.clone()]].concat();
+    let is_replicated = keys.iter().all(|key| peers_of(&replicator, &bucket, Some(key)).contains_key(&caller.site));
+    let shares_accounts =
+        replicator.members.with(&peer, |it, _| it.accounts && it.sends && it.receives && !it.is_suspended);
+    if !is_replicated && shares_accounts != Some(true) {
+        let was_partner = partners::of(&replicator, &bucket).await.map_err(unavailable)?.contains_key(&caller.site);
+        let may_know = shares_accounts.is_some() || was_partner;
+        if may_know && Recovery(&**replicator.store()).incarnations(&bucket).await.is_ok_and(|all| all.is_empty()) {
+            return Ok(absent);
+        }
+        let why = "it does not replicate all of these keys with this site; run the command there";
+        return Err(CallError::Refused(why.into()));
+    }
+
+    // A bucket that is excluded or in conflict may be an unrelated one.
+    let is_same = replicator.members.with(&peer, |member, known| {
+        member.buckets.contains(&bucket)
+            && known.buckets.as_ref().is_some_and(|all| all.buckets.get(&bucket).is_none_or(|it| it.binding.is_some()))
+    });
+    // So may one that its class keeps from the peer.
+    let mut sharers = BTreeSet::from([peer.clone()]);
+    replicator.restores.site.confine(&bucket, &mut sharers).await;
+    let may_erase = is_replicated && shares_accounts == Some(true) && is_same == Some(true) && !sharers.is_empty();
+
+    asked.dry_run |= !may_erase;
+    if !asked.dry_run && asked.step.is_none() {
+        storage_core::warn!(peer, bucket, "Erasing objects at the request of a peer's administrator.");
+    }
+    match erase_here(&replicator, asked).await {
+        Ok(step) => Ok(RemovalStep { needs_administrator: !may_erase, ..step }),
+        Err(AdminError::NotFound(_)) => Ok(absent),
+        Err(error) => Err(unavailable(error)),
+    }
+}
