@@ -7,6 +7,7 @@ mod erasure;
 mod failover;
 mod following;
 mod membership;
+mod obstacles;
 mod outages;
 mod receiving;
 mod recovery;

@@ -19,6 +19,7 @@ use storage_core::feed::Cursor;
 
 mod flight;
 mod intake;
+mod obstacle;
 mod ordered;
 mod status;
 

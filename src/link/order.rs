@@ -48,6 +48,13 @@ pub enum Wait {
     Brake,
 }
 
+/// The failure of the change that all others wait for.
+#[derive(Clone, Copy, Debug)]
+pub struct Obstacle<'a> {
+    pub is_parked: bool,
+    pub error: &'a str,
+}
+
 /// Where the peer is to stage a change.
 #[derive(Clone, Copy, Debug)]
 pub struct Placement {

@@ -6,12 +6,13 @@ use super::{Flight, Load};
 use crate::brake::is_delete;
 use crate::order::{Blocker, Disorder, OrderState, Placement, Wait};
 use crate::planted::{self, Planted};
-use crate::retry::ROWS_MAX;
 use crate::scope::{self, Item};
 use crate::sequence::{Entry, Stage};
 use crate::{Action, Change, Failure, Link, Millis, Outcome, PushId, Reason, RetryRequest, RowState, Why};
 use storage_core::feed::Cursor;
 use storage_object::publication::{Poll, Progress};
+
+const BY_OPERATOR: &str = "skipped by an operator, and now sent out of order";
 
 /// The state of a link in commit order that outlasts a rewind.
 #[derive(Debug, Default)]
@@ -114,9 +115,7 @@ impl Link {
                 && (wait == Wait::Parked || !which.parked_only && wait != Wait::Brake)
         };
         let selected = self.sequence.entries().filter(is_selected).map(|(number, _)| number);
-        let numbers = Vec::from_iter(selected.take(ROWS_MAX.saturating_sub(self.rows.len())));
-        numbers.iter().for_each(|number| self.skip_change(now, *number));
-        numbers.len()
+        self.skip_all(now, selected.collect(), BY_OPERATOR)
     }
 }
 
@@ -191,7 +190,7 @@ impl Link {
             }
             // A skipped version must not block the link again, after a restart or with a later change.
             if self.rows.len() > 0 && self.rows.get(&item.row_id()).is_some() {
-                self.skip_change(now, number);
+                self.skip_change(now, number, BY_OPERATOR);
                 self.push_rows(now, out);
                 continue;
             }
@@ -256,7 +255,7 @@ impl Link {
         }
     }
 
-    fn skip_change(&mut self, now: Millis, number: u64) {
+    pub(super) fn skip_change(&mut self, now: Millis, number: u64, why: &str) {
         // The peer gives up a staged change only together with its run.
         self.ordering.needs_rewind |= matches!(self.sequence.get(number).stage, Stage::Staged(_));
         self.sequence.set(number, Stage::Staged(Outcome::Superseded));
@@ -267,8 +266,7 @@ impl Link {
         self.make_row(&id, &item);
         self.progress.finish(item.batch);
         if is_new {
-            let why = Why::new(Reason::Order, "skipped by an operator, and now sent out of order");
-            self.rows.fail(&id, now, self.seed, &Failure::Retryable(why));
+            self.rows.fail(&id, now, self.seed, &Failure::Retryable(Why::new(Reason::Order, why)));
         }
         self.rows.make_due(&id);
         // A transfer that has begun continues, so that the row's next attempt finds its chunks at the peer.

@@ -144,3 +144,41 @@ fn a_peer_that_is_rolled_back_is_not_consistent_and_gets_its_unconfirmed_batch_a
     assert!(sent.len() == 1 && link.placement(sent[0]).is_none());
     assert_eq!([None, Some(0), Some(12)].map(|at| link.is_out_of_order(at)), [false, false, true]);
 }
+
+#[test]
+fn a_parked_version_that_was_deleted_is_left_out_and_the_order_is_disturbed() {
+    let mut link = staging(settings());
+    acknowledge(&mut link, 10, changed(1..=3), Some(0));
+    for part in 1..=8 {
+        acknowledge(&mut link, part * EIGHT_DAYS / 8, Event::Tick, Some(0));
+    }
+    assert!(link.obstacle().unwrap().is_parked);
+    let ids = Vec::from_iter(link.held_up(false, 9).into_iter().map(|version| (version.key, version.id)));
+    assert_eq!((ids.len(), link.leave_out(EIGHT_DAYS, &ids)), (1, 1));
+
+    let actions = link.step(EIGHT_DAYS, Event::Tick);
+    assert!(actions.iter().any(|it| matches!(it, Action::PushRow { key, .. } if key == "key-1")), "{actions:?}");
+    assert_eq!((link.poll(false).unwrap().staged, link.take_disturbance()), (3, true));
+    assert!(link.obstacle().is_none());
+}
+
+#[test]
+fn only_deletes_that_make_room_overtake_a_write_and_only_after_a_while() {
+    let sized = |mut change: Change, size_bytes| {
+        std::sync::Arc::make_mut(&mut change.version).birth.as_mut().unwrap().size_bytes = size_bytes;
+        change
+    };
+    let purge = |number| {
+        let mut change = sized(change(number, "here"), 60);
+        std::sync::Arc::make_mut(&mut change.version).purges = Stamp::new(Hlc::from_millis(number), Origin::new("here")).into();
+        change
+    };
+    let mut link = staging(Settings { version_deletes: true, ..settings() });
+    let changes = vec![sized(change(1, "here"), 100), purge(2)];
+    acknowledge(&mut link, 10, Event::Changed { changes, cursor: cursor(2) }, Some(0));
+    assert_eq!(link.let_deletes_pass(60_000), 0);
+
+    acknowledge(&mut link, 11, Event::Changed { changes: vec![purge(3)], cursor: cursor(3) }, Some(0));
+    assert_eq!([12, 60_000].map(|now| link.let_deletes_pass(now)), [0, 1]);
+    assert_eq!((link.poll(false).unwrap().staged, link.order_state().unwrap().disorder), (3, Some(Disorder::Skipped)));
+}

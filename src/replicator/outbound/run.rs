@@ -13,6 +13,7 @@ pub mod feed;
 mod idle;
 mod measure;
 mod next;
+mod obstacle;
 mod ordered;
 pub mod owner;
 mod perform;
@@ -173,6 +174,7 @@ impl RunningLink<'_> {
             self.idle.check(&self.place.cursor);
             self.start_marking();
             self.start_poll();
+            self.start_looking_at_obstacle();
             self.start_reads();
             let input = self.next().await;
             let is_new_destination = matches!(input, LinkInput::FarEnd { .. });

@@ -2,7 +2,8 @@
 use super::catch_up::Flow;
 use super::table::{Cause, Entry, Table};
 use isthmus_drill::is_canary;
-use isthmus_report::consistency::{Consistency, NOTABLE_MILLIS};
+use isthmus_report::cause::DestinationCause;
+use isthmus_report::consistency::{Consistency, NOTABLE_MILLIS, ReplicaState};
 use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_report::{Code, LinkReport, LinkState};
 use isthmus_rule::Rule;
@@ -79,10 +80,14 @@ impl Progress {
         self.limit_bucket(to, certain.min(reported), cause(link, certain, reported));
         let flow = &mut self.flow;
         flow.links += 1;
-        if is_stopped(link) {
+        // In commit order, everything waits behind a version that waits for an operator, unless that was skipped.
+        let waiting = waiting_for_operator(link);
+        let is_passed = replica.state == ReplicaState::Skipped && replica.blocker.is_none();
+        let is_blocked = rule.commit_order && (waiting > 0 || is_refused(link)) && !is_passed;
+        if is_stopped(link) || is_blocked {
             return;
         }
-        let moving = link.backlog_versions.map(|all| all.saturating_sub(link.parked_versions + link.braked_versions));
+        let moving = link.backlog_versions.map(|all| all.saturating_sub(waiting));
         let until = if moving == Some(0) && link.existing_versions == Some(0) { Some(link.measured_at) } else { until };
         flow.versions = flow.versions.zip(moving).map(|(sum, more)| sum + more);
         flow.lag_millis = flow.lag_millis.max(until.map_or(0, |at| link.measured_at.saturating_sub(at)));
@@ -152,6 +157,16 @@ fn is_stopped(link: &LinkReport) -> bool {
     link.suspended.is_some() || link.state() == LinkState::Blocked
 }
 
+/// Whether the peer is full or cannot encrypt. A peer that has staged a change reports that without failing a transfer.
+fn is_refused(link: &LinkReport) -> bool {
+    link.last_error.as_deref().and_then(DestinationCause::of_message).is_some()
+}
+
+/// Counts the versions that do not arrive until an operator acts.
+fn waiting_for_operator(link: &LinkReport) -> u64 {
+    link.parked_versions + link.braked_versions + if is_refused(link) { link.retry_versions } else { 0 }
+}
+
 fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause {
     // A link whose own bucket is missing has never started, and so has no traffic.
     let lacks_bucket = link.traffic.is_some() && link.conditions.iter().any(|it| it.reason == "BucketNotFound");
@@ -159,7 +174,7 @@ fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause 
         () if until.is_none() && (lacks_bucket || link.refills_peer()) => Cause::Lost,
         () if is_stopped(link) => Cause::Stopped,
         () if until.is_none() => Cause::Unknown,
-        () if Code::VersionsParked.affects(link) => Cause::Parked,
+        () if Code::VersionsParked.affects(link) || is_refused(link) => Cause::Parked,
         () if Code::MassDelete.affects(link) => Cause::Braked,
         () if Code::PeerDown.affects(link) => Cause::Disconnected,
         () if Code::Late.affects(link) => Cause::Late,

@@ -16,7 +16,7 @@ use isthmus_report::LinkReport;
 use isthmus_store::Error;
 use isthmus_store::recovery::{Recovery, Setting};
 use std::sync::atomic::Ordering::Relaxed;
-use storage_model::version::Hlc;
+use storage_model::version::{Hlc, VersionId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -45,6 +45,7 @@ pub(super) enum OrderInput {
     Marked { is_ordered: bool, result: Result<Hlc, Error> },
     Polled { run: u64, result: Result<Progress, CallError> },
     Skip(Skip),
+    Looked { deleted: Vec<(String, VersionId)> },
     ReceiptSent,
 }
 
@@ -56,6 +57,8 @@ pub(super) struct Order {
     settles_at: Option<u64>,
     wanted: Option<Mark>,
     marking: Option<Mark>,
+    /// Whether the store is being asked about the versions that block the link.
+    pub is_looking: bool,
     pub requests: FuturesUnordered<BoxFuture<'static, OrderInput>>,
     pub polls: FuturesUnordered<BoxFuture<'static, OrderInput>>,
     skips: Option<mpsc::Receiver<Skip>>,
@@ -167,6 +170,7 @@ impl RunningLink<'_> {
                 self.measures.wake();
                 let _ = reply.send(skipped);
             }
+            OrderInput::Looked { deleted } => self.looked_at_obstacle(&deleted),
             OrderInput::ReceiptSent => {}
         }
     }

@@ -29,6 +29,8 @@ use tokio::sync::{Notify, watch};
 /// A read of the feed that waits this long has reached the store, and the link has time for one more question.
 const CHECK_BUCKET_AFTER: Duration = Duration::from_millis(100);
 
+pub(crate) const DATA_LOST: &str = "the version's data is lost in the local store; see `isthmus storage lost`";
+
 /// The context shared by all transfers of a link.
 pub struct Route {
     /// The link's ID. The receiving site uses it to track which process currently owns the link.
@@ -330,10 +332,7 @@ fn push_error(e: Error) -> Pushed {
         // The link's loop ends with the claim, so nobody counts this as an attempt.
         Error::NotOwned => Pushed::Failed(Failure::PeerGone),
         // The version is retried, because it can still be restored from a peer or be deleted.
-        Error::Body(e) if is_data_loss(&e) => {
-            let message = "the version's data is lost in the local store; see `isthmus storage lost`";
-            Pushed::Failed(Failure::Retryable(Why::new(Reason::OwnStore, message)))
-        }
+        Error::Body(e) if is_data_loss(&e) => Pushed::Failed(Failure::Retryable(Why::new(Reason::OwnStore, DATA_LOST))),
         // The own store could not read all bytes, or the version fits into no frame.
         e => Pushed::Failed(Failure::Retryable(Why::new(Reason::OwnStore, e.to_string()))),
     }

@@ -1,0 +1,78 @@
+//! Watches a link in commit order whose peer cannot take its oldest change, and finds out which versions have been deleted since.
+//!
+//! The link reads only a limited way ahead, so it may never see their deletes in the change feed.
+use super::RunningLink;
+use super::ordered::OrderInput;
+use crate::outbound::send::push::{DATA_LOST, Route};
+use futures::{FutureExt, StreamExt, stream};
+use isthmus_link::order::Obstacle;
+use isthmus_report::cause::DestinationCause;
+use std::time::Duration;
+use storage_model::version::{Version, VersionId};
+
+/// The time between two looks at a link that stays blocked.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The pause after a look that has found something. The link may have no room to skip it yet.
+const NEXT_PAGE_AFTER: Duration = Duration::from_millis(100);
+/// The versions that one look reads at most, and how many at the same time.
+const VERSIONS_MAX: usize = 256;
+const READS_AT_ONCE: usize = 16;
+
+fn is_full(obstacle: Obstacle<'_>) -> bool {
+    DestinationCause::of_message(obstacle.error) == Some(DestinationCause::Full)
+}
+
+/// Whether retries alone will not get the change through. A passing failure is no reason to leave the order.
+fn needs_operator(obstacle: Obstacle<'_>) -> bool {
+    obstacle.is_parked || obstacle.error == DATA_LOST || DestinationCause::of_message(obstacle.error).is_some()
+}
+
+/// Whether a version was permanently deleted or, as a null version, replaced. An error counts as no.
+async fn is_deleted(route: &Route, version: &Version) -> bool {
+    let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
+    let now = route.source.stat(&route.bucket, &version.key, version.id).await;
+    now.ok().flatten().is_some_and(|now| now.purged().is_some() || order(&now) > order(version))
+}
+
+/// Returns the deleted ones of these versions. While the first one blocks the link, the others can wait for their turn.
+async fn find_deleted(route: &Route, versions: Vec<Version>) -> Vec<(String, VersionId)> {
+    match versions.first() {
+        Some(first) if is_deleted(route, first).await => {}
+        _ => return Vec::new(),
+    }
+    let read = |it: Version| async move { is_deleted(route, &it).await.then_some((it.key, it.id)) }.boxed();
+    let found: Vec<_> = stream::iter(versions).map(read).buffered(READS_AT_ONCE).collect().await;
+    found.into_iter().flatten().collect()
+}
+
+impl RunningLink<'_> {
+    pub(super) fn start_looking_at_obstacle(&mut self) {
+        let Some(obstacle) = self.link.obstacle().filter(|it| !self.order.is_looking && needs_operator(*it)) else { return };
+        let (route, versions) = (self.route.clone(), self.link.held_up(is_full(obstacle), VERSIONS_MAX));
+        self.order.is_looking = true;
+        self.order.requests.push(Box::pin(async move {
+            let deleted = find_deleted(&route, versions).await;
+            tokio::time::sleep(if deleted.is_empty() { LOOK_EVERY } else { NEXT_PAGE_AFTER }).await;
+            OrderInput::Looked { deleted }
+        }));
+    }
+
+    pub(super) fn looked_at_obstacle(&mut self, deleted: &[(String, VersionId)]) {
+        self.order.is_looking = false;
+        let now = self.clock.now_millis();
+        let mut skipped = self.link.leave_out(now, deleted);
+        if skipped == 0 && self.link.obstacle().is_some_and(is_full) {
+            skipped = self.link.let_deletes_pass(now);
+        }
+        if skipped > 0 {
+            storage_core::warn!(
+                peer = %self.labels.peer,
+                rule = %self.labels.rule,
+                skipped,
+                "The peer cannot take some versions, and deletes have overtaken them. The replica is not consistent until it \
+                 has caught up."
+            );
+            self.measures.wake();
+        }
+    }
+}
