@@ -18,6 +18,7 @@ mod restore;
 mod revocation;
 mod shared_buckets;
 mod site;
+mod space;
 mod teams;
 mod traffic;
 mod uploads;

@@ -19,7 +19,7 @@ use serde::Deserialize;
 
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum BucketCommand {
-    /// List the buckets, with their size, number of versions and quota usage.
+    /// List the buckets, with their quota usage, current objects, old versions, recoverable data and open uploads.
     List(heal::Args),
     /// Create a bucket, with versioning enabled.
     Add {
@@ -43,7 +43,7 @@ pub(super) enum BucketCommand {
     },
     /// Remove an empty bucket. With site replication, peers remove their copies too, unless other versions remain there.
     Remove(OneBucket),
-    /// Free a bucket's recoverable versions at this site before their window ends.
+    /// Free the old and deleted versions that only a bucket's recovery window keeps at this site.
     Free(super::recoverable::FreeArgs),
     /// Restore a bucket to an earlier time at all sites, even a deleted one. Without --to, show its changes over time.
     Restore(restore::Args),
@@ -90,7 +90,7 @@ pub(super) enum BucketCommand {
         #[command(flatten)]
         request: RequestArgs,
     },
-    /// Delete a bucket's objects or old versions automatically after some days.
+    /// Delete a bucket's objects, old versions or open uploads automatically after some days.
     Expire(expire::Args),
     /// Preview a bucket's lifecycle rules and show their progress, or apply new rules.
     Lifecycle(lifecycle::Args),

@@ -21,7 +21,7 @@ const ONLY_PLANNED: &str = "Nothing was changed. To go ahead, add --yes. This ca
 pub(super) struct FreeArgs {
     /// Name of the bucket, which may have been deleted.
     bucket: String,
-    /// Keep what was deleted within this many days, such as 7d.
+    /// Keep what was overwritten or deleted within this many days, such as 7d.
     #[arg(long, value_name = "DAYS", value_parser = parse_days)]
     older_than: Option<u32>,
     /// Instead, free what was written after this time and is no longer current, such as the versions of an attack.
@@ -63,6 +63,7 @@ fn add(sum: RemovalStep, mut step: RemovalStep) -> RemovalStep {
     step.versions = step.versions.saturating_add(sum.versions);
     step.bytes = step.bytes.saturating_add(sum.bytes);
     step.unsent = step.unsent.saturating_add(sum.unsent);
+    step.waiting = step.waiting.saturating_add(sum.waiting);
     step.locked = step.locked.saturating_add(sum.locked);
     step.uploads = step.uploads.saturating_add(sum.uploads);
     step.remnants = step.remnants.saturating_add(sum.remnants);
@@ -93,14 +94,19 @@ pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
     if sum.locked > 0 && !args.request.output.is_data() {
         say!("LOCKED  Object Lock protects {}.", output::count(sum.locked, "version"));
     }
+    if sum.waiting > 0 && !args.request.output.is_data() {
+        let versions = output::count(sum.waiting, "old version");
+        say!("WAITING  {versions} cannot be freed until every peer and notification target has got them.");
+    }
     if sum.unsent > 0 && !args.request.output.is_data() {
         let effect = "A peer never gets a freed version, and its replica is not consistent until it has caught up";
         say!("UNSENT  {} not replicated yet. {effect}.", output::count(sum.unsent, "version"));
     }
     if args.request.output.is_data() {
-        let RemovalStep { versions, bytes, unsent, locked, .. } = sum;
-        let report =
-            json!({"versions": versions, "bytes": bytes, "unsent": unsent, "locked": locked, "dry_run": !args.yes});
+        let RemovalStep { versions, bytes, unsent, waiting, locked, .. } = sum;
+        let report = json!({
+            "versions": versions, "bytes": bytes, "unsent": unsent, "waiting": waiting, "locked": locked, "dry_run": !args.yes,
+        });
         output::data(args.request.output, &report);
     } else if let Some(time) = time {
         let what = format!("{} of bucket {}, written after {time}", amount(&sum), args.bucket);
@@ -112,7 +118,7 @@ pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
     } else if args.yes {
         say!("FREED  {} of bucket {}. Other sites keep theirs.", amount(&sum), args.bucket);
     } else {
-        let what = format!("{} of bucket {}", amount(&sum), args.bucket);
+        let what = format!("{} of bucket {}, overwritten or deleted,", amount(&sum), args.bucket);
         say!(
             "PLANNED  {what} can be freed at this site; --older-than keeps the recent ones, and --written-after the originals from before an attack.\n{ONLY_PLANNED}"
         );

@@ -110,7 +110,7 @@ struct Status<'a> {
 async fn read(path: &Path) -> anyhow::Result<(SiteSnapshot, SitesReport)> {
     let ask = || call(path, api::GET_SNAPSHOT).query(&[("fresh", "true")]).read();
     let snapshot = ask().await?;
-    let view = sites::ask(path, &[("local", "true")]).await;
+    let view = sites::ask(path, &[("local", "true"), ("space", "true")]).await;
     let found = view.protection.conditions();
     let is_current = snapshot.conditions.iter().filter(|it| it.code() == Code::NotRelayed).eq(&found);
     Ok((if is_current { snapshot } else { ask().await? }, view))

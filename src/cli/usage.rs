@@ -1,7 +1,19 @@
-//! `isthmus bucket list`: shows the number of versions, size and quota usage of each bucket.
+//! `isthmus bucket list`: shows what each bucket holds, and its quota usage.
+use super::client::{api, call};
 use super::{RequestArgs, heal, output};
 use isthmus_report::BucketReport;
+use isthmus_report::space::{self, BucketSpace};
 use isthmus_support::exit;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use storage_core::clock::{Clock, SystemClock};
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    usage: &'a BucketReport,
+    space: Option<&'a BucketSpace>,
+}
 
 /// Prints the usage. Exit code: 0 if every bucket is below its quota, 1 if one has reached it, 2 if unknown.
 pub async fn run(request: &RequestArgs) -> u8 {
@@ -9,11 +21,32 @@ pub async fn run(request: &RequestArgs) -> u8 {
     if let Some(why) = &store.usage_error {
         return heal::unknown(Some(format!("cannot determine the usage of the buckets: {why}")));
     }
-    output::data_or(request.output, &store.buckets, || {
-        let head = ["BUCKET", "VERSIONS", "SIZE", "QUOTA", "USED"];
-        say!("{}", output::table(&head, store.buckets.iter().map(row).collect()));
+
+    // A store without its replicator, or of an earlier release, gives only the totals.
+    let view = call(&request.socket, api::GET_SITES).query(&[("local", "true"), ("space", "true")]).read().await;
+    let spaces = view.ok().and_then(|view| view.recoverable.space).unwrap_or_default();
+    let by_name = BTreeMap::from_iter(spaces.iter().map(|it| (&it.bucket, it)));
+    let listed = store.buckets.iter().map(|usage| Listed { usage, space: by_name.get(&usage.bucket).copied() });
+    let listed = Vec::from_iter(listed);
+
+    output::data_or(request.output, &listed, || {
+        let head = ["BUCKET", "VERSIONS", "SIZE", "QUOTA", "USED", "CURRENT", "OLD", "RECOVERABLE", "UPLOADS"];
+        let mut rows = Vec::from_iter(listed.iter().map(|it| [row(it.usage), space_cells(it.space)].concat()));
+        for deleted in spaces.iter().filter(|it| it.is_deleted) {
+            let usage = BucketReport { bucket: format!("{} (deleted)", deleted.bucket), ..BucketReport::default() };
+            rows.push([row(&usage), space_cells(Some(deleted))].concat());
+        }
+        say!("{}", output::table(&head, rows));
+        if let Some(caveat) = space::caveat(&spaces, SystemClock.now_millis()) {
+            say!("SPACE  {caveat}");
+        }
     });
     if store.buckets.iter().any(is_full) { exit::DEGRADED } else { exit::OK }
+}
+
+fn space_cells(space: Option<&BucketSpace>) -> Vec<String> {
+    let parts = space.map_or([None; 4], |it| [it.current, it.old, Some(it.recoverable), it.uploads]);
+    parts.map(|part| part.map_or("-".into(), |it| format!("{} ({})", output::bytes(it.bytes), it.count))).into()
 }
 
 fn is_full(bucket: &BucketReport) -> bool {

@@ -34,6 +34,7 @@ pub mod pools;
 pub mod protection;
 pub mod received;
 pub mod recoverable;
+pub mod space;
 pub mod redundancy;
 pub mod requests;
 pub mod resources;

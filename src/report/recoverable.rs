@@ -1,5 +1,6 @@
 //! The reports on the space that recovery windows take, and on freeing and erasing it.
 use isthmus_support::words::{bytes, count, seconds, some_of};
+use crate::space::BucketSpace;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,9 @@ pub struct RecoverableReport {
     pub adopt_with: Option<String>,
     /// How far back the longest history of a bucket reaches. It is shorter than its window while that is new.
     pub history_seconds: Option<u64>,
+    /// What each bucket holds, by name; absent unless it was asked for, and the store has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub space: Option<Vec<BucketSpace>>,
 }
 
 impl RecoverableReport {
@@ -78,6 +82,8 @@ pub struct RemovalStep {
     pub bytes: u64,
     /// How many of the freed versions a rule with commit order has yet to send.
     pub unsent: u64,
+    /// The old versions that are not freed, because a peer or a notification target has yet to get them.
+    pub waiting: u64,
     /// The versions that Object Lock protects.
     pub locked: u64,
     /// The unfinished multipart uploads that an erasure has found.

@@ -93,6 +93,20 @@ impl Recovery<'_> {
         ask!(self.0, Free(request))
     }
 
+    /// Frees one page of the noncurrent versions that only the window holds. A store of release 0.3 frees none.
+    pub async fn free_old(&self, request: FreeOld) -> Result<FreedOld, Error> {
+        let Some(Response::FreeOld(freed)) = self.0.recovery(Request::FreeOld(request)).await? else {
+            return Ok(FreedOld::default());
+        };
+        Ok(freed)
+    }
+
+    /// Returns the latest count of what each bucket holds, or `None` if the store does not count that.
+    pub async fn space(&self) -> Result<Option<Vec<BucketSpace>>, Error> {
+        let Some(Response::Space(all)) = self.0.recovery(Request::Space).await? else { return Ok(None) };
+        Ok(Some(all))
+    }
+
     /// Frees one page of the noncurrent and kept versions that were written after a time.
     pub async fn free_written(&self, request: FreeWritten) -> Result<Freed, Error> {
         ask!(self.0, FreeWritten(request))

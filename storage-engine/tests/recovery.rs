@@ -3,6 +3,7 @@ mod erase;
 mod keep;
 mod past;
 mod random;
+mod space;
 
 use crate::growth::rig::{LARGE, PLAIN, Rig, VERSIONED, block_on, body, bytes_of, format, value_of};
 use crate::tier::{MOVE_ALL, MemoryTier};

@@ -156,8 +156,8 @@ fn removal() -> Vec<Route> {
     };
     vec![
         in_steps(api::FREE_BUCKET, "FreeBucket")
-            .about("Free a bucket's recoverable versions at this site before their window ends. It needs admin:*.")
-            .optional::<u32>("older_than_days", "Keep what was deleted more recently.")
+            .about("Free the old and deleted versions that only a bucket's recovery window keeps at this site. It needs admin:*.")
+            .optional::<u32>("older_than_days", "Keep what was overwritten or deleted more recently.")
             .optional::<String>(
                 "written_after",
                 "Instead, free the noncurrent and recoverable versions that were written after this time.",
@@ -218,6 +218,7 @@ fn status() -> Vec<Route> {
             .about("Get the health of all sites, the replication in each direction, and the data that no rule sends.")
             .optional::<bool>("local", "Report only on this site, and ask no peer for its status.")
             .optional::<bool>("fresh", "Measure the links and search the buckets first.")
+            .optional::<bool>("space", "Count each bucket's current objects, old versions and open uploads.")
             .optional::<String>("peer", "Ask only this peer, and report what no rule sends to it."),
         Route::new(api::GET_LAG_HISTORY, "GetLagHistory", INFO)
             .about("Get the recent lag of each link.")

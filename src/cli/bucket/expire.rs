@@ -16,11 +16,14 @@ pub(crate) struct Args {
     #[command(flatten)]
     bucket: OneBucket,
     /// Delete objects at this age, such as 30d. With versioning, their data stays as a noncurrent version.
-    #[arg(long, alias = "days", value_name = "DAYS|none", value_parser = days, required_unless_present = "noncurrent")]
+    #[arg(long, alias = "days", value_name = "DAYS|none", value_parser = days, required_unless_present_any = ["noncurrent", "uploads"])]
     after: Option<Days>,
     /// Remove versions this long after they were overwritten or deleted, such as 7d.
     #[arg(long, value_name = "DAYS|none", value_parser = days)]
     noncurrent: Option<Days>,
+    /// Abort multipart uploads that are still open this long after they began, such as 7d.
+    #[arg(long, value_name = "DAYS|none", value_parser = days)]
+    uploads: Option<Days>,
     /// Include only the keys with this prefix. Each prefix has its own rules.
     #[arg(long)]
     prefix: Option<String>,
@@ -34,7 +37,7 @@ fn days(text: &str) -> Result<Days, &'static str> {
 }
 
 /// Returns the `Rule` elements of a document that the store has written, with the changes applied.
-fn edit(document: &str, prefix: &str, after: Option<Days>, noncurrent: Option<Days>) -> String {
+fn edit(document: &str, prefix: &str, [after, noncurrent, uploads]: [Option<Days>; 3]) -> String {
     let rules = document.split_inclusive("</Rule>").filter_map(|text| Some(text[text.find("<Rule>")?..].to_owned()));
     let mut rules = Vec::from_iter(rules);
     let scope = wrap("Filter/Prefix", &escape(prefix)) + &wrap("Status", "Enabled");
@@ -42,6 +45,7 @@ fn edit(document: &str, prefix: &str, after: Option<Days>, noncurrent: Option<Da
     for (name, action, days) in [
         ("expire", "Expiration/Days", after),
         ("expire-noncurrent", "NoncurrentVersionExpiration/NoncurrentDays", noncurrent),
+        ("expire-uploads", "AbortIncompleteMultipartUpload/DaysAfterInitiation", uploads),
     ] {
         let Some(days) = days else { continue };
         let id = wrap("ID", &format!("isthmus-{name}{suffix}"));
@@ -55,7 +59,7 @@ impl Args {
     pub(super) async fn run(self) -> Result<u8, Error> {
         let bucket = Bucket::at(self.bucket)?;
         let held = bucket.send(Method::GET, "?lifecycle", &[], "").await?.unwrap_or_default();
-        let rules = edit(&held, &self.prefix.unwrap_or_default(), self.after, self.noncurrent);
+        let rules = edit(&held, &self.prefix.unwrap_or_default(), [self.after, self.noncurrent, self.uploads]);
         if rules.is_empty() {
             bucket.write("?lifecycle", None).await?;
             return Ok(bucket.done("has no lifecycle rules"));

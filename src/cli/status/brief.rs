@@ -4,6 +4,7 @@ use crate::output::{self, Format, count};
 use crate::{client, suspend, target, teams};
 use isthmus_report::locations::{shared_disks, zones};
 use isthmus_report::sites::{Flow, SitesReport};
+use isthmus_report::space::BucketSpace;
 use isthmus_report::teams::TeamsReport;
 use isthmus_report::verdict::{why, word_and_summary};
 use isthmus_report::{SiteSnapshot, forecast};
@@ -60,6 +61,9 @@ fn attention(site: &Path, status: &Status<'_>, mut view: SitesReport) -> String 
     let SiteSnapshot { report, consistency, passes, .. } = &status.snapshot;
     let now = SystemClock.now_millis();
     let received = view.received.take().unwrap_or_default();
+    // Current objects alone need no explanation.
+    let has_more = |it: &BucketSpace| [it.old, Some(it.recoverable), it.uploads].iter().flatten().any(|it| it.count > 0);
+    view.recoverable.space.take_if(|all| !all.iter().any(has_more));
     view.recoverable.buckets.retain(|bucket| bucket.is_at_limit);
     let blocked = Vec::from_iter(consistency.iter().filter(|it| it.blocker.is_some()).cloned());
     let overdue = Vec::from_iter(passes.iter().filter(|it| it.due_at < now).cloned());

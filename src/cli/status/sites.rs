@@ -2,6 +2,7 @@
 use crate::client::{api, call};
 use crate::output::{self, Format};
 use crate::{gaps, long_list, target};
+use isthmus_report::space;
 use isthmus_report::consistency::{self, Consistency, ReplicaState};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::protection::{ProtectionReport, Unchecked, Unsent};
@@ -165,5 +166,8 @@ fn recoverable(view: &SitesReport, format: Format, at: &str) -> String {
     for it in &report.buckets {
         lines.push(format!("{}{}: {}", it.bucket, if it.is_deleted { " (deleted)" } else { "" }, it.summary()));
     }
-    long_list::headed(format, "MASS DELETE", alerts.collect()) + &long_list::headed(format, "RECOVERABLE", lines)
+    let held = report.space.iter().filter(|all| !all.is_empty()).map(|all| space::summary(all, SystemClock.now_millis()));
+    [("MASS DELETE", alerts.collect()), ("STORED", held.collect()), ("RECOVERABLE", lines)]
+        .map(|(heading, lines)| long_list::headed(format, heading, lines))
+        .concat()
 }

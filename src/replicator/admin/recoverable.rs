@@ -14,7 +14,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::recovery::{Free, FreeWritten, Freed, Recoverable};
+use futures::future::OptionFuture;
+use isthmus_report::space::{BucketSpace, SpaceUsed};
+use std::collections::BTreeMap;
+use storage_core::shared_buckets::preview::Amount;
+use storage_object::lifecycle::Place;
+use storage_object::recovery::{self, Counted, Free, FreeOld, FreeWritten, Freed, FreedOld, Position, Recoverable};
+use tokio::time::timeout;
 
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const DAY_MILLIS: u64 = 86_400_000;
@@ -43,12 +49,16 @@ impl Removal {
     }
 }
 
-pub(super) async fn report(replicator: &Replicator) -> RecoverableReport {
+/// Reports on the windows and, `with_space`, on all that the buckets hold.
+pub(super) async fn report(replicator: &Replicator, with_space: bool) -> RecoverableReport {
     let mut report = RecoverableReport::default();
     if replicator.store().external().is_some() {
         return report;
     }
-    match tokio::time::timeout(USAGE_TIMEOUT, Recovery(&**replicator.store()).usage()).await {
+    let store = Recovery(&**replicator.store());
+    let counts = OptionFuture::from(with_space.then(|| timeout(USAGE_TIMEOUT, store.space())));
+    let (usage, counts) = tokio::join!(timeout(USAGE_TIMEOUT, store.usage()), counts);
+    match usage {
         Ok(Ok(all)) => {
             // The store has read its clock earlier, so a full history is not shorter than its window by this one.
             let earliest = all.iter().filter(|it| !it.is_deleted).filter_map(|it| it.complete_since_millis).min();
@@ -59,6 +69,9 @@ pub(super) async fn report(replicator: &Replicator) -> RecoverableReport {
                 report.buckets.push(row);
             }
             report.buckets.sort_by_key(|it| std::cmp::Reverse(it.bytes));
+            if let Some(Ok(Ok(Some(counts)))) = counts {
+                report.space = Some(space(counts, &report.buckets));
+            }
         }
         Ok(Err(error)) => report.unknown = Some(error.to_string()),
         Err(_) => report.unknown = Some("the store has not answered".into()),
@@ -70,6 +83,26 @@ pub(super) async fn report(replicator: &Replicator) -> RecoverableReport {
         report.adopt_with = adoption(replicator);
     }
     report
+}
+
+/// Joins the store's counts with what the windows keep, which includes deleted buckets.
+fn space(counts: Vec<recovery::BucketSpace>, windows: &[RecoverableBucket]) -> Vec<BucketSpace> {
+    let mut all = BTreeMap::new();
+    for recovery::BucketSpace { bucket, counted } in counts {
+        let used = |of: fn(Counted) -> Amount| counted.map(of).map(|it| SpaceUsed { count: it.versions, bytes: it.bytes });
+        let (current, old, uploads) = (used(|it| it.current), used(|it| it.noncurrent), used(|it| it.uploads));
+        let counted_at = counted.map(|it| it.at_millis);
+        all.insert(bucket.clone(), BucketSpace { bucket, current, old, uploads, counted_at, ..BucketSpace::default() });
+    }
+
+    let (current, old, uploads) = (Some(SpaceUsed::default()), Some(SpaceUsed::default()), Some(SpaceUsed::default()));
+    let deleted = BucketSpace { is_deleted: true, current, old, uploads, ..BucketSpace::default() };
+    for kept in windows.iter().filter(|it| it.versions > 0) {
+        let row = all.entry(kept.bucket.clone());
+        let row = row.or_insert_with(|| BucketSpace { bucket: kept.bucket.clone(), ..deleted.clone() });
+        row.recoverable = SpaceUsed { count: kept.versions, bytes: kept.bytes };
+    }
+    all.into_values().collect()
 }
 
 /// Returns the command that gives the site's replicated buckets, or the first of them, a recovery window.
@@ -86,23 +119,41 @@ fn adoption(replicator: &Replicator) -> Option<String> {
     Some(format!("isthmus replicate {} --{direction} {} --recovery-window 30d", rule.bucket, to.peer))
 }
 
-pub(super) async fn free(State(replicator): State<Arc<Replicator>>, Query(asked): Query<Removal>) -> Response {
-    let freed = async {
-        let store = Recovery(&**replicator.store());
-        let (bucket, dry_run, after) = (asked.bucket.clone(), asked.dry_run, asked.step()?);
+/// Where freeing continues. The old versions come first.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum FreeStep {
+    Old(Option<Place>),
+    Kept(Option<Position>),
+}
 
-        let Freed { versions, bytes, unsent, locked, next } = if let Some(time) = &asked.written_after {
-            let after_millis = replicator.restores.time(time)?;
-            store.free_written(FreeWritten { bucket, after_millis, dry_run, after }).await?
-        } else {
-            let age_millis = u64::from(asked.older_than_days) * DAY_MILLIS;
-            let before_millis =
-                if age_millis == 0 { u64::MAX } else { replicator.now_millis().saturating_sub(age_millis) };
-            store.free(Free { bucket, before_millis, dry_run, after }).await?
-        };
-        Ok::<_, AdminError>(RemovalStep { versions, bytes, unsent, locked, ..step_of(&replicator, next) })
-    };
-    RouteGroup::Store.respond(freed.await)
+pub(super) async fn free(State(replicator): State<Arc<Replicator>>, Query(asked): Query<Removal>) -> Response {
+    RouteGroup::Store.respond(free_step(&replicator, asked).await)
+}
+
+async fn free_step(replicator: &Replicator, asked: Removal) -> Result<RemovalStep, AdminError> {
+    let store = Recovery(&**replicator.store());
+    let (bucket, dry_run) = (asked.bucket.clone(), asked.dry_run);
+    if let Some(time) = &asked.written_after {
+        let request = FreeWritten { bucket, after_millis: replicator.restores.time(time)?, dry_run, after: asked.step()? };
+        let Freed { versions, bytes, unsent, locked, next } = store.free_written(request).await?;
+        return Ok(RemovalStep { versions, bytes, unsent, locked, ..step_of(replicator, next) });
+    }
+
+    let age_millis = u64::from(asked.older_than_days) * DAY_MILLIS;
+    let before_millis = if age_millis == 0 { u64::MAX } else { replicator.now_millis().saturating_sub(age_millis) };
+    Ok(match asked.step()?.unwrap_or(FreeStep::Old(None)) {
+        FreeStep::Old(place) => {
+            let FreedOld { amount: Amount { versions, bytes }, locked, waiting, next } =
+                store.free_old(FreeOld { bucket, before_millis, dry_run, place }).await?;
+            let next = if next.is_some() { FreeStep::Old(next) } else { FreeStep::Kept(None) };
+            RemovalStep { versions, bytes, locked, waiting, ..step_of(replicator, Some(next)) }
+        }
+        FreeStep::Kept(after) => {
+            let Freed { versions, bytes, unsent, locked, next } = store.free(Free { bucket, before_millis, dry_run, after }).await?;
+            RemovalStep { versions, bytes, unsent, locked, ..step_of(replicator, next.map(|it| FreeStep::Kept(Some(it)))) }
+        }
+    })
 }
 
 fn step_of(replicator: &Replicator, next: Option<impl Serialize>) -> RemovalStep {

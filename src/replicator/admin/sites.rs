@@ -39,6 +39,9 @@ pub(super) struct SitesQuery {
     /// Measures the links and searches the buckets first.
     #[serde(default)]
     fresh: bool,
+    /// Counts what each bucket holds.
+    #[serde(default)]
+    space: bool,
     /// Asks only this peer, and reports what this peer does not get.
     peer: Option<String>,
 }
@@ -88,7 +91,7 @@ pub(super) async fn get(
     let contents = OptionFuture::from(compared.map(|peer| replicator.recovery.compare(peer, CONTENTS_TIMEOUT)));
     let (protection, recoverable, received, answers, contents) = tokio::join!(
         Box::pin(protection),
-        Box::pin(super::recoverable::report(&replicator)),
+        Box::pin(super::recoverable::report(&replicator, query.space)),
         timeout(LOCAL_TIMEOUT, replicator.received.report()),
         join_all(asked),
         contents

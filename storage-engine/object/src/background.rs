@@ -6,5 +6,6 @@ pub(crate) mod heal;
 pub mod lifecycle;
 pub(crate) mod pools;
 pub mod recovery;
+pub(crate) mod space;
 pub(crate) mod tiers;
 pub(crate) mod watchdog;

@@ -46,6 +46,7 @@ use super::background::forecast::Forecaster;
 use super::background::lifecycle::Lifecycles;
 use super::background::pools::PoolAdmin;
 use super::background::recovery::Windows;
+use super::background::space::SpaceCounter;
 use super::metadata::audit::Auditor;
 use super::metadata::bucket::Buckets;
 use super::metadata::cluster::Cluster;
@@ -125,6 +126,7 @@ pub struct Store {
     pub(super) migrations: Arc<Migrations>,
     pub(super) lifecycles: Arc<Lifecycles>,
     pub(super) windows: Arc<Windows>,
+    pub(super) space: Arc<SpaceCounter>,
     pub(super) pools: Arc<PoolAdmin>,
     pub(super) forecaster: Arc<Forecaster>,
     pub problems: Problems,
@@ -206,6 +208,7 @@ impl Objects {
         let migrations = shared! { Migrations::new(bucket_admin, cluster) };
         let lifecycles = shared! { Lifecycles { sets, system, buckets, tiers, packs, operations } };
         let windows = shared! { Windows::new(sets, buckets, writer) };
+        let space = shared! { SpaceCounter::new(sets, system, buckets) };
         let drains = Default::default();
         let pools = shared! { PoolAdmin { sets, system, cluster, buckets, feed, tiers, redundancy; drains } };
         let forecaster = shared! { Forecaster::new(pools) };
@@ -242,6 +245,7 @@ impl Objects {
             migrations,
             lifecycles,
             windows,
+            space,
             pools,
             forecaster,
         }))

@@ -63,10 +63,16 @@ fn a_lifecycle_rule_neither_shortens_nor_doubles_the_window() {
         }
         rig.put(PLAIN, "k", 5).await;
         rig.pass_days(3).await;
-        rig.pass_days(DAYS - 1).await;
+        rig.pass_days(DAYS - 4).await;
+        rig.collect().await;
+        assert_eq!(rig.list(VERSIONED, true, 9).await.unwrap().len(), 3);
+        assert_eq!((rig.kept(VERSIONED).await, rig.kept(PLAIN).await), (vec![1], vec![5]));
+
+        // The overwritten version was last current on the first day, and the expired object three days later.
+        rig.pass_days(3).await;
         rig.collect().await;
         assert_eq!(rig.list(VERSIONED, true, 9).await.unwrap().len(), 2);
-        assert_eq!((rig.kept(VERSIONED).await, rig.kept(PLAIN).await), (vec![1], vec![5]));
+        assert_eq!((rig.kept(VERSIONED).await, rig.kept(PLAIN).await), (vec![], vec![5]));
     });
 }
 

@@ -35,16 +35,19 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     // A sorted list has all buckets.
     let limit = if visit.params.has("sort") { "" } else { PAGE_BUCKETS };
     let path = url("/", &[("max-buckets", limit), ("continuation-token", visit.params.text("after"))]);
-    let (page, store, status, view, folders, deleted) = tokio::join!(
+    let (page, store, status, view, counted, folders, deleted) = tokio::join!(
         visit.client.read::<Page>(&path),
         visit.part("admin:ServerInfo", api::GET_STORE, &[]),
         visit.part("admin:ServerInfo", api::GET_STATUS, &[]),
         sites::read(visit),
+        visit.part("admin:ServerInfo", api::GET_SITES, &[("local", "true"), ("space", "true")]),
         visit.client.folders(),
         visit.section("admin:InspectObjects", api::LIST_DELETED_BUCKETS, &[]),
     );
     let (store, status) = (store.and_then(Result::ok), status.and_then(Result::ok));
     let usage: HashMap<_, _> = store.iter().flat_map(|store| &store.buckets).map(|it| (&it.bucket, it)).collect();
+    let spaces = counted.and_then(|view| view.ok()?.recoverable.space).unwrap_or_default();
+    let spaces: HashMap<_, _> = spaces.iter().map(|it| (&it.bucket, it)).collect();
     let relations = status.as_ref().map(|status| sites::relations(&status.links, view.as_ref()));
     let unprotected: HashSet<&String> =
         view.iter().flat_map(|view| &view.protection.unprotected).map(|it| &it.bucket).collect();
@@ -53,6 +56,7 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
             "name": bucket.name,
             "created": millis(&bucket.creation_date),
             "usage": usage.get(&bucket.name),
+            "space": spaces.get(&bucket.name),
             "peers": relations.as_ref().map(|all| Vec::from_iter(all.get(&bucket.name).into_iter().flatten())),
             "is_unprotected": unprotected.contains(&bucket.name),
         })

@@ -4,10 +4,12 @@
 //! [`Expirer`] runs in the background and throttles itself while clients are active. It scans each bucket that has
 //! rules once a day, and after the rules change. `walk` finds the versions that are due, `removal` deletes them if they
 //! are still due, `moves` transitions data to tiers, and `pass` saves the progress. `forecast` is a dry run, and
-//! computes the expiration date that clients see. `preview` counts what a new history window would expire.
+//! computes the expiration date that clients see. `preview` counts what a new history window would expire,
+//! and `early` frees what a recovery window holds.
 //!
 //! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
 //! received it.
+mod early;
 mod forecast;
 mod moves;
 mod pass;

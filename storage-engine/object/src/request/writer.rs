@@ -2,6 +2,8 @@
 mod keep;
 mod keep_tags;
 
+pub(crate) use keep::Keeping;
+
 use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;
 use crate::metadata::packed::Packs;
@@ -79,7 +81,7 @@ impl VersionWriter {
             return self.sets.write(draft).await;
         }
         // Boxed, so that this rare path does not enlarge the future of every write.
-        Box::pin(self.replace_null(bucket, draft, self.origin.clone())).await
+        Box::pin(self.replace_null(bucket, draft, self.origin.clone(), Keeping::FromNow)).await
     }
 
     /// Writes a null version, and then a tombstone for the null version that it overwrites. The tombstone has the
@@ -89,6 +91,7 @@ impl VersionWriter {
         bucket: &Bucket,
         draft: RecordDraft<'_>,
         by: Origin,
+        keeping: Keeping,
     ) -> Result<Record, Error> {
         let before = match self.null_record(bucket, draft.key).await? {
             None if bucket.may_share_null_versions() => {
@@ -96,7 +99,7 @@ impl VersionWriter {
             }
             held => held.map(|record| record.version),
         };
-        let written = self.write_null(bucket, draft, None).await?;
+        let written = self.write_null(bucket, draft, None, keeping).await?;
         let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
         let replaced =
             before.filter(|before| bucket.may_share_null_versions() && order(before) < order(&written.version));

@@ -4,10 +4,11 @@
 //! latest and still matches the rule. Permanently deleting any other version is a merge, which cannot be conditional.
 //! So the version is read directly before and after the delete. If it changed in between and no longer matches a rule,
 //! the delete is cancelled by writing an Object Lock entry that it had not seen, and the version survives.
+use crate::metadata::bucket::state::DAY_MILLIS;
 use crate::metadata::feed::floors::Floors;
 use crate::pool::Sets;
 use crate::request::operation::put::marker;
-use crate::request::writer::VersionWriter;
+use crate::request::writer::{Keeping, VersionWriter};
 use crate::set::ballot::{NewId, RecordDraft, Test};
 use crate::set::blob::BlobSet;
 use crate::set::resolve::newest;
@@ -68,7 +69,10 @@ impl Remover<'_> {
         floors: &Floors,
         due: &'d Due,
     ) -> (&'d Due, Removed) {
-        let removed = self.try_to_remove(bucket, rules, floors, due).await.unwrap_or_else(|err| match err {
+        // A noncurrent version is due so many days after the midnight that follows its successor.
+        let days = due.rule.and_then(|rule| rules.rules[rule].noncurrent).map_or(0, |limit| limit.days);
+        let hidden_by = Hlc::from_millis(due.at.millis().saturating_sub(u64::from(days) * DAY_MILLIS));
+        let removed = self.try_to_remove(bucket, rules, floors, due, Keeping::SinceHidden(hidden_by)).await.unwrap_or_else(|err| match err {
             Error::PreconditionFailed(_) => Removed::Changed,
             Error::Guarded(_) => Removed::Guarded,
             err => {
@@ -85,12 +89,13 @@ impl Remover<'_> {
         (due, removed)
     }
 
-    async fn try_to_remove(
+    pub(super) async fn try_to_remove(
         &self,
         bucket: &Bucket,
         rules: &Lifecycle,
         floors: &Floors,
         due: &Due,
+        keeping: Keeping,
     ) -> Result<Removed, Error> {
         if due.is_held {
             return Ok(Removed::Guarded);
@@ -101,8 +106,8 @@ impl Remover<'_> {
         match due.fate {
             Fate::Expire if bucket.versioning == Versioning::Enabled => self.hide(bucket.id, rules, due).await,
             Fate::Expire => self.delete_unversioned(bucket, rules, due).await,
-            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due).await,
-            _ => self.purge_due(bucket, rules, due).await,
+            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due, keeping).await,
+            _ => self.purge_due(bucket, rules, due, keeping).await,
         }
     }
 
@@ -169,12 +174,13 @@ impl Remover<'_> {
                 latest_due(rules, &packed, records).is_some_and(|now| now.order == due.order && now.at <= due.at);
             if is_due { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
         };
-        self.writer.replace_null(bucket, draft(bucket.id, key, NewId::Null, &make, &test), Origin::lifecycle()).await?;
+        let draft = draft(bucket.id, key, NewId::Null, &make, &test);
+        self.writer.replace_null(bucket, draft, Origin::lifecycle(), Keeping::FromNow).await?;
         Ok(Removed::Expired)
     }
 
     /// Deletes a null version below the latest one, or a null marker with nothing below it.
-    async fn purge_null_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+    async fn purge_null_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due, keeping: Keeping) -> Result<Removed, Error> {
         let key = due.version.key.as_str();
         // The null version is one register: its purge must sort above it.
         let at = due.at.max(due.order.hlc.next());
@@ -193,17 +199,18 @@ impl Remover<'_> {
                 false => Err(Error::PreconditionFailed(RACE)),
             }
         };
-        self.writer.replace_null(bucket, draft(bucket.id, key, NewId::Null, &make, &test), Origin::lifecycle()).await?;
+        let draft = draft(bucket.id, key, NewId::Null, &make, &test);
+        self.writer.replace_null(bucket, draft, Origin::lifecycle(), keeping).await?;
         Ok(if due.fate == Fate::Purge { Removed::Purged } else { Removed::Marker })
     }
 
-    async fn purge_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+    async fn purge_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due, keeping: Keeping) -> Result<Removed, Error> {
         let (key, id) = (due.version.key.as_str(), due.version.id);
         let Some((now, is_latest)) = self.sets.read_one(bucket.id, key, id).await? else { return Ok(Removed::Changed) };
         if !now.version.is_live() || !is_still_due(rules, due, &now.version, is_latest) {
             return Ok(Removed::Changed);
         }
-        Box::pin(self.writer.keep(bucket, &now.version, &Stamp::new(due.at, Origin::lifecycle()))).await?;
+        Box::pin(self.writer.keep_as(bucket, &now.version, &Stamp::new(due.at, Origin::lifecycle()), keeping)).await?;
         self.purge_by_lifecycle(bucket.id, &now.version, due.at).await?;
         if due.fate == Fate::Purge { self.check_purge(bucket.id, rules, due).await } else { Ok(Removed::Marker) }
     }

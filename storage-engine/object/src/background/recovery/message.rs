@@ -1,10 +1,12 @@
 //! The requests of the private API about recoverable data and the ordered change feed, and their responses.
 //! Times are Unix milliseconds.
 use super::{Entry, HistoryPage, HistoryQuery, Position, SettingChange};
+use crate::background::lifecycle::Place;
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_core::feed::Cursor;
+use storage_core::shared_buckets::preview::Amount;
 
 /// The name of a [`Request`] in the private API.
 pub const OPERATION: &str = "recovery";
@@ -20,7 +22,9 @@ pub enum Request {
     Usage,
     Revive { bucket: String, incarnation: String, as_of_millis: u64 },
     ReviveOwnSettings { bucket: String, as_of_millis: u64 },
+    Space,
     Free(Free),
+    FreeOld(FreeOld),
     FreeWritten(FreeWritten),
     Removal { bucket: String, key: String, id: [u8; 16] },
     Erase(Erase),
@@ -40,7 +44,9 @@ pub enum Response {
     Usage(Vec<Recoverable>),
     Revive(()),
     ReviveOwnSettings(()),
+    Space(Vec<BucketSpace>),
     Free(Freed),
+    FreeOld(FreedOld),
     FreeWritten(Freed),
     Removal(Option<Removal>),
     Erase(Erased),
@@ -86,6 +92,44 @@ pub struct Free {
     pub before_millis: u64,
     pub dry_run: bool,
     pub after: Option<Position>,
+}
+
+/// Asks to free the versions that only the window holds, and that were noncurrent by a time. Repeat it with each
+/// [`FreedOld::next`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FreeOld {
+    pub bucket: String,
+    pub before_millis: u64,
+    pub dry_run: bool,
+    pub place: Option<Place>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct FreedOld {
+    pub amount: Amount,
+    /// The versions that stay, because Object Lock protects them.
+    pub locked: u64,
+    /// The versions that stay, because a peer or a notification target has yet to get them.
+    pub waiting: u64,
+    pub next: Option<Place>,
+}
+
+/// What a bucket holds besides its recoverable data.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct BucketSpace {
+    pub bucket: String,
+    /// `None` until the first count has ended.
+    pub counted: Option<Counted>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counted {
+    pub current: Amount,
+    pub noncurrent: Amount,
+    /// The open multipart uploads, and the size of their parts.
+    pub uploads: Amount,
+    /// When the count began.
+    pub at_millis: u64,
 }
 
 /// Asks to free the noncurrent and kept versions that were written after a time. Repeat it with each [`Freed::next`].

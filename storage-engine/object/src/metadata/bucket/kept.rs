@@ -19,7 +19,8 @@ pub(crate) struct Kept {
     pub(crate) entry: Entry,
     /// The ID of the version's bucket, to which its data keys are bound.
     pub(crate) bucket: u128,
-    /// When this store removed the version. Unlike the time in `entry`, no other site can influence it.
+    /// When this store removed the version or, if a lifecycle rule did, when it got a newer one. Unlike the time in `entry`, no
+    /// other site can influence it.
     pub(crate) since_millis: u64,
     pub(crate) until_millis: u64,
 }

@@ -25,6 +25,8 @@ use storage_model::version::{Ballot, Hlc, Version, VersionId, merge};
 const KEYS_AT_ONCE: usize = 256;
 /// A batch is only decided if this multiple of its log is free, because its keys would stay closed on full drives.
 const SPACE_FACTOR: u64 = 4;
+/// A log of this size gets shard files. For a smaller one, they would cost more than its garbage in the commit log.
+const FILE_BYTES_MIN: usize = 64 << 10;
 /// The fields of a log: the bucket's name, and a clock reading from before the batch's first write.
 const BUCKET: &str = "bucket";
 const BEGUN: &str = "begun";
@@ -84,8 +86,9 @@ impl Batches {
             return Err(Error::Full);
         }
         let fields = BTreeMap::from([(BUCKET.into(), target.name.clone()), (BEGUN.into(), begun.bits().to_string())]);
-        let content =
-            DocumentContent { fields, size_bytes, data: store(&set, log).await?, ..DocumentContent::default() };
+        let is_temporary = log.len() >= FILE_BYTES_MIN;
+        let data = store(&set, log, is_temporary).await?;
+        let content = DocumentContent { fields, size_bytes, data, ..DocumentContent::default() };
         // Even a write that fails may leave a log.
         self.gate().open(target.id);
         self.replicas.system.put_document(&key, &content).await.map(drop)
@@ -134,7 +137,7 @@ impl Batches {
                 change.data = Some(BlobSet { default_encryption, ..BlobSet::default() });
             } else if let Some(logged) = record.blobs.first() {
                 let set = sets.place(record.bucket, &change.version.key, Some(logged.size_bytes)).await?;
-                let mut data = store(&set, data).await?;
+                let mut data = store(&set, data, false).await?;
                 data.blobs.iter_mut().for_each(|blob| blob.seal = logged.seal.clone());
                 change.data = Some(BlobSet { default_encryption, ..data });
             }
@@ -195,8 +198,11 @@ impl Batches {
     }
 }
 
-async fn store(set: &ErasureSet, bytes: Bytes) -> Result<BlobSet, Error> {
+async fn store(set: &ErasureSet, bytes: Bytes, is_temporary: bool) -> Result<BlobSet, Error> {
     let claims = BodyClaims { size_bytes: Some(bytes.len() as u64), is_replica: true, ..BodyClaims::default() };
     let body = stream::iter([Ok(bytes)]).boxed();
+    if is_temporary {
+        return Ok(Box::pin(set.store_temporary(body, claims)).await?.data);
+    }
     Ok(Box::pin(set.store_body(body, claims, None)).await?.data)
 }

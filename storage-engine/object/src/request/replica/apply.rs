@@ -6,6 +6,7 @@
 use super::Replicas;
 use super::pieces::gather_pieces;
 use crate::metadata::encryption::Owner;
+use crate::request::writer::Keeping;
 use crate::set::ballot::{NewId, RecordDraft, Test};
 use crate::set::blob::{BlobSet, StoredBody};
 use crate::{Body, BodyClaims, Bucket, Error, PieceLayout, Protection, Versioning};
@@ -233,7 +234,7 @@ impl Replicas {
         let draft = RecordDraft { bucket: bucket.id, key: &version.key, id, make: &make, data, test, traceparent };
         if version.id.is_null() {
             let dated = version.birth.as_ref().map(|birth| birth.order.hlc);
-            return Box::pin(self.writer.write_null(bucket, draft, dated)).await.map(drop);
+            return Box::pin(self.writer.write_null(bucket, draft, dated, Keeping::FromNow)).await.map(drop);
         }
         self.sets.write(draft).await.map(drop)
     }

@@ -13,12 +13,27 @@ use futures::FutureExt;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Birth, Hlc, Stamp, Version, VersionId};
 
-/// How many versions from just before the window are searched for one that hides an expiring version.
+/// How many versions from just before a time are searched for one that hides an expiring version.
 const SUCCESSORS_MAX: usize = 4;
+
+/// From when a recovery window keeps a version that is removed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Keeping {
+    FromNow,
+    /// From when it stopped being current, because it has been recoverable since. A newer version has about this date.
+    SinceHidden(Hlc),
+    /// An administrator frees it.
+    Never,
+}
 
 impl VersionWriter {
     /// Keeps a version that `purge` is about to delete, if the bucket has a recovery window or an ordered link lacks it.
     pub(crate) async fn keep(&self, bucket: &Bucket, version: &Version, purge: &Stamp) -> Result<(), Error> {
+        let keeping = if purge.origin.is_lifecycle() { Keeping::SinceHidden(purge.hlc) } else { Keeping::FromNow };
+        self.keep_as(bucket, version, purge, keeping).await
+    }
+
+    pub(crate) async fn keep_as(&self, bucket: &Bucket, version: &Version, purge: &Stamp, keeping: Keeping) -> Result<(), Error> {
         let window = self.buckets.recovery_window(&bucket.name).await?;
         if window.is_none() && !self.feed.before_change(bucket.id, &version.key, version.id, true).boxed().await?.1 {
             return Ok(());
@@ -30,13 +45,15 @@ impl VersionWriter {
         let removed = Some(purge.hlc).filter(|_| !purge.origin.is_lifecycle());
         // Under Object Lock the data stays for another window anyway, and only a kept record counts against a team's limit.
         let must_count = bucket.keeps_purged() && self.buckets.team_of(&bucket.name).await?.is_some();
-        let may_omit = removed.is_none() && !must_count;
+        let keeping = if must_count && keeping != Keeping::Never { Keeping::FromNow } else { keeping };
         match held.filter(|record| record.version.birth.is_some()) {
             Some(record) if !record.version.is_live() => Ok(()),
-            Some(record) if may_omit && self.is_hidden_throughout(&record, window).await? => Ok(()),
-            Some(record) => self.write_kept(bucket, window, &record.version, Some(&record), removed).await,
+            Some(record) => match self.kept_since(&record, window, keeping).await? {
+                Some(since) => self.write_kept(bucket, window, &record.version, Some(&record), removed, since).await,
+                None => Ok(()),
+            },
             // The data never arrived. Without this record, a restore would take an older version for the current one.
-            None if purge.hlc.millis() >= start => self.write_kept(bucket, window, version, None, removed).await,
+            None if purge.hlc.millis() >= start => self.write_kept(bucket, window, version, None, removed, u64::MAX).await,
             None => Ok(()),
         }
     }
@@ -47,6 +64,7 @@ impl VersionWriter {
         bucket: &Bucket,
         draft: RecordDraft<'_>,
         dated: Option<Hlc>,
+        keeping: Keeping,
     ) -> Result<Record, Error> {
         let window = self.buckets.recovery_window(&bucket.name).await?;
         let (_version, is_unsent) =
@@ -62,7 +80,9 @@ impl VersionWriter {
         if let Some(test) = draft.test {
             test(&self.sets.read_key(bucket.id, draft.key).await?)?;
         }
-        let keep = |removed| Box::pin(self.write_kept(bucket, window, &null.version, Some(&null), Some(removed)));
+        let keeping = if is_unsent { Keeping::FromNow } else { keeping };
+        let Some(since) = self.kept_since(&null, window, keeping).await? else { return self.sets.write(draft).await };
+        let keep = |removed| Box::pin(self.write_kept(bucket, window, &null.version, Some(&null), Some(removed), since));
         let expected = dated.unwrap_or_else(|| self.sets.clock.present());
         keep(expected).await?;
         let written = self.sets.write(draft).await?;
@@ -73,12 +93,26 @@ impl VersionWriter {
         Ok(written)
     }
 
-    /// Whether this store has had a newer version for the whole window. Such a version has been recoverable for long enough.
-    async fn is_hidden_throughout(&self, record: &Record, window: Option<RecoveryWindow>) -> Result<bool, Error> {
-        let Some(window) = window else { return Ok(false) };
+    /// Returns when a version's window begins, where a time in the future means now. Returns `None` if it has passed already.
+    async fn kept_since(&self, record: &Record, window: Option<RecoveryWindow>, keeping: Keeping) -> Result<Option<u64>, Error> {
+        let (window, hidden_by) = match (window, keeping) {
+            (_, Keeping::Never) => return Ok(None),
+            (Some(window), Keeping::SinceHidden(hidden_by)) => (window, hidden_by),
+            _ => return Ok(Some(u64::MAX)),
+        };
+
+        // Only the time at which this store got a newer version counts, because a peer chooses the dates.
         let start = Hlc::from_millis(self.sets.clock.now_millis().saturating_sub(window.millis()));
-        let page = self.sets.older_versions(record.bucket, record.key(), Some(start), SUCCESSORS_MAX).await?;
-        Ok(page.records.iter().any(|it| it.version.is_live() && it.ballot <= start && order(it) > order(record)))
+        let mut since = u64::MAX;
+        for from in [start, hidden_by] {
+            let page = self.sets.older_versions(record.bucket, record.key(), Some(from), SUCCESSORS_MAX).await?;
+            let newer = page.records.iter().filter(|it| it.version.is_live() && order(it) > order(record));
+            since = newer.map(|it| it.ballot.millis()).fold(since, u64::min);
+            if since <= start.millis() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(since))
     }
 
     /// Writes or renews the kept record of a version. `record` has its data. The caller holds the key's lock.
@@ -89,6 +123,7 @@ impl VersionWriter {
         version: &Version,
         record: Option<&Record>,
         removed: Option<Hlc>,
+        since_millis: u64,
     ) -> Result<(), Error> {
         let Some(birth) = &version.birth else { return Ok(()) };
         self.buckets.note_shadow(&bucket.name, 0).await?;
@@ -101,8 +136,9 @@ impl VersionWriter {
             ..Entry::live(version.clone(), record)
         };
         // Without a window, only the before-image keeps the record.
-        let until_millis = window.map_or(0, |window| now + window.millis());
-        let mut kept = Kept { entry, bucket: bucket.id.0.as_u128(), since_millis: now, until_millis };
+        let since_millis = since_millis.min(now);
+        let until_millis = window.map_or(0, |window| since_millis + window.millis());
+        let mut kept = Kept { entry, bucket: bucket.id.0.as_u128(), since_millis, until_millis };
         for id in kept_ids(kept.entry.source_id()) {
             let Some((held, _)) = self.sets.read_one(shadow, key, id).await? else {
                 return self.create_kept(shadow, id, &kept, birth, record.map(BlobSet::of).unwrap_or_default()).await;

@@ -122,13 +122,30 @@ impl ErasureSet {
     }
 
     /// Stores a body like [`store_body`](Self::store_body), on this node and as the blob `id`.
-    pub(crate) async fn store_body_as(
+    pub(crate) fn store_body_as(
         &self,
         id: Uuid,
         body: Body,
         expect: BodyClaims,
         cipher: Option<&BodyCipher>,
         skips_cache: bool,
+    ) -> impl Future<Output = Result<StoredBody, Error>> {
+        self.write_blob(id, body, expect, cipher, (skips_cache, false))
+    }
+
+    /// Stores data that is deleted soon in shard files, however small. In the commit log, it would leave garbage among
+    /// long-lived data, which is compacted only once half of a segment is dead.
+    pub(crate) async fn store_temporary(&self, body: Body, expect: BodyClaims) -> Result<StoredBody, Error> {
+        self.write_blob(self.new_blob_id(), body, expect, None, (false, true)).await
+    }
+
+    async fn write_blob(
+        &self,
+        id: Uuid,
+        body: Body,
+        expect: BodyClaims,
+        cipher: Option<&BodyCipher>,
+        (skips_cache, is_temporary): (bool, bool),
     ) -> Result<StoredBody, Error> {
         let sums = Checksums::new(&expect)?;
         self.check_writable()?;
@@ -143,6 +160,9 @@ impl ErasureSet {
         };
         self.wait_for_space(stripe.len() as u64).await?;
         let mut writer = BlobWriter::new(self, id, size_bytes.unwrap_or(stripe.len() as u64), key, skips_cache).await?;
+        if is_temporary && !writer.has_files() {
+            writer.open_files().await?;
+        }
         let sealed = cipher.is_some_and(|cipher| cipher.needs_crc);
         let sealed = sealed.then(|| crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme));
         let mut hashes = Hashes { md5: (!expect.is_replica).then(Md5::new), sums, sealed };

@@ -1,0 +1,43 @@
+//! Freeing the noncurrent versions that only a recovery window holds.
+use super::*;
+use storage_object::Protection;
+
+async fn free_old(rig: &Rig, before_millis: u64, dry_run: bool) -> (u64, u64, u64) {
+    let freed = ask!(rig, FreeOld(FreeOld { bucket: VERSIONED.into(), before_millis, dry_run, place: None }));
+    assert_eq!(freed.next, None);
+    (freed.amount.versions, freed.locked, freed.waiting)
+}
+
+#[test]
+fn only_what_the_window_alone_holds_is_freed_and_nothing_of_it_is_kept() {
+    block_on(async {
+        let rig = Rig::new(format(1, 4)).await;
+        rig.objects.set_lock(VERSIONED, Default::default()).await.unwrap();
+        // The first version is history from before the window.
+        for value in [1, 2] {
+            rig.put(VERSIONED, "k", value).await;
+        }
+        let held = rig.objects.stored_bucket(VERSIONED).await.unwrap();
+        let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
+        sharing.set_recovery(Some(DAYS), rig.objects.clock_reading());
+        sharing.set_window(None, rig.objects.clock_reading());
+        Box::pin(rig.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+
+        let protection = Protection { legal_hold: true, ..Default::default() };
+        rig.put_with(VERSIONED, "k", 3, NewObject { protection, ..Default::default() }).await.unwrap();
+        rig.put(VERSIONED, "k", 4).await;
+        rig.pass_days(2).await;
+        let yesterday = rig.objects.now_millis() - 86_400_000;
+        rig.put(VERSIONED, "k", 5).await;
+        rig.objects.register(VERSIONED, "peer", true).await.unwrap();
+        assert_eq!(free_old(&rig, u64::MAX, false).await, (0, 1, 2));
+        rig.objects.deregister(VERSIONED, "peer").await.unwrap();
+
+        assert_eq!(free_old(&rig, u64::MAX, true).await, (2, 1, 0));
+        assert_eq!(free_old(&rig, yesterday, false).await, (1, 1, 0));
+        assert_eq!(free_old(&rig, u64::MAX, false).await, (1, 1, 0));
+        let left = Vec::from_iter(rig.list(VERSIONED, true, 9).await.unwrap().iter().filter_map(value_of));
+        assert_eq!((left, rig.kept(VERSIONED).await), (vec![5, 3, 1], vec![]));
+        assert!(rig.recoverable(VERSIONED).await.unwrap().complete_since_millis > Some(yesterday));
+    });
+}
