@@ -131,4 +131,3 @@ fn fixed_time(text: &str) -> Result<String, Error> {
     let time = read_time(text, now_millis).map_err(|why| Error::refused(format!("invalid time {text:?}: {why}")))?;
     Ok(exact_time(time))
 }
-

@@ -31,7 +31,8 @@ pub struct BucketSpace {
 /// Adds up the buckets in one line. It names the age of a count that began over a minute before `now_millis`.
 pub fn summary(buckets: &[BucketSpace], now_millis: u64) -> String {
     let part = |of: fn(&BucketSpace) -> Option<SpaceUsed>, noun: &str| {
-        let (number, size) = buckets.iter().filter_map(of).fold((0, 0), |(n, size), it| (n + it.count, size + it.bytes));
+        let (number, size) =
+            buckets.iter().filter_map(of).fold((0, 0), |(n, size), it| (n + it.count, size + it.bytes));
         format!("{} in {}", bytes(size), count(number, noun))
     };
     let parts = [
@@ -61,7 +62,8 @@ mod tests {
     fn a_sum_says_what_it_lacks_and_how_old_it_is() {
         let some = Some(SpaceUsed { count: 2, bytes: 5 });
         let counted = BucketSpace { current: some, uploads: some, counted_at: Some(0), ..BucketSpace::default() };
-        let line = "10B in 4 current objects, 0B in 0 old versions, 0B in 0 recoverable versions, 10B in 4 open uploads";
+        let line =
+            "10B in 4 current objects, 0B in 0 old versions, 0B in 0 recoverable versions, 10B in 4 open uploads";
         assert_eq!(summary(&[counted.clone(), counted.clone()], 59_000), line);
         assert!(summary(std::slice::from_ref(&counted), 120_000).ends_with("; counted up to 2 minutes ago"));
         assert!(summary(&[counted, BucketSpace::default()], 0).contains("; 1 bucket not counted yet"));

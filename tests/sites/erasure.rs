@@ -32,7 +32,13 @@ fn files_with_mark(path: &Path) -> Vec<PathBuf> {
 
 async fn put(site: &Site, key: &str, bytes: usize) -> Option<String> {
     let put = site.s3.put_object().bucket(BUCKET).key(key).body(marked(bytes).into());
-    put.metadata("name", MARK).content_disposition(MARK).tagging(format!("name={MARK}")).send().await.expect(key).version_id
+    put.metadata("name", MARK)
+        .content_disposition(MARK)
+        .tagging(format!("name={MARK}"))
+        .send()
+        .await
+        .expect(key)
+        .version_id
 }
 
 /// Uploads one part, and returns the IDs of the upload and the part.
@@ -55,7 +61,8 @@ async fn plant(site: &Site) {
 
     put(site, "ann/retagged", SMALL).await;
     for value in [MARK, "harmless"] {
-        let tags = Tagging::builder().tag_set(Tag::builder().key("later").value(value).build().unwrap()).build().unwrap();
+        let tags =
+            Tagging::builder().tag_set(Tag::builder().key("later").value(value).build().unwrap()).build().unwrap();
         s3.put_object_tagging().bucket(BUCKET).key("ann/retagged").tagging(tags).send().await.unwrap();
     }
 
@@ -69,7 +76,14 @@ async fn plant(site: &Site) {
     s3.abort_multipart_upload().bucket(BUCKET).key("ann/aborted").upload_id(id).send().await.unwrap();
     let (id, part) = begin_upload(site, "ann/parts", SMALL).await;
     let parts = CompletedMultipartUpload::builder().parts(part).build();
-    s3.complete_multipart_upload().bucket(BUCKET).key("ann/parts").upload_id(id).multipart_upload(parts).send().await.unwrap();
+    s3.complete_multipart_upload()
+        .bucket(BUCKET)
+        .key("ann/parts")
+        .upload_id(id)
+        .multipart_upload(parts)
+        .send()
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,5 +150,8 @@ async fn a_peer_that_no_longer_replicates_the_bucket_is_named_even_after_its_rem
     ams.remove_resource("SiteReplication", "all");
     ams.remove_resource("Peer", "fra");
     ams.restart().await;
-    assert_says(&ams.run("object erase people/ann --yes", 1).await, &["ERASED  ams", "UNKNOWN  fra", "no longer a peer"]);
+    assert_says(
+        &ams.run("object erase people/ann --yes", 1).await,
+        &["ERASED  ams", "UNKNOWN  fra", "no longer a peer"],
+    );
 }

@@ -26,7 +26,8 @@ async fn a_version_without_a_master_key_at_the_peer_fails_no_health_url_and_is_l
     fra.until_degraded("cannot encrypt").await;
     ams.restart().await;
     wait::until("ams passes its health check", async || {
-        let answer = http::send(format!("127.0.0.1:{}", ams.s3_port), "GET /_isthmus/health/write?bucket=data", "").await;
+        let answer =
+            http::send(format!("127.0.0.1:{}", ams.s3_port), "GET /_isthmus/health/write?bucket=data", "").await;
         answer.is_ok_and(|answer| answer.status == 200)
     })
     .await;

@@ -56,8 +56,11 @@ impl Args {
     fn batches(&self) -> Result<Vec<Batch<'_>>, Error> {
         let mut paths = BTreeSet::new();
         for path in &self.path {
-            let parts = path.trim_start_matches("s3://").split_once('/').filter(|(_, key)| self.prefix || !key.is_empty());
-            paths.insert(parts.ok_or_else(|| Error::refused("expected a form such as photos/cat.jpg, or photos/ --prefix"))?);
+            let parts =
+                path.trim_start_matches("s3://").split_once('/').filter(|(_, key)| self.prefix || !key.is_empty());
+            paths.insert(
+                parts.ok_or_else(|| Error::refused("expected a form such as photos/cat.jpg, or photos/ --prefix"))?,
+            );
         }
 
         let (mut batches, mut bytes) = (Vec::<Batch>::new(), 0);
@@ -149,7 +152,9 @@ impl Batch<'_> {
         let below = batch.run(None, false).await.ok().filter(|below| below.versions + below.locked > 0)?;
         let (path, at) = (quoted(&format!("{}/{folder}", self.bucket)), target::option_for(&self.request.socket));
         let versions = output::count(below.versions + below.locked, "version");
-        Some(format!("It is a folder with {versions}, which stay. To count them: isthmus object erase {path} --prefix{at}"))
+        Some(format!(
+            "It is a folder with {versions}, which stay. To count them: isthmus object erase {path} --prefix{at}"
+        ))
     }
 }
 
@@ -160,7 +165,8 @@ fn borrowed<'a>(query: &'a [(&'static str, String)]) -> Vec<(&'static str, &'a s
 /// Returns the latest time of all sites, so that nothing that any of them already has counts as written later.
 async fn beginning(batches: &[Batch<'_>], greetings: &[RemovalStep]) -> Option<u64> {
     let here = greetings.first()?.now_millis?;
-    let with_peers = batches.iter().zip(greetings).flat_map(|(batch, it)| it.peers.values().map(move |peer| (peer, batch)));
+    let with_peers =
+        batches.iter().zip(greetings).flat_map(|(batch, it)| it.peers.values().map(move |peer| (peer, batch)));
     let asked = BTreeMap::from_iter(with_peers);
     let answers = join_all(asked.iter().map(|(peer, batch)| batch.greet(Some(peer.as_str())))).await;
     let latest = answers.iter().flatten().filter_map(|it| it.now_millis).fold(here, u64::max);
@@ -186,11 +192,14 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     for (batch, here) in batches.iter().zip(&greetings) {
         let mut found = BTreeMap::from_iter(batch.everywhere(here, args.yes).await);
         for site in Vec::from_iter(found.values().flatten().flat_map(|sum| sum.peers.keys().cloned())) {
-            found.entry(site).or_insert_with(|| Err(Error::Refused(format!("it is not a direct peer; run there: {command}"))));
+            found
+                .entry(site)
+                .or_insert_with(|| Err(Error::Refused(format!("it is not a direct peer; run there: {command}"))));
         }
 
         // An earlier release does not say which key has matched, but it gets only one.
-        let has = |sum: &RemovalStep, key: &str| sum.matched.contains(key) || (sum.now_millis.is_none() && has_found(sum));
+        let has =
+            |sum: &RemovalStep, key: &str| sum.matched.contains(key) || (sum.now_millis.is_none() && has_found(sum));
         for key in batch.keys.iter().filter(|key| !found.values().flatten().any(|sum| has(sum, key))) {
             let hint = if args.prefix { None } else { batch.folder_hint(key).await };
             unmatched.push((format!("{}/{key}", batch.bucket), hint));
@@ -207,9 +216,7 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     let open = Vec::from_iter(open.map(|(site, _)| site.as_str()));
     if args.request.output.is_data() {
         let paths = Vec::from_iter(unmatched.iter().map(|(path, _)| path));
-        let row = |(site, (verdict, message)): &(_, (_, _))| {
-            json!({"site": site, "verdict": verdict, "message": message, "unmatched": paths})
-        };
+        let row = |(site, (verdict, message)): &(_, (_, _))| json!({"site": site, "verdict": verdict, "message": message, "unmatched": paths});
         output::data(args.request.output, &Json::from_iter(verdicts.iter().map(row)));
     } else {
         for (site, (verdict, message)) in &verdicts {

@@ -62,7 +62,8 @@ fn attention(site: &Path, status: &Status<'_>, mut view: SitesReport) -> String 
     let now = SystemClock.now_millis();
     let received = view.received.take().unwrap_or_default();
     // Current objects alone need no explanation.
-    let has_more = |it: &BucketSpace| [it.old, Some(it.recoverable), it.uploads].iter().flatten().any(|it| it.count > 0);
+    let has_more =
+        |it: &BucketSpace| [it.old, Some(it.recoverable), it.uploads].iter().flatten().any(|it| it.count > 0);
     view.recoverable.space.take_if(|all| !all.iter().any(has_more));
     view.recoverable.buckets.retain(|bucket| bucket.is_at_limit);
     let blocked = Vec::from_iter(consistency.iter().filter(|it| it.blocker.is_some()).cloned());

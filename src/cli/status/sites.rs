@@ -2,11 +2,11 @@
 use crate::client::{api, call};
 use crate::output::{self, Format};
 use crate::{gaps, long_list, target};
-use isthmus_report::space;
 use isthmus_report::consistency::{self, Consistency, ReplicaState};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::protection::{ProtectionReport, Unchecked, Unsent};
 use isthmus_report::sites::{Flow, Health, SiteView, SitesReport};
+use isthmus_report::space;
 use isthmus_rule::site_replication::is_generated;
 use isthmus_support::exit;
 use isthmus_support::words::{printable, some_of};
@@ -166,7 +166,8 @@ fn recoverable(view: &SitesReport, format: Format, at: &str) -> String {
     for it in &report.buckets {
         lines.push(format!("{}{}: {}", it.bucket, if it.is_deleted { " (deleted)" } else { "" }, it.summary()));
     }
-    let held = report.space.iter().filter(|all| !all.is_empty()).map(|all| space::summary(all, SystemClock.now_millis()));
+    let held =
+        report.space.iter().filter(|all| !all.is_empty()).map(|all| space::summary(all, SystemClock.now_millis()));
     [("MASS DELETE", alerts.collect()), ("STORED", held.collect()), ("RECOVERABLE", lines)]
         .map(|(heading, lines)| long_list::headed(format, heading, lines))
         .concat()

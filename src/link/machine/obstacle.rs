@@ -47,7 +47,8 @@ impl Link {
         let has_waited = now.saturating_sub(write.item.change.pending_since) >= PATIENCE_MILLIS;
 
         let (mut deleted_bytes, mut last) = (0u64, first);
-        for (number, entry) in self.sequence.entries().filter(|(number, it)| *number > first && it.stage != Stage::Held) {
+        for (number, entry) in self.sequence.entries().filter(|(number, it)| *number > first && it.stage != Stage::Held)
+        {
             let version = &entry.item.change.version;
             if let Some(birth) = version.birth.as_ref().filter(|it| it.size_bytes > 0 && version.purged().is_some()) {
                 (deleted_bytes, last) = (deleted_bytes.saturating_add(birth.size_bytes), number);

@@ -1,6 +1,7 @@
 //! Tests a link in commit order whose peer stages changes.
 use super::*;
 use crate::order::{Disorder, Wait};
+use storage_model::version::Stamp;
 use storage_object::publication::Progress;
 
 const EIGHT_DAYS: Millis = 8 * 86_400_000;
@@ -170,7 +171,8 @@ fn only_deletes_that_make_room_overtake_a_write_and_only_after_a_while() {
     };
     let purge = |number| {
         let mut change = sized(change(number, "here"), 60);
-        std::sync::Arc::make_mut(&mut change.version).purges = Stamp::new(Hlc::from_millis(number), Origin::new("here")).into();
+        std::sync::Arc::make_mut(&mut change.version).purges =
+            Stamp::new(Hlc::from_millis(number), Origin::new("here")).into();
         change
     };
     let mut link = staging(Settings { version_deletes: true, ..settings() });

@@ -7,16 +7,16 @@ mod partners;
 use crate::Replicator;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use futures::future::OptionFuture;
 use isthmus_report::recoverable::{RecoverableBucket, RecoverableReport, RemovalStep};
+use isthmus_report::space::{BucketSpace, SpaceUsed};
 use isthmus_routes::error::{AdminError, RouteGroup};
 use isthmus_store::recovery::Recovery;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use futures::future::OptionFuture;
-use isthmus_report::space::{BucketSpace, SpaceUsed};
-use std::collections::BTreeMap;
 use storage_core::shared_buckets::preview::Amount;
 use storage_object::lifecycle::Place;
 use storage_object::recovery::{self, Counted, Free, FreeOld, FreeWritten, Freed, FreedOld, Position, Recoverable};
@@ -89,7 +89,8 @@ pub(super) async fn report(replicator: &Replicator, with_space: bool) -> Recover
 fn space(counts: Vec<recovery::BucketSpace>, windows: &[RecoverableBucket]) -> Vec<BucketSpace> {
     let mut all = BTreeMap::new();
     for recovery::BucketSpace { bucket, counted } in counts {
-        let used = |of: fn(Counted) -> Amount| counted.map(of).map(|it| SpaceUsed { count: it.versions, bytes: it.bytes });
+        let used =
+            |of: fn(Counted) -> Amount| counted.map(of).map(|it| SpaceUsed { count: it.versions, bytes: it.bytes });
         let (current, old, uploads) = (used(|it| it.current), used(|it| it.noncurrent), used(|it| it.uploads));
         let counted_at = counted.map(|it| it.at_millis);
         all.insert(bucket.clone(), BucketSpace { bucket, current, old, uploads, counted_at, ..BucketSpace::default() });
@@ -135,7 +136,8 @@ async fn free_step(replicator: &Replicator, asked: Removal) -> Result<RemovalSte
     let store = Recovery(&**replicator.store());
     let (bucket, dry_run) = (asked.bucket.clone(), asked.dry_run);
     if let Some(time) = &asked.written_after {
-        let request = FreeWritten { bucket, after_millis: replicator.restores.time(time)?, dry_run, after: asked.step()? };
+        let request =
+            FreeWritten { bucket, after_millis: replicator.restores.time(time)?, dry_run, after: asked.step()? };
         let Freed { versions, bytes, unsent, locked, next } = store.free_written(request).await?;
         return Ok(RemovalStep { versions, bytes, unsent, locked, ..step_of(replicator, next) });
     }
@@ -150,8 +152,15 @@ async fn free_step(replicator: &Replicator, asked: Removal) -> Result<RemovalSte
             RemovalStep { versions, bytes, locked, waiting, ..step_of(replicator, Some(next)) }
         }
         FreeStep::Kept(after) => {
-            let Freed { versions, bytes, unsent, locked, next } = store.free(Free { bucket, before_millis, dry_run, after }).await?;
-            RemovalStep { versions, bytes, unsent, locked, ..step_of(replicator, next.map(|it| FreeStep::Kept(Some(it)))) }
+            let Freed { versions, bytes, unsent, locked, next } =
+                store.free(Free { bucket, before_millis, dry_run, after }).await?;
+            RemovalStep {
+                versions,
+                bytes,
+                unsent,
+                locked,
+                ..step_of(replicator, next.map(|it| FreeStep::Kept(Some(it))))
+            }
         }
     })
 }
@@ -160,4 +169,3 @@ fn step_of(replicator: &Replicator, next: Option<impl Serialize>) -> RemovalStep
     let next = next.map(|it| serde_json::json!(it).to_string());
     RemovalStep { site: replicator.site_id.clone(), next, ..RemovalStep::default() }
 }
-

@@ -266,7 +266,10 @@ fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
         entries.shards.extend(shards);
         (entries.highest, entries.last) = (entries.highest.max(highest), lsn);
     }
-    versions.into_iter().map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries: Some(entries) }).collect()
+    versions
+        .into_iter()
+        .map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries: Some(entries) })
+        .collect()
 }
 
 impl Committer {

@@ -93,7 +93,8 @@ impl LocalDrive {
                     erased.push(RestatedVersion::without_description(version));
                 }
                 // An attempt that was replaced, aborted or forgotten is only in the log.
-                let stays = |ballot: &Ballot| state.records.iter().any(|(it, _)| it.ballot == *ballot && it.has_description());
+                let stays =
+                    |ballot: &Ballot| state.records.iter().any(|(it, _)| it.ballot == *ballot && it.has_description());
                 has_traces |= !ballots.iter().all(stays);
             }
             Ok::<_, super::index::Error>((has_traces, erased))

@@ -22,7 +22,8 @@ pub(super) fn has_found(sum: &RemovalStep) -> bool {
 
 fn found(sum: &RemovalStep) -> String {
     let parts = [
-        (sum.versions > 0 || !has_found(sum)).then(|| format!("{} ({})", count(sum.versions, "version"), bytes(sum.bytes))),
+        (sum.versions > 0 || !has_found(sum))
+            .then(|| format!("{} ({})", count(sum.versions, "version"), bytes(sum.bytes))),
         (sum.uploads > 0).then(|| count(sum.uploads, "unfinished upload")),
         (sum.remnants > 0).then(|| format!("what was left of {}", count(sum.remnants, "deleted version"))),
     ];
@@ -39,9 +40,10 @@ pub(super) fn judge(answer: &Result<RemovalStep, Error>, is_done: bool, command:
         (true, found) if sum.needs_administrator => {
             (Verdict::Remains, format!("{found}; its administrator must run: {command}"))
         }
-        (_, found) if sum.locked > 0 => {
-            (Verdict::Remains, format!("Object Lock protects {}, but not the other {found}", count(sum.locked, "version")))
-        }
+        (_, found) if sum.locked > 0 => (
+            Verdict::Remains,
+            format!("Object Lock protects {}, but not the other {found}", count(sum.locked, "version")),
+        ),
         _ if sum.needs_administrator => {
             (Verdict::Absent, "it has no such version; only its own administrator can check its drives".into())
         }

@@ -56,7 +56,9 @@ async fn erase_at(replicator: &Replicator, peer: &str, mut asked: Removal) -> Re
 
     let bucket = &asked.bucket;
     if set.foreign.contains_key(peer) {
-        return Err(AdminError::Conflict(format!("it is an external store; delete the versions in its bucket {bucket}")));
+        return Err(AdminError::Conflict(format!(
+            "it is an external store; delete the versions in its bucket {bucket}"
+        )));
     }
     if !set.peers.contains_key(peer) {
         return Err(AdminError::Conflict(format!("it is no longer a peer; erase the versions in its bucket {bucket}")));
@@ -111,7 +113,8 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, mut asked: Removal)
     let (peer, bucket) = (caller.peer, asked.bucket.clone());
     replicator.channel.until_released(&peer).await?;
     // Without a bucket, the drives have not been checked.
-    let absent = RemovalStep { needs_administrator: true, now_millis: Some(replicator.now_millis()), ..Default::default() };
+    let absent =
+        RemovalStep { needs_administrator: true, now_millis: Some(replicator.now_millis()), ..Default::default() };
 
     let keys = [asked.more_keys().map_err(unavailable)?, vec![asked.key.clone()]].concat();
     let is_replicated = keys.iter().all(|key| peers_of(&replicator, &bucket, Some(key)).contains_key(&caller.site));

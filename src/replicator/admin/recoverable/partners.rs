@@ -87,7 +87,11 @@ async fn save(replicator: &Replicator, set: &RuleSet) -> anyhow::Result<BTreeMap
 }
 
 /// Adds what the site sends and receives at present.
-fn with_present(replicator: &Replicator, set: &RuleSet, mut all: BTreeMap<String, Partner>) -> BTreeMap<String, Partner> {
+fn with_present(
+    replicator: &Replicator,
+    set: &RuleSet,
+    mut all: BTreeMap<String, Partner>,
+) -> BTreeMap<String, Partner> {
     for (rule, to) in set.links_of(&replicator.site) {
         all.entry(site_of(set, &to.peer)).or_default().add(&rule.bucket, &to.bucket);
     }

@@ -47,7 +47,9 @@ async fn find_deleted(route: &Route, versions: Vec<Version>) -> Vec<(String, Ver
 
 impl RunningLink<'_> {
     pub(super) fn start_looking_at_obstacle(&mut self) {
-        let Some(obstacle) = self.link.obstacle().filter(|it| !self.order.is_looking && needs_operator(*it)) else { return };
+        let Some(obstacle) = self.link.obstacle().filter(|it| !self.order.is_looking && needs_operator(*it)) else {
+            return;
+        };
         let (route, versions) = (self.route.clone(), self.link.held_up(is_full(obstacle), VERSIONS_MAX));
         self.order.is_looking = true;
         self.order.requests.push(Box::pin(async move {

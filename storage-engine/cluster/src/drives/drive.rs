@@ -11,7 +11,6 @@ use futures::FutureExt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use storage_engine::record::description::ErasedKeys;
 use storage_engine::drive::commit::weight;
 use storage_engine::drive::interface::{
     DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, StoreDrive,
@@ -21,6 +20,7 @@ use storage_engine::drive::{
 };
 use storage_engine::quorum::forget::DeletedVersion;
 use storage_engine::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_engine::record::description::ErasedKeys;
 use storage_engine::record::{BucketId, Record};
 use storage_engine::version::{Ballot, Hlc, VersionId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_drive_that_missed_the_erasure_does_not_heal_the_description_back() {
-        let (id, stamp) = (VersionId::from_bytes([7; 16]), |millis| Stamp::new(Hlc::from_millis(millis), Origin::new("a")));
+        let (id, stamp) =
+            (VersionId::from_bytes([7; 16]), |millis| Stamp::new(Hlc::from_millis(millis), Origin::new("a")));
         let order = Order { hlc: Hlc::from_millis(1), origin: Origin::new("a"), version_id: id };
         let secret = || [("name".to_owned(), "Ann".to_owned())].into();
         let version = Version {

@@ -77,7 +77,8 @@ impl Eraser {
                     return Err(Error::Conflict("the nodes run different releases; finish the upgrade first".into()));
                 }
                 let spared = Vec::from_iter(self.other_buckets(&request).await?);
-                let keys = ErasedKeys::new(request.keys().into_iter().map(String::from).collect(), request.is_prefix, spared);
+                let keys =
+                    ErasedKeys::new(request.keys().into_iter().map(String::from).collect(), request.is_prefix, spared);
                 let places = drives::erase_traces(&self.sets, &keys, &places, &mut done.remaining).await;
                 (!places.is_empty()).then_some(Stage::Drives(places))
             }

@@ -8,7 +8,8 @@ pub use crate::metadata::bucket::past::{EarlierTags, Entry, Past, Stored, source
 pub use crate::request::read::history::{HistoryPage, HistoryQuery, Position, WITH_KEPT};
 pub(crate) use message::Stage;
 pub use message::{
-    BucketSpace, Counted, FreeOld, FreedOld,    Erase, EraseStep, Erased, Free, FreeWritten, Freed, Incarnation, OPERATION, Recoverable, Removal, Request, Response,
+    BucketSpace, Counted, Erase, EraseStep, Erased, Free, FreeOld, FreeWritten, Freed, FreedOld, Incarnation,
+    OPERATION, Recoverable, Removal, Request, Response,
 };
 
 use crate::metadata::bucket::Buckets;

@@ -60,7 +60,8 @@ impl SpaceCounter {
         _ = timeout(WAIT_MAX, join_all(started)).await;
 
         let counts = self.counts.lock();
-        let space = |it: Bucket| BucketSpace { counted: counts.get(&it.id).and_then(|last| last.counted), bucket: it.name };
+        let space =
+            |it: Bucket| BucketSpace { counted: counts.get(&it.id).and_then(|last| last.counted), bucket: it.name };
         Ok(buckets.into_iter().map(space).collect())
     }
 
@@ -107,7 +108,8 @@ impl SpaceCounter {
             records.sort_by(|a, b| a.key().cmp(b.key()).then_with(|| order(b).cmp(&order(a))));
             for record in records {
                 let is_latest = last_key.as_ref() != Some(&record.version.key);
-                *(if is_latest { &mut counted.current } else { &mut counted.noncurrent }) += Amount::of(&record.version);
+                *(if is_latest { &mut counted.current } else { &mut counted.noncurrent }) +=
+                    Amount::of(&record.version);
                 last_key = Some(record.version.key);
             }
             after = next;

@@ -38,7 +38,9 @@ impl Objects {
                 }
                 Request::Free(request) => Response::Free(windows.free(request).await?),
                 Request::Space => Response::Space(self.0.space.report().await?),
-                Request::FreeOld(request) => Response::FreeOld(Box::pin(self.0.lifecycles.free_old(writer, request)).await?),
+                Request::FreeOld(request) => {
+                    Response::FreeOld(Box::pin(self.0.lifecycles.free_old(writer, request)).await?)
+                }
                 Request::FreeWritten(request) => Response::FreeWritten(windows.free_written(request).await?),
                 Request::Removal { bucket, key, id } => {
                     Response::Removal(windows.removal(&bucket, &key, VersionId::from_bytes(id)).await?)

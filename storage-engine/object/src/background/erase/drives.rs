@@ -133,7 +133,10 @@ impl Member {
             let needs = join_all(self.set.drives.iter().map(|drive| drive.needs_blob(blob))).await;
             let needs = needs.into_iter().collect::<Result<Vec<_>, _>>().context("another drive does not answer")?;
             if !needs.contains(&true) {
-                self.caught_up().await?.free_blobs(vec![DroppedBlob { lsn: 0, blob, bucket: BucketId::SYSTEM }]).await?;
+                self.caught_up()
+                    .await?
+                    .free_blobs(vec![DroppedBlob { lsn: 0, blob, bucket: BucketId::SYSTEM }])
+                    .await?;
             }
         }
         Ok(())

@@ -40,7 +40,12 @@ struct ErasedKey {
 
 impl VersionEraser<'_> {
     /// Erases one page of keys, from the request's key or prefix with this number on.
-    pub(super) async fn erase_page(&self, number: usize, after: Option<String>, done: &mut Erased) -> Result<Stage, Error> {
+    pub(super) async fn erase_page(
+        &self,
+        number: usize,
+        after: Option<String>,
+        done: &mut Erased,
+    ) -> Result<Stage, Error> {
         let (keys, next) = self.page(number, after).await?;
         let erased = join_all(keys.iter().map(|key| self.erase_key(key)).collect::<Vec<_>>()).await;
         let erased = erased.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -86,7 +91,8 @@ impl VersionEraser<'_> {
 
         let shadow = BucketId::shadow_of(&self.request.bucket);
         let buckets = Vec::from_iter(self.current.iter().map(|it| it.id).chain([shadow]));
-        let (keys, through) = scan_together(&self.writer.sets, &buckets, prefix, after.as_deref(), KEYS_AT_ONCE).await?;
+        let (keys, through) =
+            scan_together(&self.writer.sets, &buckets, prefix, after.as_deref(), KEYS_AT_ONCE).await?;
         let next = if through.is_some() { Stage::Versions(number, through) } else { from(number + 1) };
         Ok((keys.into_keys().collect(), next))
     }
@@ -143,9 +149,15 @@ impl VersionEraser<'_> {
     }
 
     /// Counts a record of a version, and deletes the transfer chunks that may still share its data.
-    async fn note(&self, record: &Record, (bucket, version): (BucketId, &Version), erased: &mut ErasedKey) -> Result<(), Error> {
+    async fn note(
+        &self,
+        record: &Record,
+        (bucket, version): (BucketId, &Version),
+        erased: &mut ErasedKey,
+    ) -> Result<(), Error> {
         let id = source_id(version);
-        let birth = record.version.birth.as_ref().filter(|it| record.version.is_live() && it.kind == VersionKind::Object);
+        let birth =
+            record.version.birth.as_ref().filter(|it| record.version.is_live() && it.kind == VersionKind::Object);
         erased.sizes.extend(birth.map(|birth| (id, birth.size_bytes)));
         erased.described.extend(version.has_description().then_some(id));
         erased.blobs.extend(record.blobs.iter().map(|blob| blob.id));

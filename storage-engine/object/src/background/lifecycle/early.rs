@@ -23,7 +23,8 @@ impl Lifecycles {
         let Some(held) = self.buckets.current(&name).await? else { return Ok(freed) };
         let Some(window) = held.recovery_window() else { return Ok(freed) };
         let (bucket, limit) = (&held.bucket, held.history_limit().filter(|limit| limit.days <= window.days));
-        let Some(SetRules { rules, .. }) = SetRules::with_window(&self.buckets, &self.tiers, bucket, limit).await? else {
+        let Some(SetRules { rules, .. }) = SetRules::with_window(&self.buckets, &self.tiers, bucket, limit).await?
+        else {
             return Ok(freed);
         };
         let Some(window_rule) = rules.window_rule else { return Ok(freed) };
@@ -73,7 +74,14 @@ impl Lifecycles {
 
 impl Remover<'_> {
     /// Removes a noncurrent version without keeping it, or only tells what would become of it.
-    async fn free(&self, bucket: &Bucket, rules: &Lifecycle, floors: &Floors, due: &Due, dry_run: bool) -> Result<Removed, Error> {
+    async fn free(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        floors: &Floors,
+        due: &Due,
+        dry_run: bool,
+    ) -> Result<Removed, Error> {
         if due.version.guards().permit_purge(due.at.millis()).is_err() {
             return Ok(Removed::Guarded);
         }

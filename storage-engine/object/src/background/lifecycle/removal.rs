@@ -72,20 +72,23 @@ impl Remover<'_> {
         // A noncurrent version is due so many days after the midnight that follows its successor.
         let days = due.rule.and_then(|rule| rules.rules[rule].noncurrent).map_or(0, |limit| limit.days);
         let hidden_by = Hlc::from_millis(due.at.millis().saturating_sub(u64::from(days) * DAY_MILLIS));
-        let removed = self.try_to_remove(bucket, rules, floors, due, Keeping::SinceHidden(hidden_by)).await.unwrap_or_else(|err| match err {
-            Error::PreconditionFailed(_) => Removed::Changed,
-            Error::Guarded(_) => Removed::Guarded,
-            err => {
-                worker::fail(
-                    "Expiration of a version failed and will be retried.",
-                    format_args!(
-                        "bucket {}, key {:?}, version {}: {err}",
-                        bucket.name, due.version.key, due.version.id
-                    ),
-                );
-                Removed::Failed
-            }
-        });
+        let removed = self
+            .try_to_remove(bucket, rules, floors, due, Keeping::SinceHidden(hidden_by))
+            .await
+            .unwrap_or_else(|err| match err {
+                Error::PreconditionFailed(_) => Removed::Changed,
+                Error::Guarded(_) => Removed::Guarded,
+                err => {
+                    worker::fail(
+                        "Expiration of a version failed and will be retried.",
+                        format_args!(
+                            "bucket {}, key {:?}, version {}: {err}",
+                            bucket.name, due.version.key, due.version.id
+                        ),
+                    );
+                    Removed::Failed
+                }
+            });
         (due, removed)
     }
 
@@ -180,7 +183,13 @@ impl Remover<'_> {
     }
 
     /// Deletes a null version below the latest one, or a null marker with nothing below it.
-    async fn purge_null_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due, keeping: Keeping) -> Result<Removed, Error> {
+    async fn purge_null_due(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        due: &Due,
+        keeping: Keeping,
+    ) -> Result<Removed, Error> {
         let key = due.version.key.as_str();
         // The null version is one register: its purge must sort above it.
         let at = due.at.max(due.order.hlc.next());
@@ -204,7 +213,13 @@ impl Remover<'_> {
         Ok(if due.fate == Fate::Purge { Removed::Purged } else { Removed::Marker })
     }
 
-    async fn purge_due(&self, bucket: &Bucket, rules: &Lifecycle, due: &Due, keeping: Keeping) -> Result<Removed, Error> {
+    async fn purge_due(
+        &self,
+        bucket: &Bucket,
+        rules: &Lifecycle,
+        due: &Due,
+        keeping: Keeping,
+    ) -> Result<Removed, Error> {
         let (key, id) = (due.version.key.as_str(), due.version.id);
         let Some((now, is_latest)) = self.sets.read_one(bucket.id, key, id).await? else { return Ok(Removed::Changed) };
         if !now.version.is_live() || !is_still_due(rules, due, &now.version, is_latest) {

@@ -153,9 +153,7 @@ impl Feed {
         bucket: BucketId,
         is_erased: &(dyn Fn(&Version) -> bool + Sync),
     ) -> Result<(), Error> {
-        let is_meant = |_, note: &Note| {
-            matches!(note, Note::Image(image) if image.record().is_some_and(|it| is_erased(&it.version)))
-        };
+        let is_meant = |_, note: &Note| matches!(note, Note::Image(image) if image.record().is_some_and(|it| is_erased(&it.version)));
         if !self.with_notes(bucket, |notes| notes.all.iter().any(|(at, note)| is_meant(*at, note))).await? {
             return Ok(());
         }

@@ -30,10 +30,16 @@ impl VersionWriter {
     /// Keeps a version that `purge` is about to delete, if the bucket has a recovery window or an ordered link lacks it.
     pub(crate) async fn keep(&self, bucket: &Bucket, version: &Version, purge: &Stamp) -> Result<(), Error> {
         let keeping = if purge.origin.is_lifecycle() { Keeping::SinceHidden(purge.hlc) } else { Keeping::FromNow };
-        self.keep_as(bucket, version, purge, keeping).await
+        self.keep_as(bucket, version, purge, keeping).boxed().await
     }
 
-    pub(crate) async fn keep_as(&self, bucket: &Bucket, version: &Version, purge: &Stamp, keeping: Keeping) -> Result<(), Error> {
+    pub(crate) async fn keep_as(
+        &self,
+        bucket: &Bucket,
+        version: &Version,
+        purge: &Stamp,
+        keeping: Keeping,
+    ) -> Result<(), Error> {
         let window = self.buckets.recovery_window(&bucket.name).await?;
         if window.is_none() && !self.feed.before_change(bucket.id, &version.key, version.id, true).boxed().await?.1 {
             return Ok(());
@@ -53,7 +59,9 @@ impl VersionWriter {
                 None => Ok(()),
             },
             // The data never arrived. Without this record, a restore would take an older version for the current one.
-            None if purge.hlc.millis() >= start => self.write_kept(bucket, window, version, None, removed, u64::MAX).await,
+            None if purge.hlc.millis() >= start => {
+                self.write_kept(bucket, window, version, None, removed, u64::MAX).await
+            }
             None => Ok(()),
         }
     }
@@ -82,7 +90,8 @@ impl VersionWriter {
         }
         let keeping = if is_unsent { Keeping::FromNow } else { keeping };
         let Some(since) = self.kept_since(&null, window, keeping).await? else { return self.sets.write(draft).await };
-        let keep = |removed| Box::pin(self.write_kept(bucket, window, &null.version, Some(&null), Some(removed), since));
+        let keep =
+            |removed| Box::pin(self.write_kept(bucket, window, &null.version, Some(&null), Some(removed), since));
         let expected = dated.unwrap_or_else(|| self.sets.clock.present());
         keep(expected).await?;
         let written = self.sets.write(draft).await?;
@@ -94,7 +103,12 @@ impl VersionWriter {
     }
 
     /// Returns when a version's window begins, where a time in the future means now. Returns `None` if it has passed already.
-    async fn kept_since(&self, record: &Record, window: Option<RecoveryWindow>, keeping: Keeping) -> Result<Option<u64>, Error> {
+    async fn kept_since(
+        &self,
+        record: &Record,
+        window: Option<RecoveryWindow>,
+        keeping: Keeping,
+    ) -> Result<Option<u64>, Error> {
         let (window, hidden_by) = match (window, keeping) {
             (_, Keeping::Never) => return Ok(None),
             (Some(window), Keeping::SinceHidden(hidden_by)) => (window, hidden_by),

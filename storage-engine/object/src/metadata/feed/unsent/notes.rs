@@ -40,6 +40,8 @@ pub(crate) struct Image {
 
 impl Image {
     pub(crate) fn new(record: Record, source_id: VersionId, places: LogPlaces, kept_bytes: Option<u64>) -> Image {
+        // Two sites that erase a key both delete it, so the image of a tombstone can be written behind the erasure.
+        let record = if record.version.purged().is_some() { record.without_description() } else { record };
         let record = STANDARD.encode(Record { blobs: Vec::new(), ..record }.to_bytes());
         Image { record, source_id: Uuid::from_bytes(*source_id.as_bytes()), places, kept_bytes }
     }
