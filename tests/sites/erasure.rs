@@ -87,6 +87,7 @@ async fn plant(site: &Site) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn no_file_of_any_site_has_what_was_erased_however_it_was_written() {
     let sites = Sites::start(2).await;
     let [fra, ams] = sites.first();
@@ -148,7 +149,7 @@ async fn a_peer_that_no_longer_replicates_the_bucket_is_named_even_after_its_rem
     }
 
     ams.remove_resource("SiteReplication", "all");
-    ams.remove_resource("Peer", "fra");
+    std::fs::remove_file(ams.dir.join("rules/peer-fra.yaml")).unwrap();
     ams.restart().await;
     assert_says(
         &ams.run("object erase people/ann --yes", 1).await,

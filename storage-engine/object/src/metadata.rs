@@ -12,6 +12,7 @@ pub mod freshness;
 pub mod holds;
 pub mod journal;
 pub(crate) mod leftovers;
+pub(crate) mod lifecycle_place;
 pub mod locations;
 pub(crate) mod packed;
 pub(crate) mod problems;

@@ -174,7 +174,7 @@ fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause 
         () if until.is_none() && (lacks_bucket || link.refills_peer()) => Cause::Lost,
         () if is_stopped(link) => Cause::Stopped,
         () if until.is_none() => Cause::Unknown,
-        () if Code::VersionsParked.affects(link) || is_refused(link) => Cause::Parked,
+        () if Code::VersionsParked.affects(link) => Cause::Parked,
         () if Code::MassDelete.affects(link) => Cause::Braked,
         () if Code::PeerDown.affects(link) => Cause::Disconnected,
         () if Code::Late.affects(link) => Cause::Late,

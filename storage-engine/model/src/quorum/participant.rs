@@ -399,13 +399,11 @@ fn insert(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> D
     }
 }
 
-/// Gives a held record the shards and components that it lacks. `None`: it lacks none of these.
+/// Gives a held record the shards and components that it lacks, but no description that was erased. `None`: it lacks none.
 fn complete(view: &KeyView, held: &Record, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Option<Decision> {
-    // A drive that missed an erasure must not bring the description back.
     let is_erased = !held.has_description() && record.has_description() && view.tombstoned(held.id());
     let erased = is_erased.then(|| EncodedRecord::from(record.without_description()));
     let record = erased.as_ref().unwrap_or(record);
-
     let has_more =
         held.missing & !record.missing != 0 || merge::join(&mut held.version.clone(), &record.version).changed;
     has_more.then(|| {

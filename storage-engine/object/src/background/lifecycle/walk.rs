@@ -2,12 +2,11 @@
 use super::Lifecycles;
 use crate::Error;
 use crate::metadata::bucket::state::HistoryLimit;
+pub use crate::metadata::lifecycle_place::Place;
 use crate::set::quiet::{Quiet, Sought, successor};
 use crate::set::resolve::newest;
 use crate::set::scan::Depth;
 use crate::set::union::order;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use storage_core::lifecycle::{Due, EarlierHistory, History, Lifecycle, Sieve, Transition, midnight_after};
 use storage_core::shared_buckets::preview::Amount;
 use storage_model::record::{BucketId, Record};
@@ -21,16 +20,6 @@ const VERSIONS: usize = 1_000;
 const DUE_OF_KEY_MAX: usize = 50_000;
 /// Keys are read again after so many days, even if nothing has changed or become due.
 const SKIPPED_DAYS_MAX: u32 = 30;
-
-/// The position at which a lifecycle scan resumes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "LifecyclePosition")]
-pub struct Place {
-    /// The rule prefix that is being scanned.
-    pub prefix: String,
-    /// The last key that was read under that prefix.
-    pub after: Option<String>,
-}
 
 /// A bucket's own lifecycle rules together with its history window.
 #[derive(Default)]

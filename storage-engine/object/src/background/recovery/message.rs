@@ -1,8 +1,8 @@
 //! The requests of the private API about recoverable data and the ordered change feed, and their responses.
 //! Times are Unix milliseconds.
 use super::{Entry, HistoryPage, HistoryQuery, Position, SettingChange};
-use crate::background::lifecycle::Place;
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
+use crate::metadata::lifecycle_place::Place;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_core::feed::Cursor;
