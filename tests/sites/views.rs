@@ -171,7 +171,7 @@ async fn a_view_only_reads_and_only_what_its_user_may_read_of_the_history_that_i
     let writer = key(fra, "user add writer --policy readwrite").await;
     let asked = run_as(fra, &writer, &format!("key add --bucket data --at {then}")).await;
     assert_contains(&asked, &["writer may not do admin:InspectObjects"]);
-    let asked = run_as(fra, &writer, &format!("object list data --at {then}")).await;
+    let asked = run_as(fra, &writer, &format!("object show data/private --at {then}")).await;
     assert_contains(&asked, &["writer may not do admin:InspectObjects"]);
     let deny = json!({"Sid": "OnlyReadsThePast", "Effect": "Deny", "Action": ["s3:*", "admin:*"], "Resource": "*"});
     let policy = json!({"Version": "2012-10-17", "Id": format!("isthmus:view,{then},data/"), "Statement": [deny]});
@@ -179,6 +179,15 @@ async fn a_view_only_reads_and_only_what_its_user_may_read_of_the_history_that_i
     files::write(&file, policy.to_string());
     let forged = client(fra, &key(fra, &format!("key add writer --policy-file {}", file.display())).await).await;
     assert_contains(&refusal(get(&forged, "open/deleted").await), &["admin:InspectObjects"]);
+
+    // A Deny for the present holds, although a view reads versions.
+    let deny =
+        json!({"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/open/e*"});
+    let policy = json!({"Version": "2012-10-17", "Statement": [deny]}).to_string();
+    fra.s3.put_bucket_policy().bucket(BUCKET).policy(policy).send().await.unwrap();
+    assert_contains(&refusal(get(&view, "open/erased").await), &["may not do s3:GetObject on"]);
+    fra.s3.delete_bucket_policy().bucket(BUCKET).send().await.unwrap();
+    assert_contains(&fra.run("key list", 0).await, &[&format!("data/open/ as of {then}")]);
 
     // Whoever has a presigned URL cannot turn it to the past.
     let url = fra.run("object share data/private", 0).await;

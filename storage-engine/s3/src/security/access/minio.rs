@@ -21,12 +21,23 @@ impl Sender {
 /// Decides as for a request that reads `version`, whose tags and ACL therefore count.
 pub(super) fn may_read(
     user: Option<&User>,
-    mut facts: BTreeMap<String, Vec<String>>,
+    facts: BTreeMap<String, Vec<String>>,
     rules: &BucketRules,
     action: &str,
     bucket: &str,
     version: &Version,
 ) -> bool {
+    let (facts, acl) = (facts_of(facts, action, version), rules.acl_of(version));
+    let request = AccessRequest { user, action, resource: access::resource(bucket, Some(&version.key)), facts: &facts };
+    rules.terms(user, Some(&acl)).is_ok_and(|terms| access::decide(&request, terms).is_allowed())
+}
+
+/// Turns the condition keys of a request into those for reading `version`.
+pub(super) fn facts_of(
+    mut facts: BTreeMap<String, Vec<String>>,
+    action: &str,
+    version: &Version,
+) -> BTreeMap<String, Vec<String>> {
     facts.retain(|key, _| !OF_QUERY.contains(&key.as_str()));
     if action.starts_with("s3:GetObjectVersion") {
         facts.insert("s3:versionid".to_owned(), vec![version.id.to_string()]);
@@ -34,9 +45,7 @@ pub(super) fn may_read(
     if let Some(tags) = &version.tags {
         facts.extend(tags.set.iter().map(|(key, value)| tag_fact(access::EXISTING_TAG, key, value)));
     }
-    let acl = rules.acl_of(version);
-    let request = AccessRequest { user, action, resource: access::resource(bucket, Some(&version.key)), facts: &facts };
-    rules.terms(user, Some(&acl)).is_ok_and(|terms| access::decide(&request, terms).is_allowed())
+    facts
 }
 
 /// Whether a user may read MinIO's metrics.

@@ -16,7 +16,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::access::view::{HEADER, READ_HISTORY, View, read_time};
-use storage_core::access::{self, ADMIN_BUCKET, AccessRequest, Terms, User};
+use storage_core::access::{self, ADMIN_BUCKET, AccessRequest, Terms, User, Verdict};
 use storage_object::{Error, PastBucket, PastVersion};
 
 type Facts = BTreeMap<String, Vec<String>>;
@@ -36,19 +36,29 @@ enum Read {
     Bucket,
     Listing,
     Version {
-        action: &'static str,
+        actions: Actions,
         needs_data: bool,
     },
 }
+
+/// The S3 actions for reading something of any version, and of the current one.
+#[derive(Clone, Copy)]
+struct Actions {
+    of_versions: &'static str,
+    of_present: &'static str,
+}
+
+const OBJECT: Actions = Actions { of_versions: "s3:GetObjectVersion", of_present: "s3:GetObject" };
+const TAGS: Actions = Actions { of_versions: "s3:GetObjectVersionTagging", of_present: "s3:GetObjectTagging" };
 
 impl Read {
     fn of(operation: &str) -> Option<Read> {
         Some(match operation {
             "ListBuckets" | "HeadBucket" | "GetBucketLocation" | "GetBucketVersioning" => Read::Bucket,
             "ListObjects" | "ListObjectsV2" | "ListObjectVersions" => Read::Listing,
-            "GetObject" => Read::Version { action: "s3:GetObjectVersion", needs_data: true },
-            "HeadObject" | "GetObjectAttributes" => Read::Version { action: "s3:GetObjectVersion", needs_data: false },
-            "GetObjectTagging" => Read::Version { action: "s3:GetObjectVersionTagging", needs_data: false },
+            "GetObject" => Read::Version { actions: OBJECT, needs_data: true },
+            "HeadObject" | "GetObjectAttributes" => Read::Version { actions: OBJECT, needs_data: false },
+            "GetObjectTagging" => Read::Version { actions: TAGS, needs_data: false },
             _ => return None,
         })
     }
@@ -113,7 +123,12 @@ impl Authorizer {
         let mut facts = facts(context.headers(), &BTreeMap::new(), &target.query, connection, signer, now);
         facts.insert(ADMIN_BUCKET.to_owned(), vec![view.bucket.clone()]);
         let request = |action, resource| AccessRequest { user: Some(&user), action, resource, facts: &facts };
-        let verdict = permit(&request(READ_HISTORY, access::resource("", None)), Terms::default())?;
+        let verdict = access::decide(&request(READ_HISTORY, access::resource("", None)), Terms::default());
+        if !verdict.is_allowed() {
+            let (name, bucket) = (&user.name, &view.bucket);
+            let why = format!("{name} may not do {READ_HISTORY}, which the past of bucket {bucket} needs: {verdict}");
+            return Err(s3_error!(AccessDenied, "Access denied: {why}."));
+        }
         if self.is_audited {
             let _ = labels.verdict.set(format!("{verdict}, in the view of {view}")); // a request is authorized once
         }
@@ -126,19 +141,20 @@ impl Authorizer {
         self.check_owner(&rules, context.headers().get("x-amz-expected-bucket-owner"))?;
         if matches!(read, Read::Listing) {
             let resource = access::resource(&view.bucket, None);
-            permit(&request("s3:ListBucketVersions", resource), rules.terms(Some(&user), None)?)?;
+            permit_both(request("s3:ListBucketVersions", resource), "s3:ListBucket", rules.terms(Some(&user), None)?)?;
         }
 
         let past = self.objects.past_bucket(&view.bucket, view.at_millis).await.map_err(not_covered)?;
         let mut viewed = Viewed { past, is_certain: true };
         let mut seen = Vec::new();
-        if let (Read::Version { action, needs_data }, Some(key)) = (read, &target.key) {
+        if let (Read::Version { actions, needs_data }, Some(key)) = (read, &target.key) {
             let id = version_id(target.query.get("versionId").map(String::as_str))?;
             let found = match viewed.past.open(key, id).await {
                 Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.is_incomplete() => Err(Error::Incomplete),
                 found => found,
             };
-            permit_version(&user, &facts, &rules, action, (&view.bucket, key), found.as_ref().ok())?;
+            let resource = access::resource(&view.bucket, Some(key));
+            permit_version(&user, &facts, &rules, actions, resource, found.as_ref().ok())?;
 
             let found = found.map_err(|error| error::from_object(error, id.is_some()))?;
             if needs_data && !found.has_data {
@@ -160,22 +176,26 @@ fn permit_version(
     user: &User,
     facts: &Facts,
     rules: &BucketRules,
-    action: &str,
-    (bucket, key): (&str, &str),
+    actions: Actions,
+    resource: String,
     found: Option<&PastVersion>,
 ) -> S3Result<()> {
-    let resource = access::resource(bucket, Some(key));
-    let is_allowed = match found {
-        Some(found) => minio::may_read(Some(user), facts.clone(), rules, action, bucket, found.opened.version()),
-        None => {
-            let request = AccessRequest { user: Some(user), action, resource: resource.clone(), facts };
-            access::decide(&request, rules.terms(Some(user), None)?).is_allowed()
-        }
-    };
-    if is_allowed {
-        return Ok(());
+    let version = found.map(|found| found.opened.version());
+    let facts = version.map_or_else(|| facts.clone(), |it| minio::facts_of(facts.clone(), actions.of_versions, it));
+    let acl = version.map(|version| rules.acl_of(version));
+    let request = AccessRequest { user: Some(user), action: actions.of_versions, resource, facts: &facts };
+    permit_both(request, actions.of_present, rules.terms(Some(user), acl.as_deref())?)
+}
+
+/// Checks that a request for versions is allowed, and that the same request for the present is not explicitly denied. A client
+/// in a view names no version, so the author of that Deny expects it to hold.
+fn permit_both<'a>(request: AccessRequest<'a>, of_present: &'a str, terms: Terms<'a>) -> S3Result<()> {
+    permit(&request, terms)?;
+    let request = AccessRequest { action: of_present, ..request };
+    match access::decide(&request, terms) {
+        Verdict::Denied { .. } => permit(&request, terms).map(drop),
+        _ => Ok(()),
     }
-    Err(s3_error!(AccessDenied, "Access denied: {} may not do {action} on {resource}.", user.name))
 }
 
 /// Clients retry most errors for a long time, but report a 403 at once.
