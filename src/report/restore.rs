@@ -265,12 +265,12 @@ impl RestoreReport {
         let why = if self.request.versions {
             "their data is gone, or their key has too many"
         } else if self.request.into.is_some() || self.request.from.is_some() {
-            "a restore in place with --versions brings them back"
+            "a restore in place with --versions includes such versions"
         } else {
-            "--versions brings them back"
+            "add --versions to include such versions"
         };
         Some(format!(
-            "This leaves out {} of that time that no longer exist; {why}.",
+            "This leaves out {} of that time, permanently deleted since; {why}.",
             count(number, "noncurrent version")
         ))
     }

@@ -224,6 +224,8 @@ pub struct ViewKey {
     pub key: NewKey,
     /// The time that the key reads, in Unix milliseconds.
     pub at: u64,
+    /// Whether the key's user was created for it.
+    pub is_new_user: bool,
 }
 
 /// The access keys of one user, without their secrets.

@@ -19,7 +19,7 @@ pub enum KeyError {
     LacksAction { user: String, action: &'static str, why: &'static str },
     #[error(transparent)]
     Denied(#[from] Denied),
-    #[error("Access denied: {0}. A view needs that.")]
+    #[error("Access denied: {0}.")]
     Unreadable(String),
     #[error("the {0} {1:?} does not exist")]
     NotFound(&'static str, String),

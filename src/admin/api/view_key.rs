@@ -14,6 +14,9 @@ use storage_s3::admin::{AccessQuestion, AdminCall};
 use storage_services::account::AccountRequest::{AddPolicy, AddUser};
 use storage_services::account::{GivenKey, KeyChange, NewKey, Transaction};
 
+/// So many characters of any size fit into a key's name, beside the bucket and the time.
+const LABEL_PREFIX_CHARS: usize = 36;
+
 /// A request for the key of a view.
 pub struct ViewRequest {
     pub bucket: String,
@@ -36,19 +39,21 @@ impl ViewRequest {
         call.objects.past_bucket(&view.bucket, at_millis).await.map_err(|error| match error {
             Error::Conflict(why) => Error::Invalid(why),
             Error::NoSuchBucket(name) => {
-                Error::Invalid(format!("this site knows of no bucket {name} at {}", exact_time(at_millis)))
+                let advice = format!("if it was removed earlier, `isthmus bucket restore {name}` shows its history");
+                Error::Invalid(format!("this site knows of no bucket {name} at {}; {advice}", exact_time(at_millis)))
             }
             error => error,
         })?;
 
-        let name =
-            self.change.name.clone().unwrap_or_else(|| View { prefix: String::new(), ..view.clone() }.to_string());
+        let name = self.change.name.clone().unwrap_or_else(|| label(&view));
         let change = KeyChange { policy: Some(Some(view.policy())), name: Some(name), ..self.change.clone() };
 
         let creates_users = [CREATE_USER, CREATE_POLICY, ATTACH, CREATE_KEY].iter().all(|it| call.caller.may(it));
         let default = if creates_users { reader_name(&view.bucket) } else { call.caller.user.name.clone() };
         let owner = self.user.clone().unwrap_or(default);
-        let key = match call.accounts.now().users.by_name(&owner).cloned() {
+        let user = call.accounts.now().users.by_name(&owner).cloned();
+        let is_new_user = user.is_none();
+        let key = match user {
             None if creates_users => self.add_reader(call, &owner, &change).await?,
             user => {
                 keys::authorize(call, CREATE_KEY, Some(&owner))?;
@@ -59,7 +64,7 @@ impl ViewRequest {
                 keys::add(call, &owner, self.access_key.as_deref(), &change, None).await?
             }
         };
-        Ok(ViewKey { key, at: at_millis })
+        Ok(ViewKey { key, at: at_millis, is_new_user })
     }
 
     fn time(&self, now: u64) -> Result<u64, Error> {
@@ -97,6 +102,15 @@ impl ViewRequest {
     }
 }
 
+/// Returns the default name of a view's key, which must be one short line.
+fn label(view: &View) -> String {
+    let mut prefix = String::from_iter(view.prefix.chars().filter(|it| !it.is_control()).take(LABEL_PREFIX_CHARS));
+    if prefix != view.prefix {
+        prefix += "...";
+    }
+    View { prefix, ..view.clone() }.to_string()
+}
+
 /// Returns the name of the user, and of the policy, for the views of a bucket.
 fn reader_name(bucket: &str) -> String {
     format!("{bucket}-history")
@@ -132,8 +146,11 @@ async fn check_reader(call: &AdminCall, user: &User, view: &View) -> Result<(), 
             AccessQuestion { action: action.into(), resource: resource.clone(), conditions: conditions.clone().into() };
         let decision = call.caller.check_for_history(user, &question).await?;
         if !decision.allowed {
-            let name = &user.name;
-            return Err(KeyError::Unreadable(format!("{name} may not do {action} on {resource}: {}", decision.why)));
+            let (name, why, policy) = (&user.name, decision.why, reader_name(&view.bucket));
+            return Err(KeyError::Unreadable(format!(
+                "{name} may not do {action} on {resource}: {why}. Views need the permissions of the policy {policy}, which \
+                 an administrator's first view of the bucket creates"
+            )));
         }
     }
     Ok(())

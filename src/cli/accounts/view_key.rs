@@ -26,14 +26,19 @@ pub(super) async fn add(request: &RequestArgs, wanted: Wanted<'_>, settings: &ap
 
     let remote = Remote::of_site(&request.socket)?;
     let add = call(&request.socket, api::ADD_VIEW_KEY).through(&remote).query(&query).json(settings);
-    let api::ViewKey { key, at } = add.send().await?;
+    let api::ViewKey { key, at, is_new_user } = add.send().await?;
 
     let view = View { bucket: bucket.into(), prefix: prefix.into(), at_millis: at };
     warn_of_missing_writes(request, &view).await;
+    if !prefix.is_empty() && !prefix.ends_with('/') {
+        eprintln!("NOTE  the key reads every name that begins with {prefix:?}, and not only a folder of that name");
+    }
+
     let data =
         json!({"user": key.user, "access_key": key.access_key, "secret_key": key.secret_key, "at": exact_time(at)});
     output::data_or(request.output, &data, || {
-        say!("DONE  created a read-only key of {} for {view}\n", key.user);
+        let new = if is_new_user { "the new user " } else { "" };
+        say!("DONE  created a read-only key of {new}{} for {view}\n", key.user);
         say!("access key  {}\nsecret key  {}\n", key.access_key, key.secret_key.0);
         say!("The secret is not shown again.");
     });

@@ -95,8 +95,13 @@ pub(super) async fn list(ListArgs { path, versions, kept, at, request }: ListArg
 
 pub(super) async fn show(object: OneVersion, at: AtArg) -> Result<u8, Error> {
     let s3 = at.connect(&object.request).await?;
-    let head = about!(object, s3.head_object()).send().await.map_err(failed)?;
+    let head = about!(object, s3.head_object()).send().await.map_err(failed);
     let tagging = about!(object, s3.get_object_tagging()).send().await.map_err(failed);
+    let (head, tagging) = match (head, tagging) {
+        // A response to HEAD cannot say why a time is refused.
+        (Err(_), Err(explained)) if at.is_given() => return Err(explained),
+        (head, tagging) => (head?, tagging),
+    };
     let tags = match &tagging {
         Ok(all) => json!(BTreeMap::from_iter(all.tag_set().iter().map(|tag| (tag.key(), tag.value())))),
         Err(_) => json!("unknown"),

@@ -40,6 +40,10 @@ impl Intercept for AtTime {
 }
 
 impl AtArg {
+    pub(super) fn is_given(&self) -> bool {
+        self.at.is_some()
+    }
+
     /// Returns a client that reads the chosen time, or else the present.
     pub(super) async fn connect(&self, request: &RequestArgs) -> Result<Client, Error> {
         let Some(text) = &self.at else { return connect(request).await };

@@ -4,6 +4,7 @@ use super::{OneVersion, about, bucket_and_key, connect, failed};
 use crate::socket::Error;
 use crate::{RequestArgs, output};
 use anyhow::Context;
+use aws_sdk_s3::error::ProvideErrorMetadata;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use std::fs::{File, Permissions};
 use std::io::{Read, Write};
@@ -73,7 +74,13 @@ pub(super) async fn download(object: OneVersion, file: PathBuf, at: AtArg) -> Re
     if file.symlink_metadata().is_ok() || file == Path::new("-") {
         return Err(Error::Refused(format!("{} is not the name of a new file", file.display())));
     }
-    let mut body = about!(object, at.connect(&object.request).await?.get_object()).send().await.map_err(failed)?.body;
+    let found = about!(object, at.connect(&object.request).await?.get_object()).send().await;
+    if found.as_ref().is_err_and(|error| error.code() == Some("NoSuchVersion")) {
+        let (bucket, site) = (&object.path.0, crate::target::option_for(&object.request.socket));
+        eprintln!("NOTE  to see whether the recovery window keeps it, run: isthmus object list {bucket} --kept{site}");
+    }
+
+    let mut body = found.map_err(failed)?.body;
     let save = async {
         let file = std::path::absolute(&file)?;
         let directory = file.parent().context("it has no directory")?;
