@@ -516,9 +516,8 @@ fn is_refused(request: &DriveRequest, space: Space) -> bool {
         return false;
     }
 
-    let is_restore =
-        matches!(&request.op, DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } if record.is_restored());
-    !(is_restore && space.fits_restores())
+    let helps_recovery = matches!(&request.op, DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } if record.helps_recovery());
+    !(helps_recovery && space.fits_restores())
 }
 
 /// Whether the request is about a write attempt above this ballot. Such an attempt began after the slot's previous

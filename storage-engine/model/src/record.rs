@@ -65,6 +65,11 @@ pub const JOURNAL: &str = "journal/";
 pub const SITE_ROLES: &str = "site-roles/";
 #[doc(hidden)]
 pub const DECIDING_SITES: &str = "deciding-site/";
+/// The key of the system object with the managed accounts, and the prefix of the pages of their log.
+#[doc(hidden)]
+pub const ACCOUNTS: &str = "accounts";
+#[doc(hidden)]
+pub const ACCOUNT_PAGES: &str = "account-pages/";
 /// The prefix of each pool's spare copies of system objects. The ID of the pool and the key of the original follow.
 pub const SPARES: &str = "spare/";
 /// The [`Record::traceparent`] of a record whose last change was a move between pools, and no request.
@@ -259,10 +264,14 @@ impl Record {
         version.purged().is_some() || version.is_delete_marker() || version.is_stub() || self.is_pool_map() || is_vital
     }
 
-    /// Whether a restore wrote the version. It shares its data or has very little, so a full drive stores it for a while.
+    /// Whether recovering from an attack needs the record, so that a full drive stores it for a while. A restored version shares
+    /// its data or has very little. The accounts must change to disable the attacker's key, or to open a view.
     #[doc(hidden)]
-    pub fn is_restored(&self) -> bool {
-        !self.is_moved() && self.version.birth.as_ref().is_some_and(|birth| birth.restored_from().is_some())
+    pub fn helps_recovery(&self) -> bool {
+        let is_restored = self.version.birth.as_ref().is_some_and(|birth| birth.restored_from().is_some());
+        let is_of_accounts =
+            self.bucket == BucketId::SYSTEM && (self.key() == ACCOUNTS || self.key().starts_with(ACCOUNT_PAGES));
+        !self.is_moved() && (is_restored || is_of_accounts)
     }
 
     /// Whether this attempt, once committed, replaces an earlier one because the version has left the set or returned (commit

@@ -1,6 +1,7 @@
 //! Tests what the history says about an earlier time: expiry, changed windows, tags and settings.
 use super::*;
 use std::collections::BTreeMap;
+use storage_engine::account::{AccountRequest, Accounts};
 use storage_model::version::guard::RetentionMode;
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::copies::{Restore, RestoreSource, Restored};
@@ -170,7 +171,7 @@ fn freeing_what_was_written_after_a_time_keeps_the_originals_and_the_current_ver
 }
 
 #[test]
-fn a_full_store_takes_a_restore_until_its_share_of_the_reserve_is_used() {
+fn a_full_store_takes_a_restore_and_account_changes_until_their_share_of_the_reserve_is_used() {
     block_on(async {
         let rig = Rig::with_windows(1).await;
         let mut originals = Vec::new();
@@ -196,5 +197,16 @@ fn a_full_store_takes_a_restore_until_its_share_of_the_reserve_is_used() {
             assert_eq!(restore(original).await.unwrap(), Restored::Written, "{}", original.key);
         }
         assert_eq!(rig.kept(VERSIONED).await, [IN_FILES, 1]);
+
+        let accounts = Accounts::new(rig.objects.clone(), Default::default());
+        let add = |user: &str| AccountRequest::AddUser {
+            user: user.into(),
+            policies: Vec::new(),
+            groups: Vec::new(),
+            key: Default::default(),
+        };
+        accounts.carry_out(add("ann")).await.unwrap();
+        rig.set_free(1, Some(300 << 20));
+        assert!(matches!(accounts.carry_out(add("bob")).await, Err(Error::Full)));
     });
 }

@@ -76,7 +76,7 @@ impl ErasureSet {
     /// # Errors
     /// [`Error::Full`].
     pub(super) fn check_space(&self, record: &Record) -> Result<(), Error> {
-        if !self.was_full.load(Ordering::Relaxed) || record.may_use_reserve() || record.is_restored() {
+        if !self.was_full.load(Ordering::Relaxed) || record.may_use_reserve() || record.helps_recovery() {
             return Ok(());
         }
         if self.is_full() {

@@ -15,13 +15,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use storage_core::seal::block::{DataKey, RANDOM_BYTES};
 use storage_drive::entropy;
+use storage_model::record::{ACCOUNT_PAGES as PAGES, ACCOUNTS as HEAD};
 use storage_model::version::Order;
 use storage_object::system::document::{DocumentContent, RACES_MAX, is_race};
 use storage_object::system::secret::{decrypt, fields_of, text_of};
 use storage_object::{Error, Objects};
 
-const HEAD: &str = "accounts";
-const PAGES: &str = "account-pages/";
 /// The field of a page's system object.
 const DATA: &str = "data";
 /// The field of a document that has the ledger. Earlier releases preserve it.
