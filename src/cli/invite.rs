@@ -2,11 +2,11 @@
 //! sites do the work (`joining.rs`).
 use super::client::{api, call};
 use super::replicate::all;
-use super::replicate::options::SiteOptions;
+use super::replicate::options::{NEEDS_BUCKET, SiteOptions};
 use super::{RequestArgs, output, socket};
 use isthmus_admin::joining::group::SiteRequest;
 use isthmus_admin::joining::requests::{Invited, Joined, LeaveReport};
-use isthmus_admin::joining::token::Token;
+use isthmus_admin::joining::token::TokenContents;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
 use std::os::unix::net::UnixStream;
@@ -55,26 +55,39 @@ pub struct LeaveArgs {
     peer: String,
 }
 
-/// Returns the request that `--all` makes for the other site, once the running site has checked it.
-async fn consent(args: &RequestArgs, options: &SiteOptions, site: &str) -> Result<Option<SiteRequest>, socket::Error> {
+/// Returns the request that `--all` makes for the other site, once the running site has checked it. `invited_days` is
+/// the recovery window in that site's token.
+async fn consent(
+    args: &RequestArgs,
+    options: &SiteOptions,
+    site: &str,
+    invited_days: Option<u32>,
+) -> Result<Option<SiteRequest>, socket::Error> {
     if !options.all {
         return if options.are_given() { Err(socket::Error::refused("these options need --all")) } else { Ok(None) };
     }
-    let request = options.request(vec![SitePeer { name: site.into(), direction: PeerDirection::Both }]);
+    if options.need_bucket() {
+        return Err(socket::Error::refused(NEEDS_BUCKET));
+    }
+    let mut request = options.request(vec![SitePeer { name: site.into(), direction: PeerDirection::Both }]);
+    request.invited_recovery_days = invited_days.filter(|_| options.recovery_window.is_none());
     all::submit(args, &SiteRequest { dry_run: true, on_join: true, ..request.clone() }).await?;
     Ok(Some(request))
 }
 
 /// Prints a join token. Exit code: 0 on success, 2 if the site is unreachable, 64 if the request was refused.
 pub async fn invite(args: &InviteArgs) -> u8 {
-    let consent = or_report!(consent(&args.request, &args.options, &args.site).await);
+    let consent = or_report!(consent(&args.request, &args.options, &args.site, None).await);
     let address = args.address.as_deref().map(|address| ("address", address));
     let query: Vec<_> = [("site", args.site.as_str())].into_iter().chain(address).collect();
-    let invited = or_report!(call(&args.request.socket, api::INVITE_SITE).query(&query).send().await);
+    let mut invited = or_report!(call(&args.request.socket, api::INVITE_SITE).query(&query).send().await);
     let outcome = match consent {
         Some(request) => Some(or_report!(all::submit(&args.request, &SiteRequest { on_join: true, ..request }).await)),
         None => None,
     };
+    let recovery_days = outcome.as_ref().and_then(|outcome| outcome.recovery_days);
+    invited.token =
+        or_report!(TokenContents::with_window(&invited.token, recovery_days).map_err(socket::Error::refused));
     let Invited { site, token, until_millis, endpoint } = &invited;
     if endpoint.contains(".svc:") || endpoint.contains(".svc.cluster.local:") {
         eprintln!(
@@ -103,7 +116,8 @@ pub async fn invite(args: &InviteArgs) -> u8 {
 /// Joins another site. Exit code: 0 if joined and connected, 1 if joined but not connected yet, 2 if the local site is
 /// not running, 64 if the request was refused.
 pub async fn join(args: &JoinArgs) -> u8 {
-    let token = or_report!(Token::read(&args.token).map_err(socket::Error::refused));
+    let TokenContents { token, recovery_days } =
+        or_report!(TokenContents::read(&args.token).map_err(socket::Error::refused));
     let (socket, to) = (&args.request.socket, &token.to);
     let is_remote = super::target::is_remote(socket);
     if !is_remote && UnixStream::connect(socket).is_err() {
@@ -114,7 +128,7 @@ pub async fn join(args: &JoinArgs) -> u8 {
         );
         return exit::UNKNOWN;
     }
-    let consent = or_report!(consent(&args.request, &args.options, &token.from).await);
+    let consent = or_report!(consent(&args.request, &args.options, &token.from, recovery_days).await);
     // Proxies log URLs, so the token crosses the network in the body.
     let answer = if is_remote {
         call(socket, api::JOIN_SITE).json(&serde_json::json!({ "token": args.token })).within(TIMEOUT).send().await
@@ -127,7 +141,9 @@ pub async fn join(args: &JoinArgs) -> u8 {
         output::data(args.request.output, &joined);
     } else {
         let Joined { peer, files, there, reached_at } = joined;
-        let next = format!("isthmus replicate --all --with {peer}, or a BUCKET instead of --all");
+        let days = recovery_days.unwrap_or(30);
+        let next =
+            format!("isthmus replicate --all --with {peer} --recovery-window {days}d, or a BUCKET instead of --all");
         let state = if is_up && consent.is_some() {
             format!("JOINED  {peer}.")
         } else if is_up {

@@ -10,17 +10,18 @@ mod windows;
 
 use super::client::{api, call};
 use super::invite::say_files;
-use super::{RequestArgs, output, socket};
+use super::{RequestArgs, output, socket, target};
 use anyhow::anyhow;
 use clap::ArgGroup;
 use isthmus_admin::joining::finish::{BucketReach, history_change, recovery_change};
+use isthmus_admin::joining::group::SiteRequest;
 use isthmus_admin::joining::requests::Replicated;
 use isthmus_admin::joining::terms::{Copyable, Terms, copyable};
 use isthmus_admin::joining::verdict::{ReadBack, Verdict};
 use isthmus_report::resources::RuleRequest;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
-use options::{SiteOptions, ordering_value};
+use options::{NEEDS_BUCKET, SiteOptions, Window, ordering_value};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -35,8 +36,8 @@ const NOT_AWAITED: &str = "the command did not wait for the result; to follow it
 
 /// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
-#[command(group = ArgGroup::new("direction").args(["recovery_window", "ordering"]).required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
-     both; the first run prints the command for the second. Without a peer, --recovery-window and --ordering change only this site.")]
+#[command(group = ArgGroup::new("direction").args(["recovery_window", "history_window", "ordering"]).required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
+     both; the first run prints the command for the second. Without a peer, the windows and --ordering change only this site.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
@@ -78,11 +79,11 @@ impl Args {
     }
 
     fn history_days(&self) -> Option<u32> {
-        self.options.history_window.flatten()
+        self.options.history_window?.days()
     }
 
     fn recovery_days(&self) -> Option<u32> {
-        self.options.recovery_window.flatten()
+        self.options.recovery_window?.days()
     }
 
     /// Returns the peers. Those that write come first, because one of them may have to create the bucket here.
@@ -98,8 +99,9 @@ impl Args {
     /// Returns why the options do not fit together, if they do not.
     fn objection(&self, peers: &[SitePeer]) -> Option<&'static str> {
         let is_one_bucket = !self.options.all && !peers.is_empty();
-        let has_one_rule =
-            peers.len() == 1 && self.from.is_empty() && self.history_days().or(self.recovery_days()).is_none();
+        let has_one_rule = peers.len() == 1 && self.from.is_empty();
+        let windows = [self.options.history_window, self.options.recovery_window];
+        let has_word = windows.into_iter().flatten().any(|window| window.days().is_none());
         let checks = [
             (
                 BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len(),
@@ -107,13 +109,15 @@ impl Args {
             ),
             (peers.is_empty() && self.copy_settings.is_some(), "--copy-settings needs a peer"),
             (self.stop && self.options.are_given(), "--stop takes only the names of peers"),
+            (self.options.all && self.options.need_bucket(), NEEDS_BUCKET),
+            (is_one_bucket && has_word, "set a bucket's window to none, auto or forever in a command without a peer"),
             (
                 is_one_bucket && !self.options.suit_one_bucket(),
                 "one of these options needs --all; see: isthmus replicate --help",
             ),
             (
                 is_one_bucket && self.dry_run && (!has_one_rule || self.options.ordering.is_some()),
-                "for a bucket, --dry-run takes one --to or --with, and no --ordering, --history-window or --recovery-window",
+                "for a bucket, --dry-run takes one --to or --with, and no --ordering",
             ),
         ];
         checks.into_iter().find_map(|(applies, why)| applies.then_some(why))
@@ -191,17 +195,30 @@ pub async fn run(args: &Args) -> u8 {
         Err(socket::Error::Refused(why.into()))
     } else if args.stop {
         all::stop(&args.request, &peers).await
-    } else if args.options.all || peers.is_empty() {
-        let mut request = args.options.request(peers);
-        request.dry_run = args.dry_run;
-        request.bucket.clone_from(&args.bucket);
+    } else if args.options.all {
+        let request = SiteRequest { dry_run: args.dry_run, ..args.options.request(peers) };
         all::run(&args.request, &request, !args.no_wait, args.strict).await
+    } else if peers.is_empty() {
+        change_bucket(args).await
     } else if args.dry_run {
         preview(args, &peers[0]).await
     } else {
         replicate_bucket(args, &peers).await
     };
     result.unwrap_or_else(|error| error.report())
+}
+
+/// Changes the windows or the ordering of one bucket at this site.
+async fn change_bucket(args: &Args) -> Result<u8, socket::Error> {
+    let request = SiteRequest { dry_run: args.dry_run, ..args.options.request_for_bucket(args.bucket()) };
+    let code = all::run(&args.request, &request, !args.no_wait, args.strict).await?;
+
+    // Without its own lifecycle rule, a bucket can fall back to a shorter window of the site.
+    if matches!(args.options.history_window, Some(Window::Days(_) | Window::Auto)) {
+        let note = windows::expiring_history(args).await;
+        all::say_window_notes(&args.request, note.as_slice(), args.dry_run || args.request.output.is_data());
+    }
+    Ok(code)
 }
 
 /// Sets up all peers before it waits for any, and returns the highest of their exit codes.
@@ -220,7 +237,9 @@ async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket:
     if started.is_empty() {
         return Ok(code);
     }
-    bucket_notes.extend(windows::expiring_history(args).await);
+    if args.history_days().is_some() {
+        bucket_notes.extend(windows::expiring_history(args).await);
+    }
     // What expires must not wait for the copy, which can take hours.
     all::say_window_notes(&args.request, &bucket_notes, args.request.output.is_data());
 
@@ -285,13 +304,16 @@ fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &Buck
             notes.push(format!("Overwritten and deleted versions expire after {days}d, here and at {peer}."))
         }
         Some(days) => {
-            let command = args.with_window(&args.terms(target).mirrored().command(bucket, &reach.site));
-            notes.push(format!("Overwritten and deleted versions expire after {days}d here. For the same at {peer}, run there: {command}"));
+            // This command names no peer, so it sends nobody back here.
+            let command = format!("isthmus replicate {bucket} --history-window {days}d");
+            notes.push(format!("Overwritten and deleted versions expire after {days}d here. Unless they do at {peer}, run there: {command}"));
         }
-        None if reach.has_unbounded_history && args.recovery_days().is_none() => notes.push(format!(
-            "WARNING  {bucket} is versioned, so overwrites and deletes free no space. Add --recovery-window 30d."
-        )),
         None => {}
+    }
+    if let Some(lacks) = &reach.unprotected {
+        let command =
+            format!("isthmus replicate {bucket} --{} {peer} --recovery-window 30d", target.direction.preposition());
+        notes.push(target::addressed(&format!("WARNING  {lacks} To add one, run: {command}"), &args.request.socket));
     }
     notes
 }
@@ -325,6 +347,11 @@ async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &Bucke
     if !args.no_wait {
         code = code.max(state.code(args.strict));
     }
+    // The advice must not shorten a window that the bucket has.
+    if let Some(days) = reach.recovery_days {
+        let advice = format!("add --recovery-window {days}d");
+        notes = notes.iter().map(|note| note.replace("add --recovery-window 30d", &advice)).collect();
+    }
     notes.extend(further_notes(args, target, done, reach));
     let word = state.word();
     if is_data {
@@ -352,11 +379,18 @@ async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
         version_deletes: args.options.version_deletes,
         dry_run: true,
     };
-    let outcome = call(&args.request.socket, api::CREATE_RULE).json(&rule).within(TIMEOUT).send().await?;
+    let mut notes = windows::check_recovery(args).await?;
+    let days = args.recovery_days().map(|days| days.to_string());
+    let query = Vec::from_iter(days.as_deref().map(|days| ("recovery_days", days)));
+    let outcome = call(&args.request.socket, api::CREATE_RULE).query(&query).json(&rule).within(TIMEOUT).send().await?;
+    if args.history_days().is_some() {
+        notes.extend(windows::expiring_history(args).await);
+    }
     output::data_or(args.request.output, &outcome, || {
         say_all!(outcome.yaml);
         outcome.peer_error.iter().for_each(|why| eprintln!("WARNING  {why}"));
     });
+    all::say_window_notes(&args.request, &notes, true);
     Ok(exit::OK)
 }
 

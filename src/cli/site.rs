@@ -98,6 +98,8 @@ pub struct Prepared {
     pub is_node: bool,
     /// The lines that say how to start the other nodes of a new site.
     next_steps: Vec<String>,
+    /// Whether this start has given the site its recovery window.
+    has_new_window: bool,
 }
 
 impl Prepared {
@@ -116,6 +118,15 @@ impl Prepared {
         }
         self.next_steps.iter().for_each(|line| say!("{line}"));
     }
+
+    /// Applies a new recovery window to the site's earlier rules. The site can run without that, so a failure only warns.
+    pub(super) async fn adopt_rules(&self) {
+        if let Some(dir) = self.dir.as_ref().filter(|_| self.has_new_window)
+            && let Err(why) = again::adopt_rules(dir).await
+        {
+            eprintln!("WARNING  Earlier rules do not use the recovery window: {why:#}");
+        }
+    }
 }
 
 /// Finds the site's configuration, and creates the site directory if needed.
@@ -133,9 +144,9 @@ pub fn prepare(args: &Args) -> Result<Prepared, u8> {
         say!("{token}");
         return Err(exit::OK);
     }
-    let site = find_or_make(args, &typed).map_err(refuse)?;
+    let mut site = find_or_make(args, &typed).map_err(refuse)?;
     if let Some((dir, days)) = args.dir.as_ref().zip(args.recovery_window) {
-        again::ensure_window(dir, days, &typed).map_err(refuse)?;
+        site.has_new_window = again::ensure_window(dir, days, &typed).map_err(refuse)?;
     }
     Ok(site)
 }
@@ -147,7 +158,14 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
             bail!("{0} is a directory; run: isthmus serve {0}", config.display());
         }
         let is_node = node::is_configured_by(&config);
-        return Ok(Prepared { config, reserved: Vec::new(), dir: None, is_node, next_steps: Vec::new() });
+        return Ok(Prepared {
+            config,
+            reserved: Vec::new(),
+            dir: None,
+            is_node,
+            next_steps: Vec::new(),
+            has_new_window: false,
+        });
     };
     if !dir.exists() && VERBS.iter().any(|verb| dir.as_os_str() == *verb) && args.name.is_none() {
         let name = dir.display().to_string();
@@ -182,7 +200,14 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
     if args.tls {
         again::ensure_tls(&config).map_err(|why| anyhow!("cannot turn on TLS in {}: {why:#}", config.display()))?;
     }
-    Ok(Prepared { config, reserved, dir: Some(dir.clone()), is_node: false, next_steps: Vec::new() })
+    Ok(Prepared {
+        config,
+        reserved,
+        dir: Some(dir.clone()),
+        is_node: false,
+        next_steps: Vec::new(),
+        has_new_window: false,
+    })
 }
 
 /// Validates the options, then creates the directory of a new site. Returns its bound listeners.

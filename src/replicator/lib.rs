@@ -177,7 +177,7 @@ impl Replicator {
         let links = Arc::new(with_clones!(Links::new(site, shared, refs, drills, refill, comparer, tasks)));
         let suspensions = Arc::new(with_clones!(SuspensionStore::new(journal, store, replan)));
         let observations = &refill.observations;
-        let status = with_clones!(LinkStatus { observations, store, site, rules, links, suspensions, clock });
+        let status = with_clones!(LinkStatus { observations, store, site, rules, links, suspensions, members, clock });
         let elsewhere = Arc::new(with_clones!(monitoring::elsewhere::Elsewhere::new(shared, status, refill)));
         let sender = with_clones!(monitoring::received::sender::Sender::new(status, elsewhere, refill, members));
         let received = monitoring::received::Receipts::new(&shared, sender, channel.clone(), tasks.clone());
@@ -496,7 +496,7 @@ impl Replicator {
             self.protection.conditions(),
             self.resync.conditions(),
             self.received.conditions(&links),
-            consistency.iter().filter_map(|it| it.condition()).collect(),
+            consistency.iter().flat_map(|it| [it.condition(), it.window_condition()]).flatten().collect(),
         ];
         let (conditions, guarantees, causes) = (conditions.concat(), self.coordination.reports(), self.causes());
         let snapshot = self.rules.borrow();

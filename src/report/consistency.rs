@@ -39,6 +39,37 @@ impl ReplicaState {
     }
 }
 
+word_enum! {
+    /// Whether the peer of a rule with a `recoveryWindow` can undo the permanent deletes that it is sent. Every other value
+    /// than Recoverable is a reason why the window sends it none.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+    #[non_exhaustive]
+    pub enum WindowState {
+        Recoverable = "has a recovery window too",
+        ExternalTarget = "is an S3 target, which has no recovery window",
+        OlderPeer = "runs an earlier release, which cannot say whether it has a recovery window",
+        DeletesNotGranted = "has a recovery window, but its grant refuses permanent deletes",
+        NoWindowAtPeer = "has no recovery window for the bucket, or no grant",
+        NoWindow = "was not asked, because the bucket has no recovery window at this site",
+        #[default]
+        #[serde(other)]
+        Unknown = "has not said yet whether it has a recovery window",
+    }
+    /// Describes the peer.
+    pub fn phrase;
+}
+
+/// What the recovery window of a rule means at one peer.
+#[derive(Clone, Debug, Default, PartialEq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PeerWindow {
+    pub state: WindowState,
+    /// The state and its remedy, in a sentence.
+    pub message: String,
+    /// Whether clients of both sites write to the bucket, and see different objects after a permanent delete.
+    pub lets_sites_differ: bool,
+}
+
 /// The version for which the later changes of an ordered link wait.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -68,6 +99,9 @@ pub struct Consistency {
     /// Whether the peer cannot publish batches, so that each version takes a round trip.
     pub is_serial: bool,
     pub blocker: Option<Blocker>,
+    /// Absent unless the link belongs to a ReplicationRule with a `recoveryWindow`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<PeerWindow>,
 }
 
 impl Consistency {
@@ -115,6 +149,12 @@ impl Consistency {
         Some(Condition::new(&format!("Peer/{peer}"), Code::NotConsistent, message))
     }
 
+    /// Returns the condition with which a two-way peer that follows no permanent deletes degrades the site, as a member does.
+    pub fn window_condition(&self) -> Option<Condition> {
+        let window = self.window.as_ref().filter(|window| window.lets_sites_differ)?;
+        Some(Condition::new(&format!("ReplicationRule/{}", self.rule), Code::MemberNotReady, window.message.clone()))
+    }
+
     /// A key by which the replicas that need the most attention sort first.
     pub fn urgency(&self) -> impl Ord + use<> {
         (Reverse((self.blocker.is_some(), self.state)), self.as_of.filter(|_| self.is_behind).unwrap_or(u64::MAX))
@@ -148,6 +188,13 @@ pub fn summary<'a>(links: impl IntoIterator<Item = &'a Consistency>) -> Option<(
         format!("{} at {}: {}", worst.bucket, worst.peer, worst.phrase())
     };
     Some((worst.state, message))
+}
+
+/// Returns the window of the peer that is worst off among the links of a rule.
+pub fn worst_window<'a>(links: impl IntoIterator<Item = &'a Consistency>) -> Option<&'a PeerWindow> {
+    // A peer that is known to lack a window matters more than one that has not answered.
+    let rank = |it: &&PeerWindow| (it.state != WindowState::Recoverable, it.state != WindowState::Unknown, it.state);
+    links.into_iter().filter_map(|it| it.window.as_ref()).max_by_key(rank)
 }
 
 #[cfg(test)]

@@ -106,6 +106,7 @@ pub(super) fn snapshot(
         accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());
         if counts && earlier.is_some() {
             snapshot.rule_options.extend(previous.rule_options.get(name).map(|it| (name.to_owned(), it.clone())));
+            snapshot.rule_windows.extend(previous.rule_windows.get(name).map(|it| (name.to_owned(), it.clone())));
         } else if counts {
             snapshot.add(&draft.value);
         }

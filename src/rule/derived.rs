@@ -3,7 +3,7 @@ use super::site_replication::Member;
 use super::{Rule, RuleSet};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_core::shared_buckets::{Binding, Window};
+use storage_core::shared_buckets::{Binding, Windows};
 
 /// The beginning of a derived rule's UID, and so of its link's name, by which a peer recognizes it.
 const UID_PREFIX: &str = "site.";
@@ -35,7 +35,7 @@ pub struct Derivation {
 pub struct Acceptance {
     /// Whether it does in all buckets of its SiteReplication.
     pub is_general: bool,
-    pub windows: Vec<Window>,
+    pub windows: Windows,
     pub publishes: bool,
 }
 
@@ -61,8 +61,7 @@ pub fn add(
             let mut rule = Rule { uid: uid(&rule.uid, binding), active_active: binding.receives, ..rule };
             let class = binding.class.as_deref();
             let is_accepted = there.is_none_or(|it| {
-                it.is_general && member.buckets.contains(bucket)
-                    || Window::days_of(&it.windows, bucket, class).is_some()
+                it.is_general && member.buckets.contains(bucket) || it.windows.recovery_days(bucket, class).is_some()
             });
             rule.replicate.version_deletes |=
                 rule.replicate.delete_markers && member.recovers(bucket, class) && is_accepted;

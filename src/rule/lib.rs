@@ -30,6 +30,7 @@ pub mod refs;
 pub mod request;
 pub mod requested;
 pub mod resource;
+pub mod rule_window;
 pub mod site_replication;
 pub mod snapshot;
 pub mod validate;

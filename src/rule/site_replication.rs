@@ -13,10 +13,11 @@ use isthmus_drill as drill;
 use isthmus_report::Kind;
 use ordering::Choices;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::bucket_pattern;
 use storage_core::shared_buckets::stream::{Leftovers, PAGE_VERSIONS};
-use storage_core::shared_buckets::{ClassScope, Scope, Window};
+use storage_core::shared_buckets::{ClassScope, Scope, Window, Windows};
 
 /// The beginning of the name of every generated rule. No resource can have a colon in its name.
 const RULE_PREFIX: &str = "site:";
@@ -59,6 +60,12 @@ impl SiteGroup {
     /// Converts a resource that satisfies its schema and its CEL rules.
     pub fn accept(resource: SiteReplication, generation: u64) -> Result<Self, UnusableField> {
         let spec = resource.spec;
+        let names_buckets = spec.buckets.include.iter().all(|pattern| !pattern.ends_with('*'));
+        if spec.overrides.is_some() && !(names_buckets && spec.peers.is_empty() && !is_on(&spec.introductions)) {
+            let message = "use it in a resource of its own, without peers, that lists its buckets by name".into();
+            return Err(UnusableField { field: "spec.overrides", message });
+        }
+
         let template = &spec.template;
         let rule = Rule {
             uid: resource.metadata.uid.unwrap_or_default(),
@@ -117,6 +124,7 @@ impl SiteGroup {
     pub fn needs_bundled_store(&self) -> Option<(&'static str, String)> {
         let fields = [
             (self.spec.recovery_window.is_some(), "recoveryWindow", "set it at a peer, and --version-deletes here"),
+            (self.spec.overrides.is_some(), "overrides", "set a bucket's windows at a peer"),
             (self.spec.history_window.is_some(), "historyWindow", "set a lifecycle rule instead"),
             (is_on(&self.spec.accounts), "accounts", "manage users with the store's own tools"),
             (self.rule.read_from_peers, "template.readFromPeers", "remove it"),
@@ -136,10 +144,14 @@ impl SiteGroup {
         self.spec.peers.iter().any(|listed| listed.name == peer)
     }
 
+    /// Whether the resource selects a bucket.
+    pub fn selects(&self, bucket: &str) -> bool {
+        bucket_pattern::selects(&self.spec.buckets.include, &self.spec.buckets.exclude, bucket)
+    }
+
     /// Whether the resource lets any peer write to a bucket.
     pub(crate) fn receives(&self, bucket: &str) -> bool {
-        self.spec.peers.iter().any(|listed| listed.direction != PeerDirection::Send)
-            && bucket_pattern::selects(&self.spec.buckets.include, &self.spec.buckets.exclude, bucket)
+        self.spec.peers.iter().any(|listed| listed.direction != PeerDirection::Send) && self.selects(bucket)
     }
 
     /// Returns a listed Peer, or the reason code and message that say why it is left out.
@@ -247,7 +259,7 @@ pub struct Member {
     pub introductions: bool,
     pub history_days: Option<u32>,
     /// All recovery windows of this site.
-    pub windows: Arc<[Window]>,
+    pub windows: Arc<Windows>,
     pub version_deletes: bool,
     /// Whether the SiteReplication, the Peer or the Site is suspended.
     pub is_suspended: bool,
@@ -310,7 +322,7 @@ impl Member {
         direction: PeerDirection,
         own: &SiteDoc,
         peer: &PeerDoc,
-        windows: &Arc<[Window]>,
+        windows: &Arc<Windows>,
         all_groups: &[SiteGroup],
     ) -> Member {
         let spec = &group.spec;
@@ -356,7 +368,7 @@ impl Member {
 
     /// Whether a bucket has a recovery window at this site.
     pub fn recovers(&self, bucket: &str, class: Option<&str>) -> bool {
-        Window::days_of(&self.windows, bucket, class).is_some()
+        self.windows.recovery_days(bucket, class).is_some()
     }
 
     /// Whether a bucket is sent in commit order. A recovery window selects that only if the peer publishes batches.
@@ -373,23 +385,39 @@ impl Member {
         is_mass && recovery::asks_for_brake(rule, spec.template.hold_recoverable_deletes)
     }
 
-    /// Returns the days of the recovery window that all buckets of the SiteReplication have.
+    /// Returns the days of the recovery window that the buckets of the SiteReplication have, unless they have their own setting.
     pub fn recovery_days(&self) -> Option<u32> {
         let Selection { include, exclude } = &self.buckets;
         let covers = |it: &&Window| {
             (it.include == *include || it.include == ["*"]) && it.exclude.iter().all(|it| exclude.contains(it))
         };
-        self.windows.iter().filter(covers).map(|it| it.days).max().filter(|_| !self.resource.is_empty())
+        self.windows.general.iter().filter(covers).map(|it| it.days).max().filter(|_| !self.resource.is_empty())
+    }
+
+    /// Whether a bucket of the SiteReplication must have no recovery window.
+    pub fn has_unprotected_bucket(&self) -> bool {
+        self.windows.unprotected().any(|bucket| self.buckets.contains(bucket))
     }
 
     /// Returns what the peer may know about the buckets in which this site accepts its permanent deletes.
     pub fn disclosed_windows(&self) -> Vec<Window> {
-        let mut windows = self.windows.to_vec();
+        let may_be_shared = |bucket: &&String| self.buckets.contains(bucket) || !self.classes.is_empty();
+        let mut windows = self.windows.general.clone();
         for window in &mut windows {
             window.include.retain(|pattern| pattern.ends_with('*') || self.buckets.contains(pattern));
+            window.exclude.extend(self.windows.unprotected().filter(may_be_shared).cloned());
             window.class.take_if(|class| self.class(Some(class)).is_none());
         }
         windows.retain(|window| !window.include.is_empty() || window.class.is_some());
+
+        // The peer only asks whether a bucket has a window, so one entry for each length is enough.
+        let mut by_days = BTreeMap::<u32, Vec<String>>::new();
+        for (bucket, own) in self.windows.named.iter().filter(|(bucket, _)| self.buckets.contains(bucket)) {
+            if let Some(days) = own.recovery.as_ref().and_then(|window| window.days) {
+                by_days.entry(days).or_default().push(bucket.clone());
+            }
+        }
+        windows.extend(by_days.into_iter().map(|(days, include)| Window { include, days, ..Window::default() }));
         windows
     }
 

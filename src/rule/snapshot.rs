@@ -5,6 +5,7 @@ use crate::failover_group::DeclaredGroup;
 use crate::requested::Requested;
 use crate::resource::rule_options::RuleOptions;
 use crate::site_replication::SiteGroup;
+use crate::site_replication::recovery::RuleWindow;
 use crate::{Problem, RuleSet, refs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +23,8 @@ pub struct Snapshot {
     pub rule_options: OptionsByRule,
     /// `maxConnections` of the Peers that set it, by their names.
     pub connection_limits: BTreeMap<String, usize>,
+    /// The windows that rules give their buckets, by the rule's name. They also count while a rule lacks its Peer.
+    pub rule_windows: BTreeMap<String, RuleWindow>,
     pub(crate) site_groups: BTreeMap<String, SiteGroup>,
     pub(crate) failover_groups: BTreeMap<String, DeclaredGroup>,
     pub(crate) classes: BTreeMap<String, Class>,
@@ -47,7 +50,10 @@ impl Snapshot {
     pub(crate) fn add(&mut self, value: &Doc) {
         let name = || value.id().1.to_owned();
         match value {
-            Doc::Rule(_, it) if *it != RuleOptions::default() => _ = self.rule_options.insert(name(), it.clone()),
+            Doc::Rule(rule, options) if *options != RuleOptions::default() => {
+                self.rule_options.insert(name(), options.clone());
+                self.rule_windows.extend(RuleWindow::of(rule, options).map(|window| (name(), window)));
+            }
             Doc::Peer(_, Some(limit)) => _ = self.connection_limits.insert(name(), *limit),
             Doc::SiteGroup(group) => _ = self.site_groups.insert(name(), (**group).clone()),
             Doc::FailoverGroup(group) => _ = self.failover_groups.insert(name(), group.clone()),

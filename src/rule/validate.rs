@@ -130,8 +130,14 @@ enum Usage {
 }
 
 impl RuleOptions {
-    /// Returns the option that would have no effect at one of the rule's destinations.
+    /// Returns the option that would have no effect at the rule's site, or at one of its destinations.
     pub(super) fn objection(&self, rule: &Rule, set: &RuleSet) -> Option<Objection> {
+        let is_external = set.sites.get(&rule.site).is_some_and(|site| site.external.is_some());
+        if is_external && self.recovery_window.is_some() {
+            let message = "recoveryWindow needs the bundled store; set it at a peer, and remove the field here";
+            return Some(objection("spec.recoveryWindow", "InvalidSpec", message.into()));
+        }
+
         let peer =
             &rule.destinations.iter().find(|to| self.kms_key.is_some() && set.peers.contains_key(&to.peer))?.peer;
         let message = format!(

@@ -40,10 +40,12 @@ await run({
     await fra.inspect("sites");
     await fra.follow("New rule");
     await fra.click("Show YAML");
-    assert.match(await fra.copied("YAML"), /kind: ReplicationRule[^]*ActiveActive/);
+    assert.match(await fra.copied("YAML"), /kind: ReplicationRule[^]*ActiveActive[^]*recoveryWindow: 30d/);
     assert.equal(resource(fra, /kind: ReplicationRule/), undefined);
     await fra.inspect("rule-form");
+    await fra.fill({ "Recovery window": "" });
     await fra.click("Create rule");
+    await fra.sees("photos has no recovery window");
     await fra.sees("This site sends photos to ams, and receives its writes.");
     await fra.follow("Open the bucket");
     await fra.follow("cat.txt");

@@ -24,7 +24,8 @@ await run({
     const event_receivers = [{ name: "hook", webhook: { url: `http://127.0.0.1:${webhook.address().port}/` } }];
     fra = await (await Visitor.of(await (await new Site("fra").start()).restart({ event_receivers }))).logIn();
     ams = await (await Visitor.of(await new Site("ams").start())).logIn();
-    const options = { "Replicate the whole site": true, "Recovery window": "30" };
+    // The form proposes a recovery window, and the token carries it.
+    const options = { "Replicate the whole site": true };
     await fra.go("/sites");
     await fra.click("Invite a site");
     await fra.fill({ Name: "ams", ...options });

@@ -5,7 +5,7 @@ use crate::wait;
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 
-async fn with_windows(count: usize) -> Sites {
+pub(super) async fn with_windows(count: usize) -> Sites {
     let sites = Sites::start(count).await;
     for site in &sites.all {
         let peers = Vec::from_iter(sites.all.iter().map(|it| it.name).filter(|it| *it != site.name));
@@ -20,7 +20,7 @@ async fn force_remove(site: &Site, bucket: &str) {
     site.s3.delete_bucket().bucket(bucket).send().await.expect(bucket);
 }
 
-async fn until_keys(site: &Site, bucket: &str, keys: &[&str]) {
+pub(super) async fn until_keys(site: &Site, bucket: &str, keys: &[&str]) {
     wait::eventually(async || {
         let page = site.s3.list_objects_v2().bucket(bucket).send().await?;
         let found = Vec::from_iter(page.contents().iter().filter_map(|it| it.key()));
@@ -39,7 +39,7 @@ async fn kept(site: &Site, bucket: &str) -> (Option<u64>, u64) {
     found.map_or((None, 0), |it| (it["days"].as_u64(), it["bytes"].as_u64().unwrap()))
 }
 
-async fn until_kept(site: &Site, bucket: &str, expected: (Option<u64>, u64)) {
+pub(super) async fn until_kept(site: &Site, bucket: &str, expected: (Option<u64>, u64)) {
     wait::eventually(async || {
         let found = kept(site, bucket).await;
         anyhow::ensure!(found == expected, "{bucket} keeps {found:?} at {}, and not {expected:?}", site.name);

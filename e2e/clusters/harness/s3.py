@@ -98,6 +98,12 @@ class Bucket:
         return version(key, version_id) if version_id else None
 
     @translated_errors()
+    def purge(self, key: str) -> None:
+        """Deletes the current version of a key permanently."""
+        version_id = self._client.head_object(Bucket=self._name, Key=key)["VersionId"]
+        self._client.delete_object(Bucket=self._name, Key=key, VersionId=version_id)
+
+    @translated_errors()
     def get(self, key: str, version_id: str | None = None) -> bytes:
         if version_id is None:
             return self._client.get_object(Bucket=self._name, Key=key)["Body"].read()

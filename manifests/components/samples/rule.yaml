@@ -6,4 +6,5 @@ spec:
   bucket: orders
   mode: ActiveActive
   destinations: [{peer: b}]
+  recoveryWindow: 30d
   recoveryPointObjective: 15m

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
 use storage_core::access::{BUCKET_ARN, NamedPolicy, action};
+use storage_core::shared_buckets::{Request, Response as StoreResponse};
 use storage_s3::admin::{AccessQuestion, AdminCall, Caller};
 
 /// The most folders that are offered to a user.
@@ -85,6 +86,15 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
         if key.is_empty() && actions.contains(&"s3:ListBucket") {
             let (bytes, sharing) = (call.objects.used_bytes(&held.bucket).await.ok(), held.sharing.unwrap_or_default());
             *facts = json!({ "bytes": bytes, "quota": held.bucket.quota.bytes, "history": sharing.window });
+            // A store that no replicator has configured yet does not know where its windows come from.
+            let request = Request::Settings { bucket: bucket.clone() };
+            if let Ok(StoreResponse::Settings(windows)) = call.provisioner.share_buckets(request).await {
+                facts["windows"] = json!({
+                    "history_days": windows.history_days,
+                    "history_source": windows.history_source.to_string(),
+                    "recovery_source": windows.recovery_source.to_string(),
+                });
+            }
         }
         if actions.contains(&"s3:PutObjectRetention") || actions.contains(&"s3:PutObjectLegalHold") {
             facts["may_lock"] = held.bucket.lock.is_some().into();

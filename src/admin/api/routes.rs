@@ -376,7 +376,8 @@ fn setup() -> Vec<Route> {
             .about("Stop replicating the whole site. No data is deleted.")
             .optional::<String>("peers", "Only with these peers, separated by commas."),
         Route::new(api::CREATE_RULE, "CreateRule", CONFIGURE)
-            .about("Create a rule, or only return its YAML.")
+            .about("Create a rule, or only return its YAML. To create one with recovery_days, it needs admin:*.")
+            .optional::<u32>("recovery_days", "Set a recovery window here, and for a bucket that the peer creates.")
             .body::<RuleRequest>(Handler::CreateRule),
         Route::new(api::DELETE_RULE, "DeleteRule", CONFIGURE)
             .about("Remove a rule that isthmus wrote.")

@@ -3,11 +3,10 @@ use super::Joining;
 use super::error::Error;
 use super::group::SiteRequest;
 use super::relay::Relays;
-use isthmus_rule::site_replication::recovery;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use storage_core::shared_buckets::{Request, Response, Window};
+use storage_core::shared_buckets::{Request, Response};
 
 /// The field of an offer that has the history window in days. Earlier releases ignore it.
 pub(super) const HISTORY_FIELD: &str = "history_days";
@@ -25,6 +24,32 @@ pub struct BucketReach {
     pub has_unbounded_history: bool,
     /// The ID of this site.
     pub site: String,
+    /// The days of the bucket's recovery window at this site.
+    #[serde(default)]
+    pub recovery_days: Option<u32>,
+    /// What the bucket lacks without a window, in a sentence; absent if it has one, or if the store cannot have any.
+    #[serde(default)]
+    pub unprotected: Option<String>,
+}
+
+/// What replication lacks without a recovery window, apart from the undoing of mistakes.
+pub(super) struct Unprotected {
+    pub is_unordered: bool,
+    pub withholds_deletes: bool,
+    pub has_unbounded_history: bool,
+}
+
+impl Unprotected {
+    pub fn sentence(&self, subject: &str) -> String {
+        let lacks = [
+            (true, "mistakes cannot be undone"),
+            (self.is_unordered, "replicas are unordered"),
+            (self.withholds_deletes, "permanent deletes stay at one site"),
+            (self.has_unbounded_history, "overwrites and deletes free no space"),
+        ];
+        let lacks = Vec::from_iter(lacks.into_iter().filter_map(|(applies, what)| applies.then_some(what)));
+        format!("{subject} has no recovery window: {}.", lacks.join(", "))
+    }
 }
 
 /// Returns how a list of changes names a new bucket. Peers compare these names, so they are part of the protocol.
@@ -48,9 +73,17 @@ pub fn recovery_change(bucket: &str) -> String {
 }
 
 impl Joining<'_> {
-    pub(super) async fn set_recovery(&self, bucket: &str, days: u32) -> Result<Vec<String>, Error> {
+    /// Sets a bucket's window, and changes no rule. With `is_minimum`, a longer window of the site wins.
+    pub(super) async fn set_recovery(&self, bucket: &str, days: u32, is_minimum: bool) -> Result<Vec<String>, Error> {
         let request = SiteRequest::for_window(Some(bucket.into()), Some(days));
-        Ok(Box::pin(self.replicate_site(&request)).await?.files)
+        Ok(Box::pin(self.replicate_site(&SiteRequest { is_minimum, leaves_rules: true, ..request })).await?.files)
+    }
+
+    /// Lets a bucket's earlier rules and grants use its window.
+    pub(super) async fn adopt_bucket(&self, bucket: &str) -> Result<Vec<String>, Error> {
+        let _turn = self.turn.lock().await;
+        let adoption = self.plan_adoption(&self.windows(), &|other| other == bucket).await?;
+        self.adopt(&adoption).await
     }
 
     async fn ask_about_history(&self, request: Request) -> Result<Response, Error> {
@@ -65,8 +98,8 @@ impl Joining<'_> {
         Ok(if let Response::Buckets(buckets) = answer { buckets } else { Vec::new() })
     }
 
-    pub(super) async fn set_history(&self, bucket: &str, days: u32) -> Result<String, Error> {
-        self.ask_about_history(Request::SetHistory { bucket: bucket.into(), days: Some(days) }).await?;
+    pub(super) async fn set_history(&self, bucket: &str, days: Option<u32>) -> Result<String, Error> {
+        self.ask_about_history(Request::SetHistory { bucket: bucket.into(), days }).await?;
         Ok(history_change(bucket))
     }
 
@@ -75,7 +108,17 @@ impl Joining<'_> {
         let Relays { peers: relayed_to, problems, .. } = self.complete_relays(bucket).await;
         let has_unbounded_history =
             self.buckets_without_window().await.is_ok_and(|all| all.iter().any(|it| it == bucket));
-        Ok(BucketReach { relayed_to, problems, has_unbounded_history, site: self.own()?.site_id })
+
+        let (own, recovery_days) = (self.own()?, self.windows().recovery_days(bucket, None));
+        let snapshot = self.rules.borrow();
+        let rules = || snapshot.rules.links_of(&self.site).map(|(rule, _)| rule).filter(|rule| rule.bucket == bucket);
+        let lacks = Unprotected {
+            is_unordered: rules().any(|rule| !rule.commit_order),
+            withholds_deletes: rules().any(|rule| !rule.replicate.version_deletes),
+            has_unbounded_history,
+        };
+        let unprotected = (recovery_days.is_none() && own.external.is_none()).then(|| lacks.sentence(bucket));
+        Ok(BucketReach { relayed_to, problems, has_unbounded_history, site: own.site_id, recovery_days, unprotected })
     }
 
     /// Finishes a peer's request that made the changes in `files`, and so had this site's consent.
@@ -88,11 +131,12 @@ impl Joining<'_> {
         let is_new = files.contains(&creation_change(bucket));
         let days = |field| u32::try_from(request["offer"][field].as_u64()?).ok().filter(|days| *days > 0 && is_new);
         if let Some(days) = days(HISTORY_FIELD) {
-            files.extend(self.set_history(bucket, days).await.ok());
+            files.extend(self.set_history(bucket, Some(days)).await.ok());
         }
         if let Some(days) = days(RECOVERY_FIELD) {
-            let has_own = Window::days_of(&recovery::windows(&self.rules.borrow(), &self.site), bucket, None).is_some();
-            if has_own || self.set_recovery(bucket, days).await.is_ok() {
+            // A peer's choice must never win over a window that this site has, or gets later.
+            let has_window = || self.windows().recovery_days(bucket, None).is_some();
+            if has_window() || self.set_recovery(bucket, days, true).await.is_ok() && has_window() {
                 files.push(recovery_change(bucket));
             }
         }

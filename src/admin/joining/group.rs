@@ -1,8 +1,10 @@
 //! Runs `isthmus replicate --all`: adds peers to the site's SiteReplication resources, and removes them.
 //!
-//! `edit` computes the new specs, and `effects` says what they change in each bucket. `introductions` connects the members with
+//! `edit` computes the new specs, `effects` says what they change in each bucket, and `adoption` lets earlier
+//! rules use their windows. `introductions` connects the members with
 //! each other, `removals` spreads the removal of a member, and `detours` finds relays around a link. A resource that Git or
 //! another tool manages is never changed. The replicator does the replication, and reports whether it works.
+mod adoption;
 mod detours;
 mod edit;
 mod effects;
@@ -12,23 +14,26 @@ mod removals;
 mod roster;
 pub mod window;
 
+pub use adoption::Adoption;
 pub use detours::Detour;
 pub use effects::WindowNote;
 pub use introductions::Introductions;
 
 use super::Joining;
 use super::error::Error;
-use super::stored::{Inventory, StoredResource, manifest};
+use super::stored::{Inventory, RULE, StoredResource, manifest};
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
-use isthmus_rule::PeerDoc;
 use isthmus_rule::accept::Doc;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::resource::site_replication::{Buckets, PeerDirection, SitePeer};
-use isthmus_rule::site_replication::{self, Member, SiteGroup, recovery};
+use isthmus_rule::site_replication::recovery::{self, RuleWindow};
+use isthmus_rule::site_replication::{self, Member, SiteGroup};
+use isthmus_rule::{PeerDoc, Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
+use storage_core::shared_buckets::Windows;
 
 const KIND: &str = Kind::SiteReplication.word();
 
@@ -37,6 +42,7 @@ const KIND: &str = Kind::SiteReplication.word();
 #[serde(default)]
 pub struct SiteRequest {
     /// Without peers, `spec` may have only `recoveryWindow` and `template.ordering`, which then apply to the whole site or to `bucket`.
+    /// A bucket's `recoveryWindow` may be `none`, and it may have a `historyWindow`, which may be `forever`.
     pub peers: Vec<SitePeer>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
@@ -47,6 +53,15 @@ pub struct SiteRequest {
     pub dry_run: bool,
     /// Waits with the change until the one named site joins with its pending token.
     pub on_join: bool,
+    /// The recovery window in the token with which this site has joined. It applies unless `spec` or the site has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub invited_recovery_days: Option<u32>,
+    /// Whether a longer window of the site wins over the one for `bucket`, because no administrator here has asked for it.
+    #[serde(skip)]
+    pub is_minimum: bool,
+    /// Whether the caller itself lets the earlier rules use the window.
+    #[serde(skip)]
+    pub leaves_rules: bool,
 }
 
 impl SiteRequest {
@@ -68,6 +83,19 @@ pub struct SiteOutcome {
     /// What the windows change in each bucket.
     #[serde(default)]
     pub bucket_notes: Vec<WindowNote>,
+    /// Which earlier rules and grants use the recovery window, and which do not.
+    #[serde(default)]
+    pub rule_notes: Vec<WindowNote>,
+    /// The days of the recovery window that the buckets of the first resource have.
+    #[serde(default)]
+    pub recovery_days: Option<u32>,
+}
+
+impl SiteOutcome {
+    /// Returns the notes on buckets, and then those on rules.
+    pub fn notes(&self) -> Vec<WindowNote> {
+        [&self.bucket_notes[..], &self.rule_notes].concat()
+    }
 }
 
 /// A SiteReplication after a change.
@@ -134,11 +162,84 @@ impl Joining<'_> {
         Ok(file)
     }
 
+    /// Puts the window of an invitation into a request, unless the site has chosen its own or cannot have one.
+    pub(super) fn with_invited_window(&self, mut request: SiteRequest) -> SiteRequest {
+        let Some(days) = request.invited_recovery_days.take() else { return request };
+        let has_own = self.windows().general.iter().any(|window| window.include == ["*"]);
+        if !has_own && self.own().is_ok_and(|own| own.external.is_none()) {
+            request.spec.entry(window::FIELD).or_insert(format!("{days}d").into());
+        }
+        request
+    }
+
+    pub(super) fn windows(&self) -> Windows {
+        recovery::windows(&self.rules.borrow(), &self.site)
+    }
+
+    /// Returns the site's resources as they would be with the `planned` ones.
+    fn groups_with(&self, planned: &[StoredResource]) -> Result<Vec<SiteGroup>, Error> {
+        let mut groups = self.active_groups();
+        groups.retain(|group| planned.iter().all(|resource| resource.name != group.name));
+        for resource in planned {
+            groups.push(validate(resource)?);
+        }
+        Ok(groups)
+    }
+
+    /// Plans how the earlier rules and grants of the buckets that `selects` accepts use these windows.
+    pub(super) async fn plan_adoption(
+        &self,
+        windows: &Windows,
+        selects: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<Adoption, Error> {
+        let has_window = |bucket: &str| selects(bucket) && windows.recovery_days(bucket, None).is_some();
+        Adoption::read(&*self.documents, &self.site, &has_window).await.map_err(Error::resources)
+    }
+
+    /// Changes the earlier rules and grants, and waits until that is active. The caller holds `turn`.
+    pub(super) async fn adopt(&self, adoption: &Adoption) -> Result<Vec<String>, Error> {
+        let files = adoption.write(&*self.documents).await.map_err(Error::resources)?;
+        self.in_force(|now| {
+            let follows = |rule: &String| now.rule_options.get(rule).is_some_and(|it| it.recovery_window.is_some());
+            let is_widened = |(peer, bucket): &(String, String)| {
+                now.rules.peers.get(peer).is_none_or(|peer| peer.grant(bucket).is_some_and(|it| it.version_deletes))
+            };
+            adoption.rules.iter().all(follows) && adoption.grants.iter().all(is_widened)
+        })
+        .await?;
+        Ok(files)
+    }
+
+    /// Gives the buckets of rules that are about to be removed resources with the rules' windows, because no peer may end a
+    /// window by leaving. The caller holds `turn`.
+    pub(super) async fn keep_windows(&self, is_removed: impl Fn(&Rule) -> bool) -> Result<(), Error> {
+        let ending = {
+            let snapshot = self.rules.borrow();
+            let rules = snapshot.rules.rules.values().filter(|rule| rule.site == self.site && is_removed(rule));
+            let mut ending = Vec::from_iter(rules.filter_map(|rule| snapshot.rule_windows.get(&rule.name).cloned()));
+            // Of several windows of one bucket, the longest is written last.
+            ending.sort_by_key(|window| window.days);
+            ending
+        };
+        for RuleWindow { bucket, days, .. } in ending {
+            let request = SiteRequest { is_minimum: true, ..SiteRequest::for_window(Some(bucket), Some(days)) };
+            for resource in edit::plan(&self.stored_groups().await?, &self.site, &request, &[])? {
+                check_unmanaged(&resource, &format!("set recoveryWindow: {days}d there first"))?;
+                self.write_group(&resource).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Records this site's consent to replicate with some peers. It contacts none of them.
     pub(super) async fn replicate_site(&self, request: &SiteRequest) -> Result<SiteOutcome, Error> {
         let own = self.own()?;
         edit::check(request)?;
-        window::check_rules(request, &self.rules.borrow().rules)?;
+        let history_rule = window::history_rule(request)?;
+        if request.bucket.is_some() && request.spec.contains_key("template") {
+            let rules = self.documents.resources_of(RULE).await.map_err(Error::resources)?;
+            window::check_rules(request, &self.rules.borrow(), &rules)?;
+        }
         let _turn = self.turn.lock().await;
         let mut site_ids = Vec::new();
         for peer in &request.peers {
@@ -149,6 +250,11 @@ impl Joining<'_> {
         let members = self.group_members();
         let mut changed = Vec::new();
         let planned = edit::plan(&stored, &self.site, request, &site_ids)?;
+        let groups = self.groups_with(&planned)?;
+        let windows = recovery::windows_with(&self.rules.borrow(), &self.site, &groups);
+        window::check_effect(request, &windows)?;
+        let selections = Vec::from_iter(groups.iter().filter(|it| planned.iter().any(|new| new.name == it.name)));
+        let selects = |bucket: &str| selections.iter().any(|it| it.selects(bucket));
         let mut others = self.active_groups();
         others.retain(|it| it.spec.buckets == Buckets::default() && planned.iter().all(|new| new.name != it.name));
         let site_days = others.iter().filter_map(|it| recovery::days(&it.spec.recovery_window)).max();
@@ -160,14 +266,21 @@ impl Joining<'_> {
             let objection = group.needs_bundled_store().filter(|_| own.external.is_some());
             objection.map_or(Ok(()), |(_, why)| Err(Error::Unsupported(why)))?;
             // The notes and the commands for the peers name the window that is in effect.
-            let days = recovery::days(&group.spec.recovery_window).max(site_days);
+            let days = match &request.bucket {
+                Some(bucket) => windows.recovery_days(bucket, None),
+                None => recovery::days(&group.spec.recovery_window).max(site_days),
+            };
             group.spec.recovery_window = days.map(|days| format!("{days}d"));
             let has_windows = |peer: &SitePeer| self.require(Capability::Recovery, |it| *it == peer.name).is_ok();
             let is_new = |peer: &SitePeer| members.iter().all(|member| member.peer != peer.name) && has_windows(peer);
             let options = |it: &SitePeer| group.options_for_peer(it.direction, is_new(it), own.external.is_some());
             let options = group.spec.peers.iter().map(|it| (it.name.clone(), options(it))).collect();
             let has_external = self.require(Capability::Accounts, |peer| group.has(peer)).is_err();
-            let notes = edit::describe(&group.spec, own.external.is_some(), has_external);
+            let mut notes = request.bucket.as_ref().map(|bucket| window::describe(request, bucket)).unwrap_or_default();
+            if notes.is_empty() {
+                notes = edit::describe(&group.spec, own.external.is_some(), has_external);
+            }
+            outcome.recovery_days = outcome.recovery_days.or(days);
             outcome.resources.push(SharedSite { yaml: resource.yaml(), notes, options });
             let is_same = stored.find(KIND, &resource.name).is_some_and(|old| edit::is_same(&old.spec, &resource.spec));
             if !is_same && !request.dry_run {
@@ -176,6 +289,18 @@ impl Joining<'_> {
                 changed.push(resource);
             }
         }
+
+        let sets_window = request.spec.get(window::FIELD).is_some_and(Json::is_string);
+        let adoption = if sets_window && !request.leaves_rules {
+            self.plan_adoption(&windows, &selects).await?
+        } else {
+            Adoption::default()
+        };
+        outcome.rule_notes.clone_from(&adoption.notes);
+        if request.bucket.is_none() && request.spec.contains_key(window::FIELD) {
+            outcome.bucket_notes.extend(effects::exceptions(&windows, &selects));
+        }
+
         if !request.on_join {
             for (peer, site) in request.peers.iter().zip(&site_ids) {
                 if peer.direction == PeerDirection::Both && !request.dry_run {
@@ -184,12 +309,21 @@ impl Joining<'_> {
             }
             for resource in &changed {
                 let spec = validate(resource)?.spec;
-                outcome.files.push(if spec.peers.is_empty() && spec.template.ordering.is_none() {
-                    // This removes a resource that had nothing but its window.
-                    self.remove_members(resource.clone(), &[], false).await?
-                } else {
-                    self.write_group(resource).await?
-                });
+                outcome.files.push(
+                    if spec.peers.is_empty() && spec.template.ordering.is_none() && spec.overrides.is_none() {
+                        // This removes a resource that had nothing but its window.
+                        self.remove_members(resource.clone(), &[], false).await?
+                    } else {
+                        self.write_group(resource).await?
+                    },
+                );
+            }
+            if !request.dry_run {
+                outcome.files.extend(self.adopt(&adoption).await?);
+                // A bucket that is to keep its versions must do so before it loses its own lifecycle rule.
+                if let Some((bucket, days)) = request.bucket.as_ref().zip(history_rule) {
+                    outcome.files.push(self.set_history(bucket, days).await?);
+                }
             }
         } else if !request.dry_run {
             self.replicate_on_join(&site_ids[0], SiteRequest { on_join: false, ..request.clone() })?;

@@ -55,6 +55,7 @@ impl Joining<'_> {
         // An invitation that was used must not bring the peer back.
         let _ = durable::remove_file(&self.invitation(&doc.site_id));
         self.consents().remove(&doc.name, None, self.clock.now_millis())?;
+        self.keep_windows(|rule| rule.destinations.iter().any(|to| to.peer == doc.name)).await?;
         let mut removed = self.forget_member(doc).await?;
         removed.extend(self.documents.remove_peer(&doc.name).await.map_err(Error::Resources)?);
         self.in_force(|now| !now.rules.peers.contains_key(&doc.name)).await?;

@@ -68,7 +68,7 @@ impl Joining<'_> {
         // The window comes before the consent, with which the peer can begin to send permanent deletes.
         if let Some(days) = recovery_days {
             command.check_buckets()?;
-            command.done.files.extend(self.set_recovery(bucket, days).await?);
+            command.done.files.extend(self.set_recovery(bucket, days, false).await?);
         }
         // Resources that cover only a part are an administrator's decision. The read-back reports them.
         if state.limits(terms).is_empty() {
@@ -76,8 +76,11 @@ impl Joining<'_> {
             command.done.files.extend(self.complete_relays(bucket).await.files);
             command.done.files.dedup();
         }
+        if recovery_days.is_some() {
+            command.done.files.extend(self.adopt_bucket(bucket).await?);
+        }
         if let Some(days) = history_days {
-            command.done.files.push(self.set_history(bucket, days).await?);
+            command.done.files.push(self.set_history(bucket, Some(days)).await?);
         }
         let rule = command.half.read().await?.rules.into_iter().next().filter(|_| terms.send);
         Ok(Replicated { rule: rule.map(|rule| rule.name).unwrap_or_default(), ..command.done })
@@ -96,7 +99,7 @@ pub(super) struct Command<'a> {
     /// The settings that the local bucket will have, including the contents of those that are offered to the peer.
     offered: BucketSettings,
     /// The windows that the peer sets if it creates the bucket.
-    recovery_days: Option<u32>,
+    pub recovery_days: Option<u32>,
     history_days: Option<u32>,
     pub done: Replicated,
 }

@@ -148,10 +148,14 @@ pub fn routes(joining: Arc<Joining<'static>>) -> Router {
             answer(site.finish_bucket(&query.bucket).await)
         })
         .serve(setup::SET_UP_SITE_REPLICATION, async |site: Site, request: Json<SiteRequest>| {
+            let request = site.with_invited_window(request.0);
             // A dry run for a site that has yet to join only checks the options.
             let is_check = request.dry_run && request.on_join;
-            let bucket_notes = if is_check { Vec::new() } else { site.bucket_notes(&request).await };
-            answer(site.replicate_site(&request).await.map(|outcome| SiteOutcome { bucket_notes, ..outcome }))
+            let mut bucket_notes = if is_check { Vec::new() } else { site.bucket_notes(&request).await };
+            answer(site.replicate_site(&request).await.map(|mut outcome| {
+                bucket_notes.append(&mut outcome.bucket_notes);
+                SiteOutcome { bucket_notes, ..outcome }
+            }))
         })
         .serve(setup::GET_REPLICATION_SETUP, async |site: Site, query: Params| {
             answer(site.read_back(&query.bucket, &query.peer).await)
@@ -163,7 +167,9 @@ pub fn routes(joining: Arc<Joining<'static>>) -> Router {
             answer(site.readiness(&query.peer).await)
         })
         .serve(api::LIST_RESOURCES, async |site: Site| answer(site.resources().await))
-        .serve(api::CREATE_RULE, async |site: Site, rule: Json<RuleRequest>| answer(site.create_rule(&rule).await))
+        .serve(api::CREATE_RULE, async |site: Site, query: Params, rule: Json<RuleRequest>| {
+            answer(site.create_rule(&rule, query.recovery_days.map(NonZeroU32::get)).await)
+        })
         .serve(api::DELETE_RULE, async |site: Site, rule: Query<RuleQuery>| answer(site.remove_rule(&rule.name).await))
         .serve(setup::LEAVE_PEER, async |site: Site, query: Params| answer(site.leave(&query.peer).await))
         .serve(setup::CHANGE_MIGRATION, migrate.layer(DefaultBodyLimit::max(MIGRATE_BYTES_MAX)))

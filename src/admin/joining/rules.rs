@@ -3,6 +3,7 @@
 use super::Joining;
 use super::documents::Mode;
 use super::error::Error;
+use super::group::SiteRequest;
 use super::half::{Half, extended, needs_grant};
 use super::message::{Answer, Question};
 use super::replicate::Command;
@@ -31,15 +32,29 @@ impl Joining<'_> {
         tokio::task::spawn_blocking(render).await.map_err(Error::unavailable)
     }
 
-    /// Sets up the replication of a bucket, unless that would change a managed resource.
-    pub(super) async fn create_rule(&self, request: &RuleRequest) -> Result<RuleOutcome, Error> {
+    /// Sets up the replication of a bucket, unless that would change a managed resource. `recovery_days` gives it a window.
+    pub(super) async fn create_rule(
+        &self,
+        request: &RuleRequest,
+        recovery_days: Option<u32>,
+    ) -> Result<RuleOutcome, Error> {
+        let mut outcome = Box::pin(self.set_up_rule(request, recovery_days)).await?;
+        if let Some((command, days)) = outcome.run_at_peer.as_mut().zip(recovery_days) {
+            *command = command.replace("--version-deletes", &format!("--recovery-window {days}d"));
+        }
+        Ok(outcome)
+    }
+
+    async fn set_up_rule(&self, request: &RuleRequest, recovery_days: Option<u32>) -> Result<RuleOutcome, Error> {
         let RuleRequest { bucket, peer, both, version_deletes, dry_run } = request.clone();
+        let version_deletes = version_deletes || recovery_days.is_some();
         let terms = Terms { send: true, receive: both, version_deletes, ..Terms::default() };
         let half = self.half(&peer, &bucket)?;
         half.check_active()?;
         half.check_not_reserved().await?;
         let state = self.read_back(&bucket, &peer).await?;
         let mut command = Command::new(half, &terms, &state)?;
+        command.recovery_days = recovery_days;
         command.check_buckets()?;
         let limits = printable(&state.limits(&terms).join("; "));
         if !limits.is_empty() {
@@ -47,7 +62,17 @@ impl Joining<'_> {
                 "the existing resources replicate only a part of bucket {bucket}: {limits}; edit them to replicate all of it"
             )));
         }
-        let planned = plan(&command.half, &state.here, &terms).await?;
+        let has_window = recovery_days.or(self.windows().recovery_days(&bucket, None)).is_some();
+        let rule = state.here.rules.first().map_or("", |rule| &rule.name);
+        let is_ordered = command.half.wants_order(rule, has_window).await;
+        let mut planned = plan(&command.half, &state.here, &terms, is_ordered).await?;
+        if recovery_days.is_some() {
+            let window = SiteRequest::for_window(Some(bucket.clone()), recovery_days);
+            let window = SiteRequest { dry_run: true, leaves_rules: true, ..window };
+            for resource in self.replicate_site(&window).await?.resources {
+                planned.yaml += &format!("---\n{}", resource.yaml);
+            }
+        }
         if planned.managed_by.is_some() {
             return Ok(planned);
         }
@@ -66,6 +91,10 @@ impl Joining<'_> {
         }
         if dry_run {
             return Ok(planned);
+        }
+        // The window comes before the consent, with which the peer can begin to send permanent deletes.
+        if let Some(days) = recovery_days {
+            self.set_recovery(&bucket, days, false).await?;
         }
         let applied = match command.run().await {
             Ok(()) => true,
@@ -86,7 +115,7 @@ impl Joining<'_> {
         let half = self.half(peer, bucket)?;
         let here = half.read().await?;
         let may_change = half.peer.offers || here.consent.is_some();
-        let managed_by = if may_change { plan(&half, &here, &terms.mirrored()).await?.managed_by } else { None };
+        let managed_by = if may_change { plan(&half, &here, &terms.mirrored(), false).await?.managed_by } else { None };
         Ok(Answer::Manager { managed_by, known_as: peer.into() })
     }
 
@@ -119,6 +148,7 @@ impl Joining<'_> {
                 self.consents().remove(&destination.peer, Some(&rule.bucket), self.clock.now_millis())?;
             }
         }
+        self.keep_windows(|rule| rule.name == name).await?;
         let removed = self.documents.remove_rule(name).await.map_err(Error::Resources)?;
         self.in_force(|now| !now.rules.rules.contains_key(name)).await?;
         Ok(vec![removed])
@@ -155,7 +185,8 @@ pub(super) async fn manager_at_peer(half: &Half<'_>, terms: &Terms) -> Result<Op
 }
 
 /// Returns the YAML of this site's resources as `terms` needs them, and the first manager among those that must change.
-async fn plan(half: &Half<'_>, here: &Side, terms: &Terms) -> Result<RuleOutcome, Error> {
+/// `is_ordered` says that a rule gets commit order if it is new, or gets permanent deletes.
+async fn plan(half: &Half<'_>, here: &Side, terms: &Terms, is_ordered: bool) -> Result<RuleOutcome, Error> {
     let inventory = half.joining.inventory().await?;
     let find = |kind: &str, name: &str| {
         inventory.find(kind, name).filter(|resource| resource.fits_schema()).cloned().ok_or_else(|| {
@@ -167,7 +198,7 @@ async fn plan(half: &Half<'_>, here: &Side, terms: &Terms) -> Result<RuleOutcome
     let mut managed_by = None;
     if terms.send && here.rules.is_empty() {
         let (name, _) = half.joining.documents.put_rule(&wanted, Mode::DryRun).await.map_err(Error::Resources)?;
-        documents.push(wanted.manifest(&name));
+        documents.push(wanted.manifest(&name) + if is_ordered { "  ordering: CommitOrder\n" } else { "" });
         managed_by.clone_from(&inventory.managed_by);
     }
     for state in &here.rules {
@@ -180,6 +211,9 @@ async fn plan(half: &Half<'_>, here: &Side, terms: &Terms) -> Result<RuleOutcome
         }
         if change.version_deletes != state.version_deletes {
             rule.spec["replicate"]["versionDeletes"] = "Enabled".into();
+            if is_ordered {
+                rule.spec["ordering"] = "CommitOrder".into();
+            }
             managed_by = managed_by.or(rule.managed_by.take());
         }
         documents.push(rule.yaml());

@@ -77,14 +77,27 @@ impl RuleSettings {
     /// Returns the changed file or object, once the change is active.
     pub async fn apply(self, joining: &Joining<'_>) -> Result<String, Error> {
         joining.check_not_derived(&self.name)?;
+        // The default of `ordering` cannot refuse the order of a window, so a rule with one needs a second field.
+        let has_window =
+            joining.rules.borrow().rule_options.get(&self.name).is_some_and(|it| it.recovery_window.is_some());
+        let order_with_window = self.ordering.as_ref().filter(|_| has_window).map(|it| (it == "None").then_some(false));
         let patch = given([
+            ("orderWithWindow", order_with_window.map(Json::from)),
             ("recoveryPointObjective", self.rpo.map(text)),
             ("bandwidthLimit", self.bandwidth_limit.map(text)),
             ("ordering", self.ordering.map(text)),
             ("filter", self.prefix.map(|prefix| json!({ "prefix": text(prefix) }))),
             ("replicate", self.delete_markers.map(|is_on| json!({ "deleteMarkers": switch(is_on) }))),
         ]);
-        apply(joining, Kind::Rule, &self.name, None, |_| Ok(patch), |set| set.rules.get(&self.name).cloned()).await
+        let place =
+            apply(joining, Kind::Rule, &self.name, None, |_| Ok(patch), |set| set.rules.get(&self.name).cloned())
+                .await?;
+        if let Some(wanted) = order_with_window {
+            joining
+                .in_force(|now| now.rule_options.get(&self.name).is_some_and(|it| it.order_with_window == wanted))
+                .await?;
+        }
+        Ok(place)
     }
 }
 

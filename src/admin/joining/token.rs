@@ -33,13 +33,20 @@ pub struct Token {
     pub secret: Secret,
 }
 
+/// A token as it is encoded. Earlier releases ignore the further fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenContents {
+    #[serde(flatten)]
+    pub token: Token,
+    /// The recovery window that the inviting site proposes, in days.
+    #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
+    pub recovery_days: Option<u32>,
+}
+
 impl Token {
     /// Encodes the token as the text that users copy.
     pub fn text(&self) -> String {
-        let mut bytes = serde_json::to_vec(self).expect("a token has plain fields");
-        let checksum = Sha256::digest(&bytes);
-        bytes.extend_from_slice(&checksum[..CHECKSUM_BYTES]);
-        format!("{BEGIN}{}", BASE64.encode(bytes))
+        TokenContents { token: self.clone(), recovery_days: None }.text()
     }
 
     /// Parses a token, even if it was wrapped over lines, quoted, or copied with its command.
@@ -47,6 +54,31 @@ impl Token {
     /// # Errors
     /// The text is not a token, is damaged, or comes from an incompatible version.
     pub fn read(text: &str) -> Result<Token, &'static str> {
+        TokenContents::read(text).map(|invitation| invitation.token)
+    }
+}
+
+impl TokenContents {
+    /// Returns the text of a token with this window.
+    ///
+    /// # Errors
+    /// Those of [`Token::read`].
+    pub fn with_window(text: &str, recovery_days: Option<u32>) -> Result<String, &'static str> {
+        Ok(TokenContents { token: Token::read(text)?, recovery_days }.text())
+    }
+
+    fn text(&self) -> String {
+        let mut bytes = serde_json::to_vec(self).expect("a token has plain fields");
+        let checksum = Sha256::digest(&bytes);
+        bytes.extend_from_slice(&checksum[..CHECKSUM_BYTES]);
+        format!("{BEGIN}{}", BASE64.encode(bytes))
+    }
+
+    /// Parses the text of a token.
+    ///
+    /// # Errors
+    /// Those of [`Token::read`].
+    pub fn read(text: &str) -> Result<TokenContents, &'static str> {
         // The whole command may have been pasted, in the spelling of any release.
         let text = text.split_once(" join ").map_or(text, |(_, token)| token);
         let text = text.split_once(" --all").map_or(text, |(token, _)| token);
@@ -100,6 +132,18 @@ mod tests {
         {
             assert_eq!(Token::read(&copied), Ok(token()), "{copied}");
         }
+    }
+
+    #[test]
+    fn the_golden_window_of_an_invitation_is_read_and_an_earlier_release_ignores_it() {
+        let golden = r#"{"f":"fra","a":"10.0.0.4:8443","t":"ams","u":1800000000000,"s":[7,7,7,7,7,7,7,7,7,7,7,7,7,7,7,7],"w":30}"#;
+        let invitation = TokenContents { token: token(), recovery_days: Some(30) };
+        assert_eq!(serde_json::to_string(&invitation).unwrap(), golden);
+        assert_eq!(serde_json::from_str::<Token>(golden).unwrap(), token());
+        assert_eq!(
+            TokenContents::read(&TokenContents::with_window(&token().text(), Some(30)).unwrap()),
+            Ok(invitation)
+        );
     }
 
     #[test]

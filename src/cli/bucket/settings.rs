@@ -138,12 +138,15 @@ fn text<'a>(element: &'a Json, name: &str) -> Option<&'a str> {
     element[name]["$text"].as_str()
 }
 
-/// Returns the days after which the site expires old versions that no lifecycle rule covers.
-async fn history_days(bucket: &Bucket) -> anyhow::Result<Json> {
+/// Returns what the store says about the bucket's windows: `history_days`, `history_source` and `recovery_source`.
+async fn windows(bucket: &Bucket) -> anyhow::Result<Json> {
     let path = format!("{}?bucket={}", isthmus_admin::api::PERMISSIONS, bucket.name);
     let (_, body) = tokio::time::timeout(TIMEOUT, bucket.remote.send(Method::GET, &path, &[], "".into())).await??;
     let facts: Json = serde_json::from_slice(&body)?;
-    Ok(facts["bucket"].get("history").context("it needs s3:ListBucket, and this release at the site")?["days"].clone())
+    let history = facts["bucket"].get("history").context("it needs s3:ListBucket, and this release at the site")?;
+    // An earlier release, or a store without a replicator, knows only the days.
+    let days_only = json!({"history_days": history["days"], "history_source": "unknown", "recovery_source": "unknown"});
+    Ok(facts["bucket"].get("windows").cloned().unwrap_or(days_only))
 }
 
 /// Returns the recovery window. Reading it needs an admin permission, which the bucket's owner may lack.
@@ -179,6 +182,8 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
     let unknown = |error: anyhow::Error| {
         if is_data { json!({ "error": format!("{error:#}") }) } else { json!(format!("unknown: {error:#}")) }
     };
+    let windows = windows(bucket).await.map_err(unknown);
+    let of_windows = |name: &str| windows.as_ref().map_or_else(Json::clone, |windows| windows[name].clone());
     let settings = [
         ("versioning", json!(parsed("?versioning").await?.status)),
         ("object_lock", json!(lock.object_lock_enabled)),
@@ -187,8 +192,10 @@ pub(super) async fn show(bucket: &Bucket) -> Result<u8, Error> {
         ("tags", tags.collect()),
         ("lifecycle_rules", json!(parsed("?lifecycle").await?.rule.len())),
         ("quota", quota.map_or_else(unknown, |it| if is_data { json!(it) } else { json!(limits(&it)) })),
-        ("history_days", history_days(bucket).await.unwrap_or_else(unknown)),
+        ("history_days", of_windows("history_days")),
+        ("history_source", of_windows("history_source")),
         ("recovery_window", recovery_window(bucket).await.unwrap_or_else(unknown)),
+        ("recovery_source", of_windows("recovery_source")),
         ("policy", json!(policy)),
     ];
     if is_data {

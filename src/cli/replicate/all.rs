@@ -51,9 +51,9 @@ pub(crate) fn options_for<'a>(outcome: &'a SiteOutcome, peer: &str) -> &'a str {
 /// Prints what this site has agreed to.
 pub(crate) fn say_notes(args: &RequestArgs, outcome: &SiteOutcome) {
     for note in outcome.resources.iter().flat_map(|resource| &resource.notes) {
-        say!("{note}");
+        say!("{}", target::addressed(note, &args.socket));
     }
-    say_window_notes(args, &outcome.bucket_notes, false);
+    say_window_notes(args, &outcome.notes(), false);
 }
 
 /// Prints what windows change in each bucket. If the output is data, the notes go to the standard error.
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, 
         output::data(args.output, &Printed { outcome: &outcome, peers: &peers });
     } else if request.dry_run {
         say_all!(Vec::from_iter(outcome.resources.iter().map(|resource| resource.yaml.as_str())).join("---\n"));
-        say_window_notes(args, &outcome.bucket_notes, true);
+        say_window_notes(args, &outcome.notes(), true);
     } else {
         for PeerVerdict { peer, verdict, message, run_at_peer } in &peers {
             say!("{}  {peer}: {message}", verdict.word());

@@ -1,5 +1,5 @@
 //! The options that describe what a whole site shares. `replicate`, `peer invite` and `peer join` all take them.
-use isthmus_admin::joining::group::SiteRequest;
+use isthmus_admin::joining::group::{SiteRequest, window};
 use isthmus_rule::resource::site_replication::SitePeer;
 use isthmus_rule::site_replication::recovery::parse_days;
 use serde_json::{Map, Value as Json, json};
@@ -14,16 +14,17 @@ pub(crate) struct SiteOptions {
     #[arg(long)]
     pub all: bool,
     /// Keep whatever is overwritten or deleted recoverable for this many days, such as 30d, and replicate every kind of
-    /// delete. Old versions that a bucket already has stay. `none` removes the window.
-    #[arg(long, value_name = "DAYS", value_parser = parse_window)]
+    /// delete. Old versions that a bucket already has stay. `none` removes the window. The window of a named bucket wins over the
+    /// site's, also if it is `none`, and `auto` returns the bucket to the site's.
+    #[arg(long, value_name = "DAYS", value_parser = parse_recovery_window)]
     pub recovery_window: Option<Window>,
     /// Choose whether this site's changes become visible at the peers in the order in which they were made. The default,
     /// auto, is commit-order with a recovery window, unless the peer runs an older release.
     #[arg(long, value_parser = ["commit-order", "none", "auto"])]
     pub ordering: Option<String>,
     /// Expire overwritten and deleted versions after this many days, such as 30d, including those that exist now. With --all,
-    /// `none` removes the window.
-    #[arg(long, value_name = "DAYS", value_parser = parse_window)]
+    /// `none` removes the window. For a named bucket, `forever` keeps all versions, and `auto` returns it to the site's.
+    #[arg(long, value_name = "DAYS", value_parser = parse_history_window)]
     pub history_window: Option<Window>,
     /// Also replicate permanent deletes of versions, including those made before this command.
     #[arg(long)]
@@ -69,11 +70,37 @@ pub(crate) struct SiteOptions {
     bandwidth_limit: Option<String>,
 }
 
-/// The value of `--recovery-window` or `--history-window`: a number of days, or `None` to remove the window.
-type Window = Option<u32>;
+/// The value of `--recovery-window` or `--history-window`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Window {
+    Days(u32),
+    None,
+    /// The bucket keeps its versions.
+    Forever,
+    /// The bucket has no setting of its own.
+    Auto,
+}
 
-fn parse_window(text: &str) -> Result<Window, &'static str> {
-    if text == "none" { Ok(None) } else { parse_days(text).map(Some) }
+impl Window {
+    pub fn days(self) -> Option<u32> {
+        if let Window::Days(days) = self { Some(days) } else { None }
+    }
+}
+
+pub(crate) const NEEDS_BUCKET: &str =
+    "auto and forever apply only to a named bucket; with --all, use a number of days or none";
+
+fn parse_recovery_window(text: &str) -> Result<Window, &'static str> {
+    match text {
+        window::NONE => Ok(Window::None),
+        "auto" => Ok(Window::Auto),
+        window::FOREVER => Err("a recovery window has a limit; to keep all versions, use --history-window forever"),
+        _ => parse_days(text).map(Window::Days),
+    }
+}
+
+fn parse_history_window(text: &str) -> Result<Window, &'static str> {
+    if text == window::FOREVER { Ok(Window::Forever) } else { parse_recovery_window(text) }
 }
 
 /// Returns what a resource has for a value of `--ordering`.
@@ -92,7 +119,7 @@ impl SiteOptions {
         let list = |list: &[String]| {
             (!list.is_empty()).then(|| json!(Vec::from_iter(list.iter().filter(|it| !it.is_empty()))))
         };
-        let window = |window: Window| json!(window.map(|days| format!("{days}d")));
+        let window = |window: Window| json!(window.days().map(|days| format!("{days}d")));
         let fields = [
             ("buckets.include", list(&self.include)),
             ("buckets.exclude", list(&self.exclude)),
@@ -117,9 +144,26 @@ impl SiteOptions {
 
     /// Whether all given options also apply to a single bucket.
     pub fn suit_one_bucket(&self) -> bool {
-        let windows = [self.history_window, self.recovery_window].into_iter().filter_map(Option::flatten);
+        let windows = [self.history_window, self.recovery_window].into_iter().filter_map(|window| window?.days());
         self.fields().len()
             == windows.count() + usize::from(self.version_deletes) + usize::from(self.ordering.is_some())
+    }
+
+    /// Whether a window has a value that only a named bucket can have.
+    pub fn need_bucket(&self) -> bool {
+        [self.history_window, self.recovery_window].iter().any(|it| matches!(it, Some(Window::Auto | Window::Forever)))
+    }
+
+    /// Returns the request that changes one bucket at this site. There, no window is a setting of its own.
+    pub fn request_for_bucket(&self, bucket: &str) -> SiteRequest {
+        let mut request = SiteRequest { bucket: Some(bucket.into()), ..self.request(Vec::new()) };
+        if self.recovery_window == Some(Window::None) {
+            request.spec.insert("recoveryWindow".into(), window::NONE.into());
+        }
+        if matches!(self.history_window, Some(Window::None | Window::Forever)) {
+            request.spec.insert("historyWindow".into(), window::FOREVER.into());
+        }
+        request
     }
 
     pub fn request(&self, peers: Vec<SitePeer>) -> SiteRequest {

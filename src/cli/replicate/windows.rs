@@ -1,8 +1,8 @@
 //! What the windows of `isthmus replicate BUCKET` change in that bucket.
 use super::{Args, all};
 use crate::{lifecycle, output, socket};
-use isthmus_admin::joining::group::{SiteRequest, WindowNote};
-use storage_core::lifecycle::HISTORY_RULE;
+use isthmus_admin::joining::group::{SiteOutcome, SiteRequest, WindowNote};
+use storage_core::lifecycle::{HISTORY_RULE, history_document};
 use storage_object::LifecycleQuestion;
 
 /// Checks that the site can set the recovery window, and returns the notes on what that will change.
@@ -11,17 +11,17 @@ use storage_object::LifecycleQuestion;
 pub(super) async fn check_recovery(args: &Args) -> Result<Vec<WindowNote>, socket::Error> {
     let Some(days) = args.recovery_days() else { return Ok(Vec::new()) };
     let request = SiteRequest { dry_run: true, ..SiteRequest::for_window(args.bucket.clone(), Some(days)) };
-    let notes = all::submit(&args.request, &request).await?.bucket_notes;
+    let SiteOutcome { bucket_notes, rule_notes, .. } = all::submit(&args.request, &request).await?;
 
-    // A history window replaces the expiry that these notes describe.
-    Ok(if args.history_days().is_some() { Vec::new() } else { notes })
+    // A history window replaces the expiry that the notes on the bucket describe.
+    Ok(if args.history_days().is_some() { rule_notes } else { [bucket_notes, rule_notes].concat() })
 }
 
-/// Returns the note on what the history window, which has just been set, is about to delete.
+/// Returns the note on what the bucket's history window is about to delete, or in a dry run would.
 pub(super) async fn expiring_history(args: &Args) -> Option<WindowNote> {
-    let days = args.history_days()?;
     let bucket = args.bucket();
-    let question = LifecycleQuestion { bucket: bucket.into(), ..LifecycleQuestion::default() };
+    let rules = args.history_days().filter(|_| args.dry_run).map(history_document);
+    let question = LifecycleQuestion { bucket: bucket.into(), rules, ..LifecycleQuestion::default() };
     let forecast = match lifecycle::forecast(&args.request, question).await {
         Ok(answer) => answer.forecast,
         Err(error) => return Some(WindowNote::unknown(bucket, &error.reason())),
@@ -29,7 +29,8 @@ pub(super) async fn expiring_history(args: &Args) -> Option<WindowNote> {
 
     let rule = forecast.rules.iter().find(|rule| rule.id == HISTORY_RULE)?;
     if rule.purges == 0 {
-        let message = format!("{bucket}: 0 old versions are past the window. Any others expire within {days}d.");
+        let others = args.history_days().map(|days| format!(" Any others expire within {days}d.")).unwrap_or_default();
+        let message = format!("{bucket}: 0 old versions are past the window.{others}");
         return Some(WindowNote { is_warning: false, message });
     }
 

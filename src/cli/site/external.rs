@@ -53,7 +53,14 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         create(args, dir, typed)
     }?;
     let config = dir.join(REPLICATOR);
-    Ok(Prepared { config, reserved, dir: Some(dir.into()), is_node: false, next_steps: Vec::new() })
+    Ok(Prepared {
+        config,
+        reserved,
+        dir: Some(dir.into()),
+        is_node: false,
+        next_steps: Vec::new(),
+        has_new_window: false,
+    })
 }
 
 fn variable(name: &str) -> Option<String> {

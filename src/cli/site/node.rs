@@ -86,6 +86,7 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     let (options, shown) = (&args.cluster, dir.display());
     let token = options.read_token()?;
     let prepared = |reserved, next_steps| Prepared {
+        has_new_window: false,
         config: dir.join(STORE),
         reserved,
         dir: Some(dir.to_owned()),

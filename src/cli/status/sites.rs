@@ -2,7 +2,7 @@
 use crate::client::{api, call};
 use crate::output::{self, Format};
 use crate::{gaps, long_list, target};
-use isthmus_report::consistency::{self, Consistency, ReplicaState};
+use isthmus_report::consistency::{self, Consistency, ReplicaState, WindowState};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::protection::{ProtectionReport, Unchecked, Unsent};
 use isthmus_report::sites::{Flow, Health, SiteView, SitesReport};
@@ -109,7 +109,9 @@ fn replicas(sent: &[Consistency], format: Format, at: &str) -> String {
         let remedy = first.way_out().or((*state == ReplicaState::Unordered).then_some(order));
         line + &remedy.map(|remedy| format!("; {remedy}{at}")).unwrap_or_default()
     });
-    long_list::headed(format, "REPLICA", lines.collect())
+    let windows = sent.iter().filter_map(|it| it.window.as_ref()).filter(|it| it.state != WindowState::Recoverable);
+    let windows = windows.map(|window| window.message.clone());
+    long_list::headed(format, "REPLICA", lines.collect()) + &long_list::headed(format, "WINDOW", windows.collect())
 }
 
 fn role_lines(group: &GroupReport) -> Vec<String> {
@@ -129,7 +131,10 @@ fn protection(view: &SitesReport, format: Format) -> String {
         .then(|| format!("a conflict stops the replication of {}: see CONFLICT in isthmus status", list(&in_conflict)));
     let unprotected = (!unprotected.is_empty()).then(|| {
         let others = "or --all for every bucket; for an archive, use --to or --from instead of --with";
-        format!("no rule replicates {}: isthmus replicate BUCKET --with {peer}, {others}", list(&unprotected))
+        format!(
+            "no rule replicates {}: isthmus replicate BUCKET --with {peer} --recovery-window 30d, {others}",
+            list(&unprotected)
+        )
     });
     let history = report.unbounded_history.as_deref().filter(|names| !names.is_empty()).map(|names| {
         let remedy = "repeat isthmus replicate with --recovery-window 30d";
@@ -153,11 +158,12 @@ fn recoverable(view: &SitesReport, format: Format, at: &str) -> String {
         format!("much of {bucket} was deleted within the last hour; to see when, or to undo it: isthmus bucket restore {bucket}{at}")
     });
     let mut lines = Vec::from_iter(report.unknown.iter().map(|why| format!("unknown: {why}")));
-    lines.extend(report.adopt_with.iter().map(|command| {
-        format!(
-            "permanent deletes cannot be undone at this site; to change that, and expire older versions: {command}{at}"
-        )
-    }));
+    lines.extend(
+        report
+            .adopt_with
+            .iter()
+            .map(|command| format!("permanent deletes cannot be undone at this site; to change that: {command}{at}")),
+    );
     for bucket in report.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket) {
         lines.push(format!(
             "{bucket} is at its limit, and refuses writes; raise its quota, or see what can be freed: isthmus bucket free {bucket}{at}"

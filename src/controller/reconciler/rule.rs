@@ -28,8 +28,8 @@ impl Reconciler for RuleReconciler {
 
     async fn reconcile(&mut self, pass: &mut Pass<'_>) {
         let selected = self.unsettled.select(&pass.view, pass.state, pass.objects, |id| pass.writer.is_written(id));
-        for (object, links, consistency) in selected {
-            pass.set_status(object, pass.view.status_with_links(object, links, consistency, &pass.state.causes));
+        for (object, links, replicas) in selected {
+            pass.set_status(object, pass.view.status_with_links(object, links, &replicas, &pass.state.causes));
         }
         pass.is_busy |= self.unsettled.has_more;
     }

@@ -6,7 +6,7 @@ use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
 use isthmus_report::cause::{Causes, PeerCause};
-use isthmus_report::consistency::ReplicaState;
+use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, WindowState};
 use isthmus_report::link::BUCKET_RECREATED;
 use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
@@ -71,6 +71,16 @@ pub(crate) fn consistent((state, message): (ReplicaState, String)) -> ConditionD
         _ => "False",
     };
     verdict("Consistent", status, &state.word(), message)
+}
+
+/// The condition PeerRecoverable, which does not affect Ready.
+fn peer_recoverable(PeerWindow { state, message, .. }: &PeerWindow) -> ConditionDraft {
+    let status = match state {
+        WindowState::Recoverable => "True",
+        WindowState::Unknown | WindowState::OlderPeer => "Unknown",
+        _ => "False",
+    };
+    verdict("PeerRecoverable", status, &format!("{state:?}"), message)
 }
 
 /// Converts Unix milliseconds to a Kubernetes timestamp.
@@ -266,7 +276,7 @@ impl View<'_> {
 
     pub(crate) fn rule_status(&self, object: &Object, causes: &Causes) -> ReplicationRuleStatus {
         let links = self.report.links.iter().filter(|l| l.rule == object.name).collect();
-        self.status_with_links(object, links, None, causes)
+        self.status_with_links(object, links, &[], causes)
     }
 
     /// The status of a rule with these links. `reconciler/rule/unsettled.rs` must hash everything that it depends on.
@@ -274,7 +284,7 @@ impl View<'_> {
         &self,
         object: &Object,
         mut links: Vec<&LinkReport>,
-        consistency: Option<(ReplicaState, String)>,
+        replicas: &[&Consistency],
         causes: &Causes,
     ) -> ReplicationRuleStatus {
         let rule = self.rules.rules.get(&object.name);
@@ -315,7 +325,8 @@ impl View<'_> {
             }
             _ => replicating(&all, suspended, &links),
         });
-        all.extend(consistency.map(consistent));
+        all.extend(consistency::summary(replicas.iter().copied()).map(consistent));
+        all.extend(consistency::worst_window(replicas.iter().copied()).map(peer_recoverable));
         let measured = links.iter().filter(|l| l.backlog_versions.is_some());
         let progresses = |link: &LinkReport| stalled(&[link], self.report, causes).is_false();
         let in_order = links.iter().filter(|l| is_in_order(l) && progresses(l)).count();

@@ -3,6 +3,7 @@
 use super::{consistency, scans};
 use crate::outbound::links::Links;
 use crate::outbound::resources::SiteResources;
+use crate::sharing::members::Members;
 use crate::state::observations::Observations;
 use crate::state::suspensions::SuspensionStore;
 use isthmus_drill::is_canary;
@@ -34,6 +35,7 @@ pub(crate) struct LinkStatus {
     pub links: Arc<Links>,
     pub suspensions: Arc<SuspensionStore>,
     pub observations: Arc<Observations>,
+    pub members: Arc<Members>,
     pub clock: Arc<dyn Clock>,
 }
 
@@ -52,6 +54,7 @@ impl LinkStatus {
             let mut replica = Consistency { rule, bucket, peer, ..Consistency::default() };
             replica.date(link);
             let Some(rule) = set.rules.get(&link.rule) else { return replica };
+            replica.window = self.members.peer_window(rule, &link.peer);
             if self.store.external().is_some() {
                 replica.state = ReplicaState::ExternalSource;
             } else if let Some((state, is_serial, blocker)) = self.observations.replica_at_owner(link, now) {

@@ -3,6 +3,7 @@
 pub(crate) mod clearance;
 mod describe;
 mod mass_deletes;
+mod rule_windows;
 
 use isthmus_peer::channel::SiteChannel;
 use isthmus_report::Condition;
@@ -18,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::clock::Clock;
-use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope, Window};
+use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope, Windows};
 use tokio::sync::{Notify, Semaphore, watch};
 
 /// What the store shares with each member.
@@ -105,8 +106,9 @@ pub struct Members {
     all: Mutex<BTreeMap<String, (Arc<Member>, Known)>>,
     has_any: AtomicBool,
     /// The recovery windows, which a site without members can have too.
-    pub(crate) windows: Mutex<Vec<Window>>,
-    /// Notified when a member accepts other deletes than before.
+    pub(crate) windows: Mutex<Arc<Windows>>,
+    pub(crate) rule_windows: rule_windows::RuleWindows,
+    /// Notified when a peer accepts other deletes than before.
     pub(crate) acceptances: Notify,
     /// The options of the written rules, which may ask for a brake.
     rule_options: Mutex<OptionsByRule>,
@@ -125,7 +127,7 @@ pub struct Members {
     /// Limits the requests of waiting links that stay open at the store.
     open_waits: Semaphore,
     /// What the store was last told to share. It is locked during that request.
-    configured: tokio::sync::Mutex<Option<(Scopes, Vec<Window>)>>,
+    configured: tokio::sync::Mutex<Option<(Scopes, Arc<Windows>)>>,
 }
 
 /// Returns what this site allows with a member.
@@ -147,6 +149,7 @@ impl Members {
             clock,
             channel: OnceLock::new(),
             windows: Mutex::default(),
+            rule_windows: Default::default(),
             acceptances: Notify::new(),
             mass_deletes: Mutex::default(),
             rule_options: Mutex::default(),
@@ -254,7 +257,7 @@ impl Members {
     /// Replaces the members and the windows with those of a Site, and returns whether that changed anything.
     pub(crate) fn replace(&self, snapshot: &Snapshot, site: &str) -> bool {
         *self.rule_options.lock() = snapshot.rule_options.clone();
-        let (members, windows) = (members_and_class_peers(snapshot, site), recovery::windows(snapshot, site));
+        let (members, windows) = (members_and_class_peers(snapshot, site), Arc::new(recovery::windows(snapshot, site)));
         let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;
         let mut all = self.all.lock();
         let mut former = std::mem::take(&mut *all);
@@ -326,11 +329,14 @@ impl Members {
         if configured.as_ref() != Some(&wanted) {
             // A request that is cancelled or fails may take effect.
             *configured = None;
-            let (peers, windows) = wanted.clone();
+            let (peers, windows) = (wanted.0.clone(), Windows::clone(&wanted.1));
+            // An older store understands the simpler requests.
             let request = if windows.is_empty() {
                 Request::Configure { peers }
+            } else if windows.named.is_empty() {
+                Request::ConfigureRecovery { peers, windows: windows.general }
             } else {
-                Request::ConfigureRecovery { peers, windows }
+                Request::ConfigureWindows { peers, windows }
             };
             self.send(request).await?;
             *configured = Some(wanted);

@@ -1,8 +1,9 @@
 //! Replicates the buckets of SiteReplications and BucketClasses: has the store exchange them with each member, and publishes the
-//! written resources together with the rules and grants of the shared buckets.
+//! written resources together with the rules and grants of the shared buckets, and with what recovery windows add to written rules.
 //!
 //! Only the store's answer or a changed resource removes a derived rule, so an outage never costs a link its position.
 mod exchange;
+mod peer_windows;
 
 use super::members::{Members, StoreError, bindings};
 use exchange::Exchange;
@@ -10,7 +11,8 @@ use isthmus_peer::channel::SiteChannel;
 use isthmus_rule::derived;
 use isthmus_rule::snapshot::Snapshot;
 use isthmus_store::Provisioning;
-use std::collections::BTreeMap;
+use peer_windows::PeerWindows;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,6 +30,9 @@ const GATHER_PER_BUCKET: Duration = Duration::from_micros(200);
 const GATHER_MIN: Duration = Duration::from_millis(5);
 const GATHER_MAX: Duration = Duration::from_secs(1);
 
+/// The buckets that each peer is asked about, and the task that asks.
+type Questions = BTreeMap<String, (BTreeSet<String>, AbortOnDropHandle<()>)>;
+
 /// The stage between the watcher of the resources and their readers.
 pub struct SiteSync {
     /// The name of the Site resource.
@@ -36,6 +41,7 @@ pub struct SiteSync {
     published: watch::Sender<Snapshot>,
     members: Arc<Members>,
     exchange: Arc<Exchange>,
+    peer_windows: Arc<PeerWindows>,
 }
 
 impl SiteSync {
@@ -56,8 +62,11 @@ impl SiteSync {
         let has_members = !members.select(|_, _| Some(())).is_empty();
         members.is_loading.store(has_members, Ordering::SeqCst);
         members.channel.get_or_init(|| channel.clone());
-        let exchange = Exchange::serving(members.clone(), channel);
-        SiteSync { site, written, published, members, exchange }
+        // A link that started without its rule's window would have to compare its bucket again.
+        published.send_modify(|snapshot| members.apply_rule_windows(snapshot, &site));
+        let exchange = Exchange::serving(members.clone(), channel.clone());
+        let peer_windows = PeerWindows::serving(members.clone(), channel, published.subscribe());
+        SiteSync { site, written, published, members, exchange, peer_windows }
     }
 
     /// Runs until the watcher of the resources ends. Cancel-safe.
@@ -72,7 +81,9 @@ impl SiteSync {
     async fn follow_resources(&self) {
         let mut written = self.written.clone();
         let mut tasks: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
+        let mut questions = Questions::new();
         loop {
+            self.update_questions(&mut questions);
             let mut former = std::mem::take(&mut tasks);
             for peer in self.members.select(|member, _| Some(member.peer.clone())) {
                 let start = || tokio::spawn(worker::inherit(self.exchange.clone().run(peer.clone())));
@@ -89,6 +100,22 @@ impl SiteSync {
                 self.members.listings.wake();
             }
             self.publish(snapshot);
+        }
+    }
+
+    /// Keeps one task for each peer that a rule with a recovery window sends to.
+    fn update_questions(&self, running: &mut Questions) {
+        let windows = &self.members.rule_windows;
+        let wanted = windows.applied.borrow().questions.clone();
+        running.retain(|peer, (buckets, _)| wanted.get(peer) == Some(buckets));
+
+        // An answer that no task keeps current must not count when a rule asks again.
+        windows.answers.lock().retain(|peer, _| wanted.contains_key(peer));
+        for (peer, buckets) in wanted {
+            running.entry(peer.clone()).or_insert_with(|| {
+                let asking = self.peer_windows.clone().follow(peer, buckets.clone());
+                (buckets, AbortOnDropHandle::new(tokio::spawn(worker::inherit(asking))))
+            });
         }
     }
 
@@ -177,6 +204,7 @@ impl SiteSync {
             let derivation = derived::add(&mut snapshot.rules, &self.site, &member, &shared, there.as_ref());
             self.members.with(&member.peer, |_, known| known.derivation = derivation);
         }
+        self.members.apply_rule_windows(&mut snapshot, &self.site);
         // The previous snapshot is freed after the lock has been released.
         self.published.send_modify(|current| {
             std::mem::swap(current, &mut snapshot);

@@ -44,7 +44,12 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
                 "no rule names this Peer as its source; remove the field",
             ),
         ]),
-        Doc::Rule(rule, _) => in_rule(rule, rules, index, groups),
+        Doc::Rule(rule, options) => {
+            let lacks_window = options.order_with_window.is_some() && options.recovery_window.is_none();
+            let of_options =
+                select([(lacks_window, "spec.orderWithWindow", "the rule has no recoveryWindow; remove the field")]);
+            [in_rule(rule, rules, index, groups), of_options].concat()
+        }
         Doc::User(user) => {
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
         }

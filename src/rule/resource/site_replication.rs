@@ -128,6 +128,20 @@ impl Default for Template {
     }
 }
 
+/// The settings of single buckets.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketOverrides {
+    /// The buckets' recovery window, such as `7d`, or `none`. Default: that of their rules, their class or the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 6), regex(pattern = r"^([1-9][0-9]{0,4}d|none)$"))]
+    pub recovery_window: Option<String>,
+    /// Keeps old versions for ever, for applications that use them as data. No window expires them, but the buckets' own
+    /// lifecycle rules still do. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_versions: bool,
+}
+
 /// The peers, and what this site agrees to share with them.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
@@ -188,6 +202,10 @@ pub struct SiteReplicationSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 6), regex(pattern = r"^[1-9][0-9]{0,4}d$"))]
     pub recovery_window: Option<String>,
+    /// Settings that replace those of every other resource for the buckets in buckets.include. The resource must list those
+    /// buckets by name, and have no peers. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overrides: Option<BucketOverrides>,
     /// The options of the rule for each bucket and peer.
     #[serde(default)]
     pub template: Template,

@@ -1,9 +1,18 @@
-//! The recovery windows of a site, from its SiteReplications and BucketClasses. Pure.
+//! The recovery windows of a site, from its SiteReplications, BucketClasses and rules. Pure.
 use super::SiteGroup;
 use crate::resource::replication_rule::Brake;
+use crate::resource::rule_options::RuleOptions;
+use crate::resource::site_replication::{BucketOverrides, Buckets};
 use crate::snapshot::Snapshot;
 use crate::{Rule, accept};
-use storage_core::shared_buckets::Window;
+use isthmus_report::Kind;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use storage_core::bucket_pattern;
+use storage_core::shared_buckets::{NamedWindow, Overrides, Window, Windows};
+
+/// The `recoveryWindow` of a rule that uses the window which its bucket already has.
+pub const INHERIT: &str = "inherit";
 
 /// Parses a number of days such as `30d`.
 pub fn parse_days(text: &str) -> Result<u32, &'static str> {
@@ -16,15 +25,76 @@ pub fn days(window: &Option<String>) -> Option<u32> {
     parse_days(window.as_ref()?).ok()
 }
 
+/// The recovery window that a ReplicationRule gives its bucket.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RuleWindow {
+    /// The name of the Site resource.
+    pub site: String,
+    pub bucket: String,
+    pub days: u32,
+}
+
+impl RuleWindow {
+    pub(crate) fn of(rule: &Rule, options: &RuleOptions) -> Option<RuleWindow> {
+        let days = days(&options.recovery_window)?;
+        Some(RuleWindow { site: rule.site.clone(), bucket: rule.bucket.clone(), days })
+    }
+}
+
 /// Returns the windows of the Site named `site`. None depends on a peer, so that no peer can end one by leaving.
-pub fn windows(snapshot: &Snapshot, site: &str) -> Vec<Window> {
-    let of_groups = snapshot.site_groups(site).into_iter().filter_map(|SiteGroup { spec, .. }| {
+pub fn windows(snapshot: &Snapshot, site: &str) -> Windows {
+    windows_with(snapshot, site, &snapshot.site_groups(site))
+}
+
+/// Returns the windows that the Site named `site` would have with these SiteReplications.
+pub fn windows_with(snapshot: &Snapshot, site: &str, groups: &[SiteGroup]) -> Windows {
+    let is_bundled = snapshot.rules.sites.get(site).is_some_and(|own| own.external.is_none());
+    if !is_bundled {
+        return Windows::default();
+    }
+
+    let of_groups = groups.iter().filter_map(|SiteGroup { spec, .. }| {
         let (days, history_days) = (days(&spec.recovery_window)?, days(&spec.history_window));
-        Some(Window { include: spec.buckets.include, exclude: spec.buckets.exclude, class: None, days, history_days })
+        let Buckets { include, exclude } = spec.buckets.clone();
+        Some(Window { include, exclude, class: None, days, history_days })
     });
     let of_classes = snapshot.classes(site).into_iter().filter_map(|class| class.terms().window);
-    let is_bundled = snapshot.rules.sites.get(site).is_some_and(|own| own.external.is_none());
-    of_groups.chain(of_classes).filter(|_| is_bundled).collect()
+    let general = of_groups.chain(of_classes).collect();
+
+    // Overrides come first, so that a command can change the window of a bucket whose rule is in Git.
+    let mut named = overrides(groups);
+    let mut of_rules = Vec::from_iter(snapshot.rule_windows.iter().filter(|(_, window)| window.site == site));
+    of_rules.sort_by_key(|(_, window)| Reverse(window.days));
+    for (rule, window) in of_rules {
+        let own = named.entry(window.bucket.clone()).or_default();
+        own.recovery.get_or_insert(NamedWindow { days: Some(window.days), resource: describe(Kind::Rule, rule) });
+    }
+    Windows { general, named }
+}
+
+/// Collects `spec.overrides` by bucket. If resources contradict each other, the one that keeps the most wins.
+fn overrides(groups: &[SiteGroup]) -> BTreeMap<String, Overrides> {
+    let mut named = BTreeMap::<String, Overrides>::new();
+    for SiteGroup { name, spec, .. } in groups {
+        let Some(chosen) = spec.overrides.as_ref().filter(|it| **it != BucketOverrides::default()) else { continue };
+        let resource = describe(Kind::SiteReplication, name);
+        let days = days(&chosen.recovery_window);
+        let Buckets { include, exclude } = &spec.buckets;
+        for bucket in include.iter().filter(|bucket| !bucket_pattern::any_matches(exclude, bucket)) {
+            let own = named.entry(bucket.clone()).or_default();
+            if chosen.recovery_window.is_some() && own.recovery.as_ref().is_none_or(|other| other.days < days) {
+                own.recovery = Some(NamedWindow { days, resource: resource.clone() });
+            }
+            if chosen.keep_versions {
+                own.kept_by = Some(resource.clone());
+            }
+        }
+    }
+    named
+}
+
+fn describe(kind: Kind, name: &str) -> String {
+    format!("{} {name}", kind.word())
 }
 
 /// Whether a rule wants mass deletes held although they can be undone. `choice` is its `holdRecoverableDeletes`.

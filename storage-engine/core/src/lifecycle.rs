@@ -23,6 +23,16 @@ use storage_model::version::{Hlc, Version, VersionKind};
 /// The ID of the rule that implements a history window.
 pub const HISTORY_RULE: &str = "isthmus-history-window";
 
+/// Returns the S3 configuration whose only rule is a history window of one bucket.
+pub fn history_document(days: u32) -> String {
+    format!(
+        "<LifecycleConfiguration><Rule><ID>{HISTORY_RULE}</ID><Filter><Prefix></Prefix></Filter><Status>Enabled</Status>\
+         <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>\
+         <NoncurrentVersionExpiration><NoncurrentDays>{days}</NoncurrentDays></NoncurrentVersionExpiration>\
+         </Rule></LifecycleConfiguration>"
+    )
+}
+
 /// The enabled lifecycle rules of a bucket, in the order in which they were written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lifecycle {
@@ -105,7 +115,14 @@ impl Lifecycle {
     /// Whether some rule expires the noncurrent versions of all keys.
     #[doc(hidden)]
     pub fn bounds_history(&self) -> bool {
-        self.rules.iter().any(|rule| rule.noncurrent.is_some() && rule.covers == Covered::default())
+        self.history_bound().is_some()
+    }
+
+    /// Returns the days and the ID of the rule that first expires the noncurrent versions of all keys.
+    #[doc(hidden)]
+    pub fn history_bound(&self) -> Option<(u32, &str)> {
+        let of_all_keys = self.rules.iter().filter(|rule| rule.covers == Covered::default());
+        of_all_keys.filter_map(|rule| Some((rule.noncurrent?.days, rule.id.as_str()))).min()
     }
 
     /// Returns when this version expires if it stays current, and the index of the rule. Returns `None` if it never expires.

@@ -14,7 +14,7 @@ pub mod scope;
 pub mod standing;
 pub mod stream;
 
-pub use crate::recovery_window::Window;
+pub use crate::recovery_window::{Effective, NamedWindow, Overrides, Source, Subject, Window, Windows};
 pub use request::{Binding, BucketState, BucketStatus, OPERATION, PeerStatus, Request, Response, Status};
 pub use scope::{ClassScope, Scope};
 pub use stream::Message;

@@ -139,6 +139,32 @@ async fn a_rule_is_consistent_only_with_commit_order() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_status_of_a_rule_says_whether_its_peer_has_a_recovery_window_too() {
+    const RULE: (&str, &str) = ("ReplicationRule", BUCKET);
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
+    let (api, _) = watch_api_server(fra, json!({})).await;
+    let grant =
+        |deletes: &str| json!({"spec": {"replicator": {"inbound": [{"bucket": BUCKET, "versionDeletes": deletes}]}}});
+    patch(ams, "rules/peer-fra.yaml", grant("Disabled"));
+    tokio::join!(fra.start(), ams.start());
+    let expect = async |reason, status| {
+        assert_eq!(until_reason(fra, &api, RULE, "PeerRecoverable", reason).await["status"], status);
+    };
+
+    api.put(RULE.0, BUCKET, merged(specs::rule(BUCKET, "ams"), json!({"recoveryWindow": "30d"})));
+    expect("NoWindowAtPeer", "False").await;
+    until_reason(fra, &api, RULE, "Consistent", "Consistent").await;
+    until_reason(fra, &api, RULE, "Ready", "Replicating").await;
+
+    ams.write_resource("SiteReplication", "recovery", json!({"siteRef": {"name": "ams"}, "recoveryWindow": "7d"}));
+    expect("DeletesNotGranted", "False").await;
+    patch(ams, "rules/peer-fra.yaml", grant("Enabled"));
+    expect("Recoverable", "True").await;
+}
+
 /// Waits until a condition of a resource has this reason, and returns the condition.
 pub async fn until_reason(site: &Site, api: &Mock, (kind, name): (&str, &str), condition: &str, reason: &str) -> Json {
     let find = || {

@@ -166,3 +166,24 @@ async fn a_new_copy_continues_the_window_of_its_source_but_keeps_all_of_an_unpro
         assert_eq!(limit.spares_until.unwrap().millis(), expected);
     }
 }
+
+#[tokio::test]
+async fn a_named_bucket_keeps_its_versions_or_has_a_window_of_its_own() {
+    let own_window = |days: Option<u32>| json!({"recovery": {"days": days, "resource": "SiteReplication own"}});
+    for (own, after_10_days, after_60_days) in [
+        (json!({"kept_by": "SiteReplication own"}), &[1, 2][..], &[1, 2][..]),
+        (own_window(None), &[1, 2], &[1, 2]),
+        (own_window(Some(1)), &[2], &[2]),
+        (own_window(Some(90)), &[1, 2], &[1, 2]),
+        (json!({}), &[1, 2], &[2]),
+    ] {
+        let store = Store::simulated("fra").await;
+        store.create().await;
+        let windows = json!({"general": [{"include": ["*"], "days": 30}], "named": {BUCKET: own}});
+        store.ask(request(json!({"configure_windows": {"peers": {}, "windows": windows}}))).await;
+        put(&store, "key", 1).await;
+        put(&store, "key", 2).await;
+        assert_eq!(left_after(&store, 10).await, after_10_days, "{windows}");
+        assert_eq!(left_after(&store, 50).await, after_60_days, "{windows}");
+    }
+}

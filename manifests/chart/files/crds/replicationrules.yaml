@@ -218,6 +218,11 @@ spec:
                 - OneWay
                 - ActiveActive
                 type: string
+              orderWithWindow:
+                description: |-
+                  Whether recoveryWindow selects CommitOrder. Default: true, unless the rule is synchronous, a destination cannot publish
+                  changes in batches, or a SiteReplication without peers chooses the bucket's ordering.
+                type: boolean
               ordering:
                 default: None
                 description: |-
@@ -255,6 +260,16 @@ spec:
                 x-kubernetes-validations:
                 - message: recoveryPointObjective must be between 1s and 24h
                   rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
+              recoveryWindow:
+                description: |-
+                  How many days this site can restore whatever was overwritten, deleted or expired in the bucket, such as `30d`, or
+                  `inherit` for the window that the bucket already has. The rule then sends in commit order, and sends permanent
+                  deletes while every destination has a window and accepts them, although ordering and replicate.versionDeletes have
+                  their defaults. With mode ActiveActive, it accepts those of its destinations too. Versions expire that long after they
+                  become noncurrent, except for those that already were. Default: the rule ignores any window.
+                maxLength: 7
+                pattern: ^([1-9][0-9]{0,4}d|inherit)$
+                type: string
               replicate:
                 default:
                   bucketDocuments: Disabled

@@ -97,6 +97,22 @@ spec:
                 - Enabled
                 - Disabled
                 type: string
+              overrides:
+                description: |-
+                  Settings that replace those of every other resource for the buckets in buckets.include. The resource must list those
+                  buckets by name, and have no peers. Default: none.
+                properties:
+                  keepVersions:
+                    description: |-
+                      Keeps old versions for ever, for applications that use them as data. No window expires them, but the buckets' own
+                      lifecycle rules still do. Default: false.
+                    type: boolean
+                  recoveryWindow:
+                    description: "The buckets' recovery window, such as `7d`, or `none`. Default: that of their rules, their class or the site."
+                    maxLength: 6
+                    pattern: ^([1-9][0-9]{0,4}d|none)$
+                    type: string
+                type: object
               peers:
                 description: "The sites to replicate with. Only what both sites allow is replicated. Default: none."
                 items:

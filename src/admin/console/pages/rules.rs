@@ -4,6 +4,7 @@ use super::{Reply, Visit, refresh_seconds};
 use crate::api::operations as api;
 use crate::console::error::Result;
 use crate::console::params::is_edited;
+use crate::joining::group::WindowNote;
 use isthmus_report::resources::{ResourceReport, RuleRequest};
 use isthmus_report::{LinkReport, SiteReport};
 use isthmus_rule::site_replication::is_generated;
@@ -16,10 +17,15 @@ const PAGE_ROWS: usize = 50;
 const PROBLEMS_MAX: usize = 20;
 /// With more buckets, the name of a new rule's bucket is typed instead of chosen.
 const CHOICES_MAX: usize = 500;
+/// The recovery window that the manual recommends.
+const PROPOSED_DAYS: u32 = 30;
 
 pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
-    let (listed, view) = tokio::join!(resources(visit, &["ReplicationRule"]), super::sites::read(visit));
+    let (listed, view) =
+        tokio::join!(resources(visit, &["ReplicationRule", "SiteReplication"]), super::sites::read(visit));
     let (report, mut rules) = listed?;
+    let proposed_days = proposed_days(&report, &rules);
+    rules.retain(|resource| resource.kind == "ReplicationRule");
     let mut access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
     let mut links: HashMap<&str, Vec<&LinkReport>> = HashMap::new();
     for link in &report.links {
@@ -57,7 +63,7 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
         "both_ways": both_ways,
         "access": access, "grants": grants, "grant_pager": grant_pager,
         "buckets": (buckets.len() <= CHOICES_MAX).then_some(&buckets), "has_derived": !derived.is_empty(),
-        "bucket": visit.bucket(),
+        "bucket": visit.bucket(), "proposed_days": proposed_days,
         "is_replicated": report.links.iter().any(|link| link.bucket == visit.bucket()),
     });
     Ok(Reply::Page("rules.html", values))
@@ -93,18 +99,29 @@ pub async fn allow_drills(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
-    let (report, all) = resources(visit, &["Peer", "SiteReplication"]).await?;
+    let (report, mut all) = resources(visit, &["Peer", "SiteReplication", "ReplicationRule"]).await?;
+    all.retain(|resource| resource.kind != "ReplicationRule" || has_window(resource));
     let sharing = visit.section("admin:ServerInfo", api::GET_SITE_REPLICATION, &[]).await;
     let access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
     let transports = visit.client.call(api::GET_TRANSPORT, &[]).await;
     let facts = transports.iter().flatten().map(|it| (&it.peer, [it.network_facts(), it.backlog_facts()].concat()));
     let values = json!({
-        "report": { "site": report.site, "peers": report.peers },
+        "report": { "site": report.site, "peers": report.peers }, "proposed_days": proposed_days(&report, &all),
         "resources": all, "sharing": sharing, "refresh_seconds": refresh_seconds(report.links.len()),
         "drills": Json::from_iter(access.into_iter().map(|it| (it.peer, it.runs_drills))),
         "transports": Vec::from_iter(facts), "transport_error": transports.as_ref().err(),
     });
     Ok(Reply::Page("sites.html", values))
+}
+
+fn has_window(resource: &ResourceReport) -> bool {
+    resource.yaml.contains("\n  recoveryWindow: ")
+}
+
+/// Returns the recovery window that the forms propose. A site that has one is proposed none, which could shorten it.
+fn proposed_days(report: &SiteReport, resources: &[ResourceReport]) -> Option<u32> {
+    let has_own = resources.iter().any(|resource| resource.kind == "SiteReplication" && has_window(resource));
+    (!has_own && report.external_store.is_none()).then_some(PROPOSED_DAYS)
 }
 
 /// Reads the status, and the resources of some kinds.
@@ -127,8 +144,25 @@ pub async fn create(visit: &Visit<'_>) -> Result<Reply> {
         version_deletes: params.has("version_deletes"),
         dry_run: params.has("dry_run"),
     };
-    let outcome = visit.client.submit(api::CREATE_RULE, &[], &request).await?;
-    Ok(Reply::result(json!({ "rule": outcome, "request": request })))
+    let days = params.typed("recovery_days");
+    let mut bucket_notes = Vec::new();
+    if let Some(days) = days {
+        let preview =
+            json!({ "bucket": request.bucket, "spec": { "recoveryWindow": format!("{days}d") }, "dry_run": true });
+        bucket_notes = visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], preview).await?.bucket_notes;
+    }
+
+    let query = Vec::from_iter(days.map(|days| ("recovery_days", days)));
+    let outcome = visit.client.submit(api::CREATE_RULE, &query, &request).await?;
+    if outcome.applied && days.is_none() {
+        // The rule is active, so a failure to describe it must not look like a failure to create it.
+        let reach = visit.client.call(api::FINISH_REPLICATION_SETUP, &[("bucket", &request.bucket)]).await;
+        bucket_notes.extend(reach.ok().and_then(|reach| reach.unprotected).map(|lacks| WindowNote {
+            is_warning: true,
+            message: format!("{lacks} To add one, open Sites at both sites, and choose Set the window."),
+        }));
+    }
+    Ok(Reply::result(json!({ "rule": outcome, "request": request, "bucket_notes": bucket_notes })))
 }
 
 pub async fn delete(visit: &Visit<'_>) -> Result<Reply> {

@@ -3,8 +3,8 @@ use super::{Reply, Visit};
 use crate::api::operations as api;
 use crate::console::error::{Error, Result};
 use crate::console::params::Params;
-use crate::joining::group::WindowNote;
-use crate::joining::token::Token;
+use crate::joining::group::{SiteOutcome, WindowNote};
+use crate::joining::token::TokenContents;
 use serde_json::{Value as Json, json};
 
 /// The form's fields, by their paths in the spec of a SiteReplication.
@@ -28,9 +28,15 @@ fn request(params: &Params, peer: Option<&str>, on_join: bool, dry_run: bool) ->
     json!({ "peers": peer.as_slice(), "spec": spec, "on_join": on_join, "dry_run": dry_run })
 }
 
-/// Sends a request, and returns what its windows change in each bucket.
-async fn submit(visit: &Visit<'_>, request: Json) -> Result<Vec<WindowNote>> {
-    Ok(visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], request).await?.bucket_notes)
+/// Sends a request. The notes of the result also say if it has set up replication without a window.
+async fn submit(visit: &Visit<'_>, request: Json) -> Result<SiteOutcome> {
+    let mut outcome = visit.client.submit(api::SET_UP_SITE_REPLICATION, &[], request).await?;
+    let warnings = outcome.resources.iter().flat_map(|it| &it.notes).filter_map(|note| note.strip_prefix("WARNING  "));
+    let warnings = warnings.map(|message| WindowNote { is_warning: true, message: message.into() });
+    if !visit.params.has("edit") {
+        outcome.bucket_notes.extend(warnings);
+    }
+    Ok(outcome)
 }
 
 /// Adds a peer, changes the resource of a member, or without a peer sets the site's recovery window.
@@ -42,7 +48,7 @@ pub async fn save(visit: &Visit<'_>) -> Result<Reply> {
         let member = report.member(peer).filter(|it| !it.resources.is_empty());
         member.ok_or_else(|| Error::invalid(format!("The replication with {peer} was stopped. Reload the page.")))?;
     }
-    let bucket_notes = submit(visit, request(&visit.params, peer, false, false)).await?;
+    let bucket_notes = submit(visit, request(&visit.params, peer, false, false)).await?.notes();
     Ok(done("The change was saved at this site. Each of the other sites has its own settings.", &bucket_notes))
 }
 
@@ -62,28 +68,32 @@ pub async fn stop(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 /// Agrees to site replication with a new peer, if the form asks for it. A dry run finds mistakes before a token is used.
-async fn consent(visit: &Visit<'_>, peer: &str, on_join: bool, dry_run: bool) -> Result<Vec<WindowNote>> {
-    let request = request(&visit.params, Some(peer), on_join, dry_run);
-    if visit.params.has("all") { submit(visit, request).await } else { Ok(Vec::new()) }
+async fn consent(visit: &Visit<'_>, peer: &str, on_join: bool, dry_run: bool) -> Result<SiteOutcome> {
+    let mut request = request(&visit.params, Some(peer), on_join, dry_run);
+    let token = visit.params.typed("token").and_then(|token| TokenContents::read(token).ok());
+    request["invited_recovery_days"] = json!(token.and_then(|token| token.recovery_days));
+    if visit.params.has("all") { submit(visit, request).await } else { Ok(SiteOutcome::default()) }
 }
 
 pub async fn invite(visit: &Visit<'_>) -> Result<Reply> {
     let site = visit.params.required("site")?;
     consent(visit, site, true, true).await?;
     let query = [("site", site), ("address", visit.params.text("address").trim())];
-    let invitation = visit.client.call(api::INVITE_SITE, &query).await?;
-    let bucket_notes = consent(visit, site, true, false).await?;
+    let mut invitation = visit.client.call(api::INVITE_SITE, &query).await?;
+    let outcome = consent(visit, site, true, false).await?;
+    let bucket_notes = outcome.notes();
+    invitation.token = TokenContents::with_window(&invitation.token, outcome.recovery_days).map_err(Error::invalid)?;
     let is_whole_site = visit.params.has("all");
     Ok(Reply::result(json!({ "invitation": invitation, "is_whole_site": is_whole_site, "bucket_notes": bucket_notes })))
 }
 
 pub async fn join(visit: &Visit<'_>) -> Result<Reply> {
     let token = visit.params.required("token")?;
-    consent(visit, &Token::read(token).map_err(Error::invalid)?.from, true, true).await?;
+    consent(visit, &TokenContents::read(token).map_err(Error::invalid)?.token.from, true, true).await?;
     let peer = visit.client.submit(api::JOIN_SITE, &[], json!({ "token": token })).await?.peer;
     let joined = format!("This site has joined {peer}.");
     let partly =
         |error: Error| Error { message: format!("{joined} Nothing is replicated: {}", error.message), ..error };
-    let bucket_notes = consent(visit, &peer, false, false).await.map_err(partly)?;
+    let bucket_notes = consent(visit, &peer, false, false).await.map_err(partly)?.notes();
     Ok(done(&joined, &bucket_notes))
 }

@@ -4,6 +4,7 @@
 use super::{KIND, SiteRequest, window};
 use crate::joining::documents::free_name;
 use crate::joining::error::Error;
+use crate::joining::finish::Unprotected;
 use crate::joining::message::is_site;
 use crate::joining::stored::{Inventory, StoredResource, merge};
 use isthmus_rule::resource::replication_rule::Ordering;
@@ -67,8 +68,11 @@ pub(super) fn plan(
     }
     if request.peers.is_empty() {
         let planned = window::plan(stored, &own, site, request);
-        let why = || Error::NotFound("no such recovery window or ordering is set; see `isthmus status`".into());
-        return Some(planned).filter(|planned| !planned.is_empty()).ok_or_else(why);
+        // A bucket's history window is a lifecycle rule, and needs no resource.
+        if planned.is_empty() && !request.spec.contains_key(window::HISTORY_FIELD) {
+            return Err(Error::NotFound("no such recovery window or ordering is set; see `isthmus status`".into()));
+        }
+        return Ok(planned);
     }
     own.retain(|it| !parse(&it.spec).is_some_and(|spec| window::is_alone(&it.name, &spec)));
     let patch = Json::Object(request.spec.clone());
@@ -190,22 +194,37 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     let advice = if is_external { "manage them with the store's own tools" } else { "add --accounts" };
     note(&spec.accounts, &shared, &format!("Users and keys are not shared; {advice}."));
     let deletes = match recovery {
-        Some(_) => "Deletes of versions and buckets take effect at every site that has a recovery window.",
+        Some(_) => {
+            "Deletes of versions and buckets, including earlier ones, take effect at every site that has a recovery window."
+        }
         None if is_external => "Permanent deletes of versions are not replicated; add --version-deletes.",
-        None => "Permanent deletes of versions are not replicated; add --recovery-window 30d.",
+        None => "Permanent deletes of versions are not replicated.",
     };
     note(&spec.template.replicate.version_deletes, "Permanent deletes of versions are replicated.", deletes);
     notes.extend(ordering);
     if introduces(spec) {
         notes.push("These peers may introduce further sites, which get the same access.".into());
     }
-    let kind = if has_external { "bundled " } else { "" };
-    notes.push(recovery.unwrap_or_else(|| match &spec.history_window {
-        Some(window) => format!("Overwritten and deleted versions expire at this site after {window}."),
-        None => format!(
-            "WARNING  Replication turns versioning on, so overwrites and deletes free no space unless a lifecycle rule \
-             expires old versions. Add --recovery-window 30d at each {kind}site."
-        ),
-    }));
+    if let Some(recovery) = recovery {
+        notes.push(recovery);
+        return notes;
+    }
+
+    notes.extend(
+        spec.history_window
+            .iter()
+            .map(|it| format!("Overwritten and deleted versions expire at this site after {it}.")),
+    );
+    let unprotected = Unprotected {
+        is_unordered: spec.template.ordering.is_none(),
+        withholds_deletes: spec.template.replicate.version_deletes != Switch::Enabled,
+        has_unbounded_history: spec.history_window.is_none(),
+    };
+    let remedy = if is_external {
+        "It needs the bundled store, so add --recovery-window 30d at each bundled site."
+    } else {
+        "To add one, run: isthmus replicate --all --recovery-window 30d"
+    };
+    notes.push(format!("WARNING  {} {remedy}", unprotected.sentence("This site")));
     notes
 }

@@ -1,5 +1,5 @@
 //! Says what a request's windows change in each bucket: versioning, what expires, and the use of its quota.
-use super::{SiteRequest, edit, validate};
+use super::{SiteRequest, edit};
 use crate::joining::Joining;
 use crate::joining::error::Error;
 use isthmus_rule::site_replication::{SiteGroup, recovery};
@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use storage_core::shared_buckets::preview::{Amount, OldVersions, ProposedWindows, WindowEffect};
-use storage_core::shared_buckets::{Request, Response};
+use storage_core::shared_buckets::{Request, Response, Windows};
 
 const EXPIRES_NOW: &str = "will be deleted permanently by midnight (UTC), beginning in five minutes.";
 
@@ -47,12 +47,15 @@ impl Joining<'_> {
         // The request itself reports why it is invalid.
         let Ok(groups) = self.groups_after(request).await else { return Vec::new() };
         let windows = Vec::from_iter(groups.iter().filter_map(proposed));
+        let named = recovery::windows_with(&self.rules.borrow(), &self.site, &groups).named;
         let is_bundled = self.own().is_ok_and(|own| own.external.is_none());
-        let Some(store) = self.provisioning.as_ref().filter(|_| is_bundled && !windows.is_empty()) else {
+        let Some(store) =
+            self.provisioning.as_ref().filter(|_| is_bundled && !(windows.is_empty() && named.is_empty()))
+        else {
             return Vec::new();
         };
 
-        let why = match store.share_buckets(Request::PreviewWindows { windows }).await {
+        let why = match store.share_buckets(Request::PreviewWindows { windows, named }).await {
             Ok(Some(Response::Effects(effects))) => return effects.iter().flat_map(describe).collect(),
             Ok(_) => "the store runs an earlier release".to_owned(),
             Err(error) => error.to_string(),
@@ -65,14 +68,20 @@ impl Joining<'_> {
         edit::check(request)?;
         let names = Vec::from_iter(request.peers.iter().map(|peer| peer.name.clone()));
         let planned = edit::plan(&self.stored_groups().await?, &self.site, request, &names)?;
-
-        let mut groups = self.active_groups();
-        groups.retain(|group| planned.iter().all(|resource| resource.name != group.name));
-        for resource in &planned {
-            groups.push(validate(resource)?);
-        }
-        Ok(groups)
+        self.groups_with(&planned)
     }
+}
+
+/// Names the selected buckets for which a window of the site changes nothing, because they have their own setting.
+pub(super) fn exceptions(windows: &Windows, selects: &dyn Fn(&str) -> bool) -> Vec<WindowNote> {
+    let selected = windows.named.iter().filter(|(bucket, _)| selects(bucket));
+    let notes = selected.filter_map(|(bucket, own)| {
+        let window = own.recovery.as_ref()?;
+        let length = window.days.map_or("none".into(), |days| format!("{days}d"));
+        let message = format!("{bucket}: It keeps its own recovery window ({length}), which {} sets.", window.resource);
+        Some(WindowNote { is_warning: false, message })
+    });
+    notes.collect()
 }
 
 /// Returns the windows of a resource, if it has any.

@@ -2,7 +2,7 @@
 //! This module uses no I/O.
 use crate::status::replication::View;
 use isthmus_report::cause::Causes;
-use isthmus_report::consistency::{Consistency, ReplicaState, summary};
+use isthmus_report::consistency::{Consistency, summary, worst_window};
 use isthmus_report::{Kind, LinkReport, SiteSnapshot};
 use isthmus_rule::watch_kube::{Object, ObjectId, Objects};
 use std::collections::HashMap;
@@ -36,7 +36,7 @@ struct Inputs<'a> {
 }
 
 impl Unsettled {
-    /// Returns the rules, each with its links, whose inputs have changed or whose last status `is_written` denies. New and
+    /// Returns the rules, each with its links and their replicas, whose inputs have changed or whose last status `is_written` denies. New and
     /// edited rules come first, and the others take turns.
     pub fn select<'a>(
         &mut self,
@@ -44,7 +44,7 @@ impl Unsettled {
         state: &'a SiteSnapshot,
         objects: &'a Objects,
         is_written: impl Fn(&ObjectId) -> bool,
-    ) -> Vec<(&'a Object, Vec<&'a LinkReport>, Option<(ReplicaState, String)>)> {
+    ) -> Vec<(&'a Object, Vec<&'a LinkReport>, Vec<&'a Consistency>)> {
         self.pass += 1;
         let causes = &state.causes;
         let mut by_rule = inputs_by_rule(view, causes);
@@ -56,23 +56,22 @@ impl Unsettled {
             objects.iter().filter(|(id, o)| id.0 == Kind::Rule.word() && !o.is_deleting && view.is_ours(o))
         {
             let Inputs { links, replicas, mut hasher } = by_rule.remove(object.name.as_str()).unwrap_or_default();
-            let consistency = summary(replicas);
-            consistency.hash(&mut hasher);
+            (summary(replicas.iter().copied()), worst_window(replicas.iter().copied())).hash(&mut hasher);
             let active = view.rules.rules.get(&object.name).map(|rule| (rule.generation, rule.destinations.len()));
             (active, &view.report.store_error, causes.journal.as_ref().map(|it| &it.message)).hash(&mut hasher);
             let now = Computed { inputs: hasher.finish(), generation: object.generation, pass: self.pass };
             let last = before.remove_entry(&object.uid).filter(|(_, last)| last.generation == now.generation);
             if last.as_ref().is_none_or(|(_, last)| last.inputs != now.inputs) || !is_written(id) {
-                due.push((last.as_ref().map(|(_, last)| last.pass), now, &**object, links, consistency));
+                due.push((last.as_ref().map(|(_, last)| last.pass), now, &**object, links, replicas));
             }
             self.computed.extend(last);
         }
         self.has_more = due.len() > BATCH;
         due.sort_by_key(|(last_pass, ..)| *last_pass);
         let mut selected = Vec::new();
-        for (_, now, object, links, consistency) in due.into_iter().take(BATCH) {
+        for (_, now, object, links, replicas) in due.into_iter().take(BATCH) {
             self.computed.insert(object.uid.clone(), now);
-            selected.push((object, links, consistency));
+            selected.push((object, links, replicas));
         }
         selected
     }

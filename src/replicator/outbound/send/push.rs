@@ -189,6 +189,13 @@ impl Route {
                 "the version must be encrypted, but the peer's isthmus release cannot encrypt; upgrade the peer";
             return Pushed::Failed(Failure::Retryable(DestinationCause::CannotEncrypt.why(message)));
         }
+        let is_permanent_delete = settings.version_deletes && version.purged().is_some();
+        if let Some(clearance) = self.limits.clearance.as_ref().filter(|_| is_permanent_delete)
+            && !Box::pin(clearance.wait_to_delete(&self.id)).await
+        {
+            // This does not count as an attempt. Once the peer has answered, the link sends the delete or leaves it out.
+            return Pushed::Failed(Failure::PeerGone);
+        }
         let turn = self.limits.copies.turn(&version).await;
         if let Some(clearance) = &self.limits.clearance
             && clearance.applies(&self.id, &self.bucket)

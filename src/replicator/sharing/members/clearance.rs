@@ -3,9 +3,11 @@
 //! A sender waits until the peer has every setting that was written before the object was read. A receiver accepts an
 //! object only from the bucket that its own is bound to, and never into a later bucket of the same name.
 use super::Members;
+use super::rule_windows::RuleWindows;
 use isthmus_journal::LinkId;
 use isthmus_report::site_replication::MemberState;
 use isthmus_rule::derived::is_derived;
+use isthmus_rule::rule_window::Applied;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -59,6 +61,16 @@ impl Clearance {
             *last = (number, binding.is_some_and(|binding| binding.local_id == link.bucket));
         }
         last.1
+    }
+
+    /// Whether the link may send a permanent delete, now or soon. If only its rule's window asks for that, the peer must have
+    /// said that it can undo the delete.
+    pub async fn wait_to_delete(&self, link: &LinkId) -> bool {
+        let is_allowed = |applied: &Applied| {
+            RuleWindows::link(applied, &link.rule, &self.peer).is_none_or(|it| !it.withholds_deletes)
+        };
+        let mut applied = self.members.rule_windows.applied.subscribe();
+        timeout_at(Instant::now() + WAIT_MAX, applied.wait_for(is_allowed)).await.is_ok()
     }
 
     /// Whether the peer last said that it receives objects directly from the site with this ID.

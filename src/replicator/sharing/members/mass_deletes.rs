@@ -2,7 +2,6 @@
 use super::Members;
 use isthmus_rule::Rule;
 use isthmus_rule::site_replication::recovery;
-use storage_core::shared_buckets::Window;
 
 /// How long a mass delete is reported.
 const ALERT_MILLIS: u64 = 3_600_000;
@@ -23,7 +22,7 @@ impl Members {
         } else {
             self.rule_options.lock().get(&rule.name).map(|options| options.hold_recoverable_deletes)
         };
-        let recovers = Window::days_of(&self.windows.lock(), &rule.bucket, class.as_deref()).is_some();
+        let recovers = self.windows.lock().recovery_days(&rule.bucket, class.as_deref()).is_some();
         recovers && !recovery::asks_for_brake(rule, choice.flatten())
     }
 

@@ -2,7 +2,7 @@
 use super::preview::{ProposedWindows, WindowEffect};
 use super::scope::Scope;
 use super::stream::Message;
-use crate::recovery_window::Window;
+use crate::recovery_window::{Effective, Overrides, Window, Windows};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -40,7 +40,16 @@ pub enum Request {
     /// that it could not undo.
     ConfigureRecovery { peers: BTreeMap<String, Vec<Scope>>, windows: Vec<Window> },
     /// Returns [`Response::Effects`] with what would change if the site had these windows instead of its present ones.
-    PreviewWindows { windows: Vec<ProposedWindows> },
+    PreviewWindows {
+        windows: Vec<ProposedWindows>,
+        #[serde(default)]
+        named: BTreeMap<String, Overrides>,
+    },
+    /// Like [`Request::ConfigureRecovery`], for a site at which buckets have settings of their own. An older store refuses it,
+    /// and so expires nothing that it should keep.
+    ConfigureWindows { peers: BTreeMap<String, Vec<Scope>>, windows: Windows },
+    /// Returns [`Response::Settings`] for a bucket.
+    Settings { bucket: String },
 }
 
 /// The response to a [`Request`].
@@ -56,6 +65,7 @@ pub enum Response {
     Cleared(BTreeMap<String, Binding>),
     Buckets(Vec<String>),
     Effects(Vec<WindowEffect>),
+    Settings(Effective),
 }
 
 /// What a store knows about the buckets that it shares.

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::stream::PAGE_NOTICES;
-use storage_core::shared_buckets::{Request, Response, standing};
+use storage_core::shared_buckets::{Request, Response, Windows, standing};
 use storage_core::team_buckets;
 use storage_object::Error;
 use tokio::time::{Instant, sleep_until};
@@ -58,13 +58,24 @@ impl BucketSharing {
     pub async fn answer(&self, request: Request) -> Result<Response, Error> {
         match request {
             Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
-            Request::UnboundedHistory => self.rounds.handler.objects.unbounded_histories().await.map(Response::Buckets),
-            Request::PreviewWindows { windows } => {
-                Box::pin(preview::effects(&self.rounds, &windows)).await.map(Response::Effects)
+            Request::UnboundedHistory => {
+                let mut names = self.rounds.handler.objects.unbounded_histories().await?;
+                // A bucket that keeps its versions on purpose needs no warning.
+                let windows = self.rounds.state.lock().windows.clone();
+                names.retain(|name| windows.named.get(name).is_none_or(|own| own.kept_by.is_none()));
+                Ok(Response::Buckets(names))
             }
-            Request::Configure { peers } => self.run(Input::Scopes(peers, Vec::new())).await,
-            Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows)).await,
+            Request::PreviewWindows { windows, named } => {
+                Box::pin(preview::effects(&self.rounds, &windows, named)).await.map(Response::Effects)
+            }
+            Request::Configure { peers } => self.run(Input::Scopes(peers, Windows::default())).await,
+            Request::ConfigureRecovery { peers, windows } => self.run(Input::Scopes(peers, windows.into())).await,
+            Request::ConfigureWindows { peers, windows } => self.run(Input::Scopes(peers, windows)).await,
             _ if !self.rounds.state.lock().is_configured => Ok(Response::Unconfigured),
+            Request::Settings { bucket } => {
+                let local = local::Local::read(&self.rounds.handler, &bucket).await?;
+                self.rounds.case(local).settings().map(Response::Settings)
+            }
             Request::Resolve { bucket, merge_with } => self.run(Input::Resolve { bucket, merge_with }).await,
             Request::Restore { bucket, peer, origin } => self.run(Input::Restore { bucket, peer, origin }).await,
             Request::Answer { peer, mut message } => {

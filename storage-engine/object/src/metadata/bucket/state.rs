@@ -7,6 +7,7 @@ use crate::{BucketLock, Error, Protection};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage_core::shared_buckets::Effective;
 use storage_core::shared_buckets::entry::{Generations, Register, Setting};
 use storage_core::team_buckets::Team;
 use storage_model::record::BucketId;
@@ -99,6 +100,13 @@ pub struct Sharing {
 }
 
 impl Sharing {
+    /// Gives the bucket its effective windows.
+    #[doc(hidden)]
+    pub fn set_windows(&mut self, effective: &Effective, now: Hlc) {
+        self.set_recovery(effective.recovery_days, now);
+        self.set_history(effective.history_days, !effective.expires_earlier_history, now);
+    }
+
     /// Sets the recovery window for what is removed from now on.
     pub fn set_recovery(&mut self, days: Option<u32>, now: Hlc) {
         // Release 0.3 freed what a window had kept by its length at that time. So its history is only known to be complete
@@ -124,11 +132,14 @@ impl Sharing {
         }
     }
 
-    /// Sets the history window to the days that the operator has chosen, or to the recovery window if that is longer. An
-    /// unchanged one keeps its timestamp.
+    /// Sets the history window to the days that the operator has chosen, or to the recovery window if that is longer.
     pub fn set_window(&mut self, chosen_days: Option<u32>, now: Hlc) {
         let days = chosen_days.max(self.recovery.map(|window| window.days));
-        let is_implied = chosen_days.is_none();
+        self.set_history(days, chosen_days.is_none(), now);
+    }
+
+    /// Sets the history window. An unchanged one keeps its timestamp.
+    fn set_history(&mut self, days: Option<u32>, is_implied: bool, now: Hlc) {
         let is_unchanged = self.window.is_some_and(|it| Some(it.days) == days && it.is_implied == is_implied);
         if !is_unchanged {
             self.window = days.map(|days| HistoryWindow { days, hlc: now.bits(), is_implied });

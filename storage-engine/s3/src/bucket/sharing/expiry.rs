@@ -4,7 +4,7 @@ use crate::handler::S3Handler;
 use crate::request::text::{from_xml, to_xml};
 use s3s::S3Result;
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule};
-use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum};
+use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum, history_document};
 use storage_core::shared_buckets::Response;
 use storage_object::{DocumentKind, Error};
 
@@ -69,14 +69,7 @@ pub fn with_transitions(shared: Option<&str>, local: Option<&str>) -> S3Result<O
 
 /// Adds, changes or removes the lifecycle rule that bounds the history of one bucket.
 pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -> Result<Response, Error> {
-    let rule = days.map(|days| {
-        format!(
-            "<LifecycleConfiguration><Rule><ID>{HISTORY_RULE}</ID><Filter><Prefix></Prefix></Filter><Status>Enabled</Status>\
-             <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>\
-             <NoncurrentVersionExpiration><NoncurrentDays>{days}</NoncurrentDays></NoncurrentVersionExpiration>\
-             </Rule></LifecycleConfiguration>"
-        )
-    });
+    let rule = days.map(history_document);
     let edited = |held: Option<&str>| -> S3Result<Option<String>> {
         let mut all = rules(held)?;
         all.retain(|rule| rule.id.as_deref() != Some(HISTORY_RULE));
@@ -89,6 +82,9 @@ pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -
         document(all, held)
     };
     let held = handler.objects.bucket_document(bucket, DocumentKind::Lifecycle).await?;
+    if days.is_none() && !held.as_ref().is_some_and(|text| text.contains(HISTORY_RULE)) {
+        return Ok(Response::Done);
+    }
     let wanted = edited(held.as_deref()).map_err(|error| {
         let why = error.message().unwrap_or("the lifecycle configuration would be invalid");
         Error::Invalid(format!("cannot set the history window of bucket {bucket}: {why}"))

@@ -7,17 +7,18 @@ use crate::handler::S3Handler;
 use anyhow::{Context, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use storage_core::lifecycle::Lifecycle;
 use storage_core::seal::KeyError;
-use storage_core::shared_buckets::Window;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::merge::{self, Step, Usage};
 use storage_core::shared_buckets::notice::{Notice, Obstacle};
 use storage_core::shared_buckets::scope::{self, Rejection, Scope};
+use storage_core::shared_buckets::{Effective, Source, Subject, Windows};
 use storage_core::team_buckets::{ClassTerms, Classes};
 use storage_model::version::Hlc;
 use storage_object::bucket::state::Sharing;
 use storage_object::system::document::{RACES_MAX, is_race};
-use storage_object::{Bucket, Error, ListQuery, Versioning};
+use storage_object::{Bucket, DocumentKind, Error, ListQuery, Versioning};
 
 /// The steps that one peer can cause: tombstones, a deletion and a creation.
 const STEPS_PER_PEER: usize = 3;
@@ -26,7 +27,7 @@ const STEPS_PER_PEER: usize = 3;
 pub struct Case {
     pub local: Arc<Local>,
     pub peers: Vec<PeerCase>,
-    pub windows: Arc<[Window]>,
+    pub windows: Arc<Windows>,
     pub classes: Arc<Classes>,
     /// What the store itself uses the bucket for.
     pub purpose: Option<&'static str>,
@@ -97,24 +98,54 @@ impl Case {
         self.peers.iter().filter_map(|peer| peer.scope.as_deref()).filter(|it| self.skipped(it).is_none()).collect()
     }
 
-    /// Sets the recovery window, and the history window to the longest that it, a claim or a scope asks for.
+    /// Returns the windows of the bucket. `shared_history_days` is the history window of the scopes that share it.
+    fn effective(&self, sharing: &Sharing, bucket: &SharedBucket, shared_history_days: Option<u32>) -> Effective {
+        let class = bucket.team().map(|team| team.class);
+        let subject = Subject {
+            bucket: &self.local.name,
+            class: class.as_deref(),
+            saved_class_window: terms(&self.classes, bucket).and_then(|class| class.window.as_ref()),
+            claimed_history_days: sharing.claimed_days(),
+            shared_history_days,
+        };
+
+        let is_migrating = self.local.stored.held.as_ref().is_some_and(|held| held.bucket.is_migrating());
+        if self.purpose.is_some() || is_migrating {
+            return Windows::default().effective(Subject { saved_class_window: None, ..subject });
+        }
+        self.windows.effective(subject)
+    }
+
+    fn shared_history_days(&self) -> Option<u32> {
+        self.scopes().iter().filter_map(|scope| scope.history_days).max()
+    }
+
+    /// Returns the settings that apply to the bucket. A lifecycle rule for all of its old versions replaces the history window.
+    pub fn settings(&self) -> Result<Effective, Error> {
+        let local = &self.local;
+        let bucket = local.notice.bucket.as_ref().ok_or_else(|| Error::NoSuchBucket(local.name.clone()))?;
+        let sharing = local.sharing().cloned().unwrap_or_default();
+        let shared_history_days = if sharing.is_selected { self.shared_history_days() } else { None };
+        let mut effective = self.effective(&sharing, bucket, shared_history_days);
+
+        let text = local.stored.documents.get(&DocumentKind::Lifecycle).and_then(|it| it.document.text.as_deref());
+        let rules = text.map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
+        if let Some((days, id)) = rules.history_bound() {
+            effective.history_days = Some(days);
+            effective.history_source = Source::LifecycleRule(id.into());
+        }
+        Ok(effective)
+    }
+
     fn set_windows(
         &self,
         handler: &S3Handler,
         sharing: &mut Sharing,
         bucket: &SharedBucket,
-        history_days: Option<u32>,
+        shared_history_days: Option<u32>,
     ) {
-        let is_migrating = self.local.stored.held.as_ref().is_some_and(|held| held.bucket.is_migrating());
-        let class = bucket.team().map(|team| team.class);
-        let saved = terms(&self.classes, bucket).and_then(|class| class.window.as_ref());
-        let windows = Vec::from_iter(self.windows.iter().chain(saved).cloned());
-        let found = Window::days_of(&windows, &self.local.name, class.as_deref());
-        let (days, included) = found.filter(|_| self.purpose.is_none() && !is_migrating).unzip();
-        let now = handler.objects.clock_reading();
         sharing.is_strict = terms(&self.classes, bucket).is_some_and(|class| class.is_strict);
-        sharing.set_recovery(days, now);
-        sharing.set_window(sharing.claimed_days().or(history_days).max(included.flatten()), now);
+        sharing.set_windows(&self.effective(sharing, bucket, shared_history_days), handler.objects.clock_reading());
 
         // Otherwise a new or rebuilt site would keep for ever what its peers are about to expire.
         let is_new_copy = self.local.stored.held.is_none();
@@ -131,7 +162,6 @@ impl Case {
     }
 
     fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {
-        let days = self.scopes().iter().filter_map(|scope| scope.history_days).max();
         let (objects, local) = (&handler.objects, &self.local);
         let held = local.stored.held.as_ref().map(|held| held.bucket.clone());
         let bucket = held.unwrap_or_else(|| objects.new_bucket(&local.name, Versioning::Enabled));
@@ -144,7 +174,7 @@ impl Case {
             declared_at: declared_at.collect(),
             ..local.sharing().cloned().unwrap_or_default()
         };
-        self.set_windows(handler, &mut sharing, wanted, days);
+        self.set_windows(handler, &mut sharing, wanted, self.shared_history_days());
         Change::new(handler, local, bucket, sharing, wanted)
     }
 

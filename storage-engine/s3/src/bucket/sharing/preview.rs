@@ -1,9 +1,11 @@
 //! Finds out what new windows would change in each bucket. It writes nothing.
 use super::classes;
 use super::rounds::Rounds;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::preview::{OldVersions, ProposedWindows, WindowEffect};
+use storage_core::shared_buckets::{Overrides, Subject, Window, Windows};
 use storage_core::team_buckets::Classes;
 use storage_model::version::Hlc;
 use storage_object::bucket::state::{Sharing, StoredBucket};
@@ -14,10 +16,15 @@ use tokio::time::Instant;
 const COUNT_MAX: Duration = Duration::from_secs(4);
 
 /// Returns the effect on each bucket whose windows would change, if the site's resources had exactly these.
-pub async fn effects(rounds: &Rounds, all: &[ProposedWindows]) -> Result<Vec<WindowEffect>, Error> {
+pub async fn effects(
+    rounds: &Rounds,
+    all: &[ProposedWindows],
+    named: BTreeMap<String, Overrides>,
+) -> Result<Vec<WindowEffect>, Error> {
     let objects = &rounds.handler.objects;
     let classes = Box::pin(classes::load(objects)).await?;
     let now = objects.clock_reading();
+    let windows = Windows { general: all.iter().filter_map(recovery_window).collect(), named };
 
     let mut changing = Vec::new();
     for bucket in objects.buckets().await? {
@@ -28,7 +35,7 @@ pub async fn effects(rounds: &Rounds, all: &[ProposedWindows]) -> Result<Vec<Win
             Err(Error::NoSuchBucket(_)) => continue,
             held => held?,
         };
-        changing.extend(with_windows(&held, all, &classes, now));
+        changing.extend(with_windows(&held, all, &windows, &classes, now));
     }
 
     let deadline = Instant::now() + COUNT_MAX;
@@ -57,16 +64,30 @@ pub async fn effects(rounds: &Rounds, all: &[ProposedWindows]) -> Result<Vec<Win
     Ok(effects)
 }
 
-/// Returns the bucket with the proposed windows, or `None` if they do not change when its versions expire.
-fn with_windows(held: &StoredBucket, all: &[ProposedWindows], classes: &Classes, now: Hlc) -> Option<StoredBucket> {
-    let covering = || all.iter().filter(|it| it.selects(&held.bucket.name));
-    let of_class = held.team().and_then(|team| classes.get(&team.class)?.window.as_ref());
-    let recovery_days = covering().filter_map(|it| it.recovery_days).chain(of_class.map(|it| it.days)).max();
-    let history_days = covering().filter_map(|it| it.history_days).chain(of_class.and_then(|it| it.history_days)).max();
+fn recovery_window(proposed: &ProposedWindows) -> Option<Window> {
+    let ProposedWindows { include, exclude, recovery_days, history_days } = proposed.clone();
+    Some(Window { include, exclude, class: None, days: recovery_days?, history_days })
+}
 
+/// Returns the bucket with the proposed windows, or `None` if they do not change when its versions expire.
+fn with_windows(
+    held: &StoredBucket,
+    all: &[ProposedWindows],
+    windows: &Windows,
+    classes: &Classes,
+    now: Hlc,
+) -> Option<StoredBucket> {
+    let bucket = &held.bucket.name;
+    let class = held.team().map(|team| team.class.clone());
     let mut sharing = held.sharing.as_deref().cloned().unwrap_or_else(Sharing::default);
-    sharing.set_recovery(recovery_days, now);
-    sharing.set_window(sharing.claimed_days().max(history_days), now);
+    let effective = windows.effective(Subject {
+        bucket,
+        class: class.as_deref(),
+        saved_class_window: class.as_ref().and_then(|class| classes.get(class)?.window.as_ref()),
+        claimed_history_days: sharing.claimed_days(),
+        shared_history_days: all.iter().filter(|it| it.selects(bucket)).filter_map(|it| it.history_days).max(),
+    });
+    sharing.set_windows(&effective, now);
 
     let mut proposed = held.clone();
     proposed.sharing = Some(Arc::new(sharing));

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::stream::{Exchange, PAGE_NOTICES};
-use storage_core::shared_buckets::{Message, Response, Scope, Window};
+use storage_core::shared_buckets::{Message, Response, Scope, Windows};
 use storage_core::team_buckets::Classes;
 use storage_drive::entropy;
 use storage_drive::sync::Mutex;
@@ -29,7 +29,7 @@ const READ_AGAIN: Duration = Duration::from_secs(30);
 /// What a round begins with.
 pub enum Input {
     Nothing,
-    Scopes(BTreeMap<String, Vec<Scope>>, Vec<Window>),
+    Scopes(BTreeMap<String, Vec<Scope>>, Windows),
     Message { peer: String, message: Message, answers: bool },
     Resolve { bucket: String, merge_with: Option<String> },
     Restore { bucket: String, peer: String, origin: String },
@@ -138,9 +138,10 @@ impl Rounds {
         Ok(())
     }
 
-    async fn configure(&self, scopes: BTreeMap<String, Vec<Scope>>, windows: Vec<Window>) -> Result<(), Error> {
-        if scopes.values().flatten().any(|scope| scope.history_days == Some(0)) || windows.iter().any(|it| it.days == 0)
-        {
+    async fn configure(&self, scopes: BTreeMap<String, Vec<Scope>>, windows: Windows) -> Result<(), Error> {
+        let of_scopes = scopes.values().flatten().filter_map(|scope| scope.history_days);
+        let of_buckets = windows.named.values().filter_map(|own| own.recovery.as_ref()?.days);
+        if of_scopes.chain(of_buckets).chain(windows.general.iter().map(|it| it.days)).any(|days| days == 0) {
             return Err(Error::Invalid("the history window must be at least one day".into()));
         }
         self.merge_classes(Classes::new()).await?;
@@ -155,7 +156,7 @@ impl Rounds {
         state.unsaved_selection = Some(sending.cloned().collect());
         let new_peer = || Peer { exchange: Exchange::new(entropy::id().to_string()), ..Peer::default() };
         let mut earlier = std::mem::take(&mut state.peers);
-        if earlier.is_empty() && !scopes.is_empty() || *state.windows != *windows {
+        if earlier.is_empty() && !scopes.is_empty() || *state.windows != windows {
             state.cursor = None;
         }
         state.windows = windows.into();
@@ -284,7 +285,7 @@ impl Rounds {
         fresh.into_values().collect()
     }
 
-    fn case(&self, local: Arc<Local>) -> Case {
+    pub fn case(&self, local: Arc<Local>) -> Case {
         let state = self.state.lock();
         let bucket = local.name.clone();
         let of_peer = |(name, peer): (&String, &Peer)| PeerCase {
@@ -328,7 +329,7 @@ impl Rounds {
     async fn save(&self) {
         let scopes = self.state.lock().unsaved_selection.clone();
         if let Some(scopes) = scopes {
-            let windows = self.state.lock().windows.to_vec();
+            let windows = Windows::clone(&self.state.lock().windows);
             match Box::pin(selection::save(&self.handler.objects, Selection { scopes, windows })).await {
                 Ok(()) => self.state.lock().unsaved_selection = None,
                 Err(error) => storage_core::warn!(%error, "Cannot save which new buckets need versioning; will retry."),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::shared_buckets::notice::Obstacle;
 use storage_core::shared_buckets::stream::Exchange;
-use storage_core::shared_buckets::{BucketState, BucketStatus, PeerStatus, Scope, Status, Window, standing};
+use storage_core::shared_buckets::{BucketState, BucketStatus, PeerStatus, Scope, Status, Windows, standing};
 use storage_core::team_buckets::Classes;
 use storage_object::Error;
 use storage_services::account::Roster;
@@ -25,7 +25,7 @@ pub struct State {
     /// Changes whenever [`State::status`] does.
     pub revision: u64,
     pub peers: BTreeMap<String, Peer>,
-    pub windows: Arc<[Window]>,
+    pub windows: Arc<Windows>,
     /// `None` until the saved classes have been read.
     pub classes: Option<Arc<Classes>>,
     pub locals: BTreeMap<String, Arc<Local>>,

@@ -1,0 +1,136 @@
+//! Asks the destinations of written rules whether their buckets have a recovery window, and answers that question.
+//!
+//! A request carries the last answer, and the peer holds it until its answer differs. A change therefore arrives at once.
+use crate::sharing::members::Members;
+use isthmus_peer::channel::{CallError, Caller, SiteChannel};
+use isthmus_rule::rule_window::{Answer, Protection};
+use isthmus_rule::snapshot::Snapshot;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use storage_core::worker::{self, Worker};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+
+const TOPIC: &str = "windows";
+/// How long a site holds a request whose answer has not changed.
+const HOLD_MAX: Duration = Duration::from_secs(20);
+/// How long a request may take, which includes the hold.
+const CALL_MAX: Duration = Duration::from_secs(60);
+/// The pause between two requests, and that after a failure.
+const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+type Protections = BTreeMap<String, Protection>;
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    /// The buckets in question, each with the last answer.
+    buckets: BTreeMap<String, Option<Protection>>,
+}
+
+pub(super) struct PeerWindows {
+    members: Arc<Members>,
+    channel: Arc<SiteChannel>,
+    published: watch::Receiver<Snapshot>,
+}
+
+impl PeerWindows {
+    /// Begins to answer the peers.
+    pub fn serving(
+        members: Arc<Members>,
+        channel: Arc<SiteChannel>,
+        published: watch::Receiver<Snapshot>,
+    ) -> Arc<Self> {
+        let service = Arc::new(PeerWindows { members, channel, published });
+        let answering = service.clone();
+        service.channel.serve(TOPIC, move |caller, request: Request| answering.clone().answer(caller, request));
+        service
+    }
+
+    /// Keeps one peer's answer about these buckets current, until the future is dropped.
+    pub async fn follow(self: Arc<Self>, peer: String, buckets: BTreeSet<String>) {
+        let worker = Worker::start_temporary(format!("rule-windows/{peer}"));
+        loop {
+            self.channel.connected(&peer).await;
+            let pause = worker.pass(self.ask(&peer, &buckets)).await;
+            sleep(pause).await;
+        }
+    }
+
+    /// Asks once, and returns the pause before the next request.
+    async fn ask(&self, peer: &str, buckets: &BTreeSet<String>) -> Duration {
+        let answers = &self.members.rule_windows.answers;
+        let last = answers.lock().get(peer).and_then(|answer| answer.buckets.clone()).unwrap_or_default();
+        let request = Request { buckets: buckets.iter().map(|name| (name.clone(), last.get(name).copied())).collect() };
+
+        let (buckets, pause) = match self.channel.call::<_, Protections>(peer, TOPIC, &request, CALL_MAX).await {
+            Ok(mut answered) => {
+                // A missing entry would keep the link's deletes waiting.
+                let entries = buckets.iter().map(|name| (name.clone(), answered.remove(name).unwrap_or_default()));
+                (Some(entries.collect()), PAUSE)
+            }
+            Err(CallError::TooOld) => (None, RETRY_PAUSE),
+            Err(error @ CallError::Unreachable(_)) => {
+                worker::postpone(error.to_string());
+                return PAUSE;
+            }
+            Err(error) => {
+                worker::fail("Cannot ask a peer for its recovery windows; will retry.", error);
+                return RETRY_PAUSE;
+            }
+        };
+
+        let Some(publishes) = self.channel.publishes(peer) else { return PAUSE };
+        let answer = Answer { buckets, publishes };
+        let has_changed = answers.lock().insert(peer.into(), answer.clone()) != Some(answer);
+        if has_changed {
+            self.members.acceptances.notify_one();
+        }
+        pause
+    }
+
+    async fn answer(self: Arc<Self>, caller: Caller, request: Request) -> Result<Protections, CallError> {
+        let deadline = Instant::now() + HOLD_MAX;
+        let mut published = self.published.clone();
+        loop {
+            published.mark_unchanged();
+            // The grants of shared buckets are missing at first, which must not be taken for a refusal.
+            if !self.members.is_loading() {
+                let now = self.protections(&caller.peer, &request);
+                let has_changed = request.buckets.iter().any(|(name, last)| last.as_ref() != now.get(name));
+                if has_changed || Instant::now() >= deadline {
+                    return self.confirm(now).await;
+                }
+            } else if Instant::now() >= deadline {
+                return Err(CallError::Unavailable("the peer's store has not listed its shared buckets".into()));
+            }
+            if let Ok(Err(_)) = timeout_at(deadline, published.changed()).await {
+                return Err(CallError::Unavailable("the peer is shutting down".into()));
+            }
+        }
+    }
+
+    /// Describes the buckets. A peer learns nothing about one to which it may not write.
+    fn protections(&self, peer: &str, request: &Request) -> Protections {
+        let windows = self.members.windows.lock().clone();
+        let doc = self.published.borrow().rules.peers.get(peer).cloned();
+        let protection = |bucket: &String| {
+            let grant = doc.as_ref()?.grant(bucket)?;
+            let class = self.members.binding(peer, bucket).and_then(|binding| binding.class);
+            let has_window = windows.recovery_days(bucket, class.as_deref()).is_some();
+            Some(Protection { has_window, accepts_deletes: grant.version_deletes })
+        };
+        request.buckets.keys().map(|bucket| (bucket.clone(), protection(bucket).unwrap_or_default())).collect()
+    }
+
+    /// Makes sure that the store has the windows, because the answer lets the peer send permanent deletes.
+    async fn confirm(&self, protections: Protections) -> Result<Protections, CallError> {
+        if protections.values().any(|it| it.has_window) {
+            let configured = self.members.configure().await;
+            configured.map_err(|error| CallError::Unavailable(format!("the peer's store: {error}")))?;
+        }
+        Ok(protections)
+    }
+}
