@@ -2,6 +2,7 @@
 //!
 //! The proxies run on the test's runtime, so give it worker threads.
 mod accounts;
+mod adding_windows;
 mod bucket_windows;
 mod consistency;
 mod erasure;

@@ -26,14 +26,77 @@ fn the_readme_shows_the_columns_that_kubectl_prints() {
 
 #[tokio::test]
 #[ignore = "needs the AWS CLI"]
-async fn an_object_written_at_one_site_is_read_at_the_second() {
+async fn the_getting_started_pages_lead_to_the_three_promises_of_the_readme() {
     let mut reader = Reader::new();
     // One section of two-sites.md assumes that the bucket `logs` exists at both sites.
     reader.new_site_options = &["--bucket", "logs"];
     reader.follow("docs/getting-started/one-site.md").await;
-    reader.follow("docs/getting-started/two-sites.md").await;
+    // The last block disconnects the sites.
+    reader.follow_except("docs/getting-started/two-sites.md", 1).await;
     reader.assert_printed("REPLICATED");
     reader.assert_printed("hello\n");
+
+    Box::pin(changes_arrive_in_order(&mut reader)).await;
+    Box::pin(mistakes_are_undone_at_both_sites(&mut reader)).await;
+    Box::pin(a_failover_loses_no_write(&mut reader)).await;
+    reader.finish().await;
+}
+
+/// The buckets of site replication, of a rule for a new bucket, and of rules for one that both sites had.
+const BUCKETS: [&str; 3] = ["photos", "reports", "logs"];
+
+async fn changes_arrive_in_order(reader: &mut Reader) {
+    reader.until("isthmus status --site fra", "REPLICA  logs, reports, photos at ams: consistent as of ...").await;
+    reader.until("isthmus status --site ams", "REPLICA  logs, reports, photos at fra: consistent as of ...").await;
+
+    // At this rate the data takes minutes, so a commit that could overtake it would arrive first.
+    reader.run("isthmus peer set ams --bandwidth-limit 32Ki --site fra").await;
+    for bucket in BUCKETS {
+        reader
+            .shell(&format!("head -c 4M /dev/urandom > data; isthmus object upload data {bucket} --site fra"), 0)
+            .await;
+        reader.upload("fra", &format!("{bucket}/commit")).await;
+    }
+    for bucket in BUCKETS {
+        let waiting = format!("isthmus status --site fra | grep -o '{bucket} at ams.*wait for data' | cut -d' ' -f1");
+        reader.until(&waiting, bucket).await;
+        let listing = reader.shell(&format!("isthmus object list {bucket} --site ams"), 0).await;
+        assert!(!listing.contains("commit"), "{listing}");
+    }
+    reader.run("isthmus peer set ams --bandwidth-limit none --site fra").await;
+    for bucket in BUCKETS {
+        reader.until(&format!("isthmus object list {bucket} --site ams"), "commit\ndata").await;
+    }
+}
+
+async fn mistakes_are_undone_at_both_sites(reader: &mut Reader) {
+    let before = reader.shell("date -u +%FT%T.%3NZ", 0).await;
+    reader.run("mc rb --force fra/photos").await;
+    reader.until("isthmus bucket list --site ams | grep -c '^photos '", "0").await;
+    for bucket in ["reports", "logs"] {
+        reader.run(&format!("mc rm --recursive --versions --force fra/{bucket}")).await;
+        reader.until(&format!("isthmus object list {bucket} --site ams | grep -c 'commit\\|data'"), "0").await;
+    }
+
+    for bucket in BUCKETS {
+        let restore = format!("isthmus bucket restore {bucket} --to {} --yes --site fra", before.trim());
+        assert!(reader.shell(&restore, 0).await.contains("RESTORED"));
+        assert_eq!(reader.download("ams", &format!("{bucket}/commit")).await, "hello\n");
+    }
+}
+
+async fn a_failover_loses_no_write(reader: &mut Reader) {
+    reader.run("isthmus failover allow --site fra").await;
+    reader.run("isthmus failover allow --site ams").await;
+    reader.run("isthmus failover switch fra --site fra").await;
+    for bucket in BUCKETS {
+        reader.upload("fra", &format!("{bucket}/last")).await;
+    }
+
+    reader.run("isthmus failover switch ams --site ams").await;
+    for bucket in BUCKETS {
+        assert_eq!(reader.download("ams", &format!("{bucket}/last")).await, "hello\n");
+    }
 }
 
 #[tokio::test]

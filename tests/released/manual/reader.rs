@@ -120,8 +120,13 @@ impl Reader {
 impl Reader {
     /// Runs all `sh` blocks of a page.
     pub async fn follow(&mut self, page: &str) {
+        self.follow_except(page, 0).await;
+    }
+
+    /// Runs the `sh` blocks of a page, and leaves the last `count` for [`Reader::finish`].
+    pub async fn follow_except(&mut self, page: &str, count: usize) {
         self.blocks.extend(split(&read(page)).1.into_iter().filter(|block| block.language == "sh"));
-        self.finish().await;
+        self.run_blocks(self.blocks.len() - count).await;
     }
 
     /// Queues the `sh` and `console` blocks of the section with this heading, or of the whole page if it is the title.
