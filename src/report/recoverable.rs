@@ -1,6 +1,6 @@
 //! The reports on the space that recovery windows take, and on freeing and erasing it.
-use isthmus_support::words::{bytes, count, seconds, some_of};
 use crate::space::BucketSpace;
+use isthmus_support::words::{bytes, count, seconds, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
