@@ -116,6 +116,8 @@ async fn one_command_brings_an_overwritten_purged_and_removed_bucket_back_at_thr
     wait::until("the policy arrives", async || ams.s3.get_bucket_policy().bucket(BUCKET).send().await.is_ok()).await;
     assert_contains(&restore(ams, &good, 0).await, &["policy setting changed after that time, and stays"]);
     fra.purge(BUCKET).await;
+    fra.run("bucket set data --retention governance:1d", 0).await;
+    ams.until_prints("bucket show data", &["governance"]).await;
     fra.run("bucket remove data", 0).await;
     ams.until_bucket(BUCKET, false).await;
 

@@ -29,6 +29,7 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::shared_buckets::entry::Setting;
 use storage_core::worker;
 use storage_drive::sync::Mutex;
 use storage_model::record::{BucketId, Record};
@@ -150,8 +151,12 @@ impl Windows {
             self.buckets.swap_bucket_document(&bucket, &stored.document, stored.as_sent.as_ref(), None).await?;
         }
 
-        let Sharing { stamps, owner, window, recovery, team, .. } =
+        let Sharing { mut stamps, owner, window, recovery, team, .. } =
             Arc::unwrap_or_clone(old.sharing.unwrap_or_default());
+        if bucket.lock.is_none() {
+            // With the stamp of a later Object Lock, peers would read that it was disabled, and refuse the bucket.
+            stamps.remove(&Setting::Lock);
+        }
         let ids = [(bucket.id.0.as_simple().to_string(), 0)].into();
         let sharing = Sharing { ids, stamps, owner, window, recovery, team, ..Sharing::default() };
         let created = self.buckets.swap_shared_bucket(&bucket, &sharing, None).await;
