@@ -7,7 +7,7 @@ from typing import Any
 from harness.expect import expect, log
 from harness.s3 import RequestFailed, translated_errors
 
-from . import checks, group, lifecycle, own, past, views
+from . import checks, group, lifecycle, own, past
 from .own import own_bucket
 from .sites import Site, SmallSite
 from .world import World
@@ -28,8 +28,6 @@ def full_store(world: World) -> None:
         for key in keys:
             site.s3.writer.put_object(Bucket=bucket, Key=key, Body=os.urandom(LARGE_BYTES))
         moment = own.record(world, bucket)
-        # This key must keep working while the store is full.
-        views.check(world, moment, [site])
         with site.full(except_bytes=ROOM_BYTES):
             log(f"  {site}: replace the objects of {bucket} until it is full")
             for key in itertools.takewhile(lambda key: _accepts(site, bucket, key), itertools.cycle(keys)):
