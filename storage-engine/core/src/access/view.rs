@@ -80,9 +80,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_unchanged_policy_is_a_view() {
-        let mut document = view().policy();
-        assert_eq!(document["Id"], "isthmus:view,2027-01-15T08:00:00.123Z,photos/a,b/c");
+    fn only_the_golden_policy_is_a_view() {
+        let deny = json!({"Sid": "OnlyReadsThePast", "Effect": "Deny", "Action": ["s3:*", "admin:*"], "Resource": "*"});
+        let id = "isthmus:view,2027-01-15T08:00:00.123Z,photos/a,b/c";
+        let mut document = json!({"Version": "2012-10-17", "Id": id, "Statement": [deny]});
         assert_eq!(View::of_policy(&document), Some(view()));
 
         document["Statement"][0]["Effect"] = "Allow".into();
