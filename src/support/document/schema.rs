@@ -132,10 +132,12 @@ fn check_text(schema: &Json, text: &str) -> Vec<String> {
 }
 
 /// A plain-language description of each pattern in the schemas, for error messages.
-const PATTERN_HINTS: [(&str, &str); 16] = [
+const PATTERN_HINTS: [(&str, &str); 18] = [
     ("^([0-9]{1,5}(h|m|s|ms)){1,4}$", "a duration such as 30s, 15m or 1h30m"),
     ("^[0-9]+(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$", "a quantity such as 100Mi (quote it if it has no unit)"),
     ("^[1-9][0-9]{0,4}d$", "a number of days such as 30d"),
+    ("^([1-9][0-9]{0,4}d|inherit)$", "a number of days such as 30d, or inherit"),
+    ("^([1-9][0-9]{0,4}d|none)$", "a number of days such as 30d, or none"),
     ("^[!-~]+$", "printable ASCII without spaces"),
     ("^[a-z0-9][a-z0-9.-]*[a-z0-9]$", "a bucket name: lower-case letters, digits, dots and hyphens"),
     ("^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", "lower-case letters, digits, dots and hyphens"),
