@@ -117,10 +117,10 @@ fn a_deleted_bucket_returns_with_the_settings_of_that_time() {
         rig.objects.delete_bucket(VERSIONED).await.unwrap();
 
         let expected = [
-            ("Object Lock", Revival::LeftOut, false),
-            ("default retention", Revival::LeftOut, true),
+            ("Object Lock", Revival::Unset, false),
+            ("default retention", Revival::Unset, true),
             ("quota", Revival::Earlier, false),
-            ("cors", Revival::LeftOut, false),
+            ("cors", Revival::Unset, false),
             ("public-access", Revival::Earlier, false),
         ];
         assert_eq!(rig.changes_since(good).await, expected.map(|(name, revival, locks)| (name.into(), revival, locks)));
