@@ -17,6 +17,8 @@ use storage_model::version::{Hlc, Version, VersionId};
 pub(crate) const PAGE_MAX: usize = 1_000;
 /// About the most versions of one key that a page takes from each bucket.
 const VERSIONS_MAX: usize = 128;
+/// The keys that are read first from a further bucket of a scan.
+const SPARSE_KEYS: usize = 16;
 /// A page ends with the key at which its versions reach this size.
 const PAGE_BYTES: usize = 1 << 20;
 /// Follows a bucket name in a request for a byte range, to ask for a live or kept version by its source ID.
@@ -204,14 +206,27 @@ pub(crate) async fn scan_together(
     limit: usize,
 ) -> Result<(BTreeMap<String, ScannedKey>, Option<String>), Error> {
     let mut keys = BTreeMap::<String, ScannedKey>::new();
-    let mut ends = Vec::new();
+    let mut ends = Vec::<String>::new();
     for bucket in buckets {
-        let scan = sets.scan(*bucket, prefix, after, limit, Depth::Few).await?;
-        ends.extend(scan.through);
-        for found in scan.keys {
-            let merged = keys.entry(found.key).or_default();
-            merged.records.extend(found.records);
-            merged.has_more |= found.has_more;
+        // Keys beyond the end of an earlier scan are dropped, and a shadow bucket usually has few before it.
+        let mut step = if ends.is_empty() { limit } else { limit.min(SPARSE_KEYS) };
+        let (mut from, mut count) = (after.map(String::from), 0);
+        loop {
+            let scan = sets.scan(*bucket, prefix, from.as_deref(), step, Depth::Few).await?;
+            count += scan.keys.len();
+            for found in scan.keys {
+                let merged = keys.entry(found.key).or_default();
+                merged.records.extend(found.records);
+                merged.has_more |= found.has_more;
+            }
+
+            let is_behind = scan.through.as_ref().zip(ends.iter().min()).is_some_and(|(through, end)| through < end);
+            if !is_behind || count >= limit {
+                ends.extend(scan.through);
+                break;
+            }
+            from = scan.through;
+            step = (step * 4).min(limit - count);
         }
     }
     let through = ends.into_iter().chain(keys.keys().nth(limit - 1).cloned()).min();
