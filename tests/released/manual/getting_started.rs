@@ -72,7 +72,8 @@ async fn changes_arrive_in_order(reader: &mut Reader) {
 async fn mistakes_are_undone_at_both_sites(reader: &mut Reader) {
     let before = reader.shell("date -u +%FT%T.%3NZ", 0).await;
     reader.run("mc rb --force fra/photos").await;
-    reader.until("isthmus bucket list --site ams | grep -c '^photos '", "0").await;
+    // A deleted bucket is listed as `photos (deleted)`, with one space.
+    reader.until("isthmus bucket list --site ams | grep -c '^photos  '", "0").await;
     for bucket in ["reports", "logs"] {
         reader.run(&format!("mc rm --recursive --versions --force fra/{bucket}")).await;
         reader.until(&format!("isthmus object list {bucket} --site ams | grep -c 'commit\\|data'"), "0").await;
