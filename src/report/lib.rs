@@ -45,6 +45,7 @@ pub mod sites;
 pub mod snapshot;
 pub mod software;
 pub mod space;
+pub mod state;
 pub mod summary;
 pub mod teams;
 pub mod traffic;

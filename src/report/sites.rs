@@ -102,7 +102,7 @@ word_enum! {
 }
 
 impl FlowState {
-    fn of(link: &LinkReport) -> FlowState {
+    pub(crate) fn of(link: &LinkReport) -> FlowState {
         let is_stopped = link.measured_at > 0 && !link.is_standby() && !link.is_running();
         let is_copying = link.compares || link.existing_versions.is_some_and(|versions| versions > 0);
         match link.lag_seconds {
