@@ -89,6 +89,7 @@ operations! {
     GET_OPEN_API: GET "/openapi.json" => Value;
     GET_STORE: GET "/store" => StoreReport;
     GET_LOCATIONS: GET "/locations" => Locations;
+    GET_REQUEST_HISTORY: GET "/request-history" => storage_s3::admin::history::RequestHistory;
     LIST_ACCOUNTS: GET "/accounts" => AccountList;
     CHANGE_ACCOUNTS: POST "/accounts" => AccountAnswer;
     LIST_KEYS: GET "/keys" => UserKeys;

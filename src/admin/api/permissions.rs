@@ -8,6 +8,7 @@ use serde_json::json;
 use std::sync::Arc;
 use storage_core::access::{BUCKET_ARN, NamedPolicy, action};
 use storage_core::shared_buckets::{Request, Response as StoreResponse};
+use storage_object::site_roles;
 use storage_s3::admin::{AccessQuestion, AdminCall, Caller};
 
 /// The most folders that are offered to a user.
@@ -103,10 +104,39 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
             facts["targets"] = json!(call.event_targets(&bucket));
         }
     }
+    if let Some(standby) = Box::pin(standby(call, &bucket, &actions)).await {
+        body["standby"] = standby;
+    }
     if folders {
         body["folders"] = own_folders(caller).await.into();
     }
     super::json_response(hyper::StatusCode::OK, body.to_string())
+}
+
+/// If this site refuses writes to the bucket, names the active site and those of the caller's actions that would fail.
+/// A switch only delays writes, so it does not count.
+async fn standby(call: &AdminCall, bucket: &str, actions: &[&str]) -> Option<serde_json::Value> {
+    let name = if bucket.is_empty() { "*" } else { bucket };
+    let role = call.objects.site_role((!bucket.is_empty()).then_some(bucket)).await.ok()?;
+    if role.takes_clients() {
+        return None;
+    }
+    let groups = call.objects.failover(site_roles::Request::List).await.unwrap_or_default();
+    let group = groups.into_values().find(|(group, own)| *own == role && group.buckets().contains(name));
+    let active_site = group.and_then(|(group, _)| group.term.active);
+
+    let accepts_deletes = !bucket.is_empty() && call.accepts_deletes_as_standby(bucket).await;
+    let accepts_settings = !bucket.is_empty() && call.accepts_settings_as_standby(bucket).await;
+    let is_refused = |action: &str| match action {
+        // Each site has its own subscriptions.
+        "s3:PutBucketNotification" => false,
+        _ if ["admin:", "s3:Get", "s3:List"].iter().any(|start| action.starts_with(start)) => false,
+        "s3:DeleteBucket" | "s3:DeleteObject" | "s3:DeleteObjectVersion" => !accepts_deletes,
+        _ if OF_BUCKETS.contains(&action) => !accepts_settings,
+        _ => true,
+    };
+    let refused = Vec::from_iter(actions.iter().copied().filter(|action| is_refused(action)));
+    Some(json!({ "role": role, "active_site": active_site, "refused": refused }))
 }
 
 /// Returns the folders that the caller's policies name, if their bucket exists and the caller may use them.

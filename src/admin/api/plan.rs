@@ -46,6 +46,7 @@ pub enum Work {
     Relay { query: String, body: Bytes },
     Store,
     Locations,
+    RequestHistory,
     Pools(PoolRequest),
     ListAccounts,
     ChangeAccounts(AccountRequest),
@@ -178,6 +179,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         }
         Handler::Store => Work::Store,
         Handler::Locations => Work::Locations,
+        Handler::RequestHistory => Work::RequestHistory,
         Handler::ListPools => Work::Pools(PoolRequest::List),
         Handler::ChangePool(request) => {
             let id = query.get("id").and_then(|id| id.parse().ok());

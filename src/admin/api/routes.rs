@@ -81,6 +81,9 @@ fn store() -> Vec<Route> {
         Route::new(api::GET_LOCATIONS, "GetLocations", INFO)
             .about("Get the node, directory and zone of each drive, and which drives share a file system.")
             .handler(Handler::Locations),
+        Route::new(api::GET_REQUEST_HISTORY, "GetRequestHistory", INFO)
+            .about("Count the S3 requests of the last hour, with their bytes and their most frequent failures.")
+            .handler(Handler::RequestHistory),
         Route::new(api::LIST_ACCOUNTS, "ListAccounts", accounts::LIST)
             .about("List the users, groups, policies and keys that the caller may list.")
             .handler(Handler::ListAccounts),

@@ -3,6 +3,7 @@
 //! The store authenticates these requests like S3 requests, evaluates `admin:` actions and writes the audit log. The routes
 //! belong to the embedding process, which supplies an [`AdminService`]. `relay` passes commands on to the replicator.
 mod body;
+pub mod history;
 mod json;
 pub mod relay;
 
@@ -15,6 +16,7 @@ use super::bucket::provision::Provisioner;
 use super::security::access::Authorizer;
 use super::security::auth::Secrets;
 use super::server::budget::{self, Need};
+use super::server::standby;
 use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
@@ -63,6 +65,24 @@ impl AdminCall {
     #[doc(hidden)]
     pub fn event_targets(&self, bucket: &str) -> std::collections::BTreeMap<String, String> {
         self.provisioner.handler.events.targets_of(bucket)
+    }
+
+    /// Returns the S3 requests of the last hour.
+    #[doc(hidden)]
+    pub fn request_history(&self) -> history::RequestHistory {
+        self.provisioner.handler.requests.history(self.objects.now_millis())
+    }
+
+    /// Whether this site accepts deletes in a bucket although it is not active for it.
+    #[doc(hidden)]
+    pub async fn accepts_deletes_as_standby(&self, bucket: &str) -> bool {
+        standby::is_leftover(&self.objects, bucket).await
+    }
+
+    /// Whether the caller may change the settings of a bucket although this site is not active for it.
+    #[doc(hidden)]
+    pub async fn accepts_settings_as_standby(&self, bucket: &str) -> bool {
+        self.caller.may("admin:Failover") && standby::is_repair(&self.objects, bucket, standby::Intent::Setting).await
     }
 
     /// Reserves the memory of a listing, for a request that reads the list of accounts.

@@ -1,5 +1,6 @@
 //! [`S3Handler`]: the state and helper functions that all S3 operations share.
 use super::admin::AdminService;
+use super::admin::history::RequestCounter;
 use super::admin::relay::Relay;
 use super::error;
 use super::remote_upload::Transfers;
@@ -32,6 +33,7 @@ pub struct S3Handler {
     pub objects: Objects,
     pub region: Arc<str>,
     pub metrics: Arc<Metrics>,
+    pub requests: Arc<RequestCounter>,
     pub accounts: Arc<Accounts>,
     /// Whether SSE-C keys are accepted over plain HTTP.
     pub takes_keys_over_http: bool,

@@ -117,6 +117,7 @@ pub fn limited_gate(
         objects: objects.clone(),
         region: region.clone(),
         metrics: metrics.clone(),
+        requests: Arc::default(),
         accounts: accounts.clone(),
         book,
         events,

@@ -10,4 +10,4 @@ pub(super) mod pace;
 mod preflight;
 pub(super) mod proxy;
 pub(super) mod rates;
-mod standby;
+pub(super) mod standby;

@@ -66,13 +66,15 @@ impl Traffic {
         Traffic { body_bytes: length(&request.headers).unwrap_or(0), is_head: request.method == Method::HEAD }
     }
 
-    /// Counts the declared lengths of a successful request and its response.
-    pub fn count(&self, metrics: &Metrics, response: &HttpResponse) {
-        if response.status().is_success() && !self.is_head {
-            let sent = length(response.headers()).or(response.body().size_hint().exact());
-            metrics.received_bytes.fetch_add(self.body_bytes, Relaxed);
-            metrics.sent_bytes.fetch_add(sent.unwrap_or(0), Relaxed);
+    /// Counts the declared lengths of a successful request and its response, and returns them.
+    pub fn count(&self, metrics: &Metrics, response: &HttpResponse) -> (u64, u64) {
+        if !response.status().is_success() || self.is_head {
+            return (0, 0);
         }
+        let sent = length(response.headers()).or(response.body().size_hint().exact()).unwrap_or(0);
+        metrics.received_bytes.fetch_add(self.body_bytes, Relaxed);
+        metrics.sent_bytes.fetch_add(sent, Relaxed);
+        (self.body_bytes, sent)
     }
 }
 

@@ -7,6 +7,7 @@ use super::pace::{PACE_LIMIT, paced_body};
 use super::proxy::TrustedProxies;
 use super::rates::RateLimiter;
 use super::{drill_client, preflight, standby};
+use crate::admin::history::Answered;
 use crate::admin::{self, AdminGate, RESERVED_PREFIX};
 use crate::bucket::provision::Provisioner;
 use crate::bucket::{listen, request_metrics};
@@ -206,7 +207,10 @@ impl RequestGate {
         let trace_id = operation.trace_id.get().map(String::as_str);
         let mut response = self.sent((name, trace_id), response, end.was_seen(), start);
         let admin_error = is_admin.then(|| admin::finish(&mut response));
-        traffic.count(&self.metrics, &response);
+        let bytes = traffic.count(&self.metrics, &response);
+        if !is_admin {
+            self.add_to_history(name, bytes, &response);
+        }
         if let Some(counted) = operation.counted.get() {
             counted.count(&self.metrics, &response);
         }
@@ -218,6 +222,13 @@ impl RequestGate {
             line.write(&response, error);
         }
         Ok(response)
+    }
+
+    fn add_to_history(&self, operation: &str, (received_bytes, sent_bytes): (u64, u64), response: &HttpResponse) {
+        let status = response.status().as_u16();
+        let document = if status < 400 { None } else { response.body().bytes() };
+        let code = document.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok()).map_or("", code);
+        self.provisioner.handler.requests.count(&Answered { operation, status, code, received_bytes, sent_bytes });
     }
 
     /// Returns the error that replaces a 404, because it may be untrue or the client must not know.

@@ -15,7 +15,7 @@ use storage_object::site_roles::{FailoverRoles, Role};
 
 /// What a write is, as far as a standby cares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Intent {
+pub(crate) enum Intent {
     /// A balancer will resend the request to another site after status 425. It cannot do so after every 503, because a
     /// throttled client would then move all others. The header lacks the prefix `x-isthmus-`, which every release refuses.
     Resendable,
@@ -55,14 +55,14 @@ impl Intent {
 }
 
 /// Whether a bucket is this site's copy of one that another site has deleted. Nothing replicates it, so it can only be removed here.
-async fn is_leftover(objects: &Objects, bucket: &str) -> bool {
+pub(crate) async fn is_leftover(objects: &Objects, bucket: &str) -> bool {
     let Ok(stored) = Box::pin(objects.stored_name(bucket)).await else { return false };
     let sharing = stored.held.as_ref().and_then(|held| held.sharing.as_ref());
     sharing.is_some_and(|sharing| is_deleted(&sharing.ids, &stored.tombstones))
 }
 
 /// Whether an administrator may make this write although the site is a standby for the bucket.
-async fn is_repair(objects: &Objects, bucket: &str, intent: Intent) -> bool {
+pub(crate) async fn is_repair(objects: &Objects, bucket: &str, intent: Intent) -> bool {
     if !matches!(intent, Intent::Repair | Intent::Setting)
         || !matches!(objects.site_role(Some(bucket)).await, Ok(Role::Standby))
     {
