@@ -216,7 +216,14 @@ pub async fn leave(args: &LeaveArgs) -> u8 {
             say!(
                 "{peer} may still have {own} as a peer: {why}. Unless {peer} is lost or has a new configuration, run this at \
                  {peer}: {stop}isthmus peer remove {own}"
-            )
+            );
+            if members.iter().any(|it| it.peer == args.peer && it.here.sends && it.here.receives) {
+                say!(
+                    "To replace a lost {peer}, create the new site with --new-store, which keeps load balancers away until \
+                     it has the data. Then run: isthmus peer invite {peer} --all{}",
+                    super::target::option_for(&args.request.socket)
+                );
+            }
         }
     }
     code

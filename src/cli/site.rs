@@ -48,7 +48,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// Initialize a new store on empty drives, even though this site had a store before. Peers resync the data that
-    /// they have.
+    /// they have, and the health URLs fail until then. Use it also for a new site that replaces a lost one.
     #[arg(long)]
     pub new_store: bool,
     /// Set the new site's name, which must be unique and cannot be changed [default: DIR if it is a plain name,

@@ -302,6 +302,12 @@ impl Replicator {
         self.refill.store_ended_at(end);
     }
 
+    /// Begins a resync at the start, because an operator has said that the site has lost data.
+    #[doc(hidden)]
+    pub fn declare_loss(&self, loss: outbound::refill::DeclaredLoss) {
+        self.refill.declare(loss);
+    }
+
     /// The handler to which the peer listener passes incoming versions.
     pub fn receiver(&self) -> Arc<SiteReceiver> {
         self.receive.clone()

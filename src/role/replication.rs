@@ -78,6 +78,7 @@ pub struct Bound {
     opened: Replication,
     other_certificates: OtherCertificates,
     store_end: Option<Cursor>,
+    loss: Option<refill::DeclaredLoss>,
     /// Who may sign S3 requests at the store.
     accounts: Option<Arc<dyn Administration>>,
     provisioning: Option<Arc<dyn Provisioning>>,
@@ -191,8 +192,8 @@ impl Replication {
 
     pub(super) fn listening(self, listeners: Listeners, node: NodeHooks) -> Bound {
         let other_certificates = Arc::new(Vec::new);
-        let (store_end, accounts, provisioning, commands) = (None, None, None, None);
-        Bound { opened: self, other_certificates, store_end, accounts, provisioning, commands, listeners, node }
+        let (store_end, loss, accounts, provisioning, commands) = (None, None, None, None, None);
+        Bound { opened: self, other_certificates, store_end, loss, accounts, provisioning, commands, listeners, node }
     }
 }
 
@@ -236,6 +237,12 @@ impl Bound {
         self
     }
 
+    /// Records a loss that the operator has declared, and of which the journal knows nothing.
+    pub(super) fn after_loss(mut self, loss: Option<refill::DeclaredLoss>) -> Self {
+        self.loss = loss;
+        self
+    }
+
     /// Replicates until `stop` is cancelled, then drains the links. The health probes keep responding until `ended` is
     /// cancelled.
     pub async fn run(
@@ -263,7 +270,8 @@ impl Bound {
         ended: CancellationToken,
         neighbours: Arc<Neighbours>,
     ) {
-        let Bound { opened, other_certificates, store_end, accounts, provisioning, commands, listeners, node } = self;
+        let Bound { opened, other_certificates, store_end, loss, accounts, provisioning, commands, listeners, node } =
+            self;
         let Listeners { peers, admin: public, socket: local } = listeners;
         let owns_socket = matches!(local, Listener::Socket(_));
         let Replication { config: settings, settings: _, site, refs, source, identity, journal, workers } = opened;
@@ -322,6 +330,9 @@ impl Bound {
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(team_keys.clone().run())));
         if let Some(end) = store_end {
             replicator.store_ended_at(end);
+        }
+        if let Some(loss) = loss {
+            replicator.declare_loss(loss);
         }
         let (served, serving) = (neighbours.clone(), replicator.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(async move { served.serve(serving).await }));

@@ -7,6 +7,7 @@ use super::{Failed, attach_services, exit_code, print_problems, take_reserved, w
 use anyhow::{Context, anyhow};
 use isthmus_config as config;
 use isthmus_replicator::inbound::read::neighbour::Neighbours;
+use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_report::{OtherCertificate, OtherCertificates, Validity};
 use isthmus_store::bundled::BundledStore;
 use isthmus_support::shutdown;
@@ -64,7 +65,13 @@ async fn serve(
     let may_resync = replication.receives_from_members()
         && settings.store.all_drives().iter().all(|drive| mounts::is_whole_disk(drive));
     let is_backup = file.with_added_extension("started").exists();
-    settings.store.had_store = !new_store && !may_resync && (is_backup || replication.knows_store().await?);
+    let knows_store = replication.knows_store().await?;
+    settings.store.had_store = !new_store && !may_resync && (is_backup || knows_store);
+    // Otherwise the empty site would ask a load balancer for clients until a peer has revealed the loss.
+    let loss = (new_store && !knows_store).then(|| {
+        let is_new_site = !is_backup && replication.snapshot().rules.peers.is_empty();
+        if is_new_site { DeclaredLoss::Site } else { DeclaredLoss::Drives }
+    });
     storage_drive::index::home::place_in(settings.index_dir.clone());
     let open = Box::pin(StoreNode::open(&settings.store, clock.clone(), origin));
     let node = super::opening::with_probes(admin_listen, open).await;
@@ -95,7 +102,7 @@ async fn serve(
     let (tasks, store_stop) = (TaskTracker::new(), CancellationToken::new());
     let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().end());
     let replication = replication.administering(node.accounts()).provisioning(node.provisioner());
-    let replication = replication.taking_commands(Arc::new(node.relay()));
+    let replication = replication.taking_commands(Arc::new(node.relay())).after_loss(loss);
     let bundled = Arc::new(BundledStore(node.objects()));
     let neighbours = Arc::new(Neighbours::default());
     bundled.0.set_neighbour(neighbours.clone());

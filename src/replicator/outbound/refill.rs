@@ -38,6 +38,15 @@ const SKEW_MS: u64 = 10_000;
 /// A link of a peer that has not asked for this long does not run any more.
 const LINK_SILENT: Duration = Duration::from_secs(30);
 
+/// A loss that only the operator knows of, because the journal was lost too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeclaredLoss {
+    /// The site has kept its configuration.
+    Drives,
+    /// The site is new, and replaces one of its name. Its resync cannot end before it replicates with a peer.
+    Site,
+}
+
 /// Tracks data loss and resync progress at this site and its peers.
 pub struct Refill {
     store: Arc<dyn Store>,
@@ -57,6 +66,8 @@ pub struct Refill {
 #[derive(Default)]
 struct Memory {
     own: Option<OwnStore>,
+    /// What the operator has said at the start of this process.
+    declared: Option<DeclaredLoss>,
     /// When the own store was judged last.
     judged_at: Option<Instant>,
     /// Whether a bucket check has asked for the mark. An earlier mark may be that of an empty store, which can lose nothing.
@@ -121,13 +132,23 @@ impl Refill {
         self.memory.lock().first_end = Some((self.clock.now_millis(), end));
     }
 
+    /// Makes the check at startup begin a resync.
+    pub(crate) fn declare(&self, loss: DeclaredLoss) {
+        self.memory.lock().declared = Some(loss);
+    }
+
+    pub(crate) fn declared_loss(&self) -> Option<DeclaredLoss> {
+        self.memory.lock().declared
+    }
+
     /// Checks the local store for data loss at startup. Data was lost if its change feed ends before the last position
     /// recorded in the journal. The check is skipped if the feed's end at startup is unknown.
     pub(crate) async fn evaluate_start(&self) {
         let _judging = self.judging.lock().await;
         let first_end = self.memory.lock().first_end.clone();
         if let Some((_, end)) = first_end {
-            self.evaluate_at(end, None).await;
+            let declared = self.declared_loss().map(|_| self.mark_of_new_loss(end.clone()));
+            self.evaluate_at(end, declared.as_ref()).await;
         }
         self.is_started.send_replace(true);
     }
@@ -148,9 +169,13 @@ impl Refill {
     /// Starts a resync, although no high-water mark shows a loss. Returns whether that is durable.
     pub(crate) async fn assume_loss(&self, end: Cursor) -> bool {
         let _judging = self.judging.lock().await;
-        let now = self.clock.now_millis();
-        let mark = StoreMark { loss: now.max(self.last_loss.load(Ordering::Relaxed) + 1), at: now, end };
+        let mark = self.mark_of_new_loss(end);
         self.evaluate_at(mark.end.clone(), Some(&mark)).await
+    }
+
+    fn mark_of_new_loss(&self, end: Cursor) -> StoreMark {
+        let now = self.clock.now_millis();
+        StoreMark { loss: now.max(self.last_loss.load(Ordering::Relaxed) + 1), at: now, end }
     }
 
     /// Whether the local store has been compared with what the peer with this site ID remembers of it.

@@ -1,11 +1,11 @@
 //! Fetches this site's own versions after each data loss and for each new binding, and decides when a resync is finished.
 //!
 //! Nothing is fetched from an archive unasked, because it also has what was deleted here. The site is degraded instead, until an
-//! operator has restored it or a comparison has found nothing missing.
+//! operator has restored it or a comparison has found nothing missing. If no other peer has its data, the resync lasts as long.
 use super::fetch::{Fetcher, Reach};
 use super::requests::{Purpose, Request, Requests};
 use super::site::{Source, link_mark};
-use crate::outbound::refill::Refill;
+use crate::outbound::refill::{DeclaredLoss, Refill};
 use futures::{FutureExt, StreamExt, stream};
 use isthmus_drill::is_canary;
 use isthmus_report::{Code, Condition};
@@ -27,6 +27,9 @@ const SETTLED: Duration = Duration::from_secs(10);
 /// Stands for the time of a data loss at a site that has had none. Every real loss is later.
 const NO_LOSS: u64 = 1;
 const BUCKETS_AT_ONCE: usize = 8;
+/// What the replacement of a lost site waits for at first.
+const NO_PEER: &str =
+    "replication with a site that has the data; join one or, if there is none, restart this site without --new-store";
 
 /// When and why fetches have failed, by their names in the journal.
 type Failures = BTreeMap<String, (Instant, String)>;
@@ -38,6 +41,10 @@ struct Due {
     source: Source,
     /// Why it cannot run in this process.
     obstacle: Option<String>,
+}
+
+fn has_grant(peer: &PeerDoc) -> bool {
+    peer.inbound.iter().any(|grant| !is_canary(&grant.bucket))
 }
 
 pub(crate) struct Resync {
@@ -67,6 +74,12 @@ impl Resync {
         all.extend(self.incomplete.lock().values().map(|Source { peer, bucket, .. }| {
             condition(peer, format!("bucket {bucket} is getting this site's own versions back from {peer}"))
         }));
+        if self.refill.open_loss().is_some() {
+            all.extend(self.unreachable_senders().iter().map(|peer| {
+                let remedy = format!("if that site is lost for good, run `isthmus peer remove {peer}`");
+                condition(peer, format!("the resync cannot end until {peer} returns; {remedy}"))
+            }));
+        }
         all
     }
 
@@ -84,9 +97,7 @@ impl Resync {
                 continue;
             }
             done_since = None;
-            for peer in self.requests.unrestored_archives() {
-                self.requests.repeat(Request { peer, bucket: None, purpose: Purpose::CheckArchive });
-            }
+            self.check_archives();
             let rules = Arc::downgrade(&self.fetcher.site.links.applied());
             if rules.ptr_eq(&settled) {
                 continue;
@@ -101,6 +112,15 @@ impl Resync {
             }
             worker.wait(failed.values().next().map_or("no data loss detected", |(_, why)| why.as_str()));
         }
+    }
+
+    /// Compares the site with each archive that may have more, and returns their names.
+    fn check_archives(&self) -> Vec<String> {
+        let archives = self.requests.unrestored_archives();
+        for peer in &archives {
+            self.requests.repeat(Request { peer: peer.clone(), bucket: None, purpose: Purpose::CheckArchive });
+        }
+        archives
     }
 
     /// Lists what has not been fetched after this loss. Outside a resync, only shared buckets count.
@@ -171,6 +191,7 @@ impl Resync {
             worker::fail("Cannot fetch this site's versions from a peer; will retry.", why);
         }
         waits_for.extend(self.peers_behind(loss));
+        waits_for.extend(self.missing_sources());
         let is_done = waits_for.is_empty() && self.due(loss, true).is_empty();
         if let Some(why) = waits_for.iter().min() {
             worker::postpone(why);
@@ -183,13 +204,38 @@ impl Resync {
         }
     }
 
+    /// Whether a peer may send buckets to this site, by a grant or as a member.
+    fn sends_here(&self, peer: &PeerDoc) -> bool {
+        has_grant(peer) || self.fetcher.site.members.with(&peer.name, |member, _| member.receives) == Some(true)
+    }
+
+    /// Names the peers that are down, and without which the resync cannot end.
+    fn unreachable_senders(&self) -> Vec<String> {
+        let site = &self.fetcher.site;
+        let unheard = site.members.unheard();
+        let is_awaited = |peer: &PeerDoc| has_grant(peer) || unheard.contains(&peer.name);
+        let down = site.connections.all().into_iter().filter(|peer| peer.connection().is_none());
+        down.filter(|peer| is_awaited(&peer.doc)).map(|peer| peer.doc.name.clone()).collect()
+    }
+
+    /// What an operator has yet to do, if no peer sends the data back by itself.
+    fn missing_sources(&self) -> Vec<String> {
+        let site = &self.fetcher.site;
+        if site.connections.all().iter().any(|peer| self.sends_here(&peer.doc)) {
+            return Vec::new();
+        }
+
+        let has_destination = !site.members.select(|_, _| Some(())).is_empty() || !site.site_links().is_empty();
+        if self.refill.declared_loss() == Some(DeclaredLoss::Site) && !has_destination {
+            return vec![NO_PEER.into()];
+        }
+        self.check_archives().iter().map(|peer| format!("the restore from {peer}")).collect()
+    }
+
     /// What peers have yet to do before everything is back here.
     fn peers_behind(&self, loss: u64) -> Vec<String> {
         let site = &self.fetcher.site;
-        let sends_here = |peer: &PeerDoc| peer.inbound.iter().any(|grant| !is_canary(&grant.bucket));
-        let down =
-            site.connections.all().into_iter().filter(|peer| sends_here(&peer.doc) && peer.connection().is_none());
-        let mut behind: Vec<_> = down.map(|peer| format!("{} is down", peer.doc.name)).collect();
+        let mut behind = Vec::from_iter(self.unreachable_senders().iter().map(|peer| format!("{peer} is down")));
         behind.extend(site.members.unheard().iter().map(|peer| format!("the buckets of {peer}")));
         let links = self.refill.incoming_behind(loss).len();
         if links > 0 {
