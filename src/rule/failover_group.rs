@@ -35,8 +35,9 @@ impl DeclaredGroup {
         format!("buckets {} with {}", self.spec.buckets.summary(), self.spec.peers.join(", "))
     }
 
-    /// Returns the conflicts with the rule set.
-    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
+    /// Returns the conflicts with the rule set. A site that an operator has `removed` may stay listed, so that its
+    /// replacement is a member again.
+    pub fn objections(&self, rules: &RuleSet, removed: &[String]) -> Vec<Objection> {
         let is_external = rules.sites.get(&self.spec.site_ref.name).is_some_and(|site| site.external.is_some());
         if is_external != self.spec.fence.is_some() {
             let message = if is_external {
@@ -50,8 +51,10 @@ impl DeclaredGroup {
         let of_peer = |(position, name): (usize, &String)| {
             let (reason, message) = if rules.foreign.contains_key(name) {
                 ("InvalidSpec", "an S3 target cannot be a member, because it has no replicator".to_owned())
-            } else if !rules.peers.contains_key(name) {
-                ("PeerNotFound", format!("Peer {name} does not exist; list the others with `isthmus failover allow`"))
+            } else if !rules.peers.contains_key(name) && !removed.contains(name) {
+                let remedy =
+                    "list the others with `isthmus failover allow PEER`, or end the group with `isthmus failover deny`";
+                ("PeerNotFound", format!("Peer {name} does not exist; {remedy}"))
             } else {
                 return None;
             };

@@ -296,6 +296,13 @@ impl<'a> Checker<'a, '_> {
     fn check_groups(&mut self, mut drafts: Vec<&'a Draft>) {
         drafts.retain(|draft| draft.value.group_site().is_some());
         drafts.sort_by_key(|draft| draft.value.id());
+        let mut removed = Vec::new();
+        for draft in &drafts {
+            if let Doc::SiteGroup(group) = &draft.value {
+                removed.extend_from_slice(&group.spec.removed_sites);
+            }
+        }
+
         let mut earlier = Vec::new();
         for draft in drafts {
             if let Some(site) = draft.value.group_site().filter(|site| !self.set.sites.contains_key(*site)) {
@@ -308,7 +315,7 @@ impl<'a> Checker<'a, '_> {
                     earlier.push((**group).clone());
                     objections
                 }
-                Doc::FailoverGroup(group) => group.objections(&self.set),
+                Doc::FailoverGroup(group) => group.objections(&self.set, &removed),
                 Doc::Class(class) => class.objections(&self.set),
                 _ => continue,
             };

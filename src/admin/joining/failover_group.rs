@@ -78,6 +78,7 @@ async fn write(joining: &Joining<'_>, query: &GroupQuery) -> Result<String, Erro
         spec["peers"] = list(&query.peers);
     } else if !sets_buckets {
         let listed = peer_names(&spec["peers"]).unwrap_or_default().into_iter();
+        let listed = listed.filter(|peer| joining.peer(peer).is_ok() || !joining.has_removed(peer));
         let peers = BTreeSet::from_iter(listed.chain(two_way_peers(joining)));
         spec["peers"] = json!(peers);
     }
@@ -103,7 +104,7 @@ async fn write(joining: &Joining<'_>, query: &GroupQuery) -> Result<String, Erro
     let value = judge_manifest(&manifest(KIND, name, &spec)).map_err(|error| Error::Invalid(format!("{error:#}")))?;
     let Doc::FailoverGroup(group) = value else { unreachable!("it is a {KIND}") };
     group.spec.peers.iter().try_for_each(|peer| joining.peer(peer).map(drop))?;
-    let objection = group.objections(&joining.rules.borrow().rules).pop();
+    let objection = group.objections(&joining.rules.borrow().rules, &[]).pop();
     if let Some(objection) = objection {
         return Err(Error::Unsupported(objection.message));
     }

@@ -19,6 +19,9 @@ pub(crate) fn status(
     let asked = declared.and_then(|declared| declared.spec.switch.as_ref());
     let mut all = view.documents(object);
     all.push(first_failing(&all).unwrap_or_else(|| match report {
+        None if declared.is_some_and(|declared| declared.consent(view.rules).peers.is_empty()) => {
+            verdict("Ready", "False", "PeerNotFound", "all other members have been removed")
+        }
         None => verdict("Ready", "Unknown", "Applying", "the group is being sent to the store"),
         Some(GroupReport { switch: Some(step), .. }) => verdict("Ready", "False", "Switching", step),
         Some(report) if !report.problems.is_empty() => {

@@ -55,7 +55,7 @@ impl Joining<'_> {
         self.ledger().dates(site).is_removed()
     }
 
-    pub(super) fn has_removed(&self, site: &str) -> bool {
+    pub(in crate::joining) fn has_removed(&self, site: &str) -> bool {
         self.active_groups().iter().any(|group| group.spec.removed_sites.iter().any(|it| it == site))
     }
 
