@@ -181,7 +181,7 @@ impl SiteGroup {
     }
 
     /// Returns the options of `isthmus replicate --all` with which a peer agrees to the same, each after a space.
-    /// Each site chooses its own windows, so this site's are only suggested to a new two-way member.
+    /// Each site chooses its own windows and proxied reads, so this site's are only suggested to a new two-way member.
     pub fn options_for_peer(&self, direction: PeerDirection, is_new: bool, is_external: bool) -> String {
         let spec = &self.spec;
         let mut options = Vec::new();
@@ -204,6 +204,7 @@ impl SiteGroup {
             ("accounts", if is_external { is_both } else { is_on(&spec.accounts) }, is_both),
             ("introductions", is_both && is_on(&spec.introductions), is_both),
             ("version-deletes", self.rule.replicate.version_deletes, false),
+            ("read-from-peers", is_both && is_new && self.rule.read_from_peers, false),
         ];
         let changed = switches.into_iter().filter(|(_, is_on, default)| is_on != default);
         options.extend(changed.map(|(name, is_on, _)| format!("{}{name}", if is_on { "" } else { "no-" })));
