@@ -123,7 +123,23 @@ pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
             "PLANNED  {what} can be freed at this site; --older-than keeps the recent ones, and --written-after the originals from before an attack.\n{ONLY_PLANNED}"
         );
     }
+
+    let is_unfiltered = args.older_than.is_none() && args.written_after.is_none();
+    if is_unfiltered && sum.versions + sum.locked + sum.waiting == 0 && !args.request.output.is_data() {
+        let place = match other_active_site(&args.request, &args.bucket).await {
+            Some(active) => format!(" at {active}, because this site is a standby"),
+            None => String::new(),
+        };
+        say!("NOTE  current objects cannot be freed. To give them up, first delete them{place}.");
+    }
     Ok(exit::OK)
+}
+
+/// Returns the site that accepts the writes to a bucket, if this one is a standby.
+async fn other_active_site(request: &RequestArgs, bucket: &str) -> Option<String> {
+    let groups = call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await.ok()?;
+    let mut of_bucket = groups.into_iter().filter(|group| group.has_bucket(bucket));
+    of_bucket.find_map(|group| group.active_site.filter(|active| *active != group.site))
 }
 
 fn fixed_time(text: &str) -> Result<String, Error> {
