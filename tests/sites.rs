@@ -22,7 +22,7 @@ mod shared_buckets;
 mod site;
 mod space;
 mod teams;
-mod traffic;
+pub mod traffic;
 mod uploads;
 mod verdicts;
 mod views;

@@ -2,6 +2,7 @@
 //! YAML example is valid, and every link resolves.
 mod cli;
 mod disasters;
+mod endpoint;
 mod examples;
 mod getting_started;
 mod guides;

@@ -253,7 +253,7 @@ async fn changes_that_wait_for_an_operator_hold_the_figure_back_but_not_the_clie
 }
 
 /// Starts HAProxy with the shipped configuration.
-fn haproxy(dir: &Path, listen: u16, sites: [u16; 2]) -> Process {
+pub fn haproxy(dir: &Path, listen: u16, sites: [u16; 2]) -> Process {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/haproxy/haproxy.cfg");
     let proxy = Process::new(dir, &["-db", "-f", file]).with_program("haproxy").logging_to(dir.join("haproxy.log"));
     for (name, port) in [("ISTHMUS_LISTEN", listen), ("ISTHMUS_SITE_1", sites[0]), ("ISTHMUS_SITE_2", sites[1])] {

@@ -1,8 +1,9 @@
 //! [`Reader`]: runs the commands of a page against the built binary.
 //!
-//! The commands run as written, with these exceptions. A site listens on free loopback ports, and `/mnt` is a temporary
-//! directory. Tokens and times that a reader would copy from earlier output are replaced with the real ones. No cluster
-//! is contacted, so a `kubectl` command is only checked, and `helm install` only renders the chart.
+//! The commands run as written, with these exceptions. A site listens on free loopback ports, or on the S3 port of the site
+//! that it replaces, and `/mnt` is a temporary directory. Tokens and times that a reader would copy from earlier output are
+//! replaced with the real ones. No cluster is contacted, so a `kubectl` command is only checked, and `helm install` only
+//! renders the chart.
 use super::transcript::{self, Step};
 use super::{Block, read, root, split};
 use crate::manifests::tool;
@@ -30,6 +31,8 @@ const APPLY: &str = "| kubectl apply --server-side -f -";
 pub struct Reader {
     /// The running sites by their directories. They are killed on drop, before their files are removed.
     sites: BTreeMap<PathBuf, Process>,
+    /// The S3 addresses of all sites so far, by their directories.
+    addresses: BTreeMap<PathBuf, String>,
     directory: TempDir,
     /// The working directory, which stands for the machine on which the commands run.
     pub machine: PathBuf,
@@ -53,6 +56,7 @@ impl Reader {
         let directory = tempfile::tempdir().expect("create a directory");
         Reader {
             sites: BTreeMap::new(),
+            addresses: BTreeMap::new(),
             machine: directory.path().into(),
             directory,
             new_site_options: &[],
@@ -87,7 +91,7 @@ impl Reader {
 
     /// The host and port of a site's S3 endpoint.
     pub fn address(&self, site: &str) -> String {
-        printed_address(&self.sites[&self.machine.join(site)]).expect("the site has started")
+        self.addresses[&self.machine.join(site)].clone()
     }
 
     /// Stores the line `hello` as an object.
@@ -145,6 +149,11 @@ impl Reader {
                 Box::pin(self.run_step(step)).await;
             }
         }
+    }
+
+    /// Leaves out the next blocks, because the page offers them as an alternative or they have run in another way.
+    pub fn skip_blocks(&mut self, count: usize) {
+        self.blocks.drain(..count);
     }
 
     /// Runs the remaining blocks.
@@ -265,8 +274,9 @@ impl Reader {
         let listen = args.iter().position(|arg| *arg == "--listen");
         let port = listen.and_then(|at| args.drain(at..at + 2).next_back()).unwrap_or(":9000");
         let directory = self.machine.join(args[1]);
+        let former_address = self.addresses.get(&directory).cloned();
         if !directory.exists() {
-            args.extend(["--listen", "127.0.0.1:0"]);
+            args.extend(["--listen", former_address.as_deref().unwrap_or("127.0.0.1:0")]);
             args.extend(self.new_site_options.iter().copied());
         }
         let site =
@@ -275,6 +285,7 @@ impl Reader {
         site.spawn();
         let address = site.eventually(async || printed_address(&site)).await;
         self.real_values.insert(format!("http://127.0.0.1{port}"), format!("http://{address}"));
+        self.addresses.insert(directory.clone(), address);
         self.sites.insert(directory, site);
     }
 
