@@ -2,7 +2,8 @@
 //!
 //! A marker goes when lifecycle rules, or a client that erases the key, have removed everything below it. Another site may still
 //! have those versions. It gets a *substitute*: a marker of the same date, whose ID every site derives from the removed one.
-//! A substitute has the form of a lifecycle rule's marker, so released sites accept it, and no link relays or compares it.
+//! A substitute has the form of a lifecycle rule's marker, so released sites accept it, and no link compares it. A relay sends it
+//! only together with the marker's removal.
 use serde::{Deserialize, Serialize};
 use storage_model::version::{Birth, Hlc, Order, Version, VersionId, VersionKind};
 

@@ -170,3 +170,25 @@ async fn an_erased_object_stays_deleted_at_a_member_and_its_archive_and_a_withhe
         assert!(!site.run(&format!("{command} --strict"), 1).await.contains("READY"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_relay_hides_an_erased_object_at_its_archive_without_background_verification() {
+    let sites = Sites::start(3).await;
+    let [fra, ams, vault] = sites.first();
+    ams.stop().await;
+    ams.start_with("proof_pause_seconds: 3600").await;
+    fra.create_bucket("data").await;
+    ams.run("replicate --all --with fra --no-wait", 0).await;
+    fra.until_succeeds("replicate --all --with ams").await;
+    archive(ams, vault).await;
+
+    let version = fra.put("data", "key").await;
+    until_keys(vault, &["key"]).await;
+    let marker = delete(fra, "key", None).await;
+    until_keys(vault, &[]).await;
+    delete(fra, "key", marker).await;
+    until_keys(vault, &["key"]).await;
+    delete(fra, "key", version).await;
+    until_keys(vault, &[]).await;
+}

@@ -12,7 +12,7 @@ use isthmus_store::{self as store, FeedBatch};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage_core::feed::FeedEvent;
-use storage_model::version::{Hlc, Order, Version};
+use storage_model::version::{Hlc, Order, Version, VersionId};
 
 /// How long the removal of a marker waits. Clients erase the newest version first, so the data may be about to follow.
 const REMOVAL_DELAY_MILLIS: u64 = 1_000;
@@ -31,6 +31,37 @@ pub(crate) fn delay(settings: &Settings, version: &Version, now: u64) -> Option<
     REMOVAL_DELAY_MILLIS.checked_sub(now.abs_diff(removal.hlc.millis())).map(Duration::from_millis)
 }
 
+/// A change that the link does not send, and after which the peer may serve a deleted object.
+#[derive(Clone, Copy)]
+enum Cause {
+    /// A client has deleted data permanently at this time.
+    Delete(Hlc),
+    /// A relay has received the substitute for this marker.
+    Substitute(VersionId),
+}
+
+impl Cause {
+    fn of(settings: &Settings, version: &Version) -> Option<Cause> {
+        if version.purged().is_some() {
+            let is_withheld = !settings.version_deletes && !version.is_by_lifecycle();
+            return is_withheld.then(|| Cause::Delete(version.max_hlc()));
+        }
+        let substitute = Hiding::of(version).filter(|it| settings.forward_all && !it.is_expiry())?;
+        Some(Cause::Substitute(substitute.base.version_id))
+    }
+
+    /// Returns the removed marker that the link must send again.
+    fn removal<'a>(self, settings: &Settings, history: &'a History) -> Option<&'a Version> {
+        match self {
+            // A later removal has its own place in the order.
+            Cause::Delete(at) => {
+                Some(history.erasure()?.marker).filter(|it| !settings.commit_order || it.max_hlc() <= at)
+            }
+            Cause::Substitute(marker) => history.find(marker).filter(|it| removes_marker(it)),
+        }
+    }
+}
+
 impl Route {
     /// Reads all local records of a key.
     pub(crate) async fn history(&self, key: &str) -> Result<History, store::Error> {
@@ -39,28 +70,27 @@ impl Route {
         Ok(History::new(versions))
     }
 
-    /// Repeats the removal of each marker whose data this batch deletes, because the link skips those deletes themselves.
+    /// Repeats the removal of each marker for which the peer may now need a substitute, because the link skips the cause.
     pub(crate) async fn with_erasures(
         &self,
         settings: &Settings,
         mut batch: FeedBatch,
     ) -> Result<FeedBatch, store::Error> {
-        if self.is_import || settings.version_deletes || !settings.delete_markers {
+        if self.is_import || !settings.delete_markers {
             return Ok(batch);
         }
-        let is_delete = |it: &&FeedEvent| it.version.purged().is_some() && !it.version.is_by_lifecycle();
-        let deletes = batch.events.iter().filter(is_delete).filter(|it| it.version.key.starts_with(&settings.prefix));
+        let causes = batch.events.iter().filter(|it| it.version.key.starts_with(&settings.prefix));
+        let causes = causes.filter_map(|it| Some((it, Cause::of(settings, &it.version)?)));
         let mut keys =
-            BTreeMap::from_iter(deletes.map(|it| (it.version.key.clone(), (it.pending_since, it.version.max_hlc()))));
+            BTreeMap::from_iter(causes.map(|(it, cause)| (it.version.key.clone(), (it.pending_since, cause))));
         for removal in batch.events.iter().filter(|it| removes_marker(&it.version)) {
             keys.remove(&removal.version.key);
         }
-        let read = |(key, times): (String, (u64, Hlc))| async move { (self.history(&key).await, times) }.boxed();
+
+        let read = |(key, found): (String, (u64, Cause))| async move { (self.history(&key).await, found) }.boxed();
         let mut histories = stream::iter(keys).map(read).buffered(READS_AT_ONCE);
-        while let Some((history, (pending_since, deleted))) = histories.next().await {
-            let removal = history?.erasure().map(|erasure| erasure.marker.clone());
-            // A later removal has its own place in the order.
-            let removal = removal.filter(|marker| !settings.commit_order || marker.max_hlc() <= deleted);
+        while let Some((history, (pending_since, cause))) = histories.next().await {
+            let removal = cause.removal(settings, &history?).cloned();
             batch.events.extend(removal.map(|version| FeedEvent { version, pending_since, traceparent: None }));
         }
         Ok(batch)
