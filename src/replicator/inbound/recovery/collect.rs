@@ -34,7 +34,8 @@ impl Collect for Fetcher {
         for Sending { bucket: peer_bucket, destination: bucket, filter, relays, .. } in rules {
             let is_due = own.buckets().contains(&bucket) && !is_canary(&bucket) && !(relays && is_drained(&bucket));
             if is_due && !self.site.peer_for(peer, &bucket).await?.inbound.is_empty() {
-                let source = Source { peer: peer.into(), bucket, peer_bucket, prefix: filter.prefix };
+                let source =
+                    Source { peer: peer.into(), bucket, peer_bucket, prefix: filter.prefix, needs_binding: false };
                 self.fetch(&source, Reach::Lost(&lost), &|_| {}).boxed().await?;
             }
         }

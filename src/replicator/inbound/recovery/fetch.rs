@@ -144,6 +144,8 @@ impl Fetcher {
                 admitted.with_context(|| format!("bucket {bucket} waits for its settings from {name}"))?
             }
             Some(binding) => binding.exact_name(bucket),
+            // While this fetch waited for its turn, a client may have deleted the bucket and used its name again.
+            None if source.needs_binding => bail!("bucket {bucket} is not shared with {name} at the moment"),
             None => bucket.clone(),
         };
         let has_lock = site.comparer.store.bucket(bucket).await?.object_lock;

@@ -318,6 +318,7 @@ impl Run {
                 bucket: destination.clone(),
                 peer_bucket: bucket.clone(),
                 prefix: filter.prefix.clone(),
+                needs_binding: false,
             },
         };
         let doc = site.peer_for(peer, &source.bucket).await?;

@@ -138,6 +138,7 @@ impl Resync {
             if is_resync {
                 due.push(Due { mark: link_mark(&link), source, obstacle });
             } else if let Some(binding) = site.members.binding(peer, bucket).filter(|binding| binding.receives) {
+                let source = Source { needs_binding: source.peer_bucket == *bucket, ..source.clone() };
                 due.push(Due { mark: format!("{}/{}", link_mark(&link), binding.local_id), source, obstacle });
             }
         }

@@ -31,13 +31,15 @@ pub(super) struct Source {
     pub bucket: String,
     pub peer_bucket: String,
     pub prefix: String,
+    /// Whether the peer's bucket is a copy only while the two are bound. Otherwise it may be an earlier one of that name.
+    pub needs_binding: bool,
 }
 
 impl Source {
     pub(super) fn of(link: &ActiveLink) -> Source {
         let (rule, peer_bucket) = (&link.view.rule, link.view.destination.bucket.clone());
-        let prefix = rule.filter.prefix.clone();
-        Source { peer: link.name.peer.clone(), bucket: rule.bucket.clone(), peer_bucket, prefix }
+        let (prefix, needs_binding) = (rule.filter.prefix.clone(), rule.is_derived());
+        Source { peer: link.name.peer.clone(), bucket: rule.bucket.clone(), peer_bucket, prefix, needs_binding }
     }
 }
 
@@ -72,7 +74,10 @@ impl Site {
             Some(Vec::from_iter(derived.map(|(bucket, binding)| {
                 let (peer, prefix) = (member.peer.clone(), String::new());
                 let mark = format!("binding/{}/{}", binding.local_id, binding.peer_id);
-                (mark, Source { peer, bucket: bucket.clone(), peer_bucket: bucket.clone(), prefix })
+                (
+                    mark,
+                    Source { peer, bucket: bucket.clone(), peer_bucket: bucket.clone(), prefix, needs_binding: true },
+                )
             })))
         });
         of_members.concat()
