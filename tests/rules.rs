@@ -17,6 +17,7 @@ use isthmus::rule::watch_directory::{self, LoadedFolder, Snapshot};
 use isthmus::store::Interest;
 use isthmus::store::bundled::BundledStore;
 use isthmus_peer::ordered::Slot;
+use isthmus_report::cause::DestinationCause;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -45,12 +46,17 @@ struct Gate {
     stages: AtomicBool,
     /// The key that it does not take.
     blocked: parking_lot::Mutex<&'static str>,
+    /// Whether it refuses all versions that are not deleted.
+    is_full: AtomicBool,
 }
 
 impl Gate {
     async fn pass(&self, incoming: Incoming, slot: Option<Slot>) -> Ack {
         if *self.blocked.lock() == incoming.version.key {
             return Ack::Retry { after_ms: 0, why: Why::new(Reason::Unavailable, "the key is blocked") };
+        }
+        if self.is_full.load(Ordering::SeqCst) && incoming.version.is_live() {
+            return Ack::Retry { after_ms: 0, why: DestinationCause::Full.why("no space is left") };
         }
         let ack = match slot {
             Some(slot) => self.inner.stage(incoming, slot).await,
@@ -140,6 +146,7 @@ impl World {
             open: watch::channel(true).0,
             stages: false.into(),
             blocked: "".into(),
+            is_full: false.into(),
         };
         let gate = Arc::new(gate);
         folder.listen(listener, gate.clone()).await;

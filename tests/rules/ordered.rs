@@ -180,3 +180,52 @@ async fn a_write_that_continues_after_its_timeout_is_pending_until_it_is_publish
     assert_eq!(world.arrived(LOGS).await, ["gap", "staged"]);
     life.end().await;
 }
+
+/// Both cases begin after 30 seconds, so they wait together.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn permanent_deletes_release_a_link_from_a_full_peer_and_from_a_long_transfer() {
+    tokio::join!(Box::pin(delete_beyond_what_the_link_reads()), Box::pin(delete_during_a_long_transfer()));
+}
+
+async fn delete_beyond_what_the_link_reads() {
+    let (world, mut life) = World::ordered(true, "replicate: {versionDeletes: Enabled}").await;
+    let site = std::fs::read_to_string(world.folder.of("fra").join("site.yaml")).unwrap();
+    world.folder.write("fra", "site.yaml", &site.replace("  siteID:", "  maxConcurrentTransfers: 1\n  siteID:"));
+    world.read_again(&mut life);
+    life.end().await;
+    let life = world.start().await;
+    let old = world.put_bytes("old", 10).await;
+    world.shows(&["old"]).await;
+
+    // The link reads four changes ahead, in batches of up to 256.
+    world.gate.is_full.store(true, SeqCst);
+    let keys = Vec::from_iter((100..400).map(|number| number.to_string()));
+    for key in &keys {
+        world.put(key).await;
+    }
+    world.purge("old", old).await;
+    world.shows(&[]).await;
+    life.is(ReplicaState::Settling).await;
+
+    world.gate.is_full.store(false, SeqCst);
+    world.shows(&Vec::from_iter(keys.iter().map(String::as_str))).await;
+    life.is(ReplicaState::Consistent).await;
+    life.end().await;
+}
+
+async fn delete_during_a_long_transfer() {
+    let (world, life) = World::ordered(true, "replicate: {versionDeletes: Enabled}").await;
+    world.gate.open.send_replace(false);
+    let large = world.put_bytes("large", 17 << 20).await;
+    until("the transfer has begun", async || world.gate.heard.load(SeqCst) > 0).await;
+    world.put("later").await;
+    world.purge("large", large).await;
+
+    world.shows(&["later"]).await;
+    world.gate.open.send_replace(true);
+    until("the link has caught up", async || world.behind().await == Some(0)).await;
+    life.is(ReplicaState::Consistent).await;
+    assert_eq!(world.arrived(LOGS).await, ["later"]);
+    life.end().await;
+}

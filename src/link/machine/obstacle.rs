@@ -1,14 +1,16 @@
-//! Releases a link in commit order from versions that its peer cannot take, where no operator has to decide.
+//! Releases a link from versions that its peer cannot take, where no operator has to decide.
 //!
-//! Such versions are skipped, as by `isthmus rule skip`, so the link reports the gap in the order in the same way.
+//! In commit order, those that were deleted are skipped, as by `isthmus rule skip`, so the link reports the gap in the same way.
+//! The caller can also send deletes to a full peer ahead of the link, as far as the mass-delete brake allows.
+use crate::lag::earliest;
 use crate::order::Obstacle;
 use crate::retry::ROWS_MAX;
 use crate::sequence::{Entry, Stage};
-use crate::{Link, Millis, RowState};
+use crate::{Action, Change, Link, Millis, RowState};
 use storage_model::version::{Version, VersionId};
 
 /// How long a change waits for space before deletes overtake it. A peer may only be waiting for its garbage collection.
-const PATIENCE_MILLIS: Millis = 30_000;
+const OVERTAKE_AFTER_MILLIS: Millis = 30_000;
 
 #[doc(hidden)]
 impl Link {
@@ -39,28 +41,39 @@ impl Link {
         self.skip_all(now, numbers, "deleted before the peer could take it")
     }
 
-    /// Lets permanent deletes overtake the writes for which the peer has no space, if they remove at least as much as the first
-    /// of those needs. Returns the number of skipped writes.
-    pub fn let_deletes_pass(&mut self, now: Millis) -> usize {
-        let is_write = |entry: &Entry| self.is_lacking(entry) && entry.item.bytes() > 0;
-        let Some((first, write)) = self.sequence.entries().find(|(_, entry)| is_write(entry)) else { return 0 };
-        let has_waited = now.saturating_sub(write.item.change.pending_since) >= PATIENCE_MILLIS;
+    /// Whether the link is sending, and its oldest change has waited so long that deletes may overtake it.
+    pub fn is_overdue(&self, now: Millis) -> bool {
+        let oldest = earliest(self.oldest_taken_in(), self.rows.pending.oldest());
+        self.is_open() && oldest.is_some_and(|since| now.saturating_sub(since) >= OVERTAKE_AFTER_MILLIS)
+    }
 
-        let (mut deleted_bytes, mut last) = (0u64, first);
-        for (number, entry) in self.sequence.entries().filter(|(number, it)| *number > first && it.stage != Stage::Held)
-        {
-            let version = &entry.item.change.version;
-            if let Some(birth) = version.birth.as_ref().filter(|it| it.size_bytes > 0 && version.purged().is_some()) {
-                (deleted_bytes, last) = (deleted_bytes.saturating_add(birth.size_bytes), number);
+    /// Returns the failure that keeps later changes from the peer. An unordered link passes failures until it has too many.
+    pub fn blocking_error(&self) -> Option<&str> {
+        if self.settings.commit_order {
+            return self.obstacle().map(|obstacle| obstacle.error);
+        }
+        self.last_error.as_deref().filter(|_| !self.is_reading)
+    }
+
+    /// Returns whether the brake lets these deletes go ahead of the link, and the actions that it needs. If it has yet to count
+    /// the bucket, ask again later.
+    pub fn clear_deletes(&mut self, now: Millis, deletes: &[Change]) -> (bool, Vec<Action>) {
+        let mut out = Vec::new();
+        if let Some(terms) = self.settings.brake.filter(|_| !self.held().deletes) {
+            for delete in deletes {
+                self.brake.holds(&terms, delete);
             }
+            self.apply_brake(now, &mut out);
+            deletes.iter().for_each(|delete| self.brake.land(&terms, delete, false));
         }
-        if !has_waited || deleted_bytes < write.item.bytes() {
-            return 0;
-        }
+        (!self.held().deletes && !self.is_counting, out)
+    }
 
-        let writes = self.sequence.entries().filter(|(number, entry)| *number < last && is_write(entry));
-        let numbers = writes.map(|(number, _)| number).collect();
-        self.skip_all(now, numbers, "overtaken by deletes because the peer is full, and now sent out of order")
+    /// Lets the brake count the deletes that went ahead of the link, and were new to the peer.
+    pub fn count_deletes(&mut self, applied: &[Change]) {
+        if let Some(terms) = &self.settings.brake {
+            applied.iter().for_each(|delete| self.brake.land(terms, delete, true));
+        }
     }
 
     /// Whether a change has a live version that the peer has not staged, or cannot publish.

@@ -164,23 +164,26 @@ fn a_parked_version_that_was_deleted_is_left_out_and_the_order_is_disturbed() {
 }
 
 #[test]
-fn only_deletes_that_make_room_overtake_a_write_and_only_after_a_while() {
-    let sized = |mut change: Change, size_bytes| {
-        std::sync::Arc::make_mut(&mut change.version).birth.as_mut().unwrap().size_bytes = size_bytes;
-        change
-    };
+fn deletes_go_ahead_of_a_blocked_link_only_after_a_while_and_only_past_the_brake() {
     let purge = |number| {
-        let mut change = sized(change(number, "here"), 60);
+        let mut change = change(number, "here");
         std::sync::Arc::make_mut(&mut change.version).purges =
             Stamp::new(Hlc::from_millis(number), Origin::new("here")).into();
         change
     };
-    let mut link = staging(Settings { version_deletes: true, ..settings() });
-    let changes = vec![sized(change(1, "here"), 100), purge(2)];
-    acknowledge(&mut link, 10, Event::Changed { changes, cursor: cursor(2) }, Some(0));
-    assert_eq!(link.let_deletes_pass(60_000), 0);
+    let brake = Some(BrakeTerms { percent: 10, window_millis: 600_000, versions_min: 4 });
+    let mut link = staging(Settings { version_deletes: true, brake, ..settings() });
+    acknowledge(&mut link, 10, changed(1..=1), Some(0));
+    assert!(link.blocking_error().is_some());
+    assert_eq!([12, 60_000].map(|now| link.is_overdue(now)), [false, true]);
 
-    acknowledge(&mut link, 11, Event::Changed { changes: vec![purge(3)], cursor: cursor(3) }, Some(0));
-    assert_eq!([12, 60_000].map(|now| link.let_deletes_pass(now)), [0, 1]);
-    assert_eq!((link.poll(false).unwrap().staged, link.order_state().unwrap().disorder), (3, Some(Disorder::Skipped)));
+    assert_eq!(link.clear_deletes(60_000, &[purge(2)]), (true, Vec::new()));
+    link.count_deletes(&[purge(2)]);
+    let more = [3, 4, 5].map(purge);
+    assert_eq!(link.clear_deletes(60_000, &more), (false, vec![Action::Count]));
+    link.step(60_001, Event::Counted { versions: 8 });
+    assert!(link.held().deletes && !link.clear_deletes(60_002, &more).0);
+
+    link.step(60_003, Event::Release);
+    assert!(link.clear_deletes(60_004, &more).0);
 }

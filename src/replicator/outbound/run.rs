@@ -10,6 +10,7 @@ mod count;
 mod dates;
 pub mod existing;
 pub mod feed;
+mod full_peer;
 mod idle;
 mod measure;
 mod next;
@@ -175,6 +176,7 @@ impl RunningLink<'_> {
             self.start_marking();
             self.start_poll();
             self.start_looking_at_obstacle();
+            self.start_searching_deletes();
             self.start_reads();
             let input = self.next().await;
             let is_new_destination = matches!(input, LinkInput::FarEnd { .. });

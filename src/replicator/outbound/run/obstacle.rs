@@ -1,9 +1,10 @@
 //! Watches a link in commit order whose peer cannot take its oldest change, and finds out which versions have been deleted since.
 //!
-//! The link reads only a limited way ahead, so it may never see their deletes in the change feed.
+//! The link reads only a limited way ahead, so it may never see their deletes in the change feed. The same goes for a large
+//! version that is deleted during its transfer.
 use super::RunningLink;
 use super::ordered::OrderInput;
-use crate::outbound::send::push::{DATA_LOST, Route};
+use crate::outbound::send::push::{DATA_LOST, Pushed, Route};
 use futures::{FutureExt, StreamExt, stream};
 use isthmus_link::order::Obstacle;
 use isthmus_report::cause::DestinationCause;
@@ -17,12 +18,15 @@ const NEXT_PAGE_AFTER: Duration = Duration::from_millis(100);
 /// The versions that one look reads at most, and how many at the same time.
 const VERSIONS_MAX: usize = 256;
 const READS_AT_ONCE: usize = 16;
+/// A deleted version is still sent in its place, unless it has this size and its transfer has taken this long.
+const ABANDONED_BYTES_MIN: u64 = 16 << 20;
+const ABANDON_AFTER: Duration = Duration::from_secs(30);
 
 fn is_full(obstacle: Obstacle<'_>) -> bool {
     DestinationCause::of_message(obstacle.error) == Some(DestinationCause::Full)
 }
 
-/// Whether retries alone will not get the change through. A passing failure is no reason to leave the order.
+/// Whether retries alone will not get the change through. A temporary failure is no reason to break the commit order.
 fn needs_operator(obstacle: Obstacle<'_>) -> bool {
     obstacle.is_parked || obstacle.error == DATA_LOST || DestinationCause::of_message(obstacle.error).is_some()
 }
@@ -45,6 +49,35 @@ async fn find_deleted(route: &Route, versions: Vec<Version>) -> Vec<(String, Ver
     found.into_iter().flatten().collect()
 }
 
+/// Runs a transfer in commit order, and gives it up if it is a long one whose version has been permanently deleted.
+pub(super) async fn unless_deleted(route: &Route, version: &Version, transfer: impl Future<Output = Pushed>) -> Pushed {
+    let deleted = async {
+        tokio::time::sleep(ABANDON_AFTER).await;
+        loop {
+            let now = route.source.stat(&route.bucket, &version.key, version.id).await;
+            if now.ok().flatten().is_some_and(|now| now.purged().is_some()) {
+                return;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    tokio::select! {
+        pushed = transfer => pushed,
+        () = deleted => {
+            storage_core::warn!(
+                bucket = %route.bucket,
+                "Gave up the transfer of a deleted version. The replica is not consistent until it has caught up."
+            );
+            route.dropped()
+        }
+    }
+}
+
+/// Whether a version is large enough for [`unless_deleted`].
+pub(super) fn is_large(version: &Version) -> bool {
+    version.is_live() && version.birth.as_ref().is_some_and(|birth| birth.size_bytes >= ABANDONED_BYTES_MIN)
+}
+
 impl RunningLink<'_> {
     pub(super) fn start_looking_at_obstacle(&mut self) {
         let Some(obstacle) = self.link.obstacle().filter(|it| !self.order.is_looking && needs_operator(*it)) else {
@@ -61,18 +94,13 @@ impl RunningLink<'_> {
 
     pub(super) fn looked_at_obstacle(&mut self, deleted: &[(String, VersionId)]) {
         self.order.is_looking = false;
-        let now = self.clock.now_millis();
-        let mut skipped = self.link.leave_out(now, deleted);
-        if skipped == 0 && self.link.obstacle().is_some_and(is_full) {
-            skipped = self.link.let_deletes_pass(now);
-        }
+        let skipped = self.link.leave_out(self.clock.now_millis(), deleted);
         if skipped > 0 {
             storage_core::warn!(
                 peer = %self.labels.peer,
                 rule = %self.labels.rule,
                 skipped,
-                "The peer cannot take some versions, and deletes have overtaken them. The replica is not consistent until it \
-                 has caught up."
+                "Skipped deleted versions that the peer cannot take. The replica is not consistent until it has caught up."
             );
             self.measures.wake();
         }

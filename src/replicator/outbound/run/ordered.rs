@@ -1,9 +1,9 @@
 //! The I/O that commit order adds to a link: it marks the link as ordered in the store, and polls the peer for publications.
 //!
-//! The store saves the time from which a link's order is exact. The link moves that time whenever it leaves the order, and
+//! The store saves the time from which a link's order is exact. The link moves that time whenever it sends out of order, and
 //! calls the replica consistent once it has delivered everything before it. A restart therefore forgets no inconsistency.
-use super::RunningLink;
 use super::batch::PAUSE;
+use super::{RunningLink, full_peer};
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::order::Skip;
 use crate::outbound::send::push::{Route, consumer_name, link_name};
@@ -46,6 +46,7 @@ pub(super) enum OrderInput {
     Polled { run: u64, result: Result<Progress, CallError> },
     Skip(Skip),
     Looked { deleted: Vec<(String, VersionId)> },
+    Search(full_peer::Input),
     ReceiptSent,
 }
 
@@ -59,6 +60,7 @@ pub(super) struct Order {
     marking: Option<Mark>,
     /// Whether the store is being asked about the versions that block the link.
     pub is_looking: bool,
+    pub search: full_peer::Search,
     pub requests: FuturesUnordered<BoxFuture<'static, OrderInput>>,
     pub polls: FuturesUnordered<BoxFuture<'static, OrderInput>>,
     skips: Option<mpsc::Receiver<Skip>>,
@@ -79,7 +81,7 @@ impl Order {
         self.exact != Exact::Unknown
     }
 
-    /// Whether the link has left the order, and the store may not know yet.
+    /// Whether the link has sent out of order, and the store may not know yet.
     pub fn is_restarting(&self) -> bool {
         self.wanted.max(self.marking) == Some(Mark::Restart)
     }
@@ -171,6 +173,7 @@ impl RunningLink<'_> {
                 let _ = reply.send(skipped);
             }
             OrderInput::Looked { deleted } => self.looked_at_obstacle(&deleted),
+            OrderInput::Search(input) => self.searched_deletes(input),
             OrderInput::ReceiptSent => {}
         }
     }
@@ -193,7 +196,7 @@ impl RunningLink<'_> {
         }
     }
 
-    /// Notices that the link has left the order. Call it before the actions of a step are performed.
+    /// Notices that the link has sent out of order. Call it before the actions of a step are performed.
     pub(super) fn watch_order(&mut self) {
         let is_disturbed = self.link.take_disturbance() | self.route.limits.order.has_dropped.swap(false, Relaxed);
         if is_disturbed && self.settings.commit_order {

@@ -3,7 +3,7 @@
 use super::batch::PAUSE;
 use super::count::{self, BucketSize};
 use super::ordered::{Mark, OrderInput, send_mark};
-use super::{RunningLink, receipt};
+use super::{RunningLink, obstacle, receipt};
 use crate::outbound::send::attempts::Attempt;
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::order::Passage;
@@ -96,9 +96,19 @@ impl RunningLink<'_> {
             OptionFuture::from(delay.map(tokio::time::sleep)).await;
             let Some(destination) = destination else { return landed(id, gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or_else(|| change.traceparent.clone());
-            let pushing =
-                destination.push_with(&route, &settings, &change.version, traceparent, Passage { priority, placement });
-            let pushed = pushing.instrument(in_log(&attempt)).await;
+            let passage = Passage { priority, placement };
+            let push = || {
+                destination
+                    .push_with(&route, &settings, &change.version, traceparent, passage)
+                    .instrument(in_log(&attempt))
+            };
+            let may_block_long =
+                settings.commit_order && matches!(destination, FarEnd::Site(_)) && obstacle::is_large(&change.version);
+            let pushed = if may_block_long {
+                Box::pin(obstacle::unless_deleted(&route, &change.version, push())).await
+            } else {
+                push().await
+            };
             if is_synchronous && placement.is_none() {
                 Box::pin(receipt::report(&route, &settings, &destination, &change.version, &pushed)).await;
             }

@@ -283,8 +283,8 @@ impl Route {
         Recovery(&*self.store).read(&self.bucket, &version.key, source_id(version), range).await
     }
 
-    /// Gives up a version whose data is gone. Its deletion follows in the change feed.
-    pub(super) fn dropped(&self) -> Pushed {
+    /// Gives up a version that was deleted. Its deletion follows in the change feed.
+    pub(crate) fn dropped(&self) -> Pushed {
         self.limits.order.has_dropped.store(true, Ordering::Relaxed);
         Pushed::Done(Outcome::Superseded)
     }

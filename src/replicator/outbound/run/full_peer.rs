@@ -1,0 +1,130 @@
+//! Sends permanent deletes ahead of a link that a full peer has stopped, because they may be what frees the space.
+//!
+//! The deletes can be any distance behind the refused writes, so this reads the change feed with a position of its own. The link
+//! sends them again when it gets there, which changes nothing.
+use super::RunningLink;
+use super::batch::{BATCH, changes};
+use super::ordered::{Mark, OrderInput, send_mark};
+use crate::outbound::send::far_end::FarEnd;
+use crate::outbound::send::push::{Pushed, Route};
+use futures::{FutureExt, StreamExt, stream};
+use isthmus_link::{Change, Failure, Outcome, Settings};
+use isthmus_report::cause::DestinationCause;
+use isthmus_store::{self as store, Cursor, FeedBatch};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long a read waits at the end of the feed.
+const READ_MAX: Duration = Duration::from_secs(10);
+/// The pause before a page is read again.
+const PAUSE: Duration = Duration::from_secs(2);
+const DELETES_AT_ONCE: usize = 16;
+
+/// How far the feed has been searched for deletes.
+#[derive(Default)]
+pub(super) struct Search {
+    /// `None` stands for the position of the link.
+    cursor: Option<Cursor>,
+    is_busy: bool,
+    pause: Duration,
+}
+
+pub(super) enum Input {
+    /// `None` if the feed had nothing new.
+    Read(Option<Result<FeedBatch, store::Error>>),
+    /// `next` is absent if the page must be sent again.
+    Sent { applied: Vec<Change>, next: Option<Cursor> },
+}
+
+/// Sends the deletes of the page that ends at `end`.
+async fn send(route: &Route, settings: &Settings, peer: &FarEnd, deletes: Vec<Change>, end: Cursor) -> Input {
+    // The store must know of the gap in the order before the peer shows it.
+    if settings.commit_order
+        && !matches!(send_mark(route, Mark::Restart, true).await, Ok(_) | Err(store::Error::Invalid(_)))
+    {
+        return Input::Sent { applied: Vec::new(), next: None };
+    }
+
+    let push = |it: Change| async move { (peer.push(route, settings, &it.version, None).await, it) }.boxed();
+    let mut results = stream::iter(deletes).map(push).buffer_unordered(DELETES_AT_ONCE);
+    let (mut applied, mut next) = (Vec::new(), Some(end));
+    while let Some((pushed, delete)) = results.next().await {
+        match pushed {
+            Pushed::Done(Outcome::Applied) => applied.push(delete),
+            // The link reports a refusal when it reaches the delete.
+            Pushed::Done(_) | Pushed::Failed(Failure::Refused(_)) => {}
+            Pushed::Failed(_) | Pushed::Fenced { .. } => next = None,
+        }
+    }
+    Input::Sent { applied, next }
+}
+
+impl RunningLink<'_> {
+    pub(super) fn start_searching_deletes(&mut self) {
+        let search = &mut self.order.search;
+        if search.is_busy || !self.settings.version_deletes {
+            return;
+        }
+        if !self.link.is_overdue(self.clock.now_millis()) {
+            search.cursor = None;
+            return;
+        }
+        let is_full = self.link.blocking_error().and_then(DestinationCause::of_message) == Some(DestinationCause::Full);
+        if !is_full || self.link.held().deletes || !matches!(*self.far_end.borrow(), Some(FarEnd::Site(_))) {
+            return;
+        }
+
+        search.is_busy = true;
+        let cursor = search.cursor.clone().or_else(|| self.link.place());
+        let (route, pause) = (self.route.clone(), std::mem::take(&mut search.pause));
+        self.order.requests.push(Box::pin(async move {
+            sleep(pause).await;
+            OrderInput::Search(Input::Read(timeout(READ_MAX, route.changes(cursor.as_ref(), BATCH)).await.ok()))
+        }));
+    }
+
+    pub(super) fn searched_deletes(&mut self, input: Input) {
+        self.order.search.is_busy = false;
+        match input {
+            Input::Read(None) => {}
+            Input::Read(Some(Ok(page))) => self.send_deletes(page),
+            // The position may have expired. The link reports a feed that fails.
+            Input::Read(Some(Err(_))) => self.order.search = Search { pause: PAUSE, ..Search::default() },
+            Input::Sent { applied, next } => {
+                self.link.count_deletes(&applied);
+                match next {
+                    Some(next) => self.order.search.cursor = Some(next),
+                    None => self.order.search.pause = PAUSE,
+                }
+            }
+        }
+    }
+
+    fn send_deletes(&mut self, page: FeedBatch) {
+        let mut deletes = changes(page.events);
+        deletes.retain(|it| {
+            it.version.purged().is_some_and(|purge| !purge.removes_marker()) && self.link.includes(&it.version)
+        });
+        if deletes.is_empty() {
+            self.order.search.cursor = Some(page.cursor);
+            return;
+        }
+
+        let (is_cleared, actions) = self.link.clear_deletes(self.clock.now_millis(), &deletes);
+        actions.into_iter().for_each(|action| self.perform(action));
+        let peer = self.far_end.borrow().clone();
+        let Some(peer) = peer.filter(|_| is_cleared) else {
+            self.order.search.pause = PAUSE;
+            return;
+        };
+
+        if self.settings.commit_order {
+            self.order.want(Mark::Restart);
+        }
+        self.order.search.is_busy = true;
+        let (route, settings) = (self.route.clone(), self.settings.clone());
+        self.order.requests.push(Box::pin(async move {
+            OrderInput::Search(send(&route, &settings, &peer, deletes, page.cursor).await)
+        }));
+    }
+}
