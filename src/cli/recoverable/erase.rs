@@ -36,6 +36,10 @@ pub(crate) struct Args {
     /// Erase the versions, instead of only counting them.
     #[arg(long)]
     yes: bool,
+    /// Count a site as done if it cannot be asked, because you have erased the data there or its drives no longer exist. Can be
+    /// repeated.
+    #[arg(long, value_name = "SITE")]
+    assume_erased: Vec<String>,
     #[command(flatten)]
     request: RequestArgs,
 }
@@ -81,6 +85,24 @@ impl Args {
     fn command(&self) -> String {
         let paths = Vec::from_iter(self.path.iter().map(|path| quoted(path))).join(" ");
         format!("isthmus object erase {paths}{} --yes", if self.prefix { " --prefix" } else { "" })
+    }
+
+    fn judge(&self, site: &String, answer: &Answer) -> (Verdict, String) {
+        match answer {
+            Err(error) if self.assume_erased.contains(site) => {
+                (Verdict::Assumed, format!("it was not checked, and counts as erased on your word: {}", error.reason()))
+            }
+            answer => judge(answer, self.yes, &self.command()),
+        }
+    }
+
+    /// Returns the command that ends an erasure whose other sites can never be asked from here, if there are any.
+    fn assuming(&self, answers: &BTreeMap<String, Answer>) -> Option<String> {
+        let refused = answers.iter().filter(|(_, answer)| matches!(answer, Err(Error::Refused(_))));
+        let sites = BTreeSet::from_iter(refused.map(|(site, _)| site).chain(&self.assume_erased));
+        let options = String::from_iter(sites.iter().map(|site| format!(" --assume-erased {}", quoted(site))));
+        let is_needed = sites.iter().any(|site| !self.assume_erased.contains(site));
+        is_needed.then(|| format!("{}{options}{}", self.command(), target::option_for(&self.request.socket)))
     }
 }
 
@@ -162,14 +184,21 @@ fn borrowed<'a>(query: &'a [(&'static str, String)]) -> Vec<(&'static str, &'a s
     query.iter().map(|(name, value)| (*name, value.as_str())).collect()
 }
 
-/// Returns the latest time of all sites, so that nothing that any of them already has counts as written later.
-async fn beginning(batches: &[Batch<'_>], greetings: &[RemovalStep]) -> Option<u64> {
-    let here = greetings.first()?.now_millis?;
-    let with_peers =
-        batches.iter().zip(greetings).flat_map(|(batch, it)| it.peers.values().map(move |peer| (peer, batch)));
+/// Greets each peer once for each bucket, and returns the answers of those that gave one.
+async fn greet_peers(batches: &[Batch<'_>], greetings: &[RemovalStep]) -> Vec<RemovalStep> {
+    let with_peers = batches
+        .iter()
+        .zip(greetings)
+        .flat_map(|(batch, it)| it.peers.values().map(move |peer| ((peer, batch.bucket), batch)));
     let asked = BTreeMap::from_iter(with_peers);
-    let answers = join_all(asked.iter().map(|(peer, batch)| batch.greet(Some(peer.as_str())))).await;
-    let latest = answers.iter().flatten().filter_map(|it| it.now_millis).fold(here, u64::max);
+    let answers = join_all(asked.iter().map(|((peer, _), batch)| batch.greet(Some(peer.as_str())))).await;
+    answers.into_iter().flatten().collect()
+}
+
+/// Returns the latest time of all sites, so that nothing that any of them already has counts as written later.
+fn beginning(here: &[RemovalStep], at_peers: &[RemovalStep]) -> Option<u64> {
+    let here = here.first()?.now_millis?;
+    let latest = at_peers.iter().filter_map(|it| it.now_millis).fold(here, u64::max);
     Some(latest.min(here + SKEW_MAX_MILLIS))
 }
 
@@ -181,10 +210,13 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     for batch in &batches {
         greetings.push(batch.greet(None).await?);
     }
-    if args.yes {
-        let through_millis = beginning(&batches, &greetings).await;
-        batches.iter_mut().for_each(|batch| batch.through_millis = through_millis);
+    let at_peers = greet_peers(&batches, &greetings).await;
+    let is_known = |site: &&String| greetings.iter().chain(&at_peers).any(|it| it.peers.contains_key(*site));
+    if let Some(site) = args.assume_erased.iter().find(|site| !is_known(site)) {
+        return Err(Error::refused(format!("--assume-erased: no site {site:?} is known to have had this data")));
     }
+    let through_millis = beginning(&greetings, &at_peers).filter(|_| args.yes);
+    batches.iter_mut().for_each(|batch| batch.through_millis = through_millis);
 
     let command = args.command();
     let mut answers = BTreeMap::<String, Answer>::new();
@@ -211,7 +243,7 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
         }
     }
 
-    let verdicts = Vec::from_iter(answers.iter().map(|(site, answer)| (site, judge(answer, args.yes, &command))));
+    let verdicts = Vec::from_iter(answers.iter().map(|(site, answer)| (site, args.judge(site, answer))));
     let open = verdicts.iter().filter(|(_, (verdict, _))| matches!(verdict, Verdict::Remains | Verdict::Unknown));
     let open = Vec::from_iter(open.map(|(site, _)| site.as_str()));
     if args.request.output.is_data() {
@@ -224,6 +256,11 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
         }
         let unrelated = greetings.iter().flat_map(|it| &it.unrelated).filter(|peer| !answers.contains_key(*peer));
         print_notes(&args, &unmatched, &open, &Vec::from_iter(BTreeSet::from_iter(unrelated.map(String::as_str))));
+        if let Some(command) = args.assuming(&answers).filter(|_| args.yes) {
+            say!(
+                "Once you have erased the data at the UNKNOWN sites, or if their drives no longer exist, run: {command}"
+            );
+        }
     }
 
     let has_missed_folder = unmatched.iter().any(|(_, hint)| hint.is_some());

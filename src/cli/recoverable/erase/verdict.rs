@@ -13,6 +13,8 @@ pub(super) enum Verdict {
     Absent,
     Remains,
     Unknown,
+    /// The site was not checked, and the operator answers for it.
+    Assumed,
 }
 
 /// Whether a site had anything that can be erased.

@@ -47,9 +47,16 @@ async fn erase_for_administrator(replicator: &Replicator, asked: Removal) -> Res
 
 async fn erase_at(replicator: &Replicator, peer: &str, mut asked: Removal) -> Result<RemovalStep, AdminError> {
     let set = replicator.links.applied();
-    let link = set.links_of(&replicator.site).find(|(it, to)| it.bucket == asked.bucket && to.peer == peer);
-    if let Some((_, to)) = link {
-        asked.bucket.clone_from(&to.bucket);
+    let links = set.links_of(&replicator.site).filter(|(it, to)| it.bucket == asked.bucket && to.peer == peer);
+    let mut names = Vec::from_iter(BTreeSet::from_iter(links.map(|(_, to)| to.bucket.clone())));
+    if names.len() > 1 {
+        let names = names.join(", ");
+        return Err(AdminError::Conflict(format!(
+            "rules fill its buckets {names}; erase the versions in each of them"
+        )));
+    }
+    if let Some(name) = names.pop() {
+        asked.bucket = name;
     } else if let Some(name) = partners::of(replicator, &asked.bucket).await?.remove(&partners::site_of(&set, peer)) {
         asked.bucket = name;
     }

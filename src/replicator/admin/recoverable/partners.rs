@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::bucket_pattern;
 
 /// The prefix of the states in the journal. The site ID follows, or the Peer name of an external store.
 const ROOT: &str = "replicated-with/";
@@ -18,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Partner {
-    /// The other site's name of each bucket, by its name here.
+    /// The other site's name of each bucket, by its name here. A grant can add a pattern.
     buckets: BTreeMap<String, String>,
     /// Whether the site may also have any bucket that is not listed.
     has_any: bool,
@@ -36,7 +37,8 @@ impl Partner {
     }
 
     fn name_of(&self, bucket: &str) -> Option<String> {
-        self.buckets.get(bucket).cloned().or(self.has_any.then(|| bucket.into()))
+        let is_covered = self.has_any || bucket_pattern::any_matches(self.buckets.keys(), bucket);
+        self.buckets.get(bucket).cloned().or(is_covered.then(|| bucket.into()))
     }
 }
 
@@ -120,5 +122,12 @@ mod tests {
         assert_eq!((partner.name_of("logs"), partner.name_of("other")), (Some("fra-logs".into()), None));
         (0..BUCKETS_MAX).for_each(|number| partner.add(&number.to_string(), &number.to_string()));
         assert_eq!((partner.buckets.len(), partner.name_of("other")), (BUCKETS_MAX, Some("other".into())));
+    }
+
+    #[test]
+    fn the_pattern_of_a_grant_covers_its_buckets() {
+        let mut partner = Partner::default();
+        partner.add("logs-*", "logs-*");
+        assert_eq!((partner.name_of("logs-web"), partner.name_of("photos")), (Some("logs-web".into()), None));
     }
 }
