@@ -165,7 +165,11 @@ impl Joining<'_> {
     /// Puts the window of an invitation into a request, unless the site has chosen its own or cannot have one.
     pub(super) fn with_invited_window(&self, mut request: SiteRequest) -> SiteRequest {
         let Some(days) = request.invited_recovery_days.take() else { return request };
-        let has_own = self.windows().general.iter().any(|window| window.include == ["*"]);
+        // The request may change a resource that has other peers, whose window the invitation must not replace.
+        let is_chosen = |SiteGroup { spec, .. }: &SiteGroup| {
+            spec.recovery_window.is_some() && (spec.buckets.include == ["*"] || !spec.peers.is_empty())
+        };
+        let has_own = self.active_groups().iter().any(is_chosen);
         if !has_own && self.own().is_ok_and(|own| own.external.is_none()) {
             request.spec.entry(window::FIELD).or_insert(format!("{days}d").into());
         }

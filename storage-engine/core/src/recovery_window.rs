@@ -24,6 +24,14 @@ impl Window {
         let is_included = is_of_class || bucket_pattern::any_matches(&self.include, bucket);
         is_included && !bucket_pattern::any_matches(&self.exclude, bucket)
     }
+
+    fn source(&self, bucket: &str) -> Source {
+        match &self.class {
+            Some(class) => Source::Class(class.clone()),
+            None if self.include.iter().any(|name| name == bucket) => Source::Selection,
+            None => Source::Site,
+        }
+    }
 }
 
 /// The recovery window that a resource gives one bucket by name.
@@ -74,6 +82,8 @@ pub enum Source {
     /// Nothing sets it.
     Default,
     Site,
+    /// A selection that lists the bucket by name, such as the window that a peer has proposed for it.
+    Selection,
     Class(String),
     /// A resource that names the bucket.
     Bucket(String),
@@ -86,6 +96,9 @@ impl fmt::Display for Source {
         match self {
             Source::Default => write!(f, "the default"),
             Source::Site => write!(f, "the site's setting"),
+            Source::Selection => {
+                write!(f, "a SiteReplication that lists the bucket; a longer window of the site would win")
+            }
             Source::Class(class) => write!(f, "BucketClass {class}"),
             Source::Bucket(resource) => write!(f, "the bucket's own setting, in {resource}"),
             Source::RecoveryWindow => write!(f, "the recovery window"),
@@ -121,7 +134,7 @@ impl Windows {
         let (recovery_days, recovery_source) = if let Some(named) = own.and_then(|own| own.recovery.as_ref()) {
             (named.days, Source::Bucket(named.resource.clone()))
         } else if let Some(longest) = covering().max_by_key(|it| it.days) {
-            (Some(longest.days), source_of(longest.class.as_deref()))
+            (Some(longest.days), longest.source(bucket))
         } else {
             (None, Source::Default)
         };
@@ -195,6 +208,16 @@ mod tests {
             let (other, of_team) = (of(&windows, "other", None), of(&windows, "other", Some("gold")));
             assert_eq!((other.recovery_days, other.recovery_source), (Some(30), Source::Site));
             assert_eq!((of_team.recovery_days, of_team.recovery_source), (Some(60), Source::Class("gold".into())));
+        }
+    }
+
+    #[test]
+    fn a_window_that_lists_its_bucket_is_not_taken_for_that_of_the_site() {
+        for (days, expected) in [(7, (Some(30), Source::Site)), (90, (Some(90), Source::Selection))] {
+            let mut windows = site(None, Overrides::default());
+            windows.general.push(Window { include: vec!["photos".into()], days, ..Window::default() });
+            let photos = of(&windows, "photos", None);
+            assert_eq!((photos.recovery_days, photos.recovery_source), expected);
         }
     }
 
