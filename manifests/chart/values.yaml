@@ -3,8 +3,9 @@ site: ""
 # The SPIFFE trust domain in the site's certificates. Default: SITE.isthmus.internal.
 trustDomain: ""
 # How long the site can undo any overwrite or delete in any bucket, such as 30d. It turns versioning on, and expires what is
-# overwritten or deleted from then on. A ReplicationRule uses it with `recoveryWindow: inherit`, or sets its own. `none`
-# removes an earlier window, and an empty value leaves it as it is.
+# overwritten or deleted from then on. The rules that isthmus wrote earlier then use it, and replicate permanent deletes.
+# Your own ReplicationRules need `recoveryWindow: inherit`, or a window of their own. `none` removes an earlier window, and an
+# empty value leaves it as it is.
 recoveryWindow: ""
 # CommitOrder or None, for the buckets of every SiteReplication and BucketClass that has no ordering of its own. Default:
 # CommitOrder with a recovery window. To use it, also set recoveryWindow, if only to `none`.

@@ -397,6 +397,11 @@ impl Bound {
         let rotation =
             Arc::new(joining::rotation::Rotation { joining: joining.clone(), owns_secrets, has_separate_store });
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(rotation.clone().run())));
+        if let Source::Kubernetes(watching) = &source {
+            let (joining, names) = (joining.clone(), watching.new_windows.subscribe());
+            let adopting = async move { joining.follow_new_windows(names).await };
+            tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(adopting)));
+        }
         if let Some(file) = settings.join_token_file.clone() {
             let joining = joining.clone();
             let joined = async move { joining.join_by_file(&file).await };

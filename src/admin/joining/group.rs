@@ -10,6 +10,7 @@ mod edit;
 mod effects;
 mod introductions;
 mod ledger;
+mod new_windows;
 mod removals;
 mod roster;
 pub mod window;
