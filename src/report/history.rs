@@ -1,7 +1,8 @@
 //! The past of a bucket: its writes and deletes over time, and a folder as it was.
 mod time;
 
-pub use time::{TimeError, read_time};
+pub use storage_core::access::view::exact_time;
+pub use time::{NotPast, TimeError, read_past_time, read_time};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,11 +19,6 @@ const ALTERNATIONS_MIN: usize = 4;
 /// Parses a time like [`read_time`], for callers that need no reason.
 pub fn parse_time(text: &str, now_millis: u64) -> Option<u64> {
     read_time(text, now_millis).ok()
-}
-
-/// Formats Unix milliseconds as one word from which [`parse_time`] gets them back.
-pub fn exact_time(millis: u64) -> String {
-    format!("{:.3}", jiff::Timestamp::from_millisecond(millis as i64).unwrap_or(jiff::Timestamp::MAX))
 }
 
 /// The changes within one period.

@@ -4,7 +4,7 @@
 //! is created for the bucket's history. Anybody else gets a key of their own.
 use super::accounts::{ATTACH, CREATE_KEY, CREATE_POLICY, CREATE_USER};
 use super::keys::{self, KeyError};
-use isthmus_report::history::{exact_time, read_time};
+use isthmus_report::history::{exact_time, read_past_time};
 use isthmus_routes::ViewKey;
 use std::collections::BTreeSet;
 use storage_core::access::view::{READ_HISTORY, View, reader_policy};
@@ -31,7 +31,8 @@ pub struct ViewRequest {
 impl ViewRequest {
     /// Authorizes the request, and creates the key.
     pub async fn run(&self, call: &AdminCall) -> Result<ViewKey, KeyError> {
-        let at_millis = self.time(call.objects.now_millis())?;
+        let at_millis =
+            read_past_time(&self.at, call.objects.now_millis()).map_err(|why| Error::Invalid(why.to_string()))?;
         let view = View { bucket: self.bucket.clone(), prefix: self.prefix.clone(), at_millis };
 
         // Only a caller who may read the history learns what it covers.
@@ -65,15 +66,6 @@ impl ViewRequest {
             }
         };
         Ok(ViewKey { key, at: at_millis, is_new_user })
-    }
-
-    fn time(&self, now: u64) -> Result<u64, Error> {
-        let why = match read_time(&self.at, now) {
-            Ok(time) if time <= now => return Ok(time),
-            Ok(time) => format!("{} is in the future; the time at this site is {}", exact_time(time), exact_time(now)),
-            Err(error) => error.to_string(),
-        };
-        Err(Error::Invalid(format!("invalid time {:?}: {why}", self.at)))
     }
 
     /// Creates a user who may read the bucket's history. Its first key never exists without the view.

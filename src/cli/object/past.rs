@@ -7,7 +7,7 @@ use aws_sdk_s3::Client;
 use aws_sdk_s3::config::interceptors::BeforeTransmitInterceptorContextMut;
 use aws_sdk_s3::config::{ConfigBag, Intercept, RuntimeComponents};
 use aws_sdk_s3::error::BoxError;
-use isthmus_report::history::{KeptVersion, exact_time, read_time};
+use isthmus_report::history::{KeptVersion, exact_time, read_past_time};
 use isthmus_support::exit;
 use storage_core::access::view;
 use storage_core::clock::{Clock, SystemClock};
@@ -34,7 +34,7 @@ impl Intercept for AtTime {
         _: &RuntimeComponents,
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
-        context.request_mut().headers_mut().insert(view::HEADER, view::write_time(self.0));
+        context.request_mut().headers_mut().insert(view::HEADER, exact_time(self.0));
         Ok(())
     }
 }
@@ -47,12 +47,7 @@ impl AtArg {
     /// Returns a client that reads the chosen time, or else the present.
     pub(super) async fn connect(&self, request: &RequestArgs) -> Result<Client, Error> {
         let Some(text) = &self.at else { return connect(request).await };
-        let now = SystemClock.now_millis();
-        let time = read_time(text, now).map_err(|why| Error::Refused(format!("invalid time {text:?}: {why}")))?;
-        if time > now {
-            return Err(Error::Refused(format!("invalid time {text:?}: {} is in the future", exact_time(time))));
-        }
-
+        let time = read_past_time(text, SystemClock.now_millis()).map_err(Error::refused)?;
         let config = connect(request).await?.config().to_builder().interceptor(AtTime(time));
         Ok(Client::from_conf(config.build()))
     }

@@ -16,7 +16,7 @@ mod write;
 use super::jobs::Jobs;
 use crate::outbound::send::claim::{Claimed, Claims};
 use isthmus_journal::{self as journal, LinkId};
-use isthmus_report::history::{exact_time, read_time};
+use isthmus_report::history::{exact_time, read_past_time};
 use isthmus_report::restore::{RestoreReport, RestoreRequest, RestoreState};
 use isthmus_routes::error::AdminError;
 pub(crate) use key_history::versions_read_alike;
@@ -52,13 +52,7 @@ impl Restores {
 
     /// Parses a time in the past, to Unix milliseconds.
     pub fn time(&self, text: &str) -> Result<u64, AdminError> {
-        let now = self.site.status.clock.now_millis();
-        let why = match read_time(text, now) {
-            Ok(time) if time <= now => return Ok(time),
-            Ok(time) => format!("{} is in the future; the time at this site is {}", exact_time(time), exact_time(now)),
-            Err(error) => error.to_string(),
-        };
-        Err(AdminError::Invalid(format!("invalid time {text:?}: {why}")))
+        read_past_time(text, self.site.status.clock.now_millis()).map_err(|why| AdminError::Invalid(why.to_string()))
     }
 
     /// Starts a plan or a restore, or returns the running one of the same request.

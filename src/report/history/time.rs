@@ -1,4 +1,5 @@
 //! Reads the times that people type or paste: ages, and what the console, `mc` and `aws` print.
+use super::exact_time;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 
@@ -51,6 +52,24 @@ pub enum TimeError {
         "expected an age such as 2h, or a date and time such as 2027-01-31T09:00:00Z or \"2027-01-31 10:00 +01:00\""
     )]
     Malformed,
+}
+
+/// Why a text is not a time in the past.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotPast {
+    #[error("invalid time {0:?}: {1}")]
+    Invalid(String, TimeError),
+    #[error("invalid time {text:?}: {} is in the future; it is now {}", exact_time(*.time), exact_time(*.now))]
+    Future { text: String, time: u64, now: u64 },
+}
+
+/// Parses a time like [`read_time`], and refuses one after `now`.
+pub fn read_past_time(text: &str, now: u64) -> Result<u64, NotPast> {
+    let time = read_time(text, now).map_err(|why| NotPast::Invalid(text.into(), why))?;
+    if time > now {
+        return Err(NotPast::Future { text: text.into(), time, now });
+    }
+    Ok(time)
 }
 
 /// Parses an age such as `2h`, or a time with a zone, to Unix milliseconds.

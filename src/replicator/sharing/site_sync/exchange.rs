@@ -159,7 +159,7 @@ impl Exchange {
         if member.resource.is_empty() && self.channel.lacks(peer, Capability::TeamBuckets) {
             return Err(Setback(MemberState::Unsupported, Capability::TeamBuckets.refusal(peer)));
         }
-        let mut offer = Offer { allowed: told(member), message: message?, windows: member.disclosed_windows() };
+        let mut offer = Offer { allowed: advertised(member), message: message?, windows: member.disclosed_windows() };
         for _ in 0..PAGES_MAX {
             if let Some(contact) = self.deliver(member, &offer).await? {
                 return Ok(Contact { compared_at: Some(began), ..contact });
@@ -183,7 +183,7 @@ impl Exchange {
             Reply::Suspended => Err(Setback(MemberState::Suspended, format!("it is suspended at {peer}"))),
             Reply::Answer { allowed: there, message, is_connected, mut sources, windows } => {
                 self.note_acceptance(peer, there, windows);
-                let there = heard(there);
+                let there = as_configured(there);
                 let is_complete = message.completes(&offer.message);
                 self.members.ask(Request::Take { peer: peer.clone(), message }).await?;
                 self.members.progress.send_replace(());
@@ -210,8 +210,8 @@ impl Exchange {
     async fn answer(self: Arc<Self>, caller: Caller, mut offer: Offer) -> Result<Reply, CallError> {
         let peer = caller.peer;
         let member = self.members.with(&peer, |member, known| {
-            let is_news =
-                known.contact.there != Some(heard(offer.allowed)) || known.contact.state == MemberState::Unreachable;
+            let is_news = known.contact.there != Some(as_configured(offer.allowed))
+                || known.contact.state == MemberState::Unreachable;
             (member.clone(), is_news.then(|| known.exchanges.clone()))
         });
         let Some((member, outdated)) = member else { return Ok(Reply::NoMember { known_as: peer }) };
@@ -234,20 +234,20 @@ impl Exchange {
         });
         let is_connected = self.channel.is_connected(&peer);
         let windows = member.disclosed_windows();
-        Ok(Reply::Answer { allowed: told(&member), message, is_connected, sources: senders, windows })
+        Ok(Reply::Answer { allowed: advertised(&member), message, is_connected, sources: senders, windows })
     }
 }
 
-/// Returns what a member is told that this site allows. A peer of any release takes `version_deletes` for all buckets, and
+/// Returns the permissions that this site advertises to a member. A peer of any release takes `version_deletes` for all buckets, and
 /// otherwise looks at the windows. So it is off if the window that implies it leaves out a bucket.
-fn told(member: &Member) -> Allowed {
+fn advertised(member: &Member) -> Allowed {
     let mut allowed = allowed(member);
     allowed.version_deletes &= member.version_deletes || !member.has_unprotected_bucket();
     allowed
 }
 
-/// Undoes [`told`] for the reports, because a bucket that has no window on purpose is no fault of its site.
-fn heard(mut there: Allowed) -> Allowed {
+/// Undoes [`advertised`] for the reports, because a bucket that has no window on purpose is no fault of its site.
+fn as_configured(mut there: Allowed) -> Allowed {
     there.version_deletes |= there.recovery_days.is_some();
     there
 }

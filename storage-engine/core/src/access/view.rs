@@ -23,8 +23,8 @@ pub struct View {
     pub at_millis: u64,
 }
 
-/// Formats Unix milliseconds for the header, and for messages.
-pub fn write_time(millis: u64) -> String {
+/// Formats Unix milliseconds as one word, which the header and every command read back as the same time.
+pub fn exact_time(millis: u64) -> String {
     let time = i64::try_from(millis).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
     format!("{:.3}", time.unwrap_or(jiff::Timestamp::MAX))
 }
@@ -37,7 +37,7 @@ pub fn read_time(text: &str) -> Option<u64> {
 impl View {
     /// Returns the policy that gives a key this view.
     pub fn policy(&self) -> Value {
-        let id = format!("{ID_PREFIX}{},{}/{}", write_time(self.at_millis), self.bucket, self.prefix);
+        let id = format!("{ID_PREFIX}{},{}/{}", exact_time(self.at_millis), self.bucket, self.prefix);
         let deny = json!({"Sid": "OnlyReadsThePast", "Effect": "Deny", "Action": ["s3:*", "admin:*"], "Resource": "*"});
         json!({"Version": "2012-10-17", "Id": id, "Statement": [deny]})
     }
@@ -54,7 +54,7 @@ impl View {
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let slash = if self.prefix.is_empty() { "" } else { "/" };
-        write!(f, "{}{slash}{} as of {}", self.bucket, self.prefix, write_time(self.at_millis))
+        write!(f, "{}{slash}{} as of {}", self.bucket, self.prefix, exact_time(self.at_millis))
     }
 }
 

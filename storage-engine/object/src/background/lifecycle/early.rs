@@ -89,10 +89,6 @@ impl Remover<'_> {
             let lacking = self.writer.feed.lacking(floors, bucket.id, &due.version).await?;
             return Ok(lacking.map_or(Removed::Purged, Removed::Lacking));
         }
-        match Box::pin(self.try_to_remove(bucket, rules, floors, due, Keeping::Never)).await {
-            Err(Error::PreconditionFailed(_)) => Ok(Removed::Changed),
-            Err(Error::Guarded(_)) => Ok(Removed::Guarded),
-            removed => removed,
-        }
+        Box::pin(self.try_to_remove(bucket, rules, floors, due, Keeping::Never)).await.or_else(Removed::after)
     }
 }

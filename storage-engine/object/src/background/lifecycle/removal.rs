@@ -60,6 +60,17 @@ pub(crate) struct Remover<'a> {
     pub(crate) writer: &'a VersionWriter,
 }
 
+impl Removed {
+    /// Returns the outcome for an error that only means that the version stays.
+    pub(super) fn after(error: Error) -> Result<Removed, Error> {
+        match error {
+            Error::PreconditionFailed(_) => Ok(Removed::Changed),
+            Error::Guarded(_) => Ok(Removed::Guarded),
+            error => Err(error),
+        }
+    }
+}
+
 impl Remover<'_> {
     /// Removes a version that is due, unless it must be postponed or is no longer due.
     pub(crate) async fn remove<'d>(
@@ -72,23 +83,14 @@ impl Remover<'_> {
         // A noncurrent version is due so many days after the midnight that follows its successor.
         let days = due.rule.and_then(|rule| rules.rules[rule].noncurrent).map_or(0, |limit| limit.days);
         let hidden_by = Hlc::from_millis(due.at.millis().saturating_sub(u64::from(days) * DAY_MILLIS));
-        let removed = self
-            .try_to_remove(bucket, rules, floors, due, Keeping::SinceHidden(hidden_by))
-            .await
-            .unwrap_or_else(|err| match err {
-                Error::PreconditionFailed(_) => Removed::Changed,
-                Error::Guarded(_) => Removed::Guarded,
-                err => {
-                    worker::fail(
-                        "Expiration of a version failed and will be retried.",
-                        format_args!(
-                            "bucket {}, key {:?}, version {}: {err}",
-                            bucket.name, due.version.key, due.version.id
-                        ),
-                    );
-                    Removed::Failed
-                }
-            });
+        let removed = self.try_to_remove(bucket, rules, floors, due, Keeping::SinceHidden(hidden_by)).await;
+        let removed = removed.or_else(Removed::after).unwrap_or_else(|err| {
+            worker::fail(
+                "Expiration of a version failed and will be retried.",
+                format_args!("bucket {}, key {:?}, version {}: {err}", bucket.name, due.version.key, due.version.id),
+            );
+            Removed::Failed
+        });
         (due, removed)
     }
 

@@ -1,7 +1,7 @@
 //! Gives a site's copy of a restored bucket the settings that sites do not share.
 //!
 //! A peer that restores a deleted bucket creates a new one, whose copies get only the shared settings.
-use super::Windows;
+use super::{Windows, incarnation_at};
 use crate::{DocumentKind, Error};
 
 /// The configurations that belong to one site. Of the lifecycle rules, that is true of the transitions.
@@ -14,7 +14,7 @@ impl Windows {
     pub(crate) async fn revive_own_settings(&self, name: &str, as_of_millis: u64) -> Result<(), Error> {
         let new = self.buckets.stored_bucket(name).await?.bucket;
         let deleted = self.buckets.deleted(Some(name)).await?;
-        let then = deleted.iter().rfind(|it| it.held.bucket.created_millis <= as_of_millis);
+        let then = incarnation_at(&deleted, as_of_millis, |it| it.held.bucket.created_millis);
         let Some(old) = then.filter(|it| it.deleted_millis > as_of_millis) else { return Ok(()) };
 
         let present = self.buckets.stored_documents(new.id).await?;

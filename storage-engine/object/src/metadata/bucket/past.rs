@@ -171,6 +171,13 @@ pub fn source_id(version: &Version) -> VersionId {
     version.displaced_id().unwrap_or(version.id)
 }
 
+/// Returns the bucket that had a name at a time, or last before it. `all` begins with the oldest.
+///
+/// A site can create its copy of a bucket after the versions in it were written, so the first one also stands for earlier times.
+pub fn incarnation_at<T>(all: &[T], time: u64, created: impl Fn(&T) -> u64) -> Option<&T> {
+    all.iter().rfind(|it| created(it) <= time).or(all.first())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

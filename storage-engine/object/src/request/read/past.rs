@@ -3,10 +3,11 @@
 //! Nothing is copied: each request reads the history, and asks its entries whether they existed at that time.
 use super::Reader;
 use super::history::{Held, held_of, records_of_key};
+use crate::metadata::bucket::past::incarnation_at;
 use crate::metadata::bucket::state::StoredBucket;
 use crate::{Bucket, Error, OpenedVersion};
 use std::sync::Arc;
-use storage_core::access::view::write_time;
+use storage_core::access::view::exact_time;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, VersionId};
 
@@ -45,17 +46,16 @@ type Incarnation = (StoredBucket, Option<u64>);
 
 /// Returns the bucket that had the name at a time, if its history is complete from then on. `all` begins with the oldest. Pure.
 fn covered<'a>(name: &str, all: &'a [Incarnation], freed: u64, time: u64, now: u64) -> Result<&'a Bucket, Error> {
-    // A site can create its copy of a bucket after the versions in it were written.
-    let found = all.iter().rfind(|(held, _)| held.bucket.created_millis <= time).or(all.first());
+    let found = incarnation_at(all, time, |(held, _)| held.bucket.created_millis);
     let Some((held, deleted)) = found else { return Err(Error::NoSuchBucket(name.into())) };
 
-    let then = write_time(time);
+    let then = exact_time(time);
     let Some(window) = held.recovery_window() else {
         return Err(Error::Conflict(format!("bucket {name} has no recovery window at this site")));
     };
     let earliest = window.start_millis(now).max(freed);
     if time < earliest {
-        let earliest = write_time(earliest);
+        let earliest = exact_time(earliest);
         let why =
             format!("{then} is outside the recovery window of bucket {name}, which begins at {earliest} at this site");
         return Err(Error::Conflict(why));
@@ -75,7 +75,7 @@ impl Reader {
     pub(crate) async fn past_bucket(self: &Arc<Self>, name: &str, at_millis: u64) -> Result<PastBucket, Error> {
         let now = self.sets.clock.present().millis();
         if at_millis > now {
-            return Err(Error::Unavailable(format!("{} is still in the future at this site", write_time(at_millis))));
+            return Err(Error::Unavailable(format!("{} is still in the future at this site", exact_time(at_millis))));
         }
 
         let current = self.buckets.current(name).await?;
