@@ -15,8 +15,10 @@ pub struct RecoverableReport {
     pub unknown: Option<String>,
     /// The command that adds a recovery window, if replicated buckets lack one.
     pub adopt_with: Option<String>,
-    /// How far back the longest history of a bucket reaches. It is shorter than its window while that is new.
+    /// How far back the shortest history of a bucket reaches. It is shorter than its window while that or the bucket is new.
     pub history_seconds: Option<u64>,
+    /// The bucket with that history.
+    pub history_bucket: Option<String>,
     /// What each bucket holds, by name; absent unless it was asked for, and the store has answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub space: Option<Vec<BucketSpace>>,
@@ -34,7 +36,9 @@ impl RecoverableReport {
         let reach = format!("up to {} back, in {}", count(least, "day"), count(days.len(), "bucket"));
         match self.history_seconds {
             Some(so_far) if so_far < u64::from(*least) * 86_400 => {
-                format!("{reach}; so far {}", seconds(so_far as f64))
+                let bucket = self.history_bucket.as_ref().filter(|_| days.len() > 1);
+                let bucket = bucket.map(|bucket| format!(" in {bucket}, which has the shortest history"));
+                format!("{reach}; so far {}{}", seconds(so_far as f64), bucket.unwrap_or_default())
             }
             _ => reach,
         }

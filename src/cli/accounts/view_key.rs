@@ -4,6 +4,7 @@ use crate::remote::Remote;
 use crate::socket::Error;
 use crate::{RequestArgs, output};
 use isthmus_report::history::exact_time;
+use isthmus_report::received::Received;
 use isthmus_support::exit;
 use serde_json::json;
 use storage_core::access::view::View;
@@ -47,15 +48,31 @@ pub(super) async fn add(request: &RequestArgs, wanted: Wanted<'_>, settings: &ap
 
 /// Names the peers whose writes from before the view's time may not be here yet.
 async fn warn_of_missing_writes(request: &RequestArgs, view: &View) {
-    let Ok(site) = call(&request.socket, api::GET_SITES).query(&[("local", "true")]).send().await else { return };
-    for peer in site.received.iter().flat_map(|received| &received.peers) {
-        let Some(bucket) = peer.buckets.iter().find(|it| it.bucket == view.bucket) else { continue };
-        if bucket.until < Some(view.at_millis) {
-            let known = bucket.until.map_or(String::new(), |until| format!(" after {}", exact_time(until)));
+    let site = call(&request.socket, api::GET_SITES).query(&[("local", "true")]).send().await;
+    let received = site.and_then(|site| site.received.ok_or_else(|| Error::refused("the store has not answered")));
+    match received {
+        Ok(received) => {
+            for warning in received.peers.iter().filter_map(|peer| missing_writes(peer, view)) {
+                eprintln!("WARNING  {warning}");
+            }
+        }
+        Err(error) => {
             eprintln!(
-                "WARNING  writes of {}{known} may not have arrived; the view lacks them until they do",
-                peer.peer
+                "WARNING  cannot tell whether the peers' writes from before that time have arrived: {}",
+                error.reason()
             );
         }
     }
+}
+
+fn missing_writes(peer: &Received, view: &View) -> Option<String> {
+    let until = match peer.buckets.iter().find(|it| it.bucket == view.bucket) {
+        Some(bucket) => bucket.until,
+        // The peer does not list a deleted bucket, and an older release lists none.
+        None if peer.is_everything || peer.buckets.is_empty() => peer.until,
+        None => return None,
+    };
+    let known = until.map_or(String::new(), |until| format!(" after {}", exact_time(until)));
+    let warning = format!("writes of {}{known} may not have arrived; the view lacks them until they do", peer.peer);
+    (until < Some(view.at_millis)).then_some(warning)
 }

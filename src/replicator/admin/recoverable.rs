@@ -61,9 +61,12 @@ pub(super) async fn report(replicator: &Replicator, with_space: bool) -> Recover
     match usage {
         Ok(Ok(all)) => {
             // The store has read its clock earlier, so a full history is not shorter than its window by this one.
-            let earliest = all.iter().filter(|it| !it.is_deleted).filter_map(|it| it.complete_since_millis).min();
-            report.history_seconds =
-                earliest.map(|since| replicator.status.clock.now_millis().saturating_sub(since).div_ceil(1_000));
+            let live = all.iter().filter(|it| !it.is_deleted);
+            if let Some((since, bucket)) = live.filter_map(|it| Some((it.complete_since_millis?, &it.bucket))).max() {
+                report.history_seconds =
+                    Some(replicator.status.clock.now_millis().saturating_sub(since).div_ceil(1_000));
+                report.history_bucket = Some(bucket.clone());
+            }
             for Recoverable { bucket, is_deleted, days, versions, bytes, limit_bytes, is_at_limit, .. } in all {
                 let row = RecoverableBucket { bucket, is_deleted, days, versions, bytes, limit_bytes, is_at_limit };
                 report.buckets.push(row);
