@@ -7,6 +7,7 @@ use crate::process::{self, files};
 use crate::wait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
+use aws_sdk_s3::presigning::PresigningConfig;
 use aws_sdk_s3::types::{Tag, Tagging};
 use serde_json::{Value as Json, json};
 use std::fmt::Debug;
@@ -124,7 +125,10 @@ async fn a_view_of_each_moment_shows_what_a_client_read_then_at_both_sites_and_a
     let view = client(ams, &moments[0].0).await;
     assert_eq!(view.list_buckets().send().await.unwrap().buckets()[0].name(), Some(BUCKET));
     view.head_bucket().bucket(BUCKET).send().await.unwrap();
-    assert_contains(&fra.run("key add --bucket data --at 0s", 64).await, &["knows of no bucket data at"]);
+    assert_contains(
+        &fra.run("key add --bucket data --at 0s", 64).await,
+        &["knows of no bucket data at", "`isthmus bucket restore data` shows its history"],
+    );
 }
 
 async fn key_of_now(site: &Site) -> [String; 2] {
@@ -137,7 +141,7 @@ async fn a_view_only_reads_and_only_what_its_user_may_read_of_the_history_that_i
     let sites = start(&[Layout::OneProcess; 2], json!({})).await;
     let [fra, _] = sites.first();
     let deleted = put(fra, "open/deleted", "deleted").await.unwrap();
-    for key in ["open/erased", "private"] {
+    for key in ["early", "open", "open/erased", "private"] {
         put(fra, key, key).await;
     }
     let then = moment().await;
@@ -150,7 +154,7 @@ async fn a_view_only_reads_and_only_what_its_user_may_read_of_the_history_that_i
     assert_contains(&refusal(get(&view, "open/later").await), &["NoSuchKey"]);
     let outside = [
         refusal(get(&view, "private").await),
-        refusal(view.list_objects_v2().bucket(BUCKET).send().await),
+        refusal(view.list_objects_v2().bucket(BUCKET).prefix("pri").send().await),
         refusal(view.put_object().bucket(BUCKET).key("open/new").send().await),
         refusal(view.delete_object().bucket(BUCKET).key("open/erased").send().await),
         refusal(view.copy_object().bucket(BUCKET).key("open/new").copy_source("data/open/later").send().await),
@@ -158,7 +162,21 @@ async fn a_view_only_reads_and_only_what_its_user_may_read_of_the_history_that_i
     ];
     outside.iter().for_each(|it| assert_contains(it, &["AccessDenied", "read-only view", &then]));
 
+    // A client finds its way to the prefix, and sees nothing beside it.
+    assert_contains(&refusal(get(&view, "open").await), &["NoSuchKey"]);
+    for prefix in ["", "open"] {
+        let page = view.list_objects_v2().bucket(BUCKET).prefix(prefix).delimiter("/").send().await.unwrap();
+        let folders = Vec::from_iter(page.common_prefixes().iter().filter_map(|it| it.prefix()));
+        assert_eq!((folders, page.contents().len()), (vec!["open/"], 0));
+    }
+    let page =
+        view.list_object_versions().bucket(BUCKET).key_marker("early").version_id_marker("null").send().await.unwrap();
+    assert_eq!(Vec::from_iter(page.versions().iter().filter_map(|it| it.key())), ["open/deleted", "open/erased"]);
+
     // The commands read a kept version without a key.
+    let missing =
+        format!("object download data/open/deleted {} --version-id {deleted}", fra.dir.join("none").display());
+    assert_contains(&fra.run_failing(&missing).await, &["run: isthmus object list data --kept"]);
     let kept = fra.run("object list data --kept", 0).await;
     let row = Vec::from_iter(kept.lines().find(|it| it.starts_with("open/deleted")).expect(&kept).split_whitespace());
     let (file, [.., id, last_seen]) = (fra.dir.join("downloaded"), &row[..]) else { panic!("{kept}") };
@@ -312,4 +330,46 @@ async fn a_view_on_four_nodes_serves_a_large_deleted_object_and_expired_keys_do_
     let read = view.get_object().bucket(BUCKET).key("large").send().await.unwrap().body.collect().await.unwrap();
     assert!(read.to_vec() == large.as_bytes());
     assert_contains(&fra.run(&format!("object show data/large --at {then}"), 0).await, &["10000000"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_view_says_what_it_lacks_and_the_status_how_far_the_history_reaches() {
+    let sites = start(&[Layout::SeparateRoles, Layout::OneProcess], json!({})).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket("newer").await;
+    fra.until_prints("status --brief", &["in 2 buckets; so far ", " in newer, which has the shortest history"]).await;
+
+    // A version keeps only its last 32 sets of tags.
+    put(fra, "tagged", "tagged").await;
+    let untagged = moment().await;
+    for number in 0..40 {
+        let tag = Tag::builder().key("step").value(number.to_string()).build().unwrap();
+        let tagging = Tagging::builder().tag_set(tag).build().unwrap();
+        fra.s3.put_object_tagging().bucket(BUCKET).key("tagged").tagging(tagging).send().await.unwrap();
+    }
+    for (time, expected) in [(untagged, true), (moment().await, false)] {
+        let view = client(fra, &key(fra, &format!("key add --bucket data --at {time}")).await).await;
+        let signing = PresigningConfig::expires_in(std::time::Duration::from_secs(60)).unwrap();
+        let url = view.get_object().bucket(BUCKET).key("tagged").presigned(signing).await.unwrap();
+        let head = format!("GET {}", url.uri().strip_prefix(&fra.endpoint).unwrap());
+        let response = process::http::send(process::local(fra.s3_port), &head, "").await.unwrap();
+        assert_eq!((response.status, response.header("x-isthmus-uncertain").is_some()), (200, expected));
+    }
+
+    // The peer learns of this version, but never gets its data.
+    sites.isolate(fra);
+    let id = put(fra, "unsent", "unsent").await;
+    let then = moment().await;
+    let said = ams.run(&format!("key add --bucket data --at {then}"), 0).await;
+    assert_contains(&said, &["WARNING  writes of fra", "may not have arrived"]);
+    delete(fra, "unsent", id).await;
+    fra.run("bucket free data --yes", 0).await;
+    sites.heal();
+    let view = client(ams, &key(ams, &format!("key add --bucket data --at {then}")).await).await;
+    let get = async || refusal(view.get_object().bucket(BUCKET).key("unsent").send().await);
+    wait::until("the view has the version without its data", async || get().await.contains("InvalidObjectState")).await;
+
+    fra.processes[1].kill().await;
+    assert_contains(&fra.run("key add --bucket data --at 0s", 0).await, &["WARNING  cannot tell whether"]);
 }

@@ -7,7 +7,7 @@ use super::keys::{self, KeyError};
 use isthmus_report::history::{exact_time, read_past_time};
 use isthmus_routes::ViewKey;
 use std::collections::BTreeSet;
-use storage_core::access::view::{READ_HISTORY, View, reader_policy};
+use storage_core::access::view::{READ_HISTORY, View, reader_name, reader_policy};
 use storage_core::access::{self, ADMIN_BUCKET, User};
 use storage_object::Error;
 use storage_s3::admin::{AccessQuestion, AdminCall};
@@ -103,11 +103,6 @@ fn label(view: &View) -> String {
     View { prefix, ..view.clone() }.to_string()
 }
 
-/// Returns the name of the user, and of the policy, for the views of a bucket.
-fn reader_name(bucket: &str) -> String {
-    format!("{bucket}-history")
-}
-
 /// Removes a user's expired keys of views, or a job that creates one every day would reach the limit of keys.
 async fn remove_expired_views(call: &AdminCall, user: &str) -> Result<(), KeyError> {
     let accounts = call.accounts.list_keys_of(user).await?;
@@ -138,10 +133,10 @@ async fn check_reader(call: &AdminCall, user: &User, view: &View) -> Result<(), 
             AccessQuestion { action: action.into(), resource: resource.clone(), conditions: conditions.clone().into() };
         let decision = call.caller.check_for_history(user, &question).await?;
         if !decision.allowed {
-            let (name, why, policy) = (&user.name, decision.why, reader_name(&view.bucket));
+            let (name, why, bucket) = (&user.name, decision.why, &view.bucket);
             return Err(KeyError::Unreadable(format!(
-                "{name} may not do {action} on {resource}: {why}. Views need the permissions of the policy {policy}, which \
-                 an administrator's first view of the bucket creates"
+                "{name} may not do {action} on {resource}: {why}. An administrator can create a key that may create views: \
+                 isthmus key add --bucket {bucket} --access history"
             )));
         }
     }

@@ -4,6 +4,7 @@ use crate::RequestArgs;
 use crate::client::{api, call, fresh_status};
 use crate::socket::Error;
 use crate::values::bucket_name;
+use storage_core::access::view::{reader_name, reader_policy};
 use storage_services::account::AccountRequest::{AddKey, AddPolicy, AddUser};
 use storage_services::account::grants::{Level, bucket_policy, bucket_policy_name};
 use storage_services::account::{AccountAnswer, GivenKey, ListedPolicy};
@@ -12,6 +13,19 @@ use storage_services::account::{AccountAnswer, GivenKey, ListedPolicy};
 pub(super) fn policy(path: &str, access: &str) -> Result<ListedPolicy, Error> {
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
     bucket_name(bucket).map_err(|why| Error::Refused(format!("invalid bucket {bucket:?}: {why}")))?;
+    if access == "history" {
+        if !prefix.is_empty() {
+            return Err(Error::refused(
+                "--access history applies to a whole bucket; give the prefix to each view instead",
+            ));
+        }
+        return Ok(ListedPolicy {
+            name: reader_name(bucket),
+            document: reader_policy(bucket),
+            ..ListedPolicy::default()
+        });
+    }
+
     let level: Level = serde_json::from_value(access.replace('-', "_").into()).map_err(Error::refused)?;
     let name = bucket_policy_name(bucket, prefix, level);
     Ok(ListedPolicy { name, document: bucket_policy(bucket, prefix, level), ..ListedPolicy::default() })

@@ -22,8 +22,9 @@ pub(crate) enum KeyCommand {
         /// Limit the key to the objects of this bucket. A new user's key works at every site that shares accounts.
         #[arg(long, value_name = "BUCKET[/PREFIX]", conflicts_with = "policy_file")]
         bucket: Option<String>,
-        /// Choose what the key may do there. Only read-write includes deleting. Default: read-write.
-        #[arg(long, value_parser = ["read", "write", "read-write"], requires = "bucket")]
+        /// Choose what the key may do there. Only read-write includes deleting, and history lets it create keys with --at.
+        /// Default: read-write.
+        #[arg(long, value_parser = ["read", "write", "read-write", "history"], requires = "bucket")]
         access: Option<String>,
         /// Make the key read-only, and show it the bucket as it was at this time: an age such as 2h, or a time with a zone.
         #[arg(long, value_name = "TIME", requires = "bucket")]

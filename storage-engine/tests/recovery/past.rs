@@ -5,7 +5,7 @@ use storage_engine::account::{AccountRequest, Accounts};
 use storage_model::version::guard::RetentionMode;
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::copies::{Restore, RestoreSource, Restored};
-use storage_object::{BucketLock, Quota};
+use storage_object::{BucketLock, ListQuery, Quota};
 
 impl Rig {
     /// Returns a time that no change has, and lets a day pass.
@@ -208,5 +208,61 @@ fn a_full_store_takes_a_restore_and_account_changes_until_their_share_of_the_res
         accounts.carry_out(add("ann")).await.unwrap();
         rig.set_free(1, Some(300 << 20));
         assert!(matches!(accounts.carry_out(add("bob")).await, Err(Error::Full)));
+    });
+}
+
+#[test]
+fn a_listing_of_the_past_that_runs_out_of_time_continues_behind_the_later_keys() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        rig.put(VERSIONED, "z", 1).await;
+        let then = rig.moment().await;
+        for number in 0..20 {
+            rig.put(VERSIONED, &format!("later-{number}"), 1).await;
+        }
+
+        let past = rig.objects.past_bucket(VERSIONED, then).await.unwrap();
+        let (mut pages, mut after) = (Vec::new(), None);
+        while pages.is_empty() || after.is_some() {
+            let query = ListQuery { limit: 2, after, ..ListQuery::default() };
+            let page = Box::pin(past.list(query, "", Duration::ZERO)).await.unwrap();
+            pages.push(Vec::from_iter(page.entries.iter().map(|it| it.version.key.clone())));
+            after = page.next;
+        }
+        assert!(pages[0].is_empty(), "{pages:?}");
+        assert_eq!(pages.concat(), ["z"]);
+    });
+}
+
+#[test]
+fn a_bucket_that_a_peer_has_created_again_gets_back_the_transitions_and_inventories_of_this_site() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        let rules = |actions: &str| {
+            format!(
+                "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>90</Days></Expiration>\
+                 {actions}</Rule></LifecycleConfiguration>"
+            )
+        };
+        let with_transition = rules("<Transition><Days>30</Days><StorageClass>COLD</StorageClass></Transition>");
+        let own = [(DocumentKind::Lifecycle, with_transition.as_str()), (DocumentKind::Inventories, "daily")];
+        for (kind, text) in own {
+            Box::pin(rig.objects.set_bucket_document(VERSIONED, kind, Some(text.into()))).await.unwrap();
+        }
+        let then = rig.moment().await;
+        let old = rig.objects.stored_name(VERSIONED).await.unwrap();
+        rig.objects.delete_bucket(VERSIONED).await.unwrap();
+
+        // The peer sends only the expiry, under the stamp that the whole configuration had.
+        rig.objects.make_bucket(VERSIONED, Versioning::Enabled, None, None, None).await.unwrap();
+        let mut shared = old.documents[&DocumentKind::Lifecycle].document.clone();
+        shared.text = Some(rules(""));
+        let new = rig.objects.bucket(VERSIONED).await.unwrap();
+        Box::pin(rig.objects.swap_bucket_document(&new, &shared, None, None)).await.unwrap();
+
+        ask!(rig, ReviveOwnSettings { bucket: VERSIONED.into(), as_of_millis: then });
+        for (kind, text) in own {
+            assert_eq!(rig.objects.bucket_document(VERSIONED, kind).await.unwrap().as_deref(), Some(text));
+        }
     });
 }

@@ -58,6 +58,11 @@ impl fmt::Display for View {
     }
 }
 
+/// Returns the name of the user, and of the policy, for the views of a bucket.
+pub fn reader_name(bucket: &str) -> String {
+    format!("{bucket}-history")
+}
+
 /// Returns a user policy that allows every view of a bucket.
 pub fn reader_policy(bucket: &str) -> Value {
     let actions = ["s3:ListBucketVersions", "s3:GetObjectVersion", "s3:GetObjectVersionTagging"];

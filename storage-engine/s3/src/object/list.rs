@@ -80,7 +80,7 @@ async fn page(handler: &S3Handler, extensions: &Extensions, bucket: &str, list: 
     budget::reserve(Need::LISTING).await?;
     if let Some(view) = &sender(extensions)?.view {
         // Nothing remembers the keys that a view has passed, so a retry would get no further than an empty page does.
-        return Box::pin(view.past.list(list, PAGE_TIME)).await.map_err(|e| handler.unread(e));
+        return Box::pin(view.past.list(list, &view.prefix, PAGE_TIME)).await.map_err(|e| handler.unread(e));
     }
 
     let page = handler.objects.list_within(bucket, list, PAGE_TIME).await.map_err(|e| handler.unread(e))?;

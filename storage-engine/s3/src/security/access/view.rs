@@ -25,6 +25,8 @@ type Facts = BTreeMap<String, Vec<String>>;
 #[derive(Clone)]
 pub struct Viewed {
     pub past: PastBucket,
+    /// The beginning of every key in the view.
+    pub prefix: String,
     /// Whether the stored data shows that the requested version existed with its tags.
     pub is_certain: bool,
 }
@@ -91,14 +93,16 @@ fn view_of(user: Arc<User>, signed: &Signed, target: &Target, headers: &HeaderMa
     Ok((View { bucket, prefix: String::new(), at_millis }, user))
 }
 
-/// Whether a request stays within the bucket and the prefix of its view. Pure.
+/// Whether a request stays within the bucket and the prefix of its view, or only leads to that prefix. Pure.
 fn is_within(view: &View, read: Read, target: &Target) -> bool {
     let key = match read {
         Read::Bucket => &view.prefix,
         Read::Listing => target.query.get("prefix").map_or("", String::as_str),
         Read::Version { .. } => target.key.as_deref().unwrap_or_default(),
     };
-    target.bucket.as_ref().is_none_or(|bucket| *bucket == view.bucket) && key.starts_with(&view.prefix)
+    // Clients browse down from the bucket, and ask whether a folder without its last slash is an object.
+    let is_on_path = key.starts_with(&view.prefix) || view.prefix.starts_with(key);
+    target.bucket.as_ref().is_none_or(|bucket| *bucket == view.bucket) && is_on_path
 }
 
 impl Authorizer {
@@ -145,9 +149,12 @@ impl Authorizer {
         }
 
         let past = self.objects.past_bucket(&view.bucket, view.at_millis).await.map_err(not_covered)?;
-        let mut viewed = Viewed { past, is_certain: true };
+        let mut viewed = Viewed { past, prefix: view.prefix.clone(), is_certain: true };
         let mut seen = Vec::new();
         if let (Read::Version { actions, needs_data }, Some(key)) = (read, &target.key) {
+            if !key.starts_with(&view.prefix) {
+                return Err(error::from_object(Error::NoSuchKey, false));
+            }
             let id = version_id(target.query.get("versionId").map(String::as_str))?;
             let found = match viewed.past.open(key, id).await {
                 Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.is_incomplete() => Err(Error::Incomplete),

@@ -10,29 +10,34 @@ use storage_model::version::VersionId;
 use tokio::time::Instant;
 
 impl PastBucket {
-    /// Returns one page of a listing. It ends early, and may be empty, if it is still passing other keys after `time`.
+    /// Returns one page of a listing, as if all keys began with `within`. It ends early, and may be empty, if it is still passing
+    /// other keys after `time`.
     ///
     /// # Errors
     /// [`Error::Unavailable`].
-    pub async fn list(&self, list: ListQuery, time: Duration) -> Result<ListPage, Error> {
+    pub async fn list(&self, list: ListQuery, within: &str, time: Duration) -> Result<ListPage, Error> {
         let mut between_batches = None;
         if let Some(current) = &self.current {
             between_batches = Some(self.reader.buckets.batches.listing(current, &list.prefix).await?);
         }
-        let mut page = self.walk(list, time).await?;
+        let mut page = self.walk(list, within, time).await?;
         drop(between_batches);
 
         self.reader.add_cold_copies(&self.bucket, &mut page).await?;
         Ok(page)
     }
 
-    async fn walk(&self, list: ListQuery, time: Duration) -> Result<ListPage, Error> {
+    async fn walk(&self, list: ListQuery, within: &str, time: Duration) -> Result<ListPage, Error> {
+        // If neither prefix begins with the other, the walk takes none of the scanned keys.
+        let prefix = if list.prefix.starts_with(within) { list.prefix.clone() } else { within.to_owned() };
         let marker = list.after.clone();
         let mut walk = ListWalk::new(list);
         if walk.list.limit == 0 {
             return Ok(ListPage::default());
         }
-        if let Some(ListMarker { key, version: Some(id) }) = marker.as_ref().filter(|_| walk.list.versions) {
+        if let Some(ListMarker { key, version: Some(id) }) =
+            marker.as_ref().filter(|it| walk.list.versions && it.key.starts_with(&prefix))
+        {
             self.take_versions(key, Some(*id), &mut walk).await?;
         }
 
@@ -45,7 +50,7 @@ impl PastBucket {
                 after = Some(under);
                 chunk = chunk.min(KEYS_AT_FIRST);
             }
-            let (keys, through) = scan_together(sets, &sources, &walk.list.prefix, after.as_deref(), chunk).await?;
+            let (keys, through) = scan_together(sets, &sources, &prefix, after.as_deref(), chunk).await?;
             for (key, scanned) in keys {
                 if !walk.more && !walk.has_listed_prefix_of(&key) {
                     self.take_key(&key, scanned, &mut walk).await?;
