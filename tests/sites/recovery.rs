@@ -176,8 +176,8 @@ async fn an_erased_object_stays_deleted_at_a_member_and_its_archive_and_a_withhe
 async fn a_relay_hides_an_erased_object_at_its_archive_without_background_verification() {
     let sites = Sites::start(3).await;
     let [fra, ams, vault] = sites.first();
-    ams.stop().await;
-    ams.start_with("proof_pause_seconds: 3600").await;
+    ams.edit("site.yaml", "rules_dir:", "proof_pause_seconds: 3600\nrules_dir:");
+    ams.restart().await;
     fra.create_bucket("data").await;
     ams.run("replicate --all --with fra --no-wait", 0).await;
     fra.until_succeeds("replicate --all --with ams").await;

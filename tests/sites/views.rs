@@ -9,6 +9,7 @@ use aws_sdk_s3::Client;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::presigning::PresigningConfig;
 use aws_sdk_s3::types::{Tag, Tagging};
+use isthmus_report::recoverable::RecoverableReport;
 use serde_json::{Value as Json, json};
 use std::fmt::Debug;
 use std::path::Path;
@@ -338,7 +339,14 @@ async fn a_view_says_what_it_lacks_and_the_status_how_far_the_history_reaches() 
     let sites = start(&[Layout::SeparateRoles, Layout::OneProcess], json!({})).await;
     let [fra, ams] = sites.first();
     fra.create_bucket("newer").await;
-    fra.until_prints("status --brief", &["in 2 buckets; so far ", " in newer, which has the shortest history"]).await;
+    wait::eventually(async || {
+        let status: Json = serde_json::from_str(&fra.try_run("status --output json").await.1)?;
+        let reach = serde_json::from_value::<RecoverableReport>(status["recoverable"].clone())?.reach();
+        let is_short = reach.starts_with("up to 30 days back, in 2 buckets; so far ");
+        anyhow::ensure!(is_short && reach.ends_with("s in newer, which has the shortest history"), "{reach}");
+        Ok(())
+    })
+    .await;
 
     // A version keeps only its last 32 sets of tags.
     put(fra, "tagged", "tagged").await;

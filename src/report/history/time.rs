@@ -59,7 +59,7 @@ pub enum TimeError {
 pub enum NotPast {
     #[error("invalid time {0:?}: {1}")]
     Invalid(String, TimeError),
-    #[error("invalid time {text:?}: {} is in the future; it is now {}", exact_time(*.time), exact_time(*.now))]
+    #[error("invalid time {text:?}: {} is in the future; it is now {}", exact_time(*time), exact_time(*now))]
     Future { text: String, time: u64, now: u64 },
 }
 
