@@ -159,9 +159,11 @@ async fn a_view_only_reads_and_only_what_its_user_may_read_of_the_history_that_i
         refusal(view.put_object().bucket(BUCKET).key("open/new").send().await),
         refusal(view.delete_object().bucket(BUCKET).key("open/erased").send().await),
         refusal(view.copy_object().bucket(BUCKET).key("open/new").copy_source("data/open/later").send().await),
-        refusal(view.get_bucket_policy().bucket(BUCKET).send().await),
+        refusal(view.get_bucket_tagging().bucket(BUCKET).send().await),
     ];
     outside.iter().for_each(|it| assert_contains(it, &["AccessDenied", "read-only view", &then]));
+
+    assert_contains(&refusal(view.get_bucket_policy().bucket(BUCKET).send().await), &["NoSuchBucketPolicy"]);
 
     // A client finds its way to the prefix, and sees nothing beside it.
     assert_contains(&refusal(get(&view, "open").await), &["NoSuchKey"]);

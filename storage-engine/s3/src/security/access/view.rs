@@ -66,6 +66,20 @@ impl Read {
     }
 }
 
+/// Answers a request for a setting that no view has. After a 403, `mc` calls the bucket public and `s3cmd` gives up.
+fn absent_setting(operation: &str) -> Option<S3Error> {
+    let code = match operation {
+        "GetBucketPolicy" => "NoSuchBucketPolicy",
+        "GetBucketCors" => "NoSuchCORSConfiguration",
+        "GetBucketLifecycleConfiguration" => "NoSuchLifecycleConfiguration",
+        "GetBucketOwnershipControls" => "OwnershipControlsNotFoundError",
+        "GetPublicAccessBlock" => "NoSuchPublicAccessBlockConfiguration",
+        "GetBucketAcl" | "GetObjectAcl" => return Some(s3_error!(NotImplemented, "A view of the past has no ACLs.")),
+        _ => return None,
+    };
+    Some(custom(code, StatusCode::NOT_FOUND, "A view of the past does not have this setting."))
+}
+
 /// Whether the key or the header of a request asks for a view.
 pub(super) fn is_asked(user: Option<&User>, headers: &HeaderMap) -> bool {
     user.and_then(User::view).is_some() || headers.contains_key(HEADER)
@@ -117,6 +131,9 @@ impl Authorizer {
     ) -> S3Result<Sender> {
         let (user, signed) = signer.ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))?;
         let (view, user) = view_of(user, signed, target, context.headers())?;
+        if let Some(absent) = absent_setting(operation).filter(|_| target.bucket.as_ref() == Some(&view.bucket)) {
+            return Err(absent);
+        }
         let read = Read::of(operation).filter(|_| !listen::is_asked(context.uri()));
         let Some(read) = read.filter(|read| is_within(&view, *read, target)) else {
             return Err(s3_error!(AccessDenied, "Access denied: this is a read-only view of the objects in {view}."));
