@@ -165,6 +165,17 @@ async fn what_the_newest_sdk_sends_works_or_is_refused_and_changes_nothing() {
     served.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs boto3, nginx, HAProxy, Caddy, Traefik and Chromium"]
+async fn requests_work_through_reverse_proxies_and_from_a_browser() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let settings = Settings { trusted_proxies: vec!["127.0.0.1".into()], ..settings(&dir) };
+    let served = Served::start(dir, settings, "http").await;
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/tls.md");
+    passes(&served, python(), "proxies.py", &[("MANUAL_PAGE", page), ("PROXIES", made_by_ci("proxies/bin"))]).await;
+    served.stop().await;
+}
+
 /// The AWS CLI, mc, rclone, restic and s3cmd.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the AWS CLI, mc, rclone, restic and s3cmd"]

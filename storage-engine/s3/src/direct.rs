@@ -2,7 +2,7 @@
 //!
 //! These functions must run in the task of that connection, because they use its memory account.
 use super::request::body::{incoming, object_data, outgoing};
-use super::request::checksum;
+use super::request::{checksum, dropped};
 use super::security::auth;
 use super::server::budget::Account;
 use super::server::host::Domains;
@@ -50,6 +50,7 @@ pub fn upload<'a>(
     Box::pin(async move {
         let (mut head, body) = request.into_parts();
         auth::note_session_token(&mut head);
+        dropped::restore(&mut head, true);
         let (verified, mut receive) = mpsc::channel(1);
         let mut service = S3ServiceBuilder::new(NoOperations);
         service.set_host(Domains::new(domains));

@@ -3,6 +3,7 @@ pub(super) mod body;
 pub(super) mod checksum;
 pub(super) mod detour;
 pub(super) mod document;
+pub(super) mod dropped;
 pub(super) mod lenient;
 pub(super) mod options;
 pub(super) mod supported;

@@ -123,6 +123,22 @@ async fn a_preflight_is_answered_as_the_buckets_cors_says() {
 }
 
 #[tokio::test]
+async fn responses_vary_by_origin_before_the_bucket_has_cors_rules() {
+    let store = Store::with_bucket().await;
+    store.put("/box/k", b"hello").await;
+    for (call, status) in [
+        (Call::new("GET", "/box/k"), 200),
+        (Call::new("GET", "/box/k").header("range", "bytes=0-1"), 206),
+        (Call::new("GET", "/box/k").header("if-none-match", "*"), 304),
+        (Call::new("GET", "/box/absent"), 404),
+        (Call::new("GET", "/box"), 200),
+        (Call::new("OPTIONS", "/box/k"), 400),
+    ] {
+        assert_eq!(store.call(call).await.expect(status).header("vary"), "Origin");
+    }
+}
+
+#[tokio::test]
 async fn a_page_may_read_the_answers_its_bucket_allows_errors_too() {
     let store = Store::with_bucket().await;
     store.put("/box/k", b"hello").await;
@@ -143,6 +159,7 @@ async fn a_page_may_read_the_answers_its_bucket_allows_errors_too() {
     ] {
         let answer = store.call(call).await.expect(200);
         assert!(!answer.headers.contains_key("access-control-allow-origin"), "{answer:?}");
+        assert_eq!(answer.header("vary"), "Origin");
     }
     // CORS decides only what a page may read. A request without a signature is refused anyway.
     let unsigned =

@@ -49,6 +49,41 @@ async fn a_body_without_a_length_is_accepted_and_verified() {
     assert_eq!(store.call(Call::new("GET", "/box/k").query("uploadId", &id)).await.one("Size"), "4");
 }
 
+/// Replaces a line in the head of a signed request, as a proxy does.
+fn altered(signed: Vec<u8>, line: &str, new: &str) -> Vec<u8> {
+    let request = String::from_utf8(signed).unwrap();
+    assert!(request.contains(line), "{request}");
+    request.replace(line, new).into_bytes()
+}
+
+#[tokio::test]
+async fn a_signed_header_may_be_dropped_only_if_its_value_follows_from_the_request() {
+    let store = Store::with_bucket().await;
+    let put = |body: &str| Call::new("PUT", "/box/k").body(body.as_bytes());
+    let without = async |call: Call, name: &str, value: &str| {
+        let signed = call.header(name, value).sign(store.addr);
+        store.send(&altered(signed, &format!("{name}: {value}\r\n"), "")).await
+    };
+    without(put(""), "content-length", "0").await.expect(200);
+    without(put("first"), "expect", "100-continue").await.expect(200);
+    without(put("hello"), "transfer-encoding", "chunked").await.expect(200);
+    let presigned = Call::new("GET", "/box/k").header("content-length", "0").presign(store.addr, 60);
+    store.send(&altered(presigned, "content-length: 0\r\n", "")).await.expect(200);
+
+    // A signed length keeps its body from being removed or added.
+    let unhashed = || put("").header("x-amz-content-sha256", "UNSIGNED-PAYLOAD");
+    without(unhashed(), "content-length", "5").await.error(403, "SignatureDoesNotMatch");
+    let empty = unhashed().header("content-length", "0").sign(store.addr);
+    let mut filled = altered(empty, "content-length: 0", "transfer-encoding: chunked");
+    filled.extend(b"1\r\nx\r\n0\r\n\r\n");
+    store.send(&filled).await.error(403, "AccessDenied");
+    without(put("other"), "expect", "other").await.error(403, "SignatureDoesNotMatch");
+    without(put("other"), "if-none-match", "*").await.error(403, "AccessDenied");
+
+    assert_eq!(without(Call::new("GET", "/box/k"), "content-length", "0").await.expect(200).text(), "hello");
+    without(Call::new("DELETE", "/box/k"), "content-length", "0").await.expect(204);
+}
+
 #[tokio::test]
 async fn an_xml_body_is_not_awaited_before_its_sender_is_authenticated() {
     let store = Store::with_bucket().await;

@@ -18,8 +18,8 @@ use crate::object::html_form::{FormHandler, is_form};
 use crate::object::list::ListRows;
 use crate::request::detour::NamedBucket;
 use crate::request::document::{carries_document, copy_while_read};
-use crate::request::text;
 use crate::request::withheld::withhold;
+use crate::request::{dropped, text};
 use crate::security::access::{Connection, is_write};
 use crate::security::audit::{AuditLog, AuditedRequest, PendingLine};
 use crate::security::auth::{self, RequestLabels};
@@ -106,6 +106,7 @@ impl RequestGate {
         let from = client.as_ref().map_or(from, |client| *client);
         parts.extensions.insert(from);
         auth::note_session_token(&mut parts);
+        dropped::restore(&mut parts, !body.is_end_stream());
         let is_sts = sts::is_call(&parts.method, &parts.uri, &parts.headers);
         let access_key = auth::access_key(&parts).to_owned();
         let path = self.domains.path(&parts).into_owned();
@@ -268,6 +269,7 @@ impl RequestGate {
         start: Instant,
     ) -> HttpResponse {
         dress(operation, &self.region, &mut response);
+        preflight::add_vary(response.headers_mut());
         if !was_read {
             // The rest of the body would be read as the next request.
             response.headers_mut().insert("connection", HeaderValue::from_static("close"));

@@ -5,7 +5,7 @@
 //! is none, the store's `cors_allowed_origins` apply.
 //!
 //! Source: Amazon S3 User Guide, "How does Amazon S3 evaluate the CORS configuration on a bucket?"; Fetch Standard,
-//! "CORS protocol".
+//! "CORS protocol" and "CORS protocol and HTTP caches".
 use crate::bucket::cors::METHODS;
 use crate::error::{custom, from_object};
 use crate::request::text::from_xml;
@@ -71,6 +71,14 @@ pub async fn of_answer(objects: &Objects, origins: &[String], parts: &Parts, pat
             HeaderMap::new()
         }
     }
+}
+
+/// Tells caches that a response depends on the request's origin, even if the request has named none.
+///
+/// A browser would otherwise reuse the response to an `<img>`, which has no CORS headers, for a `fetch` of the same URL. Buckets
+/// without CORS rules need it too, because a cached response can outlive their settings.
+pub fn add_vary(headers: &mut HeaderMap) {
+    headers.entry(hyper::header::VARY).or_insert(HeaderValue::from_static("Origin"));
 }
 
 /// Returns the CORS rules of the bucket in a path. `None` if the bucket does not exist or has no rules, so that anonymous
