@@ -87,9 +87,21 @@ pub enum Error {
 const READ_ONLY: &str = "it is read-only";
 /// The message of a write that was refused because it waited too long for compaction.
 const THROTTLED: &str = "writes arrive faster than space is freed";
+/// The message of a multipart upload whose parts are too large together.
+const TOO_LARGE: &str = "the object would exceed the maximum size of 5 TiB";
 
 #[doc(hidden)]
 impl Error {
+    /// Returns the error for a part or an object that exceeds the maximum size of objects. Nothing was written.
+    pub(crate) fn too_large() -> Error {
+        Error::Invalid(TOO_LARGE.into())
+    }
+
+    /// Whether an upload was refused because its object would be too large.
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, Error::Invalid(why) if why == TOO_LARGE)
+    }
+
     /// Returns the error for a write that waited too long for compaction. Nothing was written.
     pub fn throttled() -> Error {
         Error::Unavailable(THROTTLED.into())

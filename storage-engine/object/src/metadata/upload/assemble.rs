@@ -20,7 +20,7 @@ use storage_model::wire::Fields;
 pub(crate) const PART_BYTES_MIN: u64 = 5 << 20;
 
 /// Greatest size of an object: 5 TiB.
-const OBJECT_BYTES_MAX: u64 = 5 << 40;
+pub(crate) const OBJECT_BYTES_MAX: u64 = 5 << 40;
 
 /// The object that CompleteMultipartUpload has assembled: all of its properties that were not known when the upload
 /// started.
@@ -91,7 +91,7 @@ pub(crate) fn assemble(
         });
     }
     if whole.size_bytes > OBJECT_BYTES_MAX {
-        return Err(Error::Invalid("the object would exceed the maximum size of 5 TiB".into()));
+        return Err(Error::too_large());
     }
     whole.fields.extend(copied.to_document());
     whole.etag = format!("{}-{}", hex::encode(md5s.finalize()), named.len());

@@ -1,10 +1,44 @@
-//! Measures the parts of open multipart uploads, for quotas.
+//! Measures the parts of open multipart uploads, for quotas and for the maximum size of an object.
+use super::assemble::OBJECT_BYTES_MAX;
 use super::state::UploadDocument;
-use super::{PAGE_UPLOADS, is_completed_unrecorded, part_documents, read_upload, upload_prefix};
+use super::{PAGE_UPLOADS, is_completed_unrecorded, part_documents, part_key, parts_with, read_upload, upload_prefix};
 use crate::Error;
 use crate::metadata::system::SystemObjects;
 use std::collections::BTreeMap;
+use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::BucketId;
+
+/// The size of a part up to which even 10,000 parts fit into an object.
+const SMALL_PART_BYTES_MAX: u64 = OBJECT_BYTES_MAX / 10_000;
+/// How many parts of the maximum size, 5 GiB, fit into an object.
+const LARGEST_PARTS_MAX: u16 = 1_024;
+
+/// Checks that a new part and the other parts of its upload fit into an object.
+///
+/// Reading all parts for each one would take quadratic time. They are therefore read only for a large part, whose transfer takes
+/// far longer, and for the part after it, which may be the short last one. The completion finds any other excess.
+pub(crate) async fn check_object_size(
+    system: &SystemObjects,
+    upload: &str,
+    number: u16,
+    size_bytes: u64,
+) -> Result<(), Error> {
+    if size_bytes <= SMALL_PART_BYTES_MAX {
+        if number <= LARGEST_PARTS_MAX {
+            return Ok(());
+        }
+        let previous = system.presumed_document(&part_key(upload, number - 1)).await?;
+        if previous.is_none_or(|part| part.content.size_bytes <= SMALL_PART_BYTES_MAX) {
+            return Ok(());
+        }
+    }
+
+    // A part that is in doubt must not keep its own retry from being stored.
+    let mut others = parts_with(system, upload, InDoubt::ListObjects).await?;
+    others.remove(&number);
+    let stored_bytes: u64 = others.values().map(|part| part.content.size_bytes).sum();
+    if stored_bytes.saturating_add(size_bytes) > OBJECT_BYTES_MAX { Err(Error::too_large()) } else { Ok(()) }
+}
 
 /// Returns the bytes in the parts of each open upload of a bucket, by upload ID.
 pub(crate) async fn open_upload_sizes(

@@ -27,6 +27,7 @@ use crate::metadata::references::References;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::metadata::upload::assemble::{self, AssembledObject};
+use crate::metadata::upload::size::check_object_size;
 use crate::metadata::upload::state::{UploadDocument, UploadState};
 use crate::metadata::upload::{
     PAGE_UPLOADS, PartRef, Upload, UploadChecksum, is_made, part_documents, part_key, parts_with, read_upload,
@@ -138,6 +139,10 @@ impl Operations {
             return Err(Error::NoSuchUpload);
         }
         self.admit_entry(&bucket).await?;
+        let stated_bytes = expect.size_bytes;
+        if let Some(size_bytes) = stated_bytes {
+            Box::pin(check_object_size(&self.system, upload, number, size_bytes)).await?;
+        }
         let document = part_key(upload, number);
         let write = |size_bytes| QuotaWrite::Part { document: &document, size_bytes };
         self.quotas.check_quota(&bucket, write(expect.size_bytes.unwrap_or(0))).await?;
@@ -163,6 +168,9 @@ impl Operations {
         // A part is invisible until its upload is completed, so a switch of roles need not wait for it.
         FailoverRoles::begin_transfer();
         let (stored, seal) = self.encryptor.store_sealed(&set, body, expect, sealing).await?;
+        if stated_bytes.is_none() {
+            Box::pin(check_object_size(&self.system, upload, number, stored.size_bytes)).await?;
+        }
         let sealed = seal.map(|seal| Part {
             number,
             size_bytes: stored.size_bytes,

@@ -64,6 +64,29 @@ async fn complete_makes_one_version_of_all_parts_and_copies_nothing() {
 }
 
 #[tokio::test]
+async fn the_first_part_that_makes_an_object_too_large_is_refused() {
+    let (_set, objects, _) = store(Versioning::Enabled).await;
+    let id = upload(&objects, "k").await;
+    // This record stands for 1,024 parts, which leave room for three bytes.
+    let earlier = DocumentContent { size_bytes: assemble::OBJECT_BYTES_MAX - 3, ..DocumentContent::default() };
+    objects.0.operations.system.put_document(&part_key(&id, 1_024), &earlier).await.unwrap();
+    let send = async |number: u16, size_bytes: Option<u64>, text: &'static str| {
+        let claims = BodyClaims { size_bytes, ..BodyClaims::default() };
+        objects.upload_part("bucket", "k", &id, number, claims, body(text)).await
+    };
+
+    // The body of the large part is missing, so it must be refused by its stated size.
+    for (number, size_bytes, text) in [(1, Some(5 << 30), ""), (1_025, Some(4), "four"), (1_025, None, "four")] {
+        let error = send(number, size_bytes, text).await.unwrap_err();
+        assert!(error.is_too_large(), "part {number}: {error}");
+    }
+    // A repeated part replaces the earlier one, and is not added to it.
+    for _ in 0..2 {
+        send(1_025, Some(3), "one").await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn complete_again_answers_the_same_and_an_abort_comes_too_late() {
     for versioning in [Versioning::Enabled, Versioning::Unversioned] {
         let (_set, objects, bucket) = store(versioning).await;
