@@ -130,9 +130,12 @@ fn open_error(path: &Path, e: sqlx::Error) -> Error {
             "another process has locked the file; stop that process, or configure a separate journal for this one";
         return Error::Unusable(format!("{}: {what}", path.display()));
     }
+    let lacks_inodes = std::path::absolute(path).is_ok_and(|path| path.parent().is_some_and(disk::lacks_inodes));
+    let cause =
+        if lacks_inodes { "; its file system has run out of inodes, so delete files or enlarge it" } else { "" };
     match Error::from(e) {
-        Error::Unavailable(m) => Error::Unavailable(format!("{}: {m}", path.display())),
-        Error::Unusable(m) => Error::Unusable(format!("{}: {m}", path.display())),
+        Error::Unavailable(m) => Error::Unavailable(format!("{}: {m}{cause}", path.display())),
+        Error::Unusable(m) => Error::Unusable(format!("{}: {m}{cause}", path.display())),
         other => other,
     }
 }

@@ -148,7 +148,13 @@ fn add_store(all: &mut Findings, store: &StoreReport) {
     drives(Code::DriveOffline, offline.count(), "offline: see the STORE section");
     let healing = store.drives.iter().filter(|drive| store.healing_of(drive).is_some_and(HealingReport::lacks_data));
     drives(Code::DriveHealing, healing.count(), "are rebuilding or catching up: isthmus storage status");
-    let text = "are full or nearly full: delete objects, enlarge the disks or add a pool";
+    // A drive's reserve keeps some bytes free, but one without inodes reports none.
+    let may_lack_inodes = store.drives.iter().any(|drive| drive.free_bytes == 0 && drive.total_bytes > 0);
+    let text = if may_lack_inodes {
+        "have no free bytes or no free inodes: delete objects or other files, enlarge the disks or add a pool"
+    } else {
+        "are full or nearly full: delete objects, enlarge the disks or add a pool"
+    };
     drives(Code::DriveFull, store.full_drives(), text);
 
     let accounts = store.accounts_trouble.as_ref();

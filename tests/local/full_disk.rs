@@ -40,7 +40,11 @@ impl Small {
     }
 
     pub fn resize(&self, megabytes: u32) {
-        let option = format!("remount,size={megabytes}m");
+        self.remount(&format!("size={megabytes}m"));
+    }
+
+    fn remount(&self, limit: &str) {
+        let option = format!("remount,{limit}");
         let said = Command::new("mount").args(["-o", &option]).arg(&self.0).status().expect("run mount");
         assert!(said.success(), "the file system is resized");
     }
@@ -168,4 +172,38 @@ async fn is_held_up(site: &Site) -> bool {
     tokio::time::sleep(LOOK).await;
     let report = site.status().await.expect("a running site shows its status");
     report.links.iter().any(|l| l.retry_versions > 0 && l.last_error.as_deref().is_some_and(|why| why.contains("full")))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn a_file_system_without_inodes_is_full_and_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let small = Small::mount(dir.path().join("fra"), 1_000).expect("mount a tmpfs, which needs root");
+    small.remount("nr_inodes=2000");
+    let site = Site::serve(dir.path(), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await;
+    site.put("photos", "kept").await;
+    site.put("photos", "deleted").await;
+    let others = site.dir.join("other-files");
+    let use_up_inodes = || {
+        std::fs::create_dir_all(&others).unwrap();
+        assert!((0..2_000).any(|number| std::fs::write(others.join(number.to_string()), "").is_err()));
+    };
+
+    use_up_inodes();
+    site.until_degraded("no free inodes").await;
+    let refused = site.s3.put_object().bucket("photos").key("new").send().await.unwrap_err();
+    assert!(format!("{refused:?}").contains(FULL), "{refused:?}");
+    site.s3.delete_object().bucket("photos").key("deleted").send().await.expect("a full store takes deletes");
+    assert!(site.has("photos", "kept").await);
+
+    site.stop().await;
+    use_up_inodes();
+    let failed = crate::process::text(&crate::process::isthmus(dir.path(), &["serve", "fra"]));
+    assert!(failed.contains("has run out of inodes"), "{failed}");
+
+    std::fs::remove_dir_all(&others).unwrap();
+    site.spawn();
+    site.until_succeeds("status").await;
+    site.put("photos", "new").await;
+    site.stop().await;
 }

@@ -23,6 +23,8 @@ use storage_model::erasure::block::PAGE_BYTES;
 pub const DIRECT_BYTES: usize = PAGE_BYTES;
 /// The maximum size of a read that is tried several times from the page cache before it moves to a blocking thread.
 pub const SHORT_READ_BYTES: usize = 64 << 10;
+/// The inodes that objects cannot use. The log and the index need new files to record deletes, and so does a restart.
+const INODE_RESERVE: u64 = 1_024;
 
 /// The file system of one drive. Paths are relative and use `/`. A missing directory is created on the first write.
 pub trait Disk: Send + Sync + 'static {
@@ -94,12 +96,19 @@ pub trait Disk: Send + Sync + 'static {
     fn close(&self) {}
 }
 
-/// Returns the bytes available to this process and the total bytes of the file system that contains `path`.
+/// Returns the bytes available to this process and the total bytes of the file system that contains `path`. No bytes are
+/// available on a file system that has run out of inodes.
 ///
 /// # Errors
 /// `path` does not exist or cannot be examined.
 pub fn space(path: &Path) -> io::Result<(u64, u64)> {
-    Ok(free_and_total(&rustix::fs::statvfs(path)?))
+    Ok(free_and_total(&rustix::fs::statvfs(path)?, path))
+}
+
+/// Whether the file system that contains `path` has so few free inodes that it counts as full.
+#[doc(hidden)]
+pub fn lacks_inodes(path: &Path) -> bool {
+    rustix::fs::statvfs(path).is_ok_and(|stat| is_short_of_inodes(&stat, path))
 }
 
 /// Whether a write failed for lack of space, which leaves the drive usable.
@@ -125,8 +134,26 @@ fn check_linked(file: &File, name: &str) -> io::Result<()> {
     }
 }
 
-fn free_and_total(stat: &rustix::fs::StatVfs) -> (u64, u64) {
-    (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize)
+fn free_and_total(stat: &rustix::fs::StatVfs, path: &Path) -> (u64, u64) {
+    let free_blocks = if is_short_of_inodes(stat, path) { 0 } else { stat.f_bavail };
+    (free_blocks * stat.f_frsize, stat.f_blocks * stat.f_frsize)
+}
+
+fn is_short_of_inodes(stat: &rustix::fs::StatVfs, path: &Path) -> bool {
+    // A file system without a limit, such as Btrfs, reports no inodes at all.
+    let is_short = stat.f_files > 0 && stat.f_favail < INODE_RESERVE.min(stat.f_files / 8);
+    is_short && !is_fuse(path)
+}
+
+/// Whether a program provides the file system. Such programs may count their files and still report no free inodes.
+#[cfg(target_os = "linux")]
+fn is_fuse(path: &Path) -> bool {
+    matches!(rustix::fs::statfs(path).map(|found| found.f_type), Ok(0x6573_5546))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_fuse(_: &Path) -> bool {
+    false
 }
 
 /// The longest read that is made on an async thread of a [`FileSystem::Virtual`], which cannot tell whether it will wait.
@@ -484,7 +511,7 @@ impl Disk for Directory {
     fn space(&self) -> io::Result<(u64, u64)> {
         let space = match &self.anchor {
             // Every batch asks, and an open file saves the walk along its path.
-            Some(_) => free_and_total(&rustix::fs::fstatvfs(&*self.anchor_file()?)?),
+            Some(_) => free_and_total(&rustix::fs::fstatvfs(&*self.anchor_file()?)?, &self.root),
             None => space(&self.root)?,
         };
         if self.file_system == FileSystem::Other {
