@@ -22,6 +22,7 @@ mod folder;
 pub mod group;
 mod half;
 mod invite;
+pub mod leak;
 mod leave;
 pub mod message;
 pub mod migrate;

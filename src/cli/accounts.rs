@@ -4,6 +4,7 @@
 mod bucket_key;
 pub(super) mod keys;
 mod print;
+mod revoke;
 mod view_key;
 
 use super::RequestArgs;

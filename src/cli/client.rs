@@ -85,6 +85,17 @@ impl<'a, T: DeserializeOwned> Call<'a, T> {
         self.parse(status, &body).map_err(Error::Unknown)
     }
 
+    /// Like [`Call::send`], but returns the message of a 404 as a result of its own.
+    pub async fn send_unless_absent(mut self) -> Result<Result<T, String>, Error> {
+        let (status, body) = self.exchange().await.map_err(Error::Unknown)?;
+        let message = || String::from_utf8_lossy(&body).trim().to_owned();
+        match status {
+            StatusCode::NOT_FOUND => Ok(Err(message())),
+            _ if status.is_client_error() => Err(Error::Refused(message())),
+            _ => self.parse(status, &body).map(Ok).map_err(Error::Unknown),
+        }
+    }
+
     /// Sends the request, for a caller that treats all failures alike.
     pub async fn read(mut self) -> anyhow::Result<T> {
         let (status, body) = self.exchange().await?;

@@ -9,6 +9,7 @@ use isthmus_admin::joining::requests::{Invited, Joined, LeaveReport};
 use isthmus_admin::joining::token::TokenContents;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
+use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 use storage_services::account::{AccountRequest, grants};
@@ -41,6 +42,9 @@ pub struct JoinArgs {
     /// Join token printed by `isthmus peer invite` at the other site.
     #[arg(value_name = "TOKEN")]
     token: String,
+    /// Tell the inviting site to connect to this address [default: advertisedEndpoint in the Site resource].
+    #[arg(long, value_name = "HOST:PORT")]
+    address: Option<String>,
     #[command(flatten)]
     options: SiteOptions,
 }
@@ -129,13 +133,15 @@ pub async fn join(args: &JoinArgs) -> u8 {
         return exit::UNKNOWN;
     }
     let consent = or_report!(consent(&args.request, &args.options, &token.from, recovery_days).await);
+    let mut fields = BTreeMap::from([("token", args.token.as_str())]);
+    fields.extend(args.address.as_deref().map(|address| ("address", address)));
+    let join = call(socket, api::JOIN_SITE).within(TIMEOUT);
     // Proxies log URLs, so the token crosses the network in the body.
-    let answer = if is_remote {
-        call(socket, api::JOIN_SITE).json(&serde_json::json!({ "token": args.token })).within(TIMEOUT).send().await
-    } else {
-        call(socket, api::JOIN_SITE).query(&[("token", &args.token)]).within(TIMEOUT).send().await
-    };
-    let joined: Joined = or_report!(answer);
+    let join = if is_remote { join.json(&fields) } else { join.query(&Vec::from_iter(fields)) };
+    let joined: Joined = or_report!(join.send().await);
+    if let Some(address) = &args.address {
+        warn_of_unused_address(address, &joined, to);
+    }
     let is_up = connected(args, &joined.peer).await;
     if args.request.output.is_data() {
         output::data(args.request.output, &joined);
@@ -166,6 +172,21 @@ pub async fn join(args: &JoinArgs) -> u8 {
         return all::run(&args.request, &request, true, false).await.unwrap_or_else(|error| error.report());
     }
     if is_up { exit::OK } else { exit::DEGRADED }
+}
+
+/// Says so if the inviting site has used another address than `--address`. It falls back to the one from which it was called.
+fn warn_of_unused_address(typed: &str, Joined { peer, reached_at, .. }: &Joined, site: &str) {
+    let address = typed.split("://").last().unwrap_or_default().trim_end_matches('/');
+    let (host, port) = reached_at.rsplit_once(':').unwrap_or_default();
+    if reached_at == address || host == address {
+        return;
+    }
+    let wanted =
+        if isthmus_admin::joining::is_endpoint(address) { address.into() } else { format!("{address}:{port}") };
+    eprintln!(
+        "WARNING  {peer} did not reach this site at {wanted}, and uses {reached_at}. To change that, run at {peer}: isthmus \
+         peer set {site} --address {wanted}"
+    );
 }
 
 /// Waits until the new peer is connected.

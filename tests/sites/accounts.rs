@@ -1,5 +1,6 @@
 //! Accounts that any member of a site replication can change.
 mod commands;
+mod leaks;
 pub(super) mod sessions;
 
 use super::{ACCESS_KEY, Layout, SECRET_KEY, Site, Sites};
@@ -210,8 +211,11 @@ async fn copied_users_become_shared_and_outlive_their_site() {
     add_writer(fra, "bob").await;
     until_reads(&[ams], &["bob"], true).await;
     assert!(ams.try_run("user disable bob").await.1.contains("change it there"));
-    add_writer(fra, "eve").await;
-    assert!(fra.run("key revoke eve", 0).await.contains("peer verify ams"));
+    assert!(fra.run("key revoke bob", 0).await.contains("ams refuses bob"));
+    assert_eq!(may_read(&ams.client("bob", SECRET)).await, Some(false));
+    fra.until_succeeds("peer verify ams").await;
+    fra.run("key enable bob", 0).await;
+    until_reads(&[ams], &["bob"], true).await;
     share(fra, &["ams"]);
     share(ams, &["fra"]);
     share(waw, &["ams"]);

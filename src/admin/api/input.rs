@@ -13,6 +13,9 @@ use storage_core::percent::encode_component;
 pub struct JoinRequest {
     /// The join token. It is a secret, so it is not a query parameter.
     pub token: String,
+    /// The host and port at which the inviting site reaches this one. Default: the advertised endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }
 
 /// The query parameters of a request, by name.

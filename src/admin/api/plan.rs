@@ -69,9 +69,11 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
     let work = match route.handler {
         Handler::Relay => unchanged,
         Handler::Join => {
-            let JoinRequest { token } = parse_body(&body, unknown)?;
-            intent.target = encode([("peer", &*Token::read(&token).map_err(ApiError::invalid)?.from)]);
-            Work::Relay { query: encode([("token", &*token)]), body: Bytes::new() }
+            let JoinRequest { token, address } = parse_body(&body, unknown)?;
+            let address = address.as_deref().map(|address| ("address", address));
+            let peer = Token::read(&token).map_err(ApiError::invalid)?.from;
+            intent.target = encode([("peer", &*peer)].into_iter().chain(address));
+            Work::Relay { query: encode([("token", &*token)].into_iter().chain(address)), body: Bytes::new() }
         }
         Handler::Lifecycle => {
             let question: LifecycleQuestion = parse_body(&body, unknown)?;

@@ -356,6 +356,9 @@ fn setup() -> Vec<Route> {
         Route::new(api::LEAVE_PEER, "LeavePeer", CONFIGURE)
             .about("Remove a peer and its rules at both sites.")
             .required::<String>("peer", "The peer."),
+        Route::new(api::CHECK_KEY_AT_PEERS, "CheckKeyAtPeers", &[accounts::UPDATE_KEY, accounts::DISABLE_USER])
+            .about("Ask each peer whether it still accepts a leaked access key, or keys created with it.")
+            .required::<String>("access_key", "The leaked key."),
         Route::new(api::ROTATE_PEER_KEY, "RotatePeerKey", CONFIGURE)
             .about("Replace the key with which this site authenticates to its peers."),
         Route::new(api::SET_UP_REPLICATION, "SetUpReplication", CONFIGURE)

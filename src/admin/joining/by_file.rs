@@ -67,7 +67,7 @@ impl Joining<'_> {
         if is_peer(&token.from) {
             return Attempt::Over;
         }
-        match self.join(&text).await {
+        match self.join(&text, None).await {
             Ok(joined) => {
                 storage_core::info!(peer = joined.peer, reached_at = joined.reached_at, "Joined another site.");
                 Attempt::Over

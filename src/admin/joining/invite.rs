@@ -74,16 +74,7 @@ impl Joining<'_> {
                 "{site} is already a peer; to join again, first run: isthmus peer remove {site}"
             )));
         }
-        let endpoint = address.map_or(Ok(me.endpoint.clone()), |typed| {
-            let bare = typed.split("://").last().unwrap_or_default().trim_end_matches('/');
-            let port = me.endpoint.rsplit_once(':').map_or("8443", |(_, port)| port);
-            let full = if is_endpoint(bare) { bare.into() } else { format!("{bare}:{port}") };
-            if is_endpoint(&full) {
-                Ok(full)
-            } else {
-                Err(Error::Invalid(format!("invalid address `{typed}`: expected host:port")))
-            }
-        })?;
+        let endpoint = chosen_endpoint(address, &me.endpoint)?;
         let secret = *storage_drive::entropy::id().as_bytes();
         let until_millis = self.clock.now_millis() + VALID_MILLIS;
         self.keep(site, &Invitation { secret, until_millis, used_by: None, replication: None })?;
@@ -91,8 +82,8 @@ impl Joining<'_> {
         Ok(Invited { site: site.into(), token: token.text(), until_millis, endpoint })
     }
 
-    /// Joins the site that issued the token.
-    pub(super) async fn join(&self, text: &str) -> Result<Joined, Error> {
+    /// Joins the site that issued the token. `address` overrides the advertised endpoint.
+    pub(super) async fn join(&self, text: &str, address: Option<&str>) -> Result<Joined, Error> {
         let token = Token::read(text).map_err(|why| Error::Invalid(why.into()))?;
         let own = self.own()?.site_id;
         // The issuing site checks the expiry, because the local clock may be wrong.
@@ -114,7 +105,8 @@ impl Joining<'_> {
             )));
         }
         self.documents.check().await.map_err(Error::Resources)?;
-        let me = self.me().await?;
+        let mut me = self.me().await?;
+        me.endpoint = chosen_endpoint(address, &me.endpoint)?;
         let _turn = self.turn.lock().await;
         let expected = Expected::new(self, secret);
         let question = |channel: &Channel| {
@@ -231,7 +223,7 @@ impl Joining<'_> {
         }
         let (own, site) = (self.own()?.site_id, &other.site);
         Err(Error::Unreachable(format!(
-            "{own} cannot reach {site} at {}. Open that port, or set advertisedEndpoint in the Site resource of {site} to an address that {own} can reach (rules/site.yaml, or isthmus install --address on Kubernetes), then join again",
+            "{own} cannot reach {site} at {}. Open that port, or add an address that {own} can reach to `isthmus peer join`: --address HOST:PORT. A site that joins with a token file uses advertisedEndpoint in its Site resource",
             tried.join(" or at ")
         )))
     }
@@ -245,6 +237,19 @@ impl Joining<'_> {
             }
             _ => Err(Error::Denied("this site has no join in progress with that token".into())),
         }
+    }
+}
+
+/// Returns the `host:port` that `--address` names, or else the advertised one, whose port is also the default.
+fn chosen_endpoint(typed: Option<&str>, advertised: &str) -> Result<String, Error> {
+    let Some(typed) = typed else { return Ok(advertised.into()) };
+    let bare = typed.split("://").last().unwrap_or_default().trim_end_matches('/');
+    let port = advertised.rsplit_once(':').map_or("8443", |(_, port)| port);
+    let full = if is_endpoint(bare) { bare.into() } else { format!("{bare}:{port}") };
+    if is_endpoint(&full) {
+        Ok(full)
+    } else {
+        Err(Error::Invalid(format!("invalid address `{typed}`: expected host:port")))
     }
 }
 

@@ -104,7 +104,7 @@ pub fn is_site(name: &str) -> bool {
 
 /// Whether a text can be the name of a Peer resource.
 pub fn is_resource_name(name: &str) -> bool {
-    is_host(name) && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && !name.contains([':', '[', ']'])
+    is_host(name) && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && !name.contains([':', '[', ']', '_'])
 }
 
 /// Whether a text is `host:port`, with a host name or an IP address.
@@ -112,9 +112,11 @@ pub fn is_endpoint(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| port.parse::<u16>().is_ok_and(|port| port > 0) && is_host(host))
 }
 
+/// Whether a text is an IP address or a host name. Docker gives containers names with underscores.
 fn is_host(host: &str) -> bool {
     let ip = host.trim_start_matches('[').trim_end_matches(']');
-    let is_label = |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
     ip.parse::<std::net::IpAddr>().is_ok() || (host.len() <= 253 && host.split('.').all(is_label))
 }
 

@@ -95,7 +95,7 @@ impl Joining<'_> {
         let is_up = (self.report)().peers.iter().any(|it| it.peer == peer && it.is_up);
         match rules.peers.get(peer) {
             None => found.unknown.push(format!("{peer} is not an isthmus site")),
-            Some(_) if sent.is_empty() && self.member_named(peer).is_none_or(|it| !it.sends) => {
+            Some(doc) if sent.is_empty() && !doc.give_users && self.member_named(peer).is_none_or(|it| !it.sends) => {
                 found.unknown.push(format!("no rule replicates to {peer}"))
             }
             Some(_) if !is_up => found.unknown.push(format!("{peer} is down")),
@@ -197,11 +197,11 @@ impl Joining<'_> {
         members(&self.rules.borrow(), &self.site).into_iter().find(|member| member.peer == peer)
     }
 
-    /// Refuses a comparison unless the peer may replicate to this site.
+    /// Refuses a comparison unless the peer may replicate to this site, or this site copies its users.
     pub(super) fn may_compare(&self, peer: &str) -> Result<(), Error> {
         let (doc, site) = (self.peer(peer)?, self.own()?);
         let may_send = !doc.inbound.is_empty() || self.member_named(peer).is_some_and(|member| member.receives);
-        if !may_send || doc.suspend || site.suspend {
+        if !(may_send || doc.take_users) || doc.suspend || site.suspend {
             return Err(Error::Denied(format!(
                 "{peer} has no active inbound grant at {}, so it may not compare users",
                 site.site_id

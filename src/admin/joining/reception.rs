@@ -1,6 +1,6 @@
 //! Decodes the requests of other sites, and passes each to its handler.
 use super::message::{Answer, Question};
-use super::{Error, Joining, UNKNOWN_QUESTION, audit, batch, endpoint, ordering, relay, rotation, users};
+use super::{Error, Joining, UNKNOWN_QUESTION, audit, batch, endpoint, leak, ordering, relay, rotation, users};
 use async_trait::async_trait;
 use isthmus_peer::visit::{Reception, Visitor};
 use serde::Serialize;
@@ -14,6 +14,7 @@ enum Request {
     Endpoint(endpoint::Request),
     NewCa(rotation::Announcement),
     Ordering,
+    LeakedKey(leak::Request),
     Question(Question),
 }
 
@@ -27,6 +28,7 @@ impl Request {
             .or_else(|_| from_slice(bytes).map(Request::Endpoint))
             .or_else(|_| from_slice(bytes).map(Request::NewCa))
             .or_else(|_| from_slice::<ordering::Request>(bytes).map(|_| Request::Ordering))
+            .or_else(|_| from_slice(bytes).map(Request::LeakedKey))
             .or_else(|_| from_slice(bytes).map(Request::Question))
     }
 }
@@ -66,6 +68,9 @@ impl Joining<'_> {
             }
             (Ok(Request::NewCa(it)), Some(peer)) => self.answer_announcement(peer, &it).await.map(encode),
             (Ok(Request::Ordering), Some(_)) => Ok(encode(self.store.external().is_none())),
+            (Ok(Request::LeakedKey(it)), Some(peer)) => {
+                self.answer_about_key(peer, it.leaked_access_key).await.map(encode)
+            }
             (Err(_), _) | (_, None) => Ok(encode(refusal(&visitor, &unknown_request()))),
         };
         // Peers repeat these requests in the background, so their errors are not logged here.

@@ -24,6 +24,7 @@ pub(crate) mod setup {
     use super::{Invited, Joined, LeaveReport, Replicated};
     use crate::joining::finish::BucketReach;
     use crate::joining::group::{Detour, SiteOutcome, SiteStopped};
+    use crate::joining::leak::KeyAtPeer;
     use crate::joining::rotation::KeyRotated;
     use crate::joining::{access::PeerAccess, migrate::Changed, readiness::Readiness, verdict::ReadBack};
     use isthmus_routes::{Operation, operations};
@@ -35,6 +36,7 @@ pub(crate) mod setup {
         JOIN_SITE: POST "/join" => Joined;
         LEAVE_PEER: POST "/leave" => LeaveReport;
         ROTATE_PEER_KEY: POST "/peer-key" => KeyRotated;
+        CHECK_KEY_AT_PEERS: GET "/keys/peers" => Vec<KeyAtPeer>;
         LIST_DETOURS: GET "/detours" => Vec<Detour>;
         SET_UP_REPLICATION: POST "/replicate" => Replicated;
         FINISH_REPLICATION_SETUP: POST "/replicate/finish" => BucketReach;
@@ -113,6 +115,7 @@ struct JoiningQuery {
     site: String,
     address: Option<String>,
     token: String,
+    access_key: String,
     bucket: String,
     peer: String,
     both: bool,
@@ -142,7 +145,9 @@ pub fn routes(joining: Arc<Joining<'static>>) -> Router {
         .serve(setup::INVITE_SITE, async |site: Site, query: Params| {
             answer(site.invite(&query.site, query.address.as_deref()).await)
         })
-        .serve(setup::JOIN_SITE, async |site: Site, query: Params| answer(site.join(&query.token).await))
+        .serve(setup::JOIN_SITE, async |site: Site, query: Params| {
+            answer(site.join(&query.token, query.address.as_deref()).await)
+        })
         .serve(setup::SET_UP_REPLICATION, replicate)
         .serve(setup::FINISH_REPLICATION_SETUP, async |site: Site, query: Params| {
             answer(site.finish_bucket(&query.bucket).await)
@@ -161,6 +166,9 @@ pub fn routes(joining: Arc<Joining<'static>>) -> Router {
             answer(site.read_back(&query.bucket, &query.peer).await)
         })
         .serve(setup::GET_PEER_ACCESS, peer_access)
+        .serve(setup::CHECK_KEY_AT_PEERS, async |site: Site, query: Params| {
+            answer(site.key_at_peers(&query.access_key).await)
+        })
         .serve(api::ALLOW_FAILOVER, super::failover_group::allow)
         .serve(api::DENY_FAILOVER, super::failover_group::remove)
         .serve(setup::GET_FAILOVER_READINESS, async |site: Site, query: Params| {

@@ -160,7 +160,7 @@ impl Joining<'_> {
         Ok(())
     }
 
-    async fn share(&self, request: Request) -> Result<Option<Response>, Error> {
+    pub(super) async fn share(&self, request: Request) -> Result<Option<Response>, Error> {
         Ok(self.administration()?.share(request).await?)
     }
 

@@ -1,5 +1,5 @@
 //! `isthmus key`. Names, policies and one's own keys go through the admin API, because the socket has no user.
-use super::{KeyArgs, KeyVerb, Named, bucket_key, print, print_answer, print_key, read, view_key};
+use super::{KeyArgs, KeyVerb, Named, bucket_key, print, print_answer, print_key, read, revoke, view_key};
 use crate::RequestArgs;
 use crate::client::{api, call};
 use crate::explain_access::print_warnings;
@@ -76,7 +76,7 @@ pub(crate) enum KeyCommand {
     Enable(OneKey),
     /// Remove an access key permanently. Keys created with it stay valid, so use `revoke` after a leak.
     Remove(OneKey),
-    /// Disable a leaked access key and all keys created with it, also those of other users.
+    /// Disable a leaked access key and all keys created with it, also those of other users, and check that every peer refuses them.
     Revoke(OneKey),
     /// Create a new access key for a user, and expire the others after an overlap.
     Rotate {
@@ -179,21 +179,7 @@ impl KeyCommand {
                 let answer = send(&request, api::CHANGE_KEY, &[("access_key", &access_key)], &settings).await?;
                 return Ok(print_answer(request.output, &answer, "changed"));
             }
-            Self::Revoke(OneKey { name, request }) => {
-                let remote = Remote::of_site(&request.socket)?;
-                let revoke = call(&request.socket, api::REVOKE_KEY).through(&remote);
-                let keys = revoke.query(&[("access_key", name.as_str())]).send().await?;
-                crate::output::data_or(request.output, &keys, || say!("DONE  disabled {} here", keys.join(", ")));
-                let site = crate::target::option_for(&request.socket);
-                eprintln!("NOTE  no peer was asked. Repeat this once each that shares accounts passes `peer verify`");
-                let group = call(&request.socket, api::GET_SITE_REPLICATION).send().await.unwrap_or_default();
-                let mut peers = call(&request.socket, api::GET_PEER_ACCESS).send().await.unwrap_or_default();
-                peers.retain(|it| group.members.iter().all(|of| of.peer != it.peer || !of.agreed().is_external));
-                for access in peers.iter().filter(|it| it.reads_users || it.provides_users) {
-                    eprintln!("To check that, run: isthmus peer verify {}{site}", access.peer);
-                }
-                return Ok(exit::OK);
-            }
+            Self::Revoke(OneKey { name, request }) => return revoke::run(&request, &name).await,
             Self::List { own: true, request } => return list_own(&request).await,
             Self::List { own: false, request } => KeyVerb::List(request),
             Self::Show(OneKey { name, request }) => KeyVerb::Show(Named { name, request }),

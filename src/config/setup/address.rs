@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 /// Returns the machine's host name, or `None` if it is not valid in a certificate.
 pub fn hostname() -> Option<String> {
     let name = hostname::get().ok()?.into_string().ok()?.to_ascii_lowercase();
-    let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
+    let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
     is_name.then_some(name)
 }
 

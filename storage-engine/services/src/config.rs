@@ -411,8 +411,9 @@ impl Settings {
             problems.push("cors_allowed_origins", format!("the origin {origin:?} is invalid: {expected}"));
         }
         for domain in &self.s3_domains {
-            let is_name =
-                |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+            let is_name = |label: &str| {
+                !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+            };
             if !domain.split('.').all(is_name) {
                 let message = format!(
                     "the domain {domain:?} is invalid: expected a host name without a port, such as s3.example.org"

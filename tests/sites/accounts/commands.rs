@@ -47,9 +47,7 @@ async fn a_key_and_an_expiry_for_one_bucket_hold_at_both_sites() {
     until_reads(&all, &["child"], true).await;
     let remedy = "key revoke full";
     assert_contains(&fra.run("key remove full", 0).await, &["DONE  removed full", remedy]);
-    assert_contains(&fra.run(remedy, 0).await, &["DONE  disabled child here", "no peer was asked", "peer verify ams"]);
-    fra.until_succeeds("peer verify ams").await;
-    assert_eq!(fra.run(remedy, 0).await.lines().next(), Some("DONE  disabled child here"));
+    assert_contains(&fra.run(remedy, 0).await, &["DONE  disabled child here", "ams refuses full"]);
     until_reads(&all, &["child"], false).await;
     fra.run("key rotate data-readwrite --overlap 0s", 0).await;
     until_reads(&all, &["full", "second"], false).await;

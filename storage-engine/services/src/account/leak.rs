@@ -3,7 +3,8 @@
 //! A key names its whole chain of issuers, so removing a key in the middle of the chain hides nothing.
 use super::entry::{Entry, Id};
 use super::ledger::fields::ISSUERS;
-use super::{Accounts, Credentials, ManagedKey, Transaction, scope};
+use super::table::Table;
+use super::{Accounts, Credentials, Declaration, ManagedKey, Transaction, scope};
 use serde_json::json;
 use std::collections::BTreeSet;
 use storage_object::Error;
@@ -51,24 +52,45 @@ impl Transaction<'_> {
     /// Disables a leaked key, which need not exist any more, and the keys issued through it. Returns their access keys.
     pub fn revoke_leaked(&mut self, leaked: &str) -> Vec<String> {
         let table = self.draft.table.clone();
-        let keys = Vec::from_iter(table.iter().filter_map(|(id, _)| Some((id, table.key(id)?))));
-        // Without a record, any later key of the same user may come from the leaked one, unless that has a policy.
-        let managed = keys.iter().find(|(_, key)| key.access_key == leaked && key.restriction.is_none());
-        let configured = self.declared.users.iter().find(|user| user.keys.iter().any(|key| key.access_key == leaked));
-        let origin = managed.map(|(id, key)| (&id.name, key.made_millis)).or(configured.map(|user| (&user.name, 0)));
-        let is_later = |id: &Id, millis: u64| origin.is_some_and(|(user, since)| id.name == *user && since <= millis);
-        let unrecorded = keys.iter().filter(|(id, key)| is_later(id, key.made_millis) && issuers(key).is_empty());
-        let roots = BTreeSet::from_iter(unrecorded.map(|(id, _)| id.access_key.clone()).chain([leaked.to_owned()]));
         let mut revoked = Vec::new();
-        for (id, key) in keys.into_iter().filter(|(id, _)| table.source(id).is_none()) {
-            let chain = issuers(key);
-            if roots.contains(&id.access_key) || !chain.is_disjoint(&roots) || chain.len() >= ISSUERS_MAX {
-                let mut key = key.clone();
-                key.set_disabled(true);
-                self.draft.set(id.clone(), Some(Entry::Key(key)));
-                revoked.push(id.access_key.clone());
-            }
+        for (id, key) in affected(&self.declared, &table, leaked).filter(|(id, _)| table.source(id).is_none()) {
+            let mut key = key.clone();
+            key.set_disabled(true);
+            self.draft.set(id.clone(), Some(Entry::Key(key)));
+            revoked.push(id.access_key.clone());
         }
         revoked
     }
+}
+
+impl Accounts {
+    /// Returns the access keys that are still valid here, among a leaked one and those issued through it.
+    pub(super) fn valid_after_leak(&self, leaked: &str) -> BTreeSet<String> {
+        let (declared, table) = self.snapshot();
+        let (roster, now_millis) = (self.now(), self.objects.now_millis());
+        let all = affected(&declared, &table, leaked).map(|(id, _)| id.access_key.as_str()).chain([leaked]);
+        all.filter(|key| roster.secret_of_key(key, now_millis).is_some()).map(String::from).collect()
+    }
+}
+
+/// Returns the stored keys that whoever has the `leaked` one may know.
+fn affected<'a>(
+    declared: &Declaration,
+    table: &'a Table,
+    leaked: &str,
+) -> impl Iterator<Item = (&'a Id, &'a ManagedKey)> + use<'a> {
+    let keys = Vec::from_iter(table.iter().filter_map(|(id, _)| Some((id, table.key(id)?))));
+
+    // Without a record, any later key of the same user may come from the leaked one, unless that has a policy.
+    let managed = keys.iter().find(|(_, key)| key.access_key == leaked && key.restriction.is_none());
+    let configured = declared.users.iter().find(|user| user.keys.iter().any(|key| key.access_key == leaked));
+    let origin = managed.map(|(id, key)| (&id.name, key.made_millis)).or(configured.map(|user| (&user.name, 0)));
+    let is_later = |id: &Id, millis: u64| origin.is_some_and(|(user, since)| id.name == *user && since <= millis);
+    let unrecorded = keys.iter().filter(|(id, key)| is_later(id, key.made_millis) && issuers(key).is_empty());
+    let roots = BTreeSet::from_iter(unrecorded.map(|(id, _)| id.access_key.clone()).chain([leaked.to_owned()]));
+
+    keys.into_iter().filter(move |(id, key)| {
+        let chain = issuers(key);
+        roots.contains(&id.access_key) || !chain.is_disjoint(&roots) || chain.len() >= ISSUERS_MAX
+    })
 }

@@ -58,6 +58,8 @@ pub enum Request {
     Members(members::Request),
     /// Concerns the keys of teams.
     Grants(grants::Request),
+    /// Returns the valid access keys among a leaked one and those that were issued through it.
+    Leaked { access_key: String },
 }
 
 /// The response to a [`Request`].
@@ -78,6 +80,7 @@ pub enum Response {
     Separated(Vec<String>),
     Members(members::Response),
     Grants(grants::Response),
+    ValidKeys(BTreeSet<String>),
 }
 
 #[derive(Default)]
@@ -158,6 +161,7 @@ impl Accounts {
                 let (declared, table) = self.snapshot();
                 Response::Namesakes(users.compare(&declared, &table.whole()))
             }
+            Request::Leaked { access_key } => Response::ValidKeys(self.valid_after_leak(&access_key)),
             Request::Separate { peer, namesakes } => {
                 Response::Separated(Box::pin(self.separate(&peer, &namesakes)).await?)
             }
