@@ -10,6 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 mod first_hour;
+mod later_starts;
 mod namesakes;
 mod nodes;
 pub mod pair;
@@ -163,7 +164,7 @@ async fn nobody_is_reached_at_a_wrong_address(dir: &Path, token: &str) {
     };
     write(&before.replace(line, &elsewhere), &format!("127.0.0.1:{closed}.")).await;
     let answer = said(dir, &format!("join {token} --socket two/ams"), 64);
-    assert!(answer.contains("fra cannot reach ams at") && answer.contains("rules/site.yaml"), "{answer}");
+    assert!(answer.contains("fra cannot reach ams at") && answer.contains("--address HOST:PORT"), "{answer}");
     let port = line.split("\"").nth(1).unwrap_or(line).rsplit(':').next().unwrap();
     write(&before, &format!(":{port}.")).await;
 }

@@ -4,6 +4,7 @@
 //! directory, `role/site.rs` runs the site, and `site/lines.rs` prints how to connect to it. `site/node.rs` handles
 //! a site on several nodes, and `site/external.rs` one on an external store.
 mod again;
+mod change;
 mod external;
 pub mod lines;
 pub(super) mod node;
@@ -63,18 +64,21 @@ pub struct Args {
     /// peers there instead [default: 0.0.0.0:8443].
     #[arg(long, value_name = "ADDRESS", conflicts_with = "config")]
     listen: Option<String>,
-    /// Advertise this host name or IP address to other sites [default: this machine's address].
+    /// Advertise this host name or IP address to other sites from now on [default: this machine's address].
     #[arg(long, value_name = "HOST", conflicts_with = "config")]
     address: Option<String>,
     /// Create these buckets in the new site, with versioning enabled.
     #[arg(long, value_name = "NAME", num_args = 1.., conflicts_with = "config")]
     bucket: Vec<String>,
-    /// Create a master key for the new site, so that its buckets and objects can be encrypted at rest.
+    /// Create a master key unless the site has one, so that its buckets and objects can be encrypted at rest.
     #[arg(long, conflicts_with_all = ["config", "convert", "store"])]
     encryption: bool,
     /// Serve S3 and the console over TLS from now on, with the certificate in DIR/s3-tls, which a new site generates.
     #[arg(long, conflicts_with_all = ["config", "convert", "store"])]
     tls: bool,
+    /// Give the existing site's first user the secret key in ISTHMUS_SECRET_KEY. Without this option, another key is refused.
+    #[arg(long, conflicts_with_all = ["config", "convert", "store", "nodes", "token", "token_file"])]
+    replace_secret_key: bool,
     /// Keep whatever is overwritten or deleted in any bucket recoverable for this many days, such as 30d.
     #[arg(long, value_name = "DAYS", value_parser = isthmus_rule::site_replication::recovery::parse_days)]
     #[arg(conflicts_with_all = ["config", "store", "token", "token_file"])]
@@ -100,6 +104,8 @@ pub struct Prepared {
     next_steps: Vec<String>,
     /// Whether this start has given the site its recovery window.
     has_new_window: bool,
+    /// Whether this start has generated the first user's secret key.
+    has_new_secret: bool,
 }
 
 impl Prepared {
@@ -113,7 +119,7 @@ impl Prepared {
     pub fn say_how_to_reach(&self, addresses: &serde_json::Value) {
         match &self.dir {
             Some(dir) if self.is_external() => external::say(dir, addresses),
-            Some(dir) => lines::say(dir, &self.config, addresses),
+            Some(dir) => lines::say_with(dir, &self.config, addresses, lines::Secret::of_start(self.has_new_secret)),
             None => lines::say_console(addresses),
         }
         self.next_steps.iter().for_each(|line| say!("{line}"));
@@ -144,7 +150,10 @@ pub fn prepare(args: &Args) -> Result<Prepared, u8> {
         say!("{token}");
         return Err(exit::OK);
     }
+    let is_site = |dir: &PathBuf| dir.join(CONFIGURATION).exists() || setup::node::exists(dir);
+    let is_new = !args.dir.as_ref().is_some_and(is_site) && !args.cluster.has_token();
     let mut site = find_or_make(args, &typed).map_err(refuse)?;
+    site.has_new_secret = is_new && std::env::var(SECRET_KEY_VARIABLE).is_err();
     if let Some((dir, days)) = args.dir.as_ref().zip(args.recovery_window) {
         site.has_new_window = again::ensure_window(dir, days, &typed).map_err(refuse)?;
     }
@@ -165,6 +174,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
             is_node,
             next_steps: Vec::new(),
             has_new_window: false,
+            has_new_secret: false,
         });
     };
     if !dir.exists() && VERBS.iter().any(|verb| dir.as_os_str() == *verb) && args.name.is_none() {
@@ -178,6 +188,12 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
     if dir.is_file() {
         bail!("{0} is a file; run: isthmus serve --config {0}", dir.display());
     }
+    if args.replace_secret_key {
+        let is_on_one_machine = !args.external.apply_to(dir) && !args.cluster.apply_to(dir);
+        anyhow::ensure!(is_on_one_machine, "--replace-secret-key needs a bundled store on one machine; omit it");
+        let has_secret = std::env::var(SECRET_KEY_VARIABLE).is_ok();
+        anyhow::ensure!(has_secret, "--replace-secret-key needs the new key in {SECRET_KEY_VARIABLE}");
+    }
     if args.external.apply_to(dir) {
         return external::prepare(args, dir, typed);
     }
@@ -187,7 +203,10 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
     let config = dir.join(CONFIGURATION);
     let mut reserved = Vec::new();
     match setup::look(dir).map_err(|e| anyhow!("cannot read {}: {e}", dir.display()))? {
-        Found::Site => again::check(args, dir, &config, typed)?,
+        Found::Site => {
+            again::check(args, dir, &config, typed)?;
+            change::apply(args, dir, &config, typed)?;
+        }
         Found::Other(files) => {
             let new = dir.join("site");
             let shown = some_of(&files, ", ");
@@ -198,7 +217,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
         Found::Nothing => reserved = make(args, dir, &config, typed)?,
     }
     if args.tls {
-        again::ensure_tls(&config).map_err(|why| anyhow!("cannot turn on TLS in {}: {why:#}", config.display()))?;
+        change::ensure_tls(&config).map_err(|why| anyhow!("cannot turn on TLS in {}: {why:#}", config.display()))?;
     }
     Ok(Prepared {
         config,
@@ -207,6 +226,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
         is_node: false,
         next_steps: Vec::new(),
         has_new_window: false,
+        has_new_secret: false,
     })
 }
 
@@ -384,9 +404,10 @@ fn bind_free(ip: IpAddr, port: u16, count: u16) -> anyhow::Result<(TcpListener, 
     bound.map_err(|e| anyhow!("cannot listen on {ip}, port {port}: {e}; choose another address with --listen"))
 }
 
-/// A host name or IP address, without the port and scheme that people may add.
+/// A host name or IP address, without the port and scheme that people may add. Docker gives containers names with underscores.
 fn checked_host(host: &str, typed: &Typed) -> anyhow::Result<String> {
-    let is_label = |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
     let is_name = |text: &str| text.len() <= 253 && text.split('.').all(is_label);
     if host.parse::<IpAddr>().is_ok() || is_name(host) {
         return Ok(host.into());

@@ -11,7 +11,7 @@ async fn start(dir: &Path) -> (Process, String) {
     let site = Process::new(dir, &["-c", script, process::ISTHMUS]).with_program("sh");
     site.clear_log();
     site.spawn();
-    site.until_logged("python3 -c").await;
+    site.until_announced().await;
     let log = site.log();
     (site, log)
 }

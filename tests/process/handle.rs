@@ -257,6 +257,12 @@ impl Process {
         .await
     }
 
+    /// Waits until `isthmus serve DIR` has printed how to connect, with or without the secret key.
+    pub async fn until_announced(&self) {
+        let is_complete = |log: String| log.contains("python3 -c") || log.contains("isthmus endpoints --site");
+        wait::until_within("the site says how to connect", self.deadline, async || is_complete(self.log())).await;
+    }
+
     pub async fn until_logged(&self, text: &str) {
         wait::until_within(&format!("{text:?} is logged"), self.deadline, async || self.log().contains(text)).await;
     }

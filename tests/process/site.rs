@@ -86,7 +86,7 @@ impl Site {
         }
     }
 
-    /// Runs `isthmus serve ARGS` in `dir`, and takes the endpoint and keys from what it prints. The first argument is the
+    /// Runs `isthmus serve ARGS` in `dir`, and takes the endpoint from what it prints. The first argument is the
     /// site's directory, which also serves as its name in the test's messages.
     pub async fn serve(dir: &Path, args: &[&str]) -> Site {
         Site::serve_with(dir, args, &[]).await
@@ -99,12 +99,14 @@ impl Site {
         environment.iter().for_each(|(name, value)| process.set(name, value));
         process.clear_log();
         process.spawn();
-        process.until_logged("python3 -c").await;
+        process.until_announced().await;
         let log = process.log();
-        let [endpoint, access_key, secret_key] = ["S3", "access key", "secret key"].map(|label| {
+        let [endpoint, access_key] = ["S3", "access key"].map(|label| {
             let value = log.lines().find_map(|line| line.strip_prefix(&format!("  {label}   ")));
             value.unwrap_or_else(|| panic!("no {label} in {log}")).trim()
         });
+        let saved = fs::read_to_string(process.dir.join("secret-key")).expect("read the first user's secret key");
+        let secret_key = saved.trim();
         let port = endpoint.rsplit(':').next().and_then(|port| port.parse().ok()).expect(endpoint);
         let site = Site::new(args[0].to_owned().leak(), vec![process], [port, 0, 0], [access_key, secret_key]);
         Site { endpoint: endpoint.into(), s3: http::s3_client(endpoint, access_key, secret_key, None), ..site }

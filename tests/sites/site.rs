@@ -65,7 +65,7 @@ async fn four_nodes(root: &Path, name: &str, first_ports: [u16; 3]) -> Vec<Proce
         let node = node.working_in(root).logging_to(root.join(format!("{dir}.log")));
         node.set("ISTHMUS_SECRET_KEY", SECRET_KEY);
         node.spawn_with(&Vec::from_iter(options.split(' ').chain(["--listen", "127.0.0.1:0"])));
-        node.until_logged("python3 -c").await;
+        node.until_announced().await;
         node.kill().await;
         if number == 1 {
             let token = process::isthmus(root, &["serve", name, "--print-token"]).stdout;

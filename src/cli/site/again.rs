@@ -84,18 +84,6 @@ pub(super) async fn adopt_rules(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sets `store.s3_tls_dir` in a site's configuration, unless it is set.
-pub(super) fn ensure_tls(file: &Path) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(file)?;
-    let settings = config::site_text(file, &text).map_err(|problems| anyhow!(config::listed(&problems)))?;
-    if settings.store.s3_tls_dir.is_some() {
-        return Ok(());
-    }
-    anyhow::ensure!(file.with_file_name("s3-tls").join("tls.key").exists(), "s3-tls/ needs tls.crt and tls.key");
-    let edited = config::edit::with_key(&text, "store", "s3_tls_dir", "s3-tls".into());
-    config::edit::replace(file, &text, &edited.ok_or_else(|| anyhow!("it is not written with one key per line"))?)
-}
-
 fn go_on(typed: &Typed, option: &str) -> String {
     format!("To start the site unchanged, run: {}", typed.without(option))
 }
@@ -118,26 +106,29 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
             bail!("{at} sets s3_listen: {known}; change it there. {}", go_on(typed, "--listen"));
         }
     }
-    if args.encryption && store.encryption_keys_file.is_none() {
-        bail!("the site was created without --encryption; set encryption_keys_file in {at}, or omit the option");
-    }
     let is_known = |name: &&String| store.buckets.iter().any(|bucket| bucket.name == **name);
     if let Some(bucket) = args.bucket.iter().find(|name| !is_known(name)) {
         let line = go_on(typed, "--bucket");
         bail!(
-            "{at} does not list bucket {bucket}; add it there under `buckets`, or create it with an S3 client. {line}"
+            "{at} does not list bucket {bucket}; create it with `isthmus bucket add {bucket}` while the site runs. {line}"
         );
     }
-    for (variable, is_secret) in [(ACCESS_KEY_VARIABLE, false), (SECRET_KEY_VARIABLE, true)] {
-        let Ok(value) = std::env::var(variable) else { continue };
-        let mut keys = store.keys();
-        let is_known = keys.any(|key| match is_secret {
-            false => key.access_key == value,
-            true => std::fs::read_to_string(&key.secret_key_file).is_ok_and(|known| known.trim() == value.trim()),
-        });
-        if !is_known {
-            bail!("{variable} does not match any user in {at}; change the user there, or unset {variable}");
-        }
+    if let Ok(access_key) = std::env::var(ACCESS_KEY_VARIABLE)
+        && store.keys().all(|key| key.access_key != access_key)
+    {
+        bail!(
+            "{ACCESS_KEY_VARIABLE} does not match any user in {at}; unset it, and add users with `isthmus user add` while the \
+             site runs"
+        );
+    }
+    let is_saved = |secret: &str| {
+        store.keys().any(|key| std::fs::read_to_string(&key.secret_key_file).is_ok_and(|saved| saved.trim() == secret))
+    };
+    if !args.replace_secret_key && std::env::var(SECRET_KEY_VARIABLE).is_ok_and(|secret| !is_saved(secret.trim())) {
+        bail!(
+            "{SECRET_KEY_VARIABLE} does not match any user in {at}; unset it, or on one machine add --replace-secret-key to \
+             change the user's key"
+        );
     }
     Ok(())
 }

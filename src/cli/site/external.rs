@@ -1,7 +1,7 @@
 //! `isthmus serve DIR --store URL`: creates or restarts a site on an external S3 store.
 use super::lines::{Typed, near, quoted};
 use super::{
-    ADMIN_PORT, Args, PEER_PORT, PORTS_TRIED, Prepared, absolute_dir, advertised_host, again, bind_free, name,
+    ADMIN_PORT, Args, PEER_PORT, PORTS_TRIED, Prepared, absolute_dir, advertised_host, again, bind_free, change, name,
 };
 use anyhow::{anyhow, bail};
 use isthmus_config as config;
@@ -44,6 +44,7 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         bail!("{option} does not apply to an external store; run: {}", typed.without(option));
     }
     anyhow::ensure!(!args.tls, "--tls does not apply to an external store; omit it");
+    anyhow::ensure!(!args.encryption, "--encryption does not apply to an external store; omit it");
     if args.cluster.apply_to(dir) {
         bail!("a site on an external store has no nodes; use a new directory, without the node options");
     }
@@ -60,6 +61,7 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
         is_node: false,
         next_steps: Vec::new(),
         has_new_window: false,
+        has_new_secret: false,
     })
 }
 
@@ -116,7 +118,7 @@ fn create(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<Vec<TcpListe
     Ok(vec![peers, admin])
 }
 
-/// Refuses options that differ from the existing site. An invalid configuration is reported later, at startup.
+/// Applies `--address`, and refuses other options that differ from the existing site. An invalid configuration is reported later, at startup.
 fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<()> {
     let Ok(settings) = config::replicator(Some(&dir.join(REPLICATOR)), None) else { return Ok(()) };
     let Some(store) = again::check_replicator(args, dir, &settings, typed)?.and_then(|site| site.external) else {
@@ -136,7 +138,9 @@ fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<()> 
         ("--listen", REPLICATOR, listen_address(args)?.is_some_and(is_other_address)),
         ("AWS_SECRET_ACCESS_KEY", KEYS_DIR, url.is_some() && is_other_key),
     ];
-    let Some((option, file, _)) = differences.iter().find(|(.., differs)| *differs) else { return Ok(()) };
+    let Some((option, file, _)) = differences.iter().find(|(.., differs)| *differs) else {
+        return change::advertise(args, &settings, typed);
+    };
     let remedy = format!("To start the site unchanged, run: isthmus serve {}", quoted(&dir.display().to_string()));
     Err(anyhow!("{option} differs from {}; change it there. {remedy}", dir.join(file).display()))
 }

@@ -6,6 +6,7 @@ use isthmus_config::setup::address;
 use isthmus_config::setup::node::token;
 pub use isthmus_support::words::shell_word as quoted;
 use serde_json::Value as Json;
+use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -85,8 +86,26 @@ impl Access<'_> {
     }
 }
 
-/// Prints how to reach a site that listens at `addresses`.
+/// Whether a site prints its first user's secret key when it starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Secret {
+    Shown,
+    Hidden,
+}
+
+impl Secret {
+    /// Output that goes to no terminal usually ends up in a log. It gets the key only once, if nobody knows it yet.
+    pub(super) fn of_start(is_generated: bool) -> Secret {
+        if is_generated || std::io::stdout().is_terminal() { Secret::Shown } else { Secret::Hidden }
+    }
+}
+
+/// Prints how to reach a site that listens at `addresses`. Only a terminal gets the secret key.
 pub fn say(dir: &Path, file: &Path, addresses: &Json) {
+    say_with(dir, file, addresses, Secret::of_start(false));
+}
+
+pub(super) fn say_with(dir: &Path, file: &Path, addresses: &Json, shown: Secret) {
     let address = |name: &str| addresses[name].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
     let (node, admin) = (addresses["node"].as_str(), address("admin"));
     let store =
@@ -105,7 +124,9 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
     let secret = key.and_then(|key| Some((&key.access_key, std::fs::read_to_string(&key.secret_key_file).ok()?)));
     if let Some((access_key, secret_key)) = &secret {
         say!("  access key   {access_key}");
-        say!("  secret key   {}", secret_key.trim());
+        if shown == Secret::Shown {
+            say!("  secret key   {}", secret_key.trim());
+        }
     }
     if let Some(admin) = admin {
         say!("  status page  http://{}/", near(admin));
@@ -128,7 +149,9 @@ pub fn say(dir: &Path, file: &Path, addresses: &Json) {
         say!("\nconsole        off; to turn it on, add `console: {{}}` to the store section of {}", file.display());
     }
     say_console(addresses);
-    if let Some((access_key, secret_key)) = &secret {
+    if shown == Secret::Hidden {
+        say!("\nTo see the secret key and commands for S3 clients, run: isthmus endpoints --site {folder}");
+    } else if let Some((access_key, secret_key)) = &secret {
         let ca = store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file());
         let access = Access { endpoint: &endpoint, access_key, secret_key: secret_key.trim(), ca: ca.as_deref() };
         say!("\nTo try it, run these commands in another terminal:\n");

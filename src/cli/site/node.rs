@@ -5,7 +5,7 @@ mod commands;
 mod create;
 
 use super::lines::Typed;
-use super::{Args, Prepared, again};
+use super::{Args, Prepared, again, change};
 use anyhow::{Context, Error, anyhow, bail, ensure};
 use isthmus_admin::site_files::copies::record_in;
 use isthmus_config::setup::node::token::{NodeToken, PREFIX};
@@ -58,8 +58,11 @@ pub(super) struct NodeArgs {
 impl NodeArgs {
     /// Whether the command is about a node, and not about a site on one machine.
     pub(super) fn apply_to(&self, dir: &Path) -> bool {
-        let has_token = self.token.is_some() || self.token_file.is_some() || std::env::var_os(TOKEN_VARIABLE).is_some();
-        has_token || !self.nodes.is_empty() || self.node.is_some() || self.zone.is_some() || node::exists(dir)
+        self.has_token() || !self.nodes.is_empty() || self.node.is_some() || self.zone.is_some() || node::exists(dir)
+    }
+
+    pub(super) fn has_token(&self) -> bool {
+        self.token.is_some() || self.token_file.is_some() || std::env::var_os(TOKEN_VARIABLE).is_some()
     }
 
     fn read_token(&self) -> anyhow::Result<Option<NodeToken>> {
@@ -87,6 +90,7 @@ pub(super) fn prepare(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     let token = options.read_token()?;
     let prepared = |reserved, next_steps| Prepared {
         has_new_window: false,
+        has_new_secret: false,
         config: dir.join(STORE),
         reserved,
         dir: Some(dir.to_owned()),
@@ -146,6 +150,22 @@ fn check_restart(args: &Args, dir: &Path, token: Option<&NodeToken>, typed: &Typ
         ("--nodes", !nodes.is_empty() && members::parse(nodes).context("--nodes")? != cluster.members),
     ] {
         ensure!(!differs, "{found}, and {option} differs from its {STORE}; omit {option} to start it unchanged");
+    }
+    // A node records its address only in its certificates, and the Site resource belongs to all nodes.
+    let certificates = [dir.join("s3-tls"), dir.join("refs/secrets").join(setup::OWN_TLS)];
+    if let Some(host) = &args.address
+        && !certificates.iter().any(|certificate| change::is_valid_for(certificate, host))
+    {
+        bail!(
+            "{found}, which was created with another --address. Peers can use a new one after `isthmus peer set`. To start \
+             the node unchanged, run: {}",
+            typed.without("--address")
+        );
+    }
+    if args.encryption && settings.store.encryption_keys_file.is_none() {
+        bail!(
+            "{found}, which was created without --encryption; set encryption_keys_file at every node, or omit the option"
+        );
     }
     again::check_store(args, &settings.store, &dir.join(STORE), typed)?;
     if TcpListener::bind(cluster.listen).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
