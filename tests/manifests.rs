@@ -3,6 +3,7 @@
 //! built if kubectl is installed.
 pub(crate) mod argocd;
 pub(crate) mod chart;
+mod compose;
 mod image;
 mod install;
 mod plugin;

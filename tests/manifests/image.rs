@@ -20,13 +20,22 @@ fn shell(script: &str) -> Command {
 }
 
 /// An image that was unpacked as a runtime does it.
-struct Image {
-    dir: PathBuf,
+pub(super) struct Image {
+    pub dir: PathBuf,
     config: Json,
 }
 
 impl Image {
-    fn unpack(dir: &Path) -> Image {
+    pub fn unpack(dir: &Path) -> Image {
+        let may = shell("mount --bind /tmp /tmp; id -u").output();
+        assert!(
+            may.as_ref().is_ok_and(|may| may.stdout == b"0\n" && may.status.success()),
+            "this test needs root, unshare and mount"
+        );
+        // The image's user must be able to enter the directory.
+        let open = Command::new("chmod").arg("755").arg(dir).status();
+        assert!(open.expect("run chmod").success());
+
         let archive = dir.join("image.tar");
         let mut pack = Command::new(root().join("bin/image"));
         let made = pack.arg(ISTHMUS).arg(&archive).arg("isthmus:test").env("GZIP_LEVEL", "1").output();
@@ -54,28 +63,49 @@ impl Image {
 
     /// Starts a container with these folders at these paths.
     fn start(&self, name: &str, mounts: &[(String, PathBuf)], args: &[&str]) -> Process {
+        let mut command = self.command(mounts, None);
+        command.args(self.entrypoint()).args(args);
+        self.spawn(name, command)
+    }
+
+    pub fn entrypoint(&self) -> impl Iterator<Item = &str> {
+        list(&self.config["Entrypoint"]).filter_map(Json::as_str)
+    }
+
+    /// Runs a [`Image::command`] in the background.
+    pub fn spawn(&self, name: &str, command: Command) -> Process {
         let own = self.dir.join(name);
-        let mut script = format!("mount --bind {0}/root {0}/root\n", self.dir.display());
+        let container = Process::new(&own, &[name]).logging_to(own.with_extension("log")).with_deadline(DEADLINE);
+        container.spawn_as(command);
+        container
+    }
+
+    /// Prepares a command that runs its arguments in a container. `network` is a process whose network namespace it joins.
+    pub fn command(&self, mounts: &[(String, PathBuf)], network: Option<u32>) -> Command {
+        let root = self.dir.join("root").display().to_string();
+        let mut script = format!("mount --bind {root} {root}\n");
         for (at, folder) in mounts {
-            fs::create_dir_all(folder).expect("make a volume");
-            let chown = Command::new("chown").arg("-R").arg("65532:65532").arg(folder).status();
-            assert!(chown.expect("run chown").success());
+            // The files of a running site come and go, which would make `chown` fail.
+            if !folder.join("admin.sock").exists() {
+                fs::create_dir_all(folder).expect("make a volume");
+                let chown = Command::new("chown").arg("-R").arg("65532:65532").arg(folder).status();
+                assert!(chown.expect("run chown").success());
+            }
             // A runtime makes the places of volumes before it closes the root.
-            script += &format!("mkdir -p {}/root{at}\n", self.dir.display());
-            script += &format!("mount --bind {} {}/root{at}\n", folder.display(), self.dir.display());
+            script += &format!("mkdir -p {root}{at}\nmount --bind {} {root}{at}\n", folder.display());
         }
-        let user = self.config["User"].as_str().expect("a user");
-        script += &format!("mount -o remount,bind,ro {0}/root\n", self.dir.display());
-        script += &format!("exec chroot --userspec={user} {}/root \"$@\"", self.dir.display());
+        script += &format!("mount -o remount,bind,ro {root}\n");
+
+        let (user, group) = self.config["User"].as_str().and_then(|it| it.split_once(':')).expect("a user and a group");
+        let working_dir = self.config["WorkingDir"].as_str().expect("a working directory");
+        let enter = network.map(|process| format!("nsenter --target {process} --net")).unwrap_or_default();
+        script += &format!("exec {enter} unshare --root {root} --wd {working_dir} -S {user} -G {group} -- \"$@\"");
         let variables =
             list(&self.config["Env"]).map(|v| v.as_str().expect("a text").split_once('=').expect("a value"));
         let mut command = shell(&script);
-        command.arg("sh").args(list(&self.config["Entrypoint"]).filter_map(Json::as_str)).args(args);
-        command.env_clear().env("PATH", "/usr/bin:/usr/sbin:/bin:/sbin").envs(variables);
+        command.arg("sh").env_clear().env("PATH", "/usr/bin:/usr/sbin:/bin:/sbin").envs(variables);
         command.stdin(Stdio::null());
-        let container = Process::new(&own, args).logging_to(own.with_extension("log")).with_deadline(DEADLINE);
-        container.spawn_as(command);
-        container
+        command
     }
 }
 
@@ -126,16 +156,8 @@ fn adapt(file: PathBuf, changes: &[(&str, String)]) {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn every_role_starts_from_the_image_as_its_pod_does() {
-    let may = shell("mount --bind /tmp /tmp; id -u").output();
-    assert!(
-        may.as_ref().is_ok_and(|may| may.stdout == b"0\n" && may.status.success()),
-        "this test needs root, unshare and mount"
-    );
     let dir = tempfile::tempdir().expect("make a directory");
     let dir = dir.path();
-    // Whoever is no root must get in.
-    let open = Command::new("chmod").arg("755").arg(dir).status();
-    assert!(open.expect("run chmod").success());
     let image = Image::unpack(dir);
     assert_eq!((&image.config["User"], &image.config["WorkingDir"]), (&"65532:65532".into(), &"/data".into()));
     let owner =
