@@ -14,9 +14,8 @@ use super::watch::Watch;
 use file::ConfigFile;
 use isthmus_config::edit;
 use isthmus_report::pools::drain_progress;
+use isthmus_report::verdict::awaits_operator;
 use isthmus_support::exit;
-use isthmus_support::words::printable;
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use storage_api::{PoolList, PoolReport};
@@ -29,8 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long `--wait` tolerates a store that does not answer, as during a restart or a takeover.
 const OUTAGE_MAX: Duration = Duration::from_secs(120);
-/// How often `--wait` prints the progress if standard error is not a terminal.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const TAKEOVER_MAX: Duration = Duration::from_secs(5);
 const NODES_PAGE: &str = "docs/operations/pools.md";
 
@@ -113,7 +110,7 @@ impl StoreArgs {
     fn print(&self, headline: &str, list: &PoolList) {
         output::data_or(self.output, list, || {
             if !headline.is_empty() {
-                say!("{headline}\n");
+                say!("{}\n", crate::target::hinted(headline));
             }
             say_all!(format_args!("{}\n", status::pools::table(&list.pools)));
         });
@@ -180,14 +177,17 @@ async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Erro
     let site = store.site()?;
     let mut list = change(&site, api::DRAIN_POOL, *id).await?;
     if wait {
-        let ended = follow_drain(&site, *id, list).await;
-        output::progress("");
-        list = ended?;
+        list = follow_drain(&site, *id, list).await?;
         if list.spans_nodes && find(&list, *id).is_some_and(|pool| pool.state == PoolState::Drained) {
             nodes::until_primary_leaves(&site, *id).await?;
         }
     }
+    let obstacle = if wait { lasting_obstacle(&site, find(&list, *id)).await } else { None };
     let (code, headline) = match find(&list, *id).map(|pool| pool.state) {
+        Some(PoolState::Draining) if wait => {
+            let why = obstacle.unwrap_or("it has waited for a link; see `isthmus status`".into());
+            (exit::DEGRADED, format!("HELD  the drain of pool {id} continues once this is fixed: {why}"))
+        }
         Some(PoolState::Draining) => {
             (exit::OK, format!("DRAINING  pool {id}; `isthmus storage pool list` shows the progress"))
         }
@@ -201,20 +201,24 @@ async fn drain(PoolArgs { id, store }: &PoolArgs, wait: bool) -> Result<u8, Erro
     Ok(code)
 }
 
-/// Shows the progress of a drain, and returns the pools once it has ended.
+/// Says why a drain cannot end until an operator acts. It moves a version only once the links have read it.
+async fn lasting_obstacle(site: &Path, pool: Option<&PoolReport>) -> Option<String> {
+    let awaited = pool?.drain.as_ref()?.waiting_for.as_ref()?;
+    let links = call(site, api::GET_STATUS).read().await.ok()?.links;
+    let suspended = links.iter().filter(|link| link.suspended.is_some() && link.backlog_versions != Some(0));
+    suspended.filter(|link| awaited.contains(&link.peer)).find_map(awaits_operator)
+}
+
+/// Shows the progress of a drain, and returns the pools once it has ended or needs an operator.
 async fn follow_drain(site: &Path, id: PoolId, mut latest: PoolList) -> Result<PoolList, Error> {
-    let mut print_at = Instant::now();
-    let mut answered_at = Instant::now();
+    let (mut progress, mut answered_at) = (output::Progress::start(), Instant::now());
     while let Some(pool) =
         find(&latest, id).filter(|pool| matches!(pool.state, PoolState::Draining | PoolState::Unknown))
     {
-        output::progress(&pool.drain.as_ref().map(drain_progress).unwrap_or_default());
-        if let Some(drain) = pool.drain.as_ref().filter(|_| !std::io::stderr().is_terminal())
-            && Instant::now() >= print_at
-        {
-            eprintln!("{}", printable(&drain_progress(drain)));
-            print_at = Instant::now() + PROGRESS_INTERVAL;
+        if lasting_obstacle(site, Some(pool)).await.is_some() {
+            break;
         }
+        pool.drain.iter().for_each(|drain| progress.show(&drain_progress(drain), ""));
         // Through the admin API, each request adds a line to the audit log.
         sleep(4 * POLL_INTERVAL).await;
         match list(site).await {

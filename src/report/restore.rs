@@ -172,6 +172,9 @@ pub struct RestoreReport {
     pub unheard: Vec<String>,
     /// One message for each peer that has yet to confirm the new versions.
     pub behind: Vec<String>,
+    /// Whether a peer cannot confirm them until an operator acts. `behind` says what to do.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_action: bool,
     /// Why the restore has failed, or is being retried.
     pub error: Option<String>,
 }
@@ -197,18 +200,21 @@ impl RestoreReport {
             number => format!(", {} {verb}", count(number, "earlier version")),
         };
 
+        // What another bucket lacks was never deleted from it.
+        let [to_add, added] = if self.request.into.is_some() { ["copy", "copied"] } else { ["undelete", "undeleted"] };
+
         let RestoreCounts { reverted, undeleted, deleted, unchanged, .. } = self.plan;
         if matches!(self.state, RestoreState::Planning | RestoreState::Planned | RestoreState::Refused) {
             let versions = versions(&self.plan, "to bring back");
             return format!(
-                "{reverted} to revert, {undeleted} to undelete, {deleted} to delete{versions}, {unchanged} unchanged"
+                "{reverted} to revert, {undeleted} to {to_add}, {deleted} to delete{versions}, {unchanged} unchanged"
             );
         }
 
         let RestoreCounts { reverted, undeleted, deleted, .. } = self.done;
         let planned = count(self.plan.changes(), "planned change");
         let versions = versions(&self.done, "brought back");
-        format!("{reverted} reverted, {undeleted} undeleted, {deleted} deleted{versions}, of {planned}")
+        format!("{reverted} reverted, {undeleted} {added}, {deleted} deleted{versions}, of {planned}")
     }
 
     /// Says what was compared, if the restore has come that far.
@@ -243,7 +249,7 @@ impl RestoreReport {
         let mut lines =
             [self.error.as_slice(), &self.objections, &self.doubts, &self.changed_settings, &self.behind].concat();
         lines.extend(
-            self.unheard.iter().map(|peer| {
+            self.unheard.iter().filter(|_| !self.needs_action).map(|peer| {
                 format!("earlier writes of {peer} may not have arrived yet; to see why, run: isthmus status")
             }),
         );

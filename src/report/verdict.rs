@@ -2,8 +2,9 @@
 //!
 //! `report/health.rs` determines the reasons. The command line and the status page call these functions.
 use super::redundancy::Safety;
-use super::{LinkReport, SiteSnapshot, StoreReport};
+use super::{LinkReport, SiteReport, SiteSnapshot, StoreReport};
 use isthmus_support::words::{bytes, count, seconds, utc};
+pub use storage_object::site_roles::NEEDS_ACTION;
 
 /// Formats the lag of a link.
 pub fn lag(link: &LinkReport) -> String {
@@ -54,7 +55,27 @@ pub fn why(link: &LinkReport) -> String {
     }
 }
 
-/// The first line of a status report: HEALTHY, or DEGRADED with the findings.
+/// Says why a link cannot deliver everything until an operator acts, and what to do. No command should wait for such a link.
+pub fn awaits_operator(link: &LinkReport) -> Option<String> {
+    let LinkReport { rule, bucket, peer, .. } = link;
+    let what = if let Some(suspended) = &link.suspended {
+        format!("is suspended; {}{}", if suspended.since.is_some() { "run: " } else { "" }, suspended.remedy())
+    } else if link.braked_since.is_some() {
+        format!("is braked; to replicate its deletes, run: isthmus rule release {rule}")
+    } else if link.parked_versions > 0 {
+        format!("has parked versions; fix their cause, and run: isthmus rule retry {rule}")
+    } else {
+        return None;
+    };
+    Some(format!("the link of {bucket} to {peer} {what}"))
+}
+
+/// Makes the commands in a message name the site at which they are to be run.
+pub fn at_site(message: &str, site: &str) -> String {
+    message.replace("run: isthmus ", &format!("run at {site}: isthmus "))
+}
+
+/// The verdict in one line: HEALTHY, or DEGRADED with all findings.
 pub fn headline(snapshot: &SiteSnapshot) -> String {
     let (word, summary) = word_and_summary(snapshot);
     format!("{word}  {summary}\n\n")
@@ -69,17 +90,20 @@ pub fn word_and_summary(snapshot: &SiteSnapshot) -> (&'static str, String) {
     } else {
         ("DEGRADED", format!("site {}: {}", report.site, reasons.join("; ")))
     };
-    // These notes do not change the verdict.
+    (word, [vec![summary], remarks(report)].concat().join("; "))
+}
+
+/// Returns what is worth knowing about the store, although it does not change the verdict.
+pub fn remarks(report: &SiteReport) -> Vec<String> {
     let not_reported = report.safety().filter(|safety| *safety == Safety::NotReported).map(|safety| safety.to_string());
-    let slow = report.store.as_ref().and_then(StoreReport::slow_drives);
-    (word, [summary].into_iter().chain(not_reported).chain(slow).collect::<Vec<_>>().join("; "))
+    not_reported.into_iter().chain(report.store.as_ref().and_then(StoreReport::slow_drives)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::PeerReport;
     use crate::compat::verdict;
-    use crate::{PeerReport, SiteReport};
 
     #[test]
     fn many_deletes_are_shown_before_a_brake_holds_them() {
@@ -94,6 +118,6 @@ mod tests {
         let of = |peers| verdict(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
         assert!(of(vec![peer("ams", true)]).starts_with("HEALTHY  site fra, 0 links\n"));
         let both = of(vec![peer("ams", false), peer("osl", true), peer("waw", false)]);
-        assert_eq!(both, "DEGRADED  site fra: 2 of 3 peers down (ams, waw): isthmus peer explain ams\n\n");
+        assert_eq!(both, "DEGRADED  site fra: ams, waw are unreachable: isthmus peer explain ams\n\n");
     }
 }

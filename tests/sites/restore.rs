@@ -288,7 +288,7 @@ async fn a_site_without_a_window_doubts_its_own_history_and_restores_from_its_ar
     // The archive keeps its copy, and can then no longer tell whether the last writes arrived.
     vault.until_prints("status", &["data from fra: unknown"]).await;
     let restored = restore(fra, &format!("{good} --from ams --into again --yes"), 1).await;
-    assert_contains(&restored, &["PARTIAL", "2 undeleted", "ams may not have received"]);
+    assert_contains(&restored, &["PARTIAL", "2 copied", "ams may not have received"]);
     assert!(contents(fra, "again").await == format!("a={large} b="));
 }
 

@@ -2,6 +2,8 @@
 use super::terms::Terms;
 use isthmus_report::LinkReport;
 use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
+use isthmus_report::state::State;
+use isthmus_report::verdict::{NEEDS_ACTION, awaits_operator};
 use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -181,8 +183,11 @@ fn link_state(link: &LinkReport) -> LinkState {
         LinkState::Blocked(condition.message.clone())
     } else if link.is_standby() {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
+    } else if let Some(why) = awaits_operator(link) {
+        LinkState::Blocked(format!("{NEEDS_ACTION}: {why}"))
     } else if matches!(link.state(), PeerDown | Suspended | Blocked | Braked) {
-        LinkState::Blocked(format!("the link is {}: isthmus peer explain {}", link.state, link.peer))
+        let state = if link.state() == PeerDown { State::Unreachable } else { State::Blocked };
+        LinkState::Blocked(format!("the link is {state}: isthmus peer explain {}", link.peer))
     } else if link.state() == Live && link.backlog_versions == Some(0) && link.existing_unread == Some(0) {
         LinkState::Drained { at_millis: link.measured_at }
     } else {

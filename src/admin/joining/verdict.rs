@@ -1,6 +1,7 @@
 //! Decides the result that `isthmus replicate` reports, from the replication state of both sites. It performs no I/O.
 use super::side::{LinkState, Remote, Side};
 use super::terms::{Copyable, Terms};
+use isthmus_report::verdict::{NEEDS_ACTION, at_site};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -82,7 +83,10 @@ impl ReadBack {
         if !limits.is_empty() {
             return Verdict::Partial(limits);
         }
-        if !self.here.fulfils(terms) || self.here.is_suspended {
+        if self.here.is_suspended {
+            return Verdict::Blocked(format!("{NEEDS_ACTION}: replication with {peer} is suspended at this site"));
+        }
+        if !self.here.fulfils(terms) {
             return Verdict::Blocked(
                 "the rule or inbound grant at this site is not active; run `isthmus status` to see why".into(),
             );
@@ -98,7 +102,7 @@ impl ReadBack {
             }
             Remote::Unreachable(why) => return Verdict::Blocked(why.clone()),
             Remote::Shared(there) if there.is_suspended => {
-                return Verdict::Blocked(format!("replication with this site is suspended at {peer}"));
+                return Verdict::Blocked(format!("{NEEDS_ACTION}: replication with this site is suspended at {peer}"));
             }
             Remote::Shared(there) if there.fulfils(&terms.mirrored()) => {
                 let theirs = there.rules.iter().filter(|_| terms.receive);
@@ -119,7 +123,8 @@ impl ReadBack {
                 LinkState::Absent => {
                     return Verdict::Blocked(format!("{at}rule {} has not started replicating yet", rule.name));
                 }
-                LinkState::Blocked(why) => return Verdict::Blocked(format!("{at}{why}")),
+                LinkState::Blocked(why) if at.is_empty() => return Verdict::Blocked(why.clone()),
+                LinkState::Blocked(why) => return Verdict::Blocked(format!("{at}{}", at_site(why, peer))),
                 LinkState::Parked => {
                     return Verdict::Parked(format!(
                         "{at}some versions were refused and are parked; list them with `isthmus rule backlog --parked`"

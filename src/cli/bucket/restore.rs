@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 const POLL: Duration = Duration::from_millis(200);
 /// How long the site may be unreachable, for example while it restarts.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long an obstacle that needs an operator may last, in case its remedy is just taking effect.
+const OBSTACLE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct Args {
@@ -90,14 +92,19 @@ impl Args {
         call(&self.bucket.request.socket, api::LIST_RESTORES).query(&[("bucket", bucket)]).send().await
     }
 
-    /// Shows the progress until the restore ends, or has waited too long for its peers.
+    /// Shows the progress until the restore ends, needs an operator, or has waited too long for its peers.
     async fn follow(&self, mut report: RestoreReport) -> Result<RestoreReport, Error> {
-        let [mut heard_at, mut worked_at] = [Instant::now(); 2];
+        let [mut heard_at, mut worked_at, mut unhindered_at] = [Instant::now(); 3];
         let mut progress = output::Progress::start();
         while report.state.is_running() {
             if report.state != RestoreState::Waiting {
                 worked_at = Instant::now();
             } else if worked_at.elapsed() > self.timeout.unsigned_abs() {
+                break;
+            }
+            if report.state != RestoreState::Waiting || !report.needs_action {
+                unhindered_at = Instant::now();
+            } else if unhindered_at.elapsed() > OBSTACLE_MAX {
                 break;
             }
             let peer =
@@ -125,6 +132,9 @@ impl Args {
         say!("{verdict}  {}/{} to {to}: {}", request.target(), request.prefix, report.summary());
         let warnings = report.warnings();
         warnings.iter().for_each(|line| say!("WARNING  {}", target::addressed(line, &self.bucket.request.socket)));
+        if report.state == RestoreState::Waiting {
+            say!("This site is restored. The restore finishes by itself once its peers can follow.");
+        }
         report.compared().into_iter().chain(report.left_out()).for_each(|line| say!("{line}"));
         if matches!(report.state, RestoreState::Planned | RestoreState::Refused) {
             report.consequences().iter().for_each(|line| say!("{line}"));

@@ -3,6 +3,7 @@ use crate::client::{api, call};
 use crate::{RequestArgs, output, socket};
 use isthmus_report::SiteReport;
 use isthmus_report::guarantee::{GuaranteeReport, MovedRole, RoleMove};
+use isthmus_report::verdict::awaits_operator;
 use isthmus_support::exit;
 use isthmus_support::words::printable;
 use serde::Serialize;
@@ -12,6 +13,8 @@ use tokio::time::{Instant, sleep};
 
 /// How long to wait for the new site to decide. It first receives the backlog of every other site.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a link may need an operator before the command stops waiting for it.
+const OBSTACLE_MAX: Duration = Duration::from_secs(2);
 /// The pause between two looks at the status. The status is renewed more often, so each look sees the command's effect.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -31,7 +34,7 @@ struct Outcome {
 pub(super) async fn run(request: &RequestArgs, peer: &str, rule: Option<&str>, how: RoleMove) -> u8 {
     let outcomes = or_report!(move_roles(request, peer, rule, how).await);
     output::data_or(request.output, &outcomes, || {
-        outcomes.iter().flat_map(lines).for_each(|line| say!("{}", printable(&line)))
+        outcomes.iter().flat_map(lines).for_each(|line| say!("{}", crate::target::hinted(&printable(&line))))
     });
     match () {
         () if outcomes.iter().any(|it| it.role.refusal.is_some()) => exit::DEGRADED,
@@ -49,15 +52,27 @@ async fn move_roles(
     let mut query = vec![("peer", peer), ("how", how.name())];
     query.extend(rule.map(|rule| ("rule", rule)));
     let roles = call(&request.socket, api::MOVE_DECIDING_SITE).query(&query).send().await?;
-    let deadline = Instant::now() + TIMEOUT;
+    let (began, mut progress) = (Instant::now(), output::Progress::start());
     loop {
         sleep(PAUSE).await;
         let report = call(&request.socket, api::GET_STATUS).send().await?;
         let rules: HashMap<_, _> = report.guarantees.iter().map(|it| (&it.rule, it)).collect();
         let of = |role: &MovedRole| outcome(role, rules.get(&role.rule).copied());
-        let outcomes: Vec<Outcome> = roles.iter().map(of).collect();
-        if outcomes.iter().all(|it| it.is_deciding || it.role.refusal.is_some()) || Instant::now() >= deadline {
-            return Ok(outcomes);
+        let mut outcomes: Vec<Outcome> = roles.iter().map(of).collect();
+
+        // The peer starts to decide only once it has this site's earlier writes.
+        let hands_over = how == RoleMove::HandOver && began.elapsed() >= OBSTACLE_MAX;
+        let mut awaited = None;
+        for it in outcomes.iter_mut().filter(|it| !it.is_deciding && it.role.refusal.is_none()) {
+            let mut links = report.links.iter().filter(|link| link.rule == it.role.rule && link.peer == peer);
+            match links.find_map(awaits_operator).filter(|_| hands_over) {
+                Some(obstacle) => it.warnings.insert(0, obstacle),
+                None => awaited = Some(format!("rule {}: {}", it.role.rule, it.message)),
+            }
+        }
+        match awaited.filter(|_| began.elapsed() < TIMEOUT) {
+            Some(line) => progress.show(&line, ""),
+            None => return Ok(outcomes),
         }
     }
 }

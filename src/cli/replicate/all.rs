@@ -5,8 +5,10 @@ use crate::invite::say_files;
 use crate::socket::Error;
 use crate::{RequestArgs, output, target};
 use isthmus_admin::joining::group::{SiteOutcome, SiteRequest, WindowNote};
+use isthmus_report::Code;
 use isthmus_report::site_replication::{MemberReport, MemberState};
-use isthmus_report::sites::{Flow, FlowState};
+use isthmus_report::sites::{Flow, FlowState, SitesReport};
+use isthmus_report::verdict::awaits_operator;
 use isthmus_rule::resource::site_replication::SitePeer;
 use isthmus_support::exit;
 use isthmus_support::words::some_of;
@@ -75,10 +77,13 @@ pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, 
         say_window_notes(args, &outcome.notes(), true);
     } else {
         for PeerVerdict { peer, verdict, message, run_at_peer } in &peers {
-            say!("{}  {peer}: {message}", verdict.word());
+            say!("{}  {peer}: {}", verdict.word(), target::hinted(message));
             if let Some(command) = run_at_peer {
-                say!("Unless it has been done, run this at {peer}:\n\n{command}\n");
+                say!("Unless it has been done, run this at {peer}:\n\n{command}{}\n", target::option_for_peer(peer));
             }
+        }
+        if request.peers.is_empty() && request.spec.contains_key("buckets") {
+            say!("DONE  the excluded buckets are saved");
         }
         say_files("written here", &outcome.files);
         say_notes(args, &outcome);
@@ -108,11 +113,19 @@ async fn follow(
         let waited = began.elapsed();
         let report =
             call(&args.socket, api::GET_SITE_REPLICATION).query(&[("fresh", "true")]).within(TIMEOUT).send().await?;
-        let flows = call(&args.socket, api::GET_SITES).within(TIMEOUT).send().await?.flows;
+        let view = call(&args.socket, api::GET_SITES).within(TIMEOUT).send().await?;
+        let flows = &view.flows;
         let mut verdicts = Vec::from_iter(peers.iter().map(|peer| {
             let member = report.member(&peer.name).cloned().unwrap_or_default();
-            verdict_of(peer, judge(&outcome.site, &member, &flows, waited), has_agreed(&member))
+            verdict_of(peer, judge(&outcome.site, &member, flows, waited), has_agreed(&member))
         }));
+        let mut hopeless = BTreeSet::new();
+        for it in verdicts.iter_mut().filter(|it| it.verdict == State::Held && it.run_at_peer.is_none()) {
+            if let Some(obstacle) = lasting_obstacle(args, &view, &it.peer).await {
+                it.message = obstacle;
+                hopeless.insert(it.peer.clone());
+            }
+        }
         let shared = report.members.iter().map(|it| it.shared.len());
         let buckets: usize = shared.chain(flows.iter().map(|it| it.buckets.len())).sum();
         let copying = verdicts.iter().find(|it| it.verdict == State::Started);
@@ -121,6 +134,7 @@ async fn follow(
         }
         let is_final = |it: &PeerVerdict| match it.verdict {
             State::Replicated | State::Partial => true,
+            State::Held if hopeless.contains(&it.peer) => true,
             State::Waiting => progress.1.elapsed() >= CONSENT_MAX,
             _ => progress.1.elapsed() >= BLOCKED_MAX,
         };
@@ -137,6 +151,23 @@ async fn follow(
         }
         tokio::time::sleep((waited / 10).clamp(INTERVAL, INTERVAL_MAX)).await;
     }
+}
+
+/// Says why the replication with a peer cannot become current until an operator acts, if that is so.
+async fn lasting_obstacle(args: &RequestArgs, view: &SitesReport, peer: &str) -> Option<String> {
+    let is_stalled = |flow: &Flow| flow.state == FlowState::Stalled;
+    if !view.flows.iter().any(is_stalled) {
+        return None;
+    }
+    let links = call(&args.socket, api::GET_STATUS).read().await.ok()?.links;
+    if let Some(obstacle) = links.iter().filter(|link| link.peer == peer).find_map(awaits_operator) {
+        return Some(obstacle);
+    }
+
+    let reasons = &view.peer(peer).filter(|_| view.incoming(peer).is_some_and(is_stalled))?.reasons;
+    let mut codes = [Code::Suspended, Code::MassDelete, Code::VersionsParked].into_iter();
+    let code = codes.find(|code| reasons.iter().any(|reason| reason == code.word()))?;
+    Some(format!("{peer} has {}; for the remedy, run at {peer}: isthmus status", code.what()))
 }
 
 /// Whether the peer allows each direction that this site wants.

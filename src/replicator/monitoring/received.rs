@@ -31,6 +31,7 @@ use std::time::Duration;
 use storage_core::worker::{self, Worker};
 use storage_object::site_roles::Amendment;
 use storage_s3::serving::{Freshness, Obstacle, Serving, Verdict};
+use table::Cause;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
@@ -141,6 +142,12 @@ impl Receipts {
             })
         };
         self.sender.status.links.applied().peers.values().filter_map(report).collect()
+    }
+
+    /// Returns what holds a bucket back at its sender, if only an operator there can end that.
+    pub(crate) fn lasting_limit(bucket: &ReceivedBucket) -> Option<&str> {
+        let limit = bucket.limited_by.as_deref()?;
+        [Cause::Braked, Cause::Parked, Cause::Stopped].iter().any(|it| limit.ends_with(it.phrase())).then_some(limit)
     }
 
     /// Returns a condition for each peer whose archive this site is, and whose writes do not arrive. `links` are this site's own.

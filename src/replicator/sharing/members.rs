@@ -19,11 +19,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::clock::Clock;
+use storage_core::shared_buckets::standing::NOT_SELECTED;
 use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope, Windows};
 use tokio::sync::{Notify, Semaphore, watch};
 
 /// What the store shares with each member.
 type Scopes = BTreeMap<String, Vec<Scope>>;
+
+/// What site replication does with one bucket and one peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sharing {
+    /// It sends the bucket, or may be about to.
+    Selected,
+    /// It sends other buckets, but an administrator at one of the two sites has left this one out.
+    Excluded,
+    /// It does not send the bucket for another reason.
+    Unrelated,
+}
 
 /// Lets callers wait for a pass of a loop that begins after their call.
 #[derive(Default)]
@@ -248,6 +260,27 @@ impl Members {
             return None;
         }
         self.all.lock().get_mut(peer).map(|(member, known)| visit(member, known))
+    }
+
+    /// Says whether site replication sends a bucket to a peer.
+    pub(crate) fn sharing(&self, peer: &str, bucket: &str) -> Sharing {
+        let decide = |member: &Member, known: &Known| {
+            let status = known.buckets.as_ref().and_then(|all| all.buckets.get(bucket));
+            let is_selected = member.buckets.contains(bucket);
+            // A peer that receives nothing at all has not singled this bucket out.
+            let is_excluded_there = known.contact.there.is_some_and(|there| there.receives)
+                && status.is_some_and(|status| status.detail.ends_with(NOT_SELECTED));
+            match status.map(|status| &status.state) {
+                Some(BucketState::Declined) if member.sends && is_excluded_there => Sharing::Excluded,
+                Some(BucketState::Declined | BucketState::Skipped) => Sharing::Unrelated,
+                // A class can share a bucket that the SiteReplication does not select.
+                state if !member.classes.is_empty() && (state.is_some() || !member.sends) => Sharing::Selected,
+                _ if !member.sends => Sharing::Unrelated,
+                _ if is_selected => Sharing::Selected,
+                _ => Sharing::Excluded,
+            }
+        };
+        self.with(peer, |member, known| decide(member, known)).unwrap_or(Sharing::Unrelated)
     }
 
     pub(crate) fn select<T>(&self, pick: impl Fn(&Arc<Member>, &Known) -> Option<T>) -> Vec<T> {

@@ -90,12 +90,12 @@ async fn three_sites_switch_there_and_back_under_load_and_return_to_active_activ
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_switch_is_undone_at_its_deadline_and_a_slow_upload_does_not_slip_past_it() {
+async fn a_switch_is_undone_by_an_obstacle_and_a_slow_upload_does_not_slip_past_it() {
     let sites = pair([Layout::SeparateRoles, Layout::OneProcess], json!({})).await;
     let [fra, ams] = sites.first();
     ams.run("failover allow fra", 0).await;
     fra.create_bucket("scratch").await;
-    fra.until_prints("failover switch ams --timeout 1s", &["UNDONE", "not replicated to ams in full: scratch"]).await;
+    fra.until_prints("failover switch ams --timeout 1h", &["UNDONE", "not replicated to ams in full: scratch"]).await;
     fra.run("failover allow --exclude scratch", 0).await;
     assert!(fra.run("failover switch ams", 64).await.contains("other buckets"));
     ams.run("failover allow --exclude scratch", 0).await;
@@ -107,7 +107,7 @@ async fn a_switch_is_undone_at_its_deadline_and_a_slow_upload_does_not_slip_past
         fra.status().await.is_ok_and(|report| report.links[0].parked_versions > 0)
     })
     .await;
-    fra.until_prints("failover switch ams --timeout 1s", &["UNDONE", "has parked versions"]).await;
+    fra.until_prints("failover switch ams --timeout 1h", &["UNDONE", "has parked versions"]).await;
     assert!(try_put(&once(fra), "after-undo").await);
     process::rewrite(&grants, "deletes: Disabled", "deletes: Enabled");
     wait::until("the deletes have arrived", async || {

@@ -2,11 +2,12 @@
 //! two replicators at once.
 use super::fencing::Roles;
 use super::peers::Ask;
-use super::{Failover, membership};
+use super::{Failover, membership, obstacles};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use isthmus_drill::is_canary;
+use isthmus_report::verdict::{NEEDS_ACTION, at_site};
 use isthmus_routes::error::AdminError;
 use isthmus_rule::site_replication::Member;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const HURRIED: Duration = Duration::from_millis(200);
 /// The search for writes at a standby takes a query for each bucket, so a large site searches less often.
 const SEARCH_PER_LINK: Duration = Duration::from_millis(50);
+
+/// Why a site cannot become ready for a switch until an operator acts.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct LastingObstacle(String);
 
 impl Failover {
     /// Runs until the future is dropped.
@@ -162,10 +168,25 @@ impl Failover {
         for (site, vote) in switch.voters.iter().zip(votes) {
             match vote {
                 Ok(voted) => _ = ready.insert(site.clone(), voted),
+                Err(why) if why.is::<LastingObstacle>() && self.is_hopeless(name, own, switch, site).await => {
+                    waits_for = Some(format!("{NEEDS_ACTION} {why}"));
+                    break;
+                }
                 Err(why) => _ = waits_for.get_or_insert(why.to_string()),
             }
         }
         self.groups.step(name, Event::Votes { ready, waits_for }).await.map(drop)
+    }
+
+    /// Whether a site still has a lasting obstacle after a moment, in which a remedy or a new rule may take effect.
+    async fn is_hopeless(&self, name: &str, own: &Group, switch: &Switch, site: &str) -> bool {
+        // Nobody waits for the switch of a resource, and the remedy may be applied together with it. A drill ends its own faults.
+        if own.requested.is_some() || is_canary(name) {
+            return false;
+        }
+        sleep(INTERVAL).await;
+        let lasts = Box::pin(self.vote(name, own, site)).await.is_err_and(|why| why.is::<LastingObstacle>());
+        lasts && self.groups.get(name).is_some_and(|now| now.own_switch().is_some_and(|it| it.id == switch.id))
     }
 
     /// Returns the switch, with its step, for which a site is ready.
@@ -178,7 +199,10 @@ impl Failover {
         };
         match (voted.filter(|switch| switch.coordinator == own.site), obstacle) {
             (Some(voted), None) => Ok(voted),
-            (Some(_), Some(why)) => anyhow::bail!("at {site}, {why}"),
+            (Some(_), Some(why)) => match obstacles::as_lasting(&why) {
+                Some(why) => Err(LastingObstacle(format!("at {site}, where {}", at_site(why, site))).into()),
+                None => anyhow::bail!("at {site}, {why}"),
+            },
             (None, _) => anyhow::bail!("{site} has not joined the switch"),
         }
     }

@@ -1,8 +1,11 @@
 //! Finds what stands in the way of a switch or a forced failover. Pure.
+use crate::sharing::members::Sharing;
 use isthmus_drill::is_canary;
 use isthmus_report::failover::DEFAULT_GROUP;
-use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_report::site_replication::{BucketNote, MemberReport, MemberState};
+use isthmus_report::verdict::{NEEDS_ACTION, awaits_operator};
 use isthmus_report::{Code, LinkReport};
+use isthmus_rule::site_replication::is_generated;
 use isthmus_rule::{Destination, Rule, RuleSet};
 use isthmus_support::words::some_of;
 use std::collections::{BTreeSet, HashMap};
@@ -104,8 +107,25 @@ pub(super) fn reconciling(name: &str, own: &Group, delay: Option<&str>) -> Optio
     own.is_reconciling().then(|| format!("this site takes no clients until {what}"))
 }
 
+/// Marks an obstacle that no waiting can remove. The mark crosses to the coordinator as the beginning of the text.
+fn lasting(obstacle: String) -> String {
+    format!("{NEEDS_ACTION}: {obstacle}")
+}
+
+/// Returns an obstacle without its mark, if it is a lasting one.
+pub(super) fn as_lasting(obstacle: &str) -> Option<&str> {
+    obstacle.strip_prefix(NEEDS_ACTION)?.strip_prefix(": ")
+}
+
 /// Names the buckets of which the Site's rules do not send every write to the bucket of the same name at `peer`.
-pub(super) fn unreplicated(set: &RuleSet, site: &str, peer: &str, buckets: &[&String]) -> Option<String> {
+/// A bucket without any rule is no obstacle if site replication leaves it out, and only a passing one if that will add a rule.
+pub(super) fn unreplicated(
+    set: &RuleSet,
+    site: &str,
+    peer: &str,
+    buckets: &[&String],
+    sharing: impl Fn(&str) -> Sharing,
+) -> Option<String> {
     let mut rules: HashMap<&str, Vec<(&Rule, &Destination)>> = HashMap::new();
     for (rule, to) in set.links_of(site).filter(|(rule, to)| to.peer == peer && !rule.is_import()) {
         rules.entry(&rule.bucket).or_default().push((rule, to));
@@ -119,14 +139,17 @@ pub(super) fn unreplicated(set: &RuleSet, site: &str, peer: &str, buckets: &[&St
             to.bucket == bucket && sent.delete_markers && sent.existing_objects && sent.tags && sent.object_lock
         })
     };
-    let lacking = Vec::from_iter(buckets.iter().filter(|bucket| !is_whole(bucket.as_str())));
-    let advice = or_skip(&Vec::from_iter(lacking.iter().take(SKIPS_MAX).map(|bucket| bucket.as_str())).join(","));
-    (!lacking.is_empty()).then(|| {
-        format!(
-            "these buckets are not replicated to {peer} in full: {}; replicate them{advice}",
-            some_of(&lacking, ", ")
-        )
-    })
+    let without_rule = |bucket: &str| (!rules.contains_key(bucket)).then(|| sharing(bucket));
+    let is_lacking = |bucket: &&str| !is_whole(bucket) && without_rule(bucket) != Some(Sharing::Excluded);
+    let lacking = Vec::from_iter(buckets.iter().map(|bucket| bucket.as_str()).filter(is_lacking));
+    if lacking.is_empty() {
+        return None;
+    }
+
+    let (names, advice) = (some_of(&lacking, ", "), or_skip(&lacking[..lacking.len().min(SKIPS_MAX)].join(",")));
+    let obstacle = format!("these buckets are not replicated to {peer} in full: {names}; replicate them{advice}");
+    let will_get_rules = lacking.iter().all(|bucket| without_rule(bucket) == Some(Sharing::Selected));
+    Some(if will_get_rules { obstacle } else { lasting(obstacle) })
 }
 
 /// The advice names the commands that have the option, because a drill of the whole site prints it too.
@@ -142,17 +165,13 @@ pub(super) fn backlog(links: &[LinkReport], buckets: &Patterns, peer: &str, must
     let selected = links.iter().filter(|link| link.peer == peer && !link.is_import && buckets.contains(&link.bucket));
     selected.filter(matters).find_map(|link| {
         let advice = || or_skip(&link.bucket);
-        let what = if Code::VersionsParked.affects(link) {
-            "has parked versions"
+        let what = if let Some(why) = awaits_operator(link) {
+            return Some(lasting(why + &advice()));
         } else if let Some(condition) = link.conditions.first() {
-            return Some(format!(
-                "the link of rule {} to {peer} is not ready: {}{}",
-                link.rule,
-                condition.message,
-                advice()
-            ));
-        } else if Code::Suspended.affects(link) || Code::MassDelete.affects(link) {
-            "is suspended, or holds deletes"
+            let obstacle =
+                format!("the link of rule {} to {peer} is not ready: {}{}", link.rule, condition.message, advice());
+            // Site replication creates the bucket and the grant that a new link of its own lacks.
+            return Some(if condition.holds && !is_generated(&link.rule) { lasting(obstacle) } else { obstacle });
         } else if link.lag_seconds.is_none() || link.compares {
             "has an unknown backlog"
         } else if must_be_empty && link.backlog_versions != Some(0) || link.lag_seconds > Some(LAG_MAX_SECONDS) {
@@ -180,10 +199,19 @@ pub(super) fn throttle(group: &str, links: &[LinkReport], buckets: &Patterns, pe
 pub(super) fn settings(member: &MemberReport, buckets: &Patterns) -> Option<String> {
     let peer = &member.peer;
     if member.state != MemberState::Ready {
-        return Some(format!("site replication with {peer} is not ready; see `isthmus status`"));
+        let obstacle = format!("site replication with {peer} is not ready; to see why, run: isthmus status");
+        let lasts = matches!(member.state, MemberState::Suspended | MemberState::Unsupported);
+        return Some(if lasts { lasting(obstacle) } else { obstacle });
     }
-    if let Some(note) = member.all_conflicts().chain(&member.pending).find(|note| buckets.contains(&note.bucket)) {
-        return Some(format!("bucket {} differs at {peer}: {}{}", note.bucket, note.message, or_skip(&note.bucket)));
+    let is_selected = |note: &&BucketNote| buckets.contains(&note.bucket);
+    let differs = |BucketNote { bucket, message, .. }: &BucketNote| {
+        format!("bucket {bucket} differs at {peer}: {message}{}", or_skip(bucket))
+    };
+    if let Some(conflict) = member.all_conflicts().find(is_selected) {
+        return Some(lasting(differs(conflict)));
+    }
+    if let Some(pending) = member.pending.iter().find(is_selected) {
+        return Some(differs(pending));
     }
     let is_late = member.accounts_lag_seconds.is_none_or(|lag| lag > LAG_MAX_SECONDS);
     (member.agreed().accounts && is_late).then(|| format!("the accounts may differ at {peer}; see `isthmus status`"))

@@ -4,7 +4,7 @@ use super::obstacles;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::measured_links;
-use crate::sharing::members::Members;
+use crate::sharing::members::{Members, Sharing};
 use anyhow::{Context, anyhow, ensure};
 use isthmus_drill::is_canary;
 use isthmus_report::LinkReport;
@@ -136,8 +136,12 @@ impl Votes {
     async fn check_rules(&self, name: &str, buckets: &Patterns, peers: &[String]) -> anyhow::Result<()> {
         let gap = |names: BTreeSet<String>| {
             let selected = Vec::from_iter(names.iter().filter(|bucket| buckets.contains(bucket) && !is_canary(bucket)));
-            let snapshot = self.groups.rules.borrow();
-            peers.iter().find_map(|peer| obstacles::unreplicated(&snapshot.rules, &self.groups.site, peer, &selected))
+            let (is_loaded, snapshot) = (self.has_rules(), self.groups.rules.borrow());
+            peers.iter().find_map(|peer| {
+                let sharing =
+                    |bucket: &str| if is_loaded { self.members.sharing(peer, bucket) } else { Sharing::Selected };
+                obstacles::unreplicated(&snapshot.rules, &self.groups.site, peer, &selected, sharing)
+            })
         };
         if is_canary(name) || gap(self.bucket_names(false).await?).is_none() {
             return Ok(());

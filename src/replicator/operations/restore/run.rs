@@ -269,7 +269,13 @@ impl Run {
                 (report.unheard, report.last_key, report.done) = (unheard, None, Default::default());
                 return Ok(RestoreState::Restoring);
             }
-            let behind = site.behind(report.request.target(), report.written_at.unwrap_or(u64::MAX)).await;
+            let mut behind = site.behind(report.request.target(), report.written_at.unwrap_or(u64::MAX)).await;
+            let is_waiting = !report.unheard.is_empty() || !behind.is_empty();
+            let obstacles = if is_waiting { site.lasting_obstacles(report).await } else { Vec::new() };
+            report.needs_action = !obstacles.is_empty();
+            if report.needs_action {
+                behind = obstacles;
+            }
             let has_changed = std::mem::replace(&mut report.behind, behind) != report.behind;
             if report.unheard.is_empty() && report.behind.is_empty() {
                 return self.compare().await;

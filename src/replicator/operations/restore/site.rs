@@ -10,7 +10,10 @@ use crate::outbound::drill_registry::Drills;
 use crate::sharing::members::Members;
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::LinkReport;
+use isthmus_report::received::Received;
 use isthmus_report::restore::RestoreReport;
+use isthmus_report::site_replication::MemberState;
+use isthmus_report::verdict::awaits_operator;
 use isthmus_routes::error::AdminError;
 use isthmus_support::words::bytes;
 use std::collections::BTreeSet;
@@ -29,6 +32,11 @@ pub(crate) struct Site {
     pub channel: Arc<SiteChannel>,
     pub drills: Arc<Drills>,
     pub comparer: Comparer,
+}
+
+/// Whether a link is known to have delivered this site's writes up to a time.
+fn has_sent(link: &LinkReport, time: u64) -> bool {
+    link.lag_seconds.is_some() && link.oldest_pending.unwrap_or(link.measured_at) > time
 }
 
 impl Site {
@@ -122,16 +130,52 @@ impl Site {
         if links.iter().any(LinkReport::is_standby) {
             LinkReport::complete_all(&mut links, &self.elsewhere.reports().await);
         }
-        let has_all = |it: &LinkReport| it.lag_seconds.is_some() && it.oldest_pending.unwrap_or(it.measured_at) > time;
         let describe = |peer: String| {
             let own = || links.iter().filter(|link| link.peer == peer);
-            let is_behind = own().map(has_all).min() != Some(true);
+            let is_behind = own().map(|link| has_sent(link, time)).min() != Some(true);
             is_behind.then(|| match own().find(|link| link.braked_since.is_some()) {
                 Some(link) => format!("the brake holds deletes for {peer}; run: isthmus rule release {}", link.rule),
                 None => format!("{peer} has not confirmed the new versions yet; to see why, run: isthmus status"),
             })
         };
         receivers.into_iter().filter_map(describe).collect()
+    }
+
+    /// Describes what keeps a restore from being confirmed until an operator acts. `report` names the peers that are unheard.
+    pub(super) async fn lasting_obstacles(&self, report: &RestoreReport) -> Vec<String> {
+        let (bucket, written_at) = (report.request.target(), report.written_at.unwrap_or(u64::MAX));
+        let receivers = self.receivers(bucket).await;
+        let mut found = Vec::new();
+        for member in self.members.report().members {
+            let peer = &member.peer;
+            if !receivers.contains(peer) && !report.unheard.contains(peer) {
+                continue;
+            }
+            if let Some(conflict) = member.all_conflicts().find(|note| note.bucket == bucket) {
+                found.push(format!("{bucket} is in conflict with {peer}: {}", conflict.message));
+            } else if member.state == MemberState::Suspended {
+                found.push(format!("replication with {peer} is suspended; to see why, run: isthmus status"));
+            }
+        }
+        if !found.is_empty() {
+            return found;
+        }
+
+        let links = self.status.reports();
+        let lacking = links.iter().filter(|it| it.bucket == bucket && !it.is_import && !has_sent(it, written_at));
+        found.extend(lacking.filter_map(awaits_operator));
+
+        // The peers' links of a bucket that was just created again are blocked for a moment.
+        let unheard = self.received.all().into_iter().filter(|it| report.unheard.contains(&it.peer));
+        for Received { peer, buckets, .. } in unheard.filter(|_| !report.creates_bucket) {
+            let held = buckets.iter().filter(|it| it.bucket == bucket).find_map(Receipts::lasting_limit);
+            found.extend(held.map(|why| {
+                format!(
+                    "earlier writes of {peer} cannot arrive, because {why}; to see why, run at {peer}: isthmus status"
+                )
+            }));
+        }
+        found
     }
 
     /// Objects to a time at which the history shows late writes as current, because their covers are dated later.

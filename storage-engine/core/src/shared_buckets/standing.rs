@@ -4,6 +4,9 @@ use super::notice::{Notice, Obstacle};
 use super::request::{Binding, BucketState};
 use super::scope::Rejection;
 
+/// The ending of the detail of a declined bucket that the peer's SiteReplication leaves out.
+pub const NOT_SELECTED: &str = "its SiteReplication does not select it in this direction";
+
 /// Returns the state of bucket `name` at `own_site` towards `peer` with its explanation, or `None` if there is nothing to report.
 /// `rival` is any peer that would send another bucket of this name.
 pub fn state(
@@ -39,11 +42,8 @@ pub fn state(
         return Some((Conflict, rejected(peer, rejection)));
     }
     if !agreed.is_given() {
-        let lacking = if ours.class.is_some() {
-            "it has no BucketClass of this name that lists this site"
-        } else {
-            "its SiteReplication does not select it in this direction"
-        };
+        let lacking =
+            if ours.class.is_some() { "it has no BucketClass of this name that lists this site" } else { NOT_SELECTED };
         let why = theirs.skipped.as_deref().unwrap_or(lacking);
         return Some((Declined, format!("{peer} does not share the bucket: {why}")));
     }

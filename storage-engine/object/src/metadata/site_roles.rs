@@ -10,7 +10,7 @@ mod state;
 mod storage;
 
 pub use local::{Amendment, Local, Locals};
-pub use machine::{Event, Plan, Refusal};
+pub use machine::{Event, NEEDS_ACTION, Plan, Refusal};
 pub use state::{Consent, EndedSwitch, Group, Outage, Patterns, Role, Switch, Term};
 pub use storage::{Fields, RoleStorage};
 

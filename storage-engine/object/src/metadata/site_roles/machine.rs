@@ -6,6 +6,9 @@ use super::state::{Consent, EndedSwitch, Group, Outage, Role, Switch, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The beginning of an obstacle that no waiting can remove. As the `waits_for` of [`Event::Votes`], it undoes the switch at once.
+pub const NEEDS_ACTION: &str = "manual action is needed";
+
 /// An operator's request for a planned switch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
@@ -197,6 +200,9 @@ impl Group {
     /// Fences after the first unanimous vote, and commits after the second. Activating all sites needs no fence.
     fn count(&mut self, ready: &BTreeMap<String, Switch>, waits_for: Option<String>, now: u64) {
         let Some(switch) = self.own_switch().cloned() else { return };
+        if waits_for.as_ref().is_some_and(|why| why.starts_with(NEEDS_ACTION)) {
+            return self.end_switch(waits_for, now);
+        }
         self.waits_for = waits_for;
         if !switch.voters.iter().all(|site| ready.get(site) == Some(&switch)) {
             return;
