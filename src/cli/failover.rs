@@ -16,6 +16,7 @@ use anyhow::bail;
 use findings::Findings;
 use isthmus_report::capability::Capability;
 use isthmus_report::guarantee::RoleMove;
+use isthmus_report::state::State;
 use isthmus_report::{LinkReport, LinkState, SiteReport};
 use isthmus_support::exit;
 use isthmus_support::words::printable;
@@ -131,6 +132,8 @@ struct Link {
     rule: String,
     bucket: String,
     state: String,
+    #[serde(skip)]
+    shown_state: State,
     versions: Option<u64>,
     bytes: Option<u64>,
     lag_seconds: Option<f64>,
@@ -170,7 +173,7 @@ async fn print_plan(request: &RequestArgs, peer: &str, is_strict: bool) -> u8 {
     let mut cost = cost.with(Findings::new(peer, sent, readiness, view));
     let trust = Vec::from_iter(super::endpoints::trust_step(&request.socket, peer).await);
     cost.steps = [roles::first_steps(request).await, trust, cost.steps].concat();
-    output::data_or(request.output, &cost, || say_all!(text(&cost, request.output)));
+    output::data_or(request.output, &cost, || say_all!(crate::target::hinted(&text(&cost, request.output))));
     match cost.versions {
         Some(0) if cost.findings.wrong_at_peer().is_some() || is_strict && !cost.is_ready => exit::DEGRADED,
         Some(0) => exit::OK,
@@ -258,6 +261,7 @@ fn link(l: &LinkReport) -> Link {
         rule: l.rule.clone(),
         bucket: l.bucket.clone(),
         state: l.state.clone(),
+        shown_state: State::of_link(l),
         versions: l.backlog_versions.filter(|_| is_known),
         bytes: l.backlog_bytes.filter(|_| is_known),
         lag_seconds: l.lag_seconds.filter(|_| is_known),
@@ -339,7 +343,7 @@ fn manual_steps(links: &[Link], peer: &str, for_options: Vec<String>, format: Fo
 fn text(cost: &Cost, format: Format) -> String {
     let seconds = cost.rpo_seconds.map_or("unknown".into(), output::seconds);
     let bytes = cost.bytes.map_or("unknown".into(), output::bytes);
-    let state = if cost.is_peer_up { "" } else { ", which is down" };
+    let state = if cost.is_peer_up { "" } else { ", which is unreachable" };
     let deleted: Option<u64> = cost.links.iter().map(|l| l.deleted_at_peer).sum();
     let (noun, are, were, they, them) = match cost.versions {
         Some(1) => ("VERSION", "is", "was", "It", "it"),
@@ -383,16 +387,19 @@ fn text(cost: &Cost, format: Format) -> String {
     let known = |n: Option<u64>| n.map_or("unknown".into(), |n| n.to_string());
     let row = |l: &Link| {
         let lag = l.lag_seconds.map_or("unknown".into(), output::seconds);
-        vec![l.rule.clone(), l.bucket.clone(), l.state.clone(), lag, known(l.versions), l.stuck.to_string()]
+        vec![l.rule.clone(), l.bucket.clone(), l.shown_state.to_string(), lag, known(l.versions), l.stuck.to_string()]
     };
     let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "STUCK"];
     let rank = |l: &Link| (l.stuck, l.versions.unwrap_or(u64::MAX), l.deleted_at_peer);
     let table = long_list::table(format, &head, &cost.links, |a, b| rank(b).cmp(&rank(a)), row);
     let steps: String = cost.steps.iter().zip(1..).map(|(step, n)| format_escaped!("{n}. {step}\n")).collect();
     let mut gaps = cost.findings.text(&cost.peer, format);
+    let excluded = cost.findings.exclusions(&cost.peer, format);
+    let other = if excluded.is_empty() { "" } else { "other " };
+    gaps += &excluded;
     if cost.is_ready {
         gaps += &format_escaped!(
-            "READY  {} has every bucket, setting, user and key of this site, accepts its clients, and replicates back\n",
+            "READY  {} has every {other}bucket, setting, user and key of this site, accepts its clients, and replicates back\n",
             cost.peer
         );
     }

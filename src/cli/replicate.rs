@@ -19,6 +19,7 @@ use isthmus_admin::joining::requests::Replicated;
 use isthmus_admin::joining::terms::{Copyable, Terms, copyable};
 use isthmus_admin::joining::verdict::{ReadBack, Verdict};
 use isthmus_report::resources::RuleRequest;
+use isthmus_report::verdict::NEEDS_ACTION;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
 use options::{NEEDS_BUCKET, SiteOptions, Window, ordering_value};
@@ -36,8 +37,8 @@ const NOT_AWAITED: &str = "the command did not wait for the result; to follow it
 
 /// Arguments of `isthmus replicate`.
 #[derive(clap::Args, Debug)]
-#[command(group = ArgGroup::new("direction").args(["recovery_window", "history_window", "ordering"]).required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
-     both; the first run prints the command for the second. Without a peer, the windows and --ordering change only this site.")]
+#[command(group = ArgGroup::new("direction").args(["recovery_window", "history_window", "ordering", "exclude"]).required(true).multiple(true), after_help = "The peer creates the bucket if it does not have it. If the bucket exists at both sites, and with --all, run this command at \
+     both; the first run prints the command for the second. Without a peer, the windows and --ordering change only this site, and --exclude applies to all its peers.")]
 pub struct Args {
     #[command(flatten)]
     request: RequestArgs,
@@ -108,6 +109,7 @@ impl Args {
                 "name each peer only once; --with replicates in both directions",
             ),
             (peers.is_empty() && self.copy_settings.is_some(), "--copy-settings needs a peer"),
+            (!self.options.all && self.options.excludes(), "--exclude needs --all instead of a bucket"),
             (self.stop && self.options.are_given(), "--stop takes only the names of peers"),
             (self.options.all && self.options.need_bucket(), NEEDS_BUCKET),
             (is_one_bucket && has_word, "set a bucket's window to none, auto or forever in a command without a peer"),
@@ -358,15 +360,16 @@ async fn report(args: &Args, target: &SitePeer, done: &Replicated, reach: &Bucke
         output::data(args.request.output, &Outcome { done, verdict: word, message, notes });
         return code;
     }
+    let message = target::hinted(&message);
     match state {
         State::Held | State::Unknown => eprintln!("{word}  {message}"),
         _ => say!("{word}  {message}"),
     }
     if let Some(command) = &done.run_at_peer {
-        say!("\n{command}\n");
+        say!("\n{command}{}\n", target::option_for_peer(peer));
     }
     for note in notes {
-        say!("{note}");
+        say!("{}", target::hinted(&note));
     }
     code
 }
@@ -397,8 +400,11 @@ async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
 /// Prints a refusal and returns the exit code. A command to run at the peer stays on a line of its own.
 fn report_refusal(why: &str, args: &Args) -> u8 {
     match split_off_command(why, args.bucket()) {
-        Some((reason, command)) => eprintln!("REFUSED  {reason}\n\n{}", args.with_window(command)),
-        None => eprintln!("REFUSED  {why}"),
+        Some((reason, command)) => {
+            let refusal = format_escaped!("REFUSED  {reason}\n\n{}", args.with_window(command));
+            output::error(format_args!("{}", target::hinted(&refusal)));
+        }
+        None => eprintln!("REFUSED  {}", target::hinted(why)),
     }
     exit::USAGE
 }
@@ -477,7 +483,7 @@ async fn follow(args: &Args, peer: &str, terms: &Terms, waits: bool) -> anyhow::
                 let size = output::bytes(bytes);
                 output::progress(&format!("{versions} versions left, {size} (Ctrl-C does not stop replication)"));
             }
-            Verdict::Blocked(_) if waits && unblocked_at.elapsed() < BLOCKED_MAX => {}
+            Verdict::Blocked(why) if waits && !why.contains(NEEDS_ACTION) && unblocked_at.elapsed() < BLOCKED_MAX => {}
             verdict => return Ok((verdict, state)),
         }
         tokio::time::sleep(INTERVAL).await;

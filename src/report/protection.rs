@@ -34,6 +34,8 @@ pub struct Unprotected {
     pub bytes: Option<u64>,
     /// Whether a conflict in site replication is the cause. The remedy is then to resolve it, and not to add a rule.
     pub is_in_conflict: bool,
+    /// Whether site replication leaves the bucket out on purpose, at this site or at the peer.
+    pub is_excluded: bool,
 }
 
 /// Why this site does not send a version.

@@ -1,6 +1,6 @@
 //! Runs `isthmus replicate --all`: adds peers to the site's SiteReplication resources, and removes them.
 //!
-//! `edit` computes the new specs, `effects` says what they change in each bucket, and `adoption` lets earlier
+//! `edit` and `exclusion` compute the new specs, `effects` says what they change in each bucket, and `adoption` lets earlier
 //! rules use their windows. `introductions` connects the members with
 //! each other, `removals` spreads the removal of a member, and `detours` finds relays around a link. A resource that Git or
 //! another tool manages is never changed. The replicator does the replication, and reports whether it works.
@@ -8,6 +8,7 @@ mod adoption;
 mod detours;
 mod edit;
 mod effects;
+mod exclusion;
 mod introductions;
 mod ledger;
 mod new_windows;
@@ -44,6 +45,7 @@ const KIND: &str = Kind::SiteReplication.word();
 pub struct SiteRequest {
     /// Without peers, `spec` may have only `recoveryWindow` and `template.ordering`, which then apply to the whole site or to `bucket`.
     /// A bucket's `recoveryWindow` may be `none`, and it may have a `historyWindow`, which may be `forever`.
+    /// Alternatively, `spec` may have only `buckets.exclude`, which is added for all peers. An empty entry clears the earlier ones.
     pub peers: Vec<SitePeer>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
@@ -282,7 +284,9 @@ impl Joining<'_> {
             let options = group.spec.peers.iter().map(|it| (it.name.clone(), options(it))).collect();
             let has_external = self.require(Capability::Accounts, |peer| group.has(peer)).is_err();
             let mut notes = request.bucket.as_ref().map(|bucket| window::describe(request, bucket)).unwrap_or_default();
-            if notes.is_empty() {
+            if let Some(patterns) = exclusion::patterns(request) {
+                notes = exclusion::describe(&group, &patterns, &windows);
+            } else if notes.is_empty() {
                 notes = edit::describe(&group.spec, own.external.is_some(), has_external);
             }
             outcome.recovery_days = outcome.recovery_days.or(days);
@@ -302,6 +306,9 @@ impl Joining<'_> {
             Adoption::default()
         };
         outcome.rule_notes.clone_from(&adoption.notes);
+        if let Some(patterns) = exclusion::patterns(request) {
+            outcome.rule_notes.extend(effects::remaining_rules(&self.rules.borrow().rules, &self.site, &patterns));
+        }
         if request.bucket.is_none() && request.spec.contains_key(window::FIELD) {
             outcome.bucket_notes.extend(effects::exceptions(&windows, &selects));
         }

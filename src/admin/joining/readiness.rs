@@ -98,7 +98,7 @@ impl Joining<'_> {
             Some(doc) if sent.is_empty() && !doc.give_users && self.member_named(peer).is_none_or(|it| !it.sends) => {
                 found.unknown.push(format!("no rule replicates to {peer}"))
             }
-            Some(_) if !is_up => found.unknown.push(format!("{peer} is down")),
+            Some(_) if !is_up => found.unknown.push(format!("{peer} is unreachable")),
             Some(doc) => {
                 if tokio::time::timeout(TIMEOUT, self.find_gaps(doc, sent, &mut found)).await.is_err() {
                     found.unknown.push(format!("{peer} did not answer within {}s", TIMEOUT.as_secs()));

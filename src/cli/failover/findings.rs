@@ -9,6 +9,7 @@ use isthmus_report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
 use isthmus_support::words::{some_of, utc};
 use serde::Serialize;
 use std::collections::BTreeSet;
+use storage_core::bucket_pattern::any_matches;
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Findings {
@@ -36,7 +37,11 @@ impl Findings {
         if peer_site.as_ref().is_none_or(|site| matches!(site.health, Health::Unknown | Health::External)) {
             sent.clear();
         }
-        let protection = view.protection;
+        let mut protection = view.protection;
+        for it in protection.unprotected.iter_mut().filter(|it| !it.is_in_conflict) {
+            let is_named = view.groups.iter().any(|group| any_matches(&group.exclude, &it.bucket));
+            it.is_excluded |= is_named && !view.groups.iter().any(|group| group.has_bucket(&it.bucket));
+        }
         let one_way_buckets = Vec::from_iter(sent);
         Findings { readiness, protection, contents: view.contents, peer_site, reverse, one_way_buckets }
     }
@@ -64,18 +69,30 @@ impl Findings {
             .collect()
     }
 
+    /// Returns the buckets that no rule sends, although neither site replication nor a failover group leaves them out.
+    fn unprotected(&self) -> impl Iterator<Item = &Unprotected> {
+        self.protection.unprotected.iter().filter(|it| !it.is_excluded)
+    }
+
+    /// Formats the buckets that are left out on purpose. They are no gaps.
+    pub fn exclusions(&self, peer: &str, format: Format) -> String {
+        let excluded = self.protection.unprotected.iter().filter(|it| it.is_excluded);
+        let lines = excluded.map(|it| format!("bucket {} is not replicated to {peer}, and does not count", it.label()));
+        long_list::headed(format, "EXCLUDED", lines.collect())
+    }
+
     /// Returns the number and size of the versions that are known not to be sent.
     pub fn unsent(&self) -> (u64, u64) {
-        let buckets = self.protection.unprotected.iter().filter_map(|it| it.versions.zip(it.bytes));
+        let buckets = self.unprotected().filter_map(|it| it.versions.zip(it.bytes));
         let all = buckets.chain(self.protection.unsent.iter().map(|it| (it.versions, it.bytes)));
         all.fold((0, 0), |sum, (versions, bytes)| (sum.0 + versions, sum.1 + bytes))
     }
 
     /// Whether there may be more such versions.
     pub fn is_incomplete(&self) -> bool {
-        let ProtectionReport { unprotected, unchecked, unknown, .. } = &self.protection;
+        let ProtectionReport { unchecked, unknown, .. } = &self.protection;
         unknown.is_some()
-            || unprotected.iter().any(|it| it.versions.is_none())
+            || self.unprotected().any(|it| it.versions.is_none())
             || unchecked.iter().any(|it| it.has_failed || it.is_likely && it.checked_at.is_none())
     }
 
@@ -90,7 +107,7 @@ impl Findings {
             false => no_rule(&it.bucket, &it.label()),
         };
         let buckets = match protection.unknown {
-            None => protection.unprotected.iter().map(describe).collect(),
+            None => self.unprotected().map(describe).collect(),
             Some(_) => readiness.unreplicated_buckets.iter().map(|bucket| no_rule(bucket, bucket)).collect(),
         };
         let limits =

@@ -237,8 +237,8 @@ fn show(request: &RequestArgs, verdict: &str, report: &GroupReport) {
     output::data_or(request.output, report, || {
         say!("{verdict}  {}", report.summary());
         report.switch.iter().for_each(|step| say!("RUNNING  {step}"));
-        report.problems.iter().for_each(|problem| say!("WARNING  {problem}"));
-        report.notes.iter().for_each(|note| say!("NOTE  {note}"));
+        report.problems.iter().for_each(|problem| say!("WARNING  {}", crate::target::hinted(problem)));
+        report.notes.iter().for_each(|note| say!("NOTE  {}", crate::target::hinted(note)));
     });
 }
 

@@ -34,6 +34,8 @@ pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_stric
             Box::pin(async { tokio::join!(gaps::ask(request, peer), status::sites::ask(&request.socket, &query)) });
         let limit = if is_strict { Duration::MAX } else { WARNING_TIMEOUT };
         let (readiness, view) = timeout(limit, comparing).await.unwrap_or_default();
+        let excluded = view.protection.unprotected.iter().filter(|it| it.is_excluded && selects(&it.bucket));
+        warn_of_exclusions(&Vec::from_iter(excluded.map(|it| it.bucket.as_str())), peer);
         let lacking = readiness.gaps.iter().filter(|gap| gap.bucket.as_deref().is_none_or(selects));
         let mut found = Vec::from_iter(lacking.map(|gap| gaps::describe(gap, peer)));
         let contents = view.contents.as_ref();
@@ -51,6 +53,17 @@ pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_stric
         }
     }
     Ok(())
+}
+
+/// Says what a switch means for the group's buckets that site replication leaves out.
+fn warn_of_exclusions(buckets: &[&str], peer: &str) {
+    if !buckets.is_empty() {
+        eprintln!(
+            "NOTE  the switch does not wait for {}, which site replication with {peer} excludes. Each site keeps its own \
+             contents, and a standby refuses writes unless the group excludes the bucket too",
+            some_of(buckets, ", ")
+        );
+    }
 }
 
 /// Warns of what the options of a switch cost.

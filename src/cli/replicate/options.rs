@@ -35,7 +35,8 @@ pub(crate) struct SiteOptions {
     /// Replicate only these buckets: names, or patterns such as 'team-*'.
     #[arg(long, value_name = "PATTERN", value_delimiter = ',', help_heading = HEADING)]
     include: Vec<String>,
-    /// Leave out these buckets. The list replaces the earlier one, and '' clears it.
+    /// Leave out these buckets. Without a peer, they are added for all peers, and keep their recovery window. With one, the list
+    /// replaces the earlier one. '' clears it.
     #[arg(long, value_name = "PATTERN", value_delimiter = ',', help_heading = HEADING)]
     exclude: Vec<String>,
     /// Share bucket settings, including policies.
@@ -142,6 +143,10 @@ impl SiteOptions {
         !self.fields().is_empty()
     }
 
+    pub fn excludes(&self) -> bool {
+        !self.exclude.is_empty()
+    }
+
     /// Whether all given options also apply to a single bucket.
     pub fn suit_one_bucket(&self) -> bool {
         let windows = [self.history_window, self.recovery_window].into_iter().filter_map(|window| window?.days());
@@ -170,6 +175,10 @@ impl SiteOptions {
         let mut spec = Json::Object(Map::new());
         for (path, value) in self.fields() {
             *path.split('.').fold(&mut spec, |parent, name| &mut parent[name]) = value;
+        }
+        if peers.is_empty() && self.excludes() {
+            // The site adds to its list, so it must see the empty entry that clears it.
+            spec["buckets"]["exclude"] = json!(self.exclude);
         }
         SiteRequest { peers, spec: spec.as_object().cloned().unwrap_or_default(), ..SiteRequest::default() }
     }

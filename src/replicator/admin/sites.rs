@@ -2,6 +2,7 @@
 //!
 //! A peer gets reason codes but no messages, and hears only of the buckets that it shares and the sites that it names.
 use crate::Replicator;
+use crate::sharing::members::Sharing;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::response::Response;
@@ -104,6 +105,11 @@ pub(super) async fn get(
         SitesReport { sites, flows: Vec::new(), protection, recoverable, received: received.ok(), groups, contents };
     let members = replicator.members.report();
     view.protection.mark_conflicts(&members, only);
+    let receivers = Vec::from_iter(members.members.iter().filter(|it| only.is_none_or(|only| only == it.peer)));
+    for found in view.protection.unprotected.iter_mut().filter(|found| !found.is_in_conflict) {
+        found.is_excluded =
+            receivers.iter().any(|it| replicator.members.sharing(&it.peer, &found.bucket) == Sharing::Excluded);
+    }
     if !query.local {
         view.flows = flows(&snapshot.report, &set, &members);
         for answer in answers {
@@ -111,6 +117,10 @@ pub(super) async fn get(
             view.flows.extend(answer.flows);
         }
         view.sites.extend(snapshot.report.peers.iter().filter(|it| set.foreign.contains_key(&it.peer)).map(external));
+        for site in view.sites.iter_mut().filter(|site| site.health == Health::Unknown) {
+            site.is_unreachable =
+                snapshot.report.peers.iter().any(|it| site.peer.as_ref() == Some(&it.peer) && !it.is_up);
+        }
     }
     Json(view)
 }

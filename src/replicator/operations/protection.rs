@@ -261,7 +261,7 @@ impl Protection {
                 coverages.retain(|coverage| !coverage.rules.is_empty() && !coverage.is_complete());
             } else if coverages.is_empty() {
                 let (versions, bytes) = usage.unzip();
-                report.unprotected.push(Unprotected { bucket, versions, bytes, is_in_conflict: false });
+                report.unprotected.push(Unprotected { bucket, versions, bytes, ..Default::default() });
             } else {
                 // The local writes to a bucket that is only received are the same for each of its senders.
                 coverages.truncate(1);

@@ -1,7 +1,7 @@
 //! Decides which SiteReplication a command means, and computes its new spec. Pure.
 //!
 //! Specs are edited as JSON, so that the written resource has only the fields that somebody chose.
-use super::{KIND, SiteRequest, window};
+use super::{KIND, SiteRequest, exclusion, window};
 use crate::joining::documents::free_name;
 use crate::joining::error::Error;
 use crate::joining::finish::Unprotected;
@@ -18,8 +18,12 @@ use std::collections::BTreeSet;
 pub(super) fn check(request: &SiteRequest) -> Result<(), Error> {
     let peers = &request.peers;
     let is_window = peers.is_empty() && !request.on_join && window::suits(request);
-    let why = if peers.is_empty() && !is_window || peers.len() > PEERS_MAX {
-        format!("name from 1 to {PEERS_MAX} peers; only the recovery window and the ordering can be set without one")
+    let is_exclusion = !request.on_join && exclusion::patterns(request).is_some();
+    let why = if peers.is_empty() && !is_window && !is_exclusion || peers.len() > PEERS_MAX {
+        format!(
+            "name from 1 to {PEERS_MAX} peers; only the recovery window and the ordering can be set without one, or else \
+             the excluded buckets"
+        )
     } else if request.bucket.is_some() && !is_window {
         "name either a bucket or peers".into()
     } else if BTreeSet::from_iter(peers.iter().map(|peer| &peer.name)).len() < peers.len() {
@@ -65,6 +69,9 @@ pub(super) fn plan(
     own.sort_by(|a, b| a.name.cmp(&b.name));
     if let Some(invalid) = own.iter().find(|resource| !resource.fits_schema()) {
         return Err(Error::Conflict(format!("{KIND} {} is invalid; run `isthmus status` to see why", invalid.name)));
+    }
+    if let Some(patterns) = exclusion::patterns(request) {
+        return exclusion::plan(stored, &own, &patterns);
     }
     if request.peers.is_empty() {
         let planned = window::plan(stored, &own, site, request);

@@ -2,11 +2,14 @@
 use super::{SiteRequest, edit};
 use crate::joining::Joining;
 use crate::joining::error::Error;
+use isthmus_rule::RuleSet;
 use isthmus_rule::site_replication::{SiteGroup, recovery};
-use isthmus_support::words::{bytes, count};
+use isthmus_store::ProvisionRequest;
+use isthmus_support::words::{bytes, count, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use storage_core::bucket_pattern::any_matches;
 use storage_core::shared_buckets::preview::{Amount, OldVersions, ProposedWindows, WindowEffect};
 use storage_core::shared_buckets::{Request, Response, Windows};
 
@@ -15,7 +18,7 @@ const EXPIRES_NOW: &str = "will be deleted permanently by midnight (UTC), beginn
 /// What a change of the windows does to one bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WindowNote {
-    /// Whether versions that the bucket has now may be deleted within a day.
+    /// Whether versions that the bucket has now may be deleted within a day, or it loses its recovery window.
     pub is_warning: bool,
     pub message: String,
 }
@@ -46,8 +49,34 @@ impl Joining<'_> {
     pub(in crate::joining) async fn bucket_notes(&self, request: &SiteRequest) -> Vec<WindowNote> {
         // The request itself reports why it is invalid.
         let Ok(groups) = self.groups_after(request).await else { return Vec::new() };
+        let mut notes = self.previewed_windows(request, &groups).await;
+        if request.spec.contains_key("buckets") {
+            notes.extend(self.ending_windows(&groups).await);
+        }
+        notes
+    }
+
+    /// Warns if buckets lose their recovery window because these resources no longer select them.
+    async fn ending_windows(&self, groups: &[SiteGroup]) -> Option<WindowNote> {
+        let before = self.windows();
+        let after = recovery::windows_with(&self.rules.borrow(), &self.site, groups);
+        let mut buckets = self.provision(ProvisionRequest::List).await.ok()??.buckets;
+        buckets.retain(|it| before.recovery_days(it, None).is_some() && after.recovery_days(it, None).is_none());
+
+        let first = buckets.first()?;
+        let message = format!(
+            "The recovery window ends for {}, so new mistakes there cannot be undone. To keep it, run: isthmus replicate \
+             {first} --recovery-window {}d",
+            some_of(&buckets, ", "),
+            before.recovery_days(first, None)?
+        );
+        Some(WindowNote { is_warning: true, message })
+    }
+
+    /// Returns what the store expects from the windows of these resources.
+    async fn previewed_windows(&self, request: &SiteRequest, groups: &[SiteGroup]) -> Vec<WindowNote> {
         let windows = Vec::from_iter(groups.iter().filter_map(proposed));
-        let named = recovery::windows_with(&self.rules.borrow(), &self.site, &groups).named;
+        let named = recovery::windows_with(&self.rules.borrow(), &self.site, groups).named;
         let is_bundled = self.own().is_ok_and(|own| own.external.is_none());
         let Some(store) =
             self.provisioning.as_ref().filter(|_| is_bundled && !(windows.is_empty() && named.is_empty()))
@@ -80,6 +109,18 @@ pub(super) fn exceptions(windows: &Windows, selects: &dyn Fn(&str) -> bool) -> V
         let length = window.days.map_or("none".into(), |days| format!("{days}d"));
         let message = format!("{bucket}: It keeps its own recovery window ({length}), which {} sets.", window.resource);
         Some(WindowNote { is_warning: false, message })
+    });
+    notes.collect()
+}
+
+/// Names the written rules that go on sending the buckets which site replication now excludes.
+pub(super) fn remaining_rules(set: &RuleSet, site: &str, excluded: &[String]) -> Vec<WindowNote> {
+    let written = set.rules.values().filter(|rule| rule.site == site && !rule.is_derived());
+    let notes = written.filter(|rule| any_matches(excluded, &rule.bucket)).map(|rule| {
+        let (name, bucket) = (&rule.name, &rule.bucket);
+        let message =
+            format!("{bucket}: Rule {name} still replicates it. To end that, run: isthmus rule remove {name}");
+        WindowNote { is_warning: false, message }
     });
     notes.collect()
 }

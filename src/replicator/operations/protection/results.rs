@@ -78,7 +78,7 @@ impl Results {
             if unsent.cause == UnsentCause::NoRule {
                 let (versions, bytes) = (Some(unsent.versions), Some(unsent.bytes));
                 let bucket = unsent.bucket.clone();
-                report.unprotected.push(Unprotected { bucket, versions, bytes, is_in_conflict: false });
+                report.unprotected.push(Unprotected { bucket, versions, bytes, ..Default::default() });
             } else {
                 report.unsent.push(unsent.clone());
             }
