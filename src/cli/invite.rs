@@ -111,7 +111,7 @@ pub async fn invite(args: &InviteArgs) -> u8 {
         say!("Run this at {site}:\n\nisthmus peer join {token} --all{}", all::options_for(&outcome, site));
     } else {
         say!(
-            "INVITED  {head} Run this at {site} (before release 0.2, without the word `peer`):\n\nisthmus peer join {token}"
+            "INVITED  {head} Before release 0.2, leave out the word `peer`. Run this at {site}:\n\nisthmus peer join {token}"
         );
     }
     exit::OK
@@ -157,7 +157,7 @@ pub async fn join(args: &JoinArgs) -> u8 {
         } else {
             format!("JOINED  {peer}, but it is not connected yet. Next: isthmus peer explain {peer}")
         };
-        say!("{state}");
+        say!("{}", super::target::hinted(&state));
         if is_up && consent.is_none() {
             say!(
                 "Instead of --with, use --to if {peer} is this site's archive, and --from if this site is the archive."

@@ -22,7 +22,7 @@ macro_rules! or_report {
 /// Prints a line to standard output, and escapes the interpolated values (`words/terminal.rs`).
 ///
 /// A value cannot span lines. The exception is a call of `output::table` as the only argument, for a `{}` that ends the
-/// template: the table has escaped its cells.
+/// template: the table has escaped its cells. The commands that a template suggests get the user's `--site`.
 macro_rules! say {
     ($template:literal, output::table $arguments:tt $(,)?) => {
         say_all!(format_args!(
@@ -32,7 +32,7 @@ macro_rules! say {
         ))
     };
     ($template:literal $($values:tt)*) => {
-        say_all!(format_args!("{}\n", format_escaped!($template $($values)*)))
+        $crate::output::print_line($template, &format_escaped!($template $($values)*))
     };
 }
 
@@ -68,6 +68,7 @@ mod gaps;
 mod generated_files;
 pub mod heal;
 mod help;
+mod hints;
 pub mod install;
 pub mod invite;
 pub mod lag;

@@ -43,11 +43,11 @@ impl Error {
             Error::Refused(why) => {
                 // A socket that lacks a route gives no reason.
                 let why = if why.is_empty() { "the running release lacks this command; upgrade it" } else { why };
-                eprintln!("REFUSED  {why}");
+                eprintln!("REFUSED  {}", super::target::hinted(why));
                 exit::USAGE
             }
             Error::Unknown(e) => {
-                eprintln!("UNKNOWN  {e:#}");
+                eprintln!("UNKNOWN  {}", super::target::hinted(&format!("{e:#}")));
                 exit::UNKNOWN
             }
         }
@@ -86,7 +86,8 @@ pub fn find(typed: &str) -> Result<PathBuf, String> {
     let mut running: Vec<PathBuf> = sockets.filter(runs).collect();
     running.sort();
     if running.len() > 1 {
-        let all: Vec<String> = running.iter().map(|socket| format_escaped!("--site {}", socket.display())).collect();
+        let directories = running.iter().filter_map(|socket| socket.parent());
+        let all: Vec<String> = directories.map(|dir| format_escaped!("--site {}", dir.display())).collect();
         return Err(format!("several sites are running here; choose one with {}", all.join(" or ")));
     }
     Ok(running.pop().unwrap_or(own))

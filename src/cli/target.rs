@@ -2,17 +2,31 @@
 //!
 //! Commands pass their site around as a path. A profile is the path `profile:NAME`, and an endpoint is its URL, optionally
 //! followed by `#` and a CA file. [`remote`] tells them from the path of a socket.
+use super::hints::{self, Place};
 use super::profile::file::{self, Profile};
 use super::remote::Remote;
 use super::{RequestArgs, output::Format, socket};
 use anyhow::{Context, bail, ensure};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, FromArgMatches};
-use isthmus_support::words::printable;
+use isthmus_support::words::{printable, shell_word};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 const PROFILE_PREFIX: &str = "profile:";
+
+/// The site that this process's command addresses, if the user has named it.
+static NAMED: OnceLock<Named> = OnceLock::new();
+
+/// A site, and how the user has named it.
+struct Named {
+    site: PathBuf,
+    /// The value of `--site` or of ISTHMUS_SITE.
+    name: String,
+    /// The options that a suggested command repeats. The variable needs none.
+    options: String,
+}
 
 /// `--site`, and the options of earlier releases for a site on the network.
 #[derive(clap::Args, Debug, Default)]
@@ -110,8 +124,19 @@ impl TargetArgs {
         self.socket.is_some() || self.site.is_given()
     }
 
-    /// Returns the selected site.
+    /// Returns the selected site, and remembers its name for the commands that the output suggests.
     pub fn resolve(&self) -> anyhow::Result<PathBuf> {
+        let site = self.locate()?;
+        let variable = || file::variable("ISTHMUS_SITE").filter(|_| !self.is_given());
+        if let Some(name) = self.site.selected.clone().or_else(variable) {
+            let given = [("site", &self.site.selected), ("endpoint-ca", &self.site.endpoint_ca)];
+            let spelled = given.iter().filter_map(|(option, value)| Some(spell(option, value.as_deref()?)));
+            NAMED.get_or_init(|| Named { site: site.clone(), name, options: spelled.collect() });
+        }
+        Ok(site)
+    }
+
+    fn locate(&self) -> anyhow::Result<PathBuf> {
         match &self.socket {
             Some(socket) => Ok(socket.clone()),
             None => socket::find(self.site.resolve()?.as_deref().unwrap_or(".")).map_err(anyhow::Error::msg),
@@ -119,17 +144,53 @@ impl TargetArgs {
     }
 }
 
-/// Returns what a suggested command needs in order to address this site, which is nothing for the default one.
-pub(super) fn option_for(site: &Path) -> String {
-    let is_default = TargetArgs::default().resolve().is_ok_and(|default| default == site);
-    let text = site.to_string_lossy();
-    let text = if is_remote(site) { text.replacen('#', " --endpoint-ca ", 1) } else { text.into() };
-    if is_default { String::new() } else { format!(" --site {text}") }
+fn spell(option: &str, value: &str) -> String {
+    format!(" --{option} {}", printable(&shell_word(value)))
 }
 
-/// Completes the command with which a site's message ends, if any, because the site cannot know how the user reaches it.
+/// Returns what a suggested command needs in order to address this site: the user's own `--site`, or nothing for the default one.
+pub(super) fn option_for(site: &Path) -> String {
+    if let Some(named) = NAMED.get().filter(|named| named.site == site) {
+        return named.options.clone();
+    }
+    if TargetArgs::default().locate().is_ok_and(|default| default == site) {
+        return String::new();
+    }
+    let text = site.to_string_lossy();
+    match text.split_once('#').filter(|_| is_remote(site)) {
+        Some((url, ca)) => spell("site", url) + &spell("endpoint-ca", ca),
+        None => spell("site", &text),
+    }
+}
+
+/// Returns the option for another site, if the user can name it in the same way as this one: by a directory beside this site's,
+/// or by a profile. Otherwise the command is for another machine, where it needs none.
+pub(super) fn option_for_peer(peer: &str) -> String {
+    let Some(Named { site, name, .. }) = NAMED.get() else { return String::new() };
+    if peer.is_empty() || peer.contains(['/', '.']) {
+        return String::new();
+    }
+    if is_remote(site) {
+        let has_profile = interpret(peer).is_ok_and(|found| found.starts_with(PROFILE_PREFIX));
+        return if has_profile { spell("site", peer) } else { String::new() };
+    }
+    let beside = Path::new(name).with_file_name(peer).to_string_lossy().into_owned();
+    if find(&beside).is_ok_and(|socket| socket.exists()) { spell("site", &beside) } else { String::new() }
+}
+
+/// Completes the commands in a message of `site`, so that they work when pasted.
 pub(super) fn addressed(message: &str, site: &Path) -> String {
-    format!("{message}{}", if message.contains("run: isthmus ") { option_for(site) } else { String::new() })
+    let own = std::cell::LazyCell::new(|| option_for(site));
+    hints::complete(message, |place| match place {
+        Place::Here => String::clone(&own),
+        Place::Named(peer) => option_for_peer(peer),
+        Place::There => String::new(),
+    })
+}
+
+/// Like [`addressed`], for the site that the user has named.
+pub(super) fn hinted(message: &str) -> String {
+    NAMED.get().map_or_else(|| message.into(), |named| addressed(message, &named.site))
 }
 
 /// Whether a site is reached over the network.

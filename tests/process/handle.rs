@@ -217,7 +217,11 @@ impl Process {
     /// Prepares a CLI command for its admin socket.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::from(super::isolated(&self.program));
-        command.args(args).arg("--socket").arg(self.socket());
+        command.args(args);
+        // A command that was pasted from a hint names its site.
+        if !args.contains(&"--site") {
+            command.arg("--socket").arg(self.socket());
+        }
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         command
     }
