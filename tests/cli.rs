@@ -8,7 +8,7 @@ mod demo;
 mod help;
 mod many_links;
 mod progress;
-mod screen;
+pub mod screen;
 mod status;
 mod terminal;
 

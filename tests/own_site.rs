@@ -21,6 +21,7 @@ mod recovery;
 mod replicate;
 mod rule_routes;
 mod software;
+mod terminal;
 mod ungranted;
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use super::watch::Watch;
 use super::{RequestArgs, long_list, output, socket};
 use isthmus_report::LinkReport;
 use isthmus_report::answer::{DeleteReport, RowReport};
+use isthmus_report::state::State;
 use isthmus_support::exit;
 
 /// Arguments of `isthmus rule backlog`.
@@ -46,11 +47,11 @@ async fn links(args: &Args) -> Result<u8, socket::Error> {
         let row = |l: &LinkReport| {
             let existing = l.existing_versions.map_or("unknown".into(), |n| n.to_string());
             let numbers = [l.retry_versions, l.parked_versions, l.braked_versions].map(|n| n.to_string());
-            let names = [l.rule.clone(), l.bucket.clone(), l.peer.clone(), l.state.clone()];
+            let names = [l.rule.clone(), l.bucket.clone(), l.peer.clone(), State::of_link(l).to_string()];
             [names.to_vec(), vec![output::backlog(l), existing], numbers.to_vec()].concat()
         };
         let head = ["RULE", "BUCKET", "PEER", "STATE", "BACKLOG", "EXISTING", "RETRY", "PARKED", "BRAKED"];
-        say!("{headline}\n");
+        say!("{}\n", crate::target::hinted(&headline));
         say_all!(long_list::links(args.request.output, &head, &links, row) + "\n");
     });
     Ok(code)

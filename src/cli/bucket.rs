@@ -96,7 +96,8 @@ pub(super) enum BucketCommand {
     Lifecycle(lifecycle::Args),
     /// List the Object Lock retention and legal hold of each version in a bucket.
     Locks(locks::Args),
-    /// Show which sites have an object, and why the others do not.
+    /// Run `isthmus object locate`, under its earlier name.
+    #[command(hide = true)]
     Explain(explain::OneObject),
     /// Compare a bucket's versions at two sites.
     Diff {

@@ -1,17 +1,18 @@
-//! `isthmus bucket explain BUCKET/KEY`: shows which sites have each version of an object, and why the others do not.
+//! `isthmus object locate BUCKET/KEY`: shows which sites have each version of an object, and why the others do not.
 //! `isthmus peer explain` shows why a peer is behind, or measures the link to it.
 use super::client::{api, call, measured_status};
 use super::unchecked::UncheckedSections;
 use super::{RequestArgs, long_list, output, socket};
 use anyhow::anyhow;
 use isthmus_report::answer::{Explained, VersionPlaces, VersionState};
+use isthmus_report::state::State;
 use isthmus_report::transport::{MEASURE_SECONDS_MAX, TransportReport, mbit};
 use isthmus_report::verdict::why;
 use isthmus_report::{LinkReport, PeerReport};
 use isthmus_support::exit;
 use std::time::Duration;
 
-/// Arguments of `isthmus bucket explain`.
+/// Arguments of `isthmus object locate`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     #[command(flatten)]
@@ -93,8 +94,8 @@ pub(super) async fn peer(request: &RequestArgs, name: &str, seconds: Option<u64>
     let found = PeerWithTransport { peer, transport, unchecked };
     output::data_or(request.output, &(&found, &report.links), || {
         let row = |l: &LinkReport| {
-            let names = [l.rule.clone(), l.bucket.clone(), l.state.clone()];
-            [names.to_vec(), vec![output::lag(l), output::backlog(l), why(l)]].concat()
+            let names = [l.rule.clone(), l.bucket.clone(), State::of_link(l).to_string()];
+            [names.to_vec(), vec![output::lag(l), output::backlog(l), crate::target::hinted(&why(l))]].concat()
         };
         let head = ["RULE", "BUCKET", "STATE", "LAG", "BACKLOG", "WHY"];
         say!("{headline}\n");
@@ -202,8 +203,8 @@ fn rows(site: &str, version: &VersionPlaces) -> Vec<Vec<String>> {
     let origin = version.origin.clone().unwrap_or("-".into());
     let here = vec![version.version_id.clone(), origin, born, site.into(), kind.into(), "-".into()];
     let place = |p: &isthmus_report::answer::Place| {
-        let state = if p.state() == VersionState::InFlight { "in flight" } else { p.state.as_str() };
-        let why = if p.why.is_empty() { "-".into() } else { p.why.clone() };
+        let state = State::of_version(p.state()).word();
+        let why = if p.why.is_empty() { "-".into() } else { crate::target::hinted(&p.why) };
         vec![String::new(), String::new(), String::new(), p.peer.clone(), state.into(), why]
     };
     std::iter::once(here).chain(version.places.iter().map(place)).collect()

@@ -42,6 +42,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
                 }
             }
             let shared = locations::shared_disks(&places).map(|shared| format!("; but {shared}")).unwrap_or_default();
+            let headline = crate::target::hinted(&headline);
             say!("{headline}{shared}\n\n{}", output::table(&head, rows));
             say_all!(unchecked);
         }
@@ -129,7 +130,7 @@ fn row(store: &StoreReport, drive: &DriveReport) -> Vec<String> {
         (Some(healing), _, slow) => (healing.state(), slow.as_ref()),
         (None, Some(why), _) => ("offline", Some(why)),
         (None, None, Some(why)) => ("slow", Some(why)),
-        (None, None, None) => ("in sync", None),
+        (None, None, None) => ("online", None),
     };
     let left = healing.filter(|_| !is_waiting()).and_then(|healing| healing.seconds_left);
     vec![
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_store_is_whole_only_with_full_redundancy_and_every_drive_online() {
-        let whole = "WHOLE  4 drives in sync; redundancy is full: 2 drives may fail";
+        let whole = "WHOLE  4 drives in sync; fully redundant: the data survives the loss of 2 drives";
         assert_eq!(verdict(&store("....", Some(2))), (exit::OK, whole.into()));
         assert_eq!(verdict(&store("c?..", Some(2))), (exit::OK, whole.into()), "only recent writes are missing");
         assert_eq!(verdict(&store("s...", Some(2))), (exit::OK, format!("{whole}; drive 0 is slow")));

@@ -3,6 +3,7 @@
 use super::client::measured_status;
 use super::{RequestArgs, long_list, output};
 use isthmus_report::LinkReport;
+use isthmus_report::state::State;
 use isthmus_support::exit;
 
 pub use super::heal::Args;
@@ -15,7 +16,7 @@ pub async fn run(request: &RequestArgs) -> u8 {
     let (headline, code) = verdict(&links);
     output::data_or(request.output, &links, || {
         let head = ["RULE", "BUCKET", "PEER", "STATE", "LAG", "OBJECTIVE", "OLDEST", "BACKLOG"];
-        say!("{headline}\n");
+        say!("{}\n", crate::target::hinted(&headline));
         say_all!(long_list::table(request.output, &head, &links, |a, b| b.is_late().cmp(&a.is_late()), row) + "\n");
     });
     code
@@ -54,7 +55,7 @@ fn row(link: &LinkReport) -> Vec<String> {
         link.rule.clone(),
         link.bucket.clone(),
         if link.is_import { format!("from {}", link.peer) } else { link.peer.clone() },
-        link.state.clone(),
+        State::of_link(link).to_string(),
         output::lag(link),
         format!("{}{origin}", output::seconds(link.objective_seconds())),
         link.oldest_pending.map_or("-".into(), output::utc),

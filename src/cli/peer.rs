@@ -3,6 +3,7 @@ use super::client::{api, call};
 use super::resource::{self, Listed, OnePeer};
 use super::socket::Error;
 use super::{RequestArgs, explain, invite, output, status, suspend};
+use isthmus_report::state::State;
 use isthmus_report::{Kind, PeerReport};
 use isthmus_support::exit;
 
@@ -174,7 +175,7 @@ async fn list(RequestArgs { socket, output: format }: &RequestArgs) -> Result<u8
     let find = |name: &str| report.peers.iter().find(|peer| peer.peer == name);
     let peers = Vec::from_iter(resources.iter().map(|resource| Listed { resource, status: find(&resource.name) }));
     let row = |Listed { resource, status }: &Listed<Option<&PeerReport>>| {
-        let state = status.map_or("inactive", |peer| if peer.is_up { "up" } else { "down" });
+        let state = status.map_or("inactive", |peer| State::of_peer(peer, None).word());
         let endpoint = status.map_or("-", |peer| &peer.endpoint);
         let error = status.filter(|peer| !peer.is_up).and_then(|peer| peer.last_error.as_deref()).unwrap_or("-");
         [&resource.name, endpoint, state, resource::manager(resource), error].map(String::from).to_vec()

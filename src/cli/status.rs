@@ -5,6 +5,7 @@ pub(super) mod access;
 mod brief;
 mod members;
 pub(super) mod pools;
+mod problems;
 mod scans;
 pub(super) mod sites;
 
@@ -12,11 +13,12 @@ use super::client::{api, call};
 use super::long_list;
 use super::output::{self, Format, or_dash};
 use super::socket::Error;
-use super::target::TargetArgs;
+use super::target::{self, TargetArgs};
 use super::unchecked::UncheckedSections;
 use super::watch::Watch;
 use isthmus_admin::joining::access::PeerAccess;
 use isthmus_admin::joining::group::Detour;
+use isthmus_report::diagnosis::first_line;
 use isthmus_report::failover::GroupReport;
 use isthmus_report::health::node_findings;
 use isthmus_report::locations::{shared_disks, zones};
@@ -27,13 +29,15 @@ use isthmus_report::requests::RequestRate;
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::sites::SitesReport;
 use isthmus_report::software::SoftwareReport;
-use isthmus_report::verdict::{headline, why};
+use isthmus_report::state::State;
+use isthmus_report::verdict::{remarks, why, word_and_summary};
 use isthmus_report::{
     Code, ConsumerReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, LinkReport, PeerReport,
     SiteReport, SiteSnapshot, StoreReport, forecast,
 };
 use isthmus_support::exit;
 use isthmus_support::words::{printable, some_of};
+use problems::Tables;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -54,7 +58,7 @@ pub(super) struct StatusArgs {
     /// Show all sites instead, with the replication between them in both directions.
     #[arg(long, conflicts_with = "workers")]
     all: bool,
-    /// Show every section. On a terminal, a healthy site otherwise shows only a summary.
+    /// Show every section. A terminal otherwise gets only a summary, and the problems.
     #[arg(long, short = 'v', alias = "verbose", conflicts_with_all = ["workers", "all"])]
     details: bool,
     #[command(flatten)]
@@ -144,36 +148,46 @@ async fn print(path: &Path, format: Format, may_be_brief: bool) -> u8 {
     };
     if format.is_data() {
         output::data(format, &Status { snapshot: status.snapshot.merge_problems(), ..status });
-    } else if may_be_brief && format == Format::Table && code == exit::OK {
+    } else if may_be_brief && format == Format::Table {
         let teams = status.unchecked.read("teams", call(path, api::GET_TEAMS)).await;
         let text = brief::text(path, &status, &view, &teams).await;
-        say_all!(text);
+        say_all!(target::addressed(&text, path));
     } else {
         let Status { mut snapshot, peer_access, software, mut unchecked, .. } = status;
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
         let teams = unchecked.read("teams", call(path, api::GET_TEAMS)).await;
         let releases = software.map_or("unknown".into(), |software| releases_line(&output::escaped(&software)));
-        // Copying thousands of links is slow. Only their peers' names are printed without being escaped later.
-        let mut links = std::mem::take(&mut snapshot.report.links);
-        links.iter_mut().for_each(|link| link.peer = printable(&link.peer));
+        let verdict = verdict(&snapshot, sites::remarks(&view), Tables::Follow);
+        // Copying thousands of links is slow, and their table escapes its cells.
+        let links = std::mem::take(&mut snapshot.report.links);
         let replicas = std::mem::take(&mut snapshot.consistency);
         let mut snapshot = output::escaped(&snapshot);
         snapshot.report.links = links;
-        let remarks: String = sites::remarks(&view).iter().map(|remark| format_escaped!("; {remark}")).collect();
-        say_all!(
-            render(&snapshot, format).replacen('\n', &(remarks + "\n"), 1)
-                + &members::text(&status.site_replication, format)
-                + &super::suspend::detour_lines(&status.detours, format)
-                + &sites::details(path, &view, &replicas, format)
-                + &super::teams::status_line(&teams)
-                + &request_lines(&status.external_requests)
-                + &location_lines(&status.locations)
-                + &unchecked.to_string()
-                + &format!("\nRELEASE  {releases}\n{access}")
-        );
+        let text = verdict
+            + "\n"
+            + &render(&snapshot, format)
+            + &members::text(&status.site_replication, format)
+            + &super::suspend::detour_lines(&status.detours, format)
+            + &sites::details(&view, &replicas, format)
+            + &super::teams::status_line(&teams)
+            + &request_lines(&status.external_requests)
+            + &location_lines(&status.locations)
+            + &unchecked.to_string()
+            + &format!("\nRELEASE  {releases}\n{access}");
+        say_all!(target::addressed(&text, path));
     }
     code
+}
+
+/// Formats the verdict as escaped lines: one for a healthy site, and the problems of a degraded one.
+fn verdict(snapshot: &SiteSnapshot, more_remarks: Vec<String>, tables: Tables) -> String {
+    let causes = snapshot.causes();
+    if causes.is_empty() {
+        let (word, summary) = word_and_summary(snapshot);
+        return format_escaped!("{word}  {}\n", [vec![summary], more_remarks].concat().join("; "));
+    }
+    problems::text(&snapshot.report, &causes, &[remarks(&snapshot.report), more_remarks].concat(), tables)
 }
 
 /// Asks for the state of a store whose replicator has not answered.
@@ -197,11 +211,12 @@ fn request_lines(rates: &[RequestRate]) -> String {
 /// Prints why the replicator has not answered, and the state of the store if that is known. Returns the exit code.
 async fn without_replicator(site: &Path, format: Format, error: &anyhow::Error) -> u8 {
     let store = store_alone(site).await;
-    let is_degraded = store.iter().flat_map(|store| &store.cluster).any(|cluster| !node_findings(cluster).is_empty());
+    let causes = Vec::from_iter(store.iter().flat_map(|store| &store.cluster).flat_map(node_findings));
+    let is_degraded = !causes.is_empty();
     let why = format!("{error:#}");
     match (is_degraded, format.is_data()) {
         (true, true) => output::data(format, &serde_json::json!({ "store": store, "replication_unknown": why })),
-        (true, false) => say!("DEGRADED  {why}"),
+        (true, false) => say!("{}\n\nPROBLEM   {why}\nNEXT      isthmus storage nodes", first_line(None, &causes)),
         (false, _) => eprintln!("UNKNOWN  {why}"),
     }
     if let Some(store) = store.filter(|_| !format.is_data()) {
@@ -226,7 +241,8 @@ fn location_lines(places: &Locations) -> String {
 
 /// Formats the report as text, with the verdict first.
 pub fn text(report: &SiteReport) -> String {
-    render(&SiteSnapshot::of(report), Format::Table)
+    let snapshot = SiteSnapshot::of(report);
+    verdict(&snapshot, Vec::new(), Tables::Follow) + "\n" + &render(&snapshot, Format::Table)
 }
 
 /// The releases of this site and its peers in one line.
@@ -337,19 +353,19 @@ fn guarantee_lines(report: &SiteReport) -> Vec<String> {
     lines.into_iter().map(|(_, line)| line).collect()
 }
 
+/// Formats the sections that the snapshot has the figures for.
 fn render(snapshot: &SiteSnapshot, format: Format) -> String {
     let report = &snapshot.report;
     let is_wide = format == Format::Wide;
-    let mut out = headline(snapshot);
+    let mut out = String::new();
     let peers = report.peers.iter().map(|p| {
         let more = if is_wide { wide_peer_cells(p).to_vec() } else { Vec::new() };
         let first = vec![
             p.peer.clone(),
             p.site.clone(),
-            match (p.is_up, &p.dialect) {
-                (true, Some(dialect)) => format!("up ({dialect})"),
-                (true, None) => "up".into(),
-                (false, _) => "down".into(),
+            match p.dialect.as_ref().filter(|_| p.is_up) {
+                Some(dialect) => format!("{} ({dialect})", State::Reachable),
+                None => State::of_peer(p, None).to_string(),
             },
             p.rtt_ms.map_or("-".into(), |ms| format!("{ms:.1}ms")),
         ];
@@ -362,7 +378,7 @@ fn render(snapshot: &SiteSnapshot, format: Format) -> String {
     out += "\n\n";
     let row = |l: &LinkReport| {
         let peer = if l.is_import { format!("from {}", l.peer) } else { l.peer.clone() };
-        let names = [l.rule.clone(), l.bucket.clone(), peer, l.state.clone()];
+        let names = [l.rule.clone(), l.bucket.clone(), peer, State::of_link(l).to_string()];
         let numbers = [output::lag(l), output::backlog(l), l.retry_versions.to_string(), l.parked_versions.to_string()];
         let more = if is_wide { wide_link_cells(l).to_vec() } else { Vec::new() };
         [names.to_vec(), numbers.to_vec(), more, vec![why(l)]].concat()

@@ -11,8 +11,6 @@ use std::time::Duration;
 
 /// How often the state of a running comparison is asked for.
 const POLL: Duration = Duration::from_millis(500);
-/// Time between two lines of progress.
-const PROGRESS: Duration = Duration::from_secs(10);
 
 /// Arguments of `isthmus rule verify`.
 #[derive(clap::Args, Debug)]
@@ -46,7 +44,9 @@ pub async fn run(args: &Args) -> u8 {
     let site = &args.rule.request.socket;
     let report =
         or_report!(for_rule(site, args.rule.name(), async |rule| compare(site, rule, &args.comparison).await).await);
-    output::data_or(args.rule.request.output, &report, || say_all!(text(&output::escaped(&report))));
+    output::data_or(args.rule.request.output, &report, || {
+        say_all!(super::target::hinted(&text(&output::escaped(&report))))
+    });
     code(&report).max(if args.strict { strict_code(&report) } else { exit::OK })
 }
 
@@ -80,17 +80,15 @@ async fn compare(socket: &Path, rule: &str, args: &Comparison) -> Result<VerifyR
         let why = format!("a verification of rule {rule} is already running {how}; wait for it to finish");
         return Err(socket::Error::Refused(why));
     }
-    let mut last_progress = tokio::time::Instant::now();
+    let mut progress = output::Progress::start();
     while report.is_running() {
+        let running = report.links.iter().filter(|link| link.outcome() == Outcome::Running);
+        let parts = running.map(|link| {
+            format!("{}: {} versions compared, {} differences so far", link.peer, link.versions, link.differences())
+        });
+        progress.show(&Vec::from_iter(parts).join("; "), "");
         tokio::time::sleep(POLL).await;
         report = call(socket, api::GET_VERIFICATION).query(&[("rule", rule)]).send().await?;
-        if last_progress.elapsed() >= PROGRESS {
-            last_progress = tokio::time::Instant::now();
-            for link in report.links.iter().filter(|link| link.outcome() == Outcome::Running) {
-                let (versions, differences) = (link.versions, link.differences());
-                eprintln!("{}: {versions} versions compared, {differences} differences so far", link.peer);
-            }
-        }
     }
     Ok(report)
 }
@@ -116,22 +114,30 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
     let place = format!("{} {} {}", link.bucket, if link.is_import { "from" } else { "to" }, link.peer);
     let (versions, time) = (output::count(link.versions, "version"), output::seconds(link.seconds));
     let cost = if link.is_import {
-        format!("{versions} compared in {time}")
+        format!("Compared {versions} in {time}.")
     } else {
-        let requests = output::count(link.questions, "request");
-        format!("{versions} compared with {requests} in {time}, {} transferred", output::bytes(link.wire_bytes))
+        // The count leaves out what the peer wrote, which only the comparison of the current objects covers.
+        let sent = if link.versions == 0 { "no version".into() } else { versions };
+        let (requests, size) = (output::count(link.questions, "request"), output::bytes(link.wire_bytes));
+        format!("The rule sends {sent} of this site. Comparing took {requests} and {time}, and transferred {size}.")
+    };
+    let has_compared_objects = !link.is_import && link.reasons(DifferenceKind::Unchecked).next().is_none();
+    let equal = if has_compared_objects {
+        "clients read the same objects at both sites, whoever wrote them"
+    } else {
+        "the destination has every version that the rule sends"
     };
     let verdict = link.verdict.to_uppercase();
     let versions = |number: u64| output::count(number, "version");
     let mut out = match (&link.error, link.outcome()) {
         (Some(error), _) => format!("{verdict}  {place}: {error}\n{cost}\n"),
-        (None, Outcome::Equal) => format!("{verdict}  {place}: {cost}\n"),
+        (None, Outcome::Equal) => format!("{verdict}  {place}: {equal}\n{cost}\n"),
         (None, Outcome::Withheld) => {
             let reasons = Vec::from_iter(link.reasons(DifferenceKind::Withheld)).join("; ");
             format!("{verdict}  {place}: {reasons}\n{cost}\n")
         }
-        (None, Outcome::Behind) => format!("{verdict}  {place}: {} replicating. {cost}\n", versions(link.pending)),
-        (None, Outcome::Repaired) => format!("{verdict}  {place}: {} resent. {cost}\n", versions(link.repaired)),
+        (None, Outcome::Behind) => format!("{verdict}  {place}: {} replicating.\n{cost}\n", versions(link.pending)),
+        (None, Outcome::Repaired) => format!("{verdict}  {place}: {} resent.\n{cost}\n", versions(link.repaired)),
         (None, _) => {
             let next = format!(" Next: isthmus rule verify {} --repair", report.rule);
             // A difference with a reason is not one that a repair would send.

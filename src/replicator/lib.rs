@@ -506,6 +506,12 @@ impl Replicator {
         ];
         let (conditions, guarantees, causes) = (conditions.concat(), self.coordination.reports(), self.causes());
         let snapshot = self.rules.borrow();
+        let mut unneeded_consumers =
+            operations::consumers::unneeded(&snapshot.rules, self.health.consumers.get().unwrap_or_default());
+        // The list is up to a minute old, and the consumers of a deleted bucket have gone with it.
+        if let Some(store) = store.as_ref().filter(|store| store.usage_error.is_none()) {
+            unneeded_consumers.retain(|consumer| store.buckets.iter().any(|it| it.bucket == consumer.bucket));
+        }
         let report = SiteReport {
             site: self.site_id.clone(),
             peers,
@@ -527,10 +533,7 @@ impl Replicator {
             certificate_uri: self.listener.uri(),
             authorities: self.listener.authorities_valid_millis().map(Validity::from),
             other_certificates,
-            unneeded_consumers: operations::consumers::unneeded(
-                &snapshot.rules,
-                self.health.consumers.get().unwrap_or_default(),
-            ),
+            unneeded_consumers,
             last_drill: self.drill_runner.last(),
         };
         SiteSnapshot { report, consistency, passes, conditions, ..Default::default() }.with_causes(&self.site, causes)

@@ -36,7 +36,7 @@ codes! {
     EventsRefused: "notification targets rejecting events", "isthmus status";
     TierFails: "failing storage tiers", "isthmus status";
     InventoryFails: "failing inventory reports", "isthmus status";
-    PeerDown: "peers down", "isthmus status";
+    PeerDown: "unreachable peers", "isthmus status";
     ClockDoubted: "implausible clocks at this site", "isthmus status";
     ClockOff: "peers whose clock differs from this site's", "isthmus status -o wide";
     Crashed: "processes that have crashed within the last hour", "isthmus status";

@@ -183,13 +183,17 @@ fn add_scans(all: &mut Findings, report: &SiteReport) {
     add(Code::CatalogRebuilt, |scan| scan.recreated_at.or(scan.rebuilt_at).is_some());
 }
 
+/// Returns the finding for the peers with these names, if there are any.
+pub(crate) fn unreachable_peers(names: &[&str]) -> Option<Finding> {
+    let (first, verb) = (names.first()?, if names.len() == 1 { "is" } else { "are" });
+    let message = format!("{} {verb} unreachable: isthmus peer explain {first}", some_of(names, ", "));
+    Some(Finding { code: Code::PeerDown, count: names.len() as u64, message })
+}
+
 fn add_peers(all: &mut Findings, report: &SiteReport) {
     let of = report.peers.len();
     let down: Vec<&str> = report.peers.iter().filter(|p| !p.is_up).map(|p| p.peer.as_str()).collect();
-    if let [first, ..] = down[..] {
-        let (count, names) = (down.len(), down.join(", "));
-        all.add(Code::PeerDown, count, format!("{count} of {of} peers down ({names}): isthmus peer explain {first}"));
-    }
+    all.0.extend(unreachable_peers(&down));
     let offsets = report.peers.iter().filter_map(|p| Some((&p.peer, p.clock_offset_ms?)));
     let off = offsets.filter(|(_, ms)| ms.abs() > CLOCK_OFF_MAX_MS);
     let off: Vec<String> = off.map(|(peer, ms)| format!("{peer} {:+}s", ms / 1000)).collect();

@@ -71,11 +71,16 @@ pub enum Safety<'a> {
 impl fmt::Display for Safety<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Safety::Full { parity: 0 } => write!(f, "data is stored without parity, so no drive may fail"),
-            Safety::Full { parity } => write!(f, "redundancy is full: {} may fail", count(parity, "drive")),
-            Safety::Reduced { tolerated: 0, .. } => write!(f, "no redundancy is left: no further drive may fail"),
+            Safety::Full { parity: 0 } => write!(f, "no parity: the data does not survive the loss of a drive"),
+            Safety::Full { parity } => {
+                write!(f, "fully redundant: the data survives the loss of {}", count(parity, "drive"))
+            }
+            Safety::Reduced { tolerated: 0, .. } => {
+                write!(f, "no redundancy is left: the data does not survive the loss of another drive")
+            }
             Safety::Reduced { tolerated, parity } => {
-                write!(f, "redundancy is reduced: {} may fail instead of {parity}", count(tolerated, "more drive"))
+                let drives = count(tolerated, "more drive");
+                write!(f, "redundancy is reduced: the data survives the loss of {drives} instead of {parity}")
             }
             Safety::Lost { versions: 1 } => write!(f, "1 version is lost"),
             Safety::Lost { versions } => write!(f, "{versions} versions are lost"),

@@ -119,6 +119,16 @@ pub struct BucketNote {
     pub message: String,
 }
 
+/// Returns the beginning of the condition that the exchange with a peer does not work, by which `diagnosis` recognises it.
+pub(crate) fn not_ready(peer: &str) -> String {
+    format!("site replication with {peer} is not ready: ")
+}
+
+/// Returns the part of the condition on pending buckets that names the peer.
+pub(crate) fn pending_for(peer: &str) -> String {
+    format!(" pending for {peer} (")
+}
+
 impl SiteReplicationReport {
     /// Returns the member whose Peer resource has this name.
     pub fn member(&self, peer: &str) -> Option<&MemberReport> {
@@ -175,7 +185,7 @@ impl MemberReport {
         let mut found = Vec::new();
         if !is_ready {
             let why = self.message.as_deref().unwrap_or("the first exchange has not finished");
-            found.push((Code::MemberNotReady, format!("site replication with {peer} is not ready: {why}")));
+            found.push((Code::MemberNotReady, not_ready(peer) + why));
         } else if let Some(fields) = self.unanswered() {
             let message = format!("the SiteReplication at {peer} does not allow {fields}; make both resources agree");
             found.push((Code::MemberNotReady, message));
@@ -189,7 +199,7 @@ impl MemberReport {
         }
         if !self.pending.is_empty() && (!is_ready || is_late(self.settings_lag_seconds)) {
             let buckets = count(self.pending.len(), "bucket");
-            found.push((Code::BucketsPending, format!("{buckets} pending for {peer} ({})", list(&self.pending))));
+            found.push((Code::BucketsPending, format!("{buckets}{}{})", pending_for(peer), list(&self.pending))));
         }
         if is_ready && self.agreed().accounts && (self.accounts_error.is_some() || is_late(self.accounts_lag_seconds)) {
             let lag = || format!("the lag is {}", self.accounts_lag_seconds.map_or("unknown".into(), seconds));

@@ -42,6 +42,9 @@ pub struct SiteView {
     /// The name of the Peer resource; absent for this site.
     pub peer: Option<String>,
     pub health: Health,
+    /// Whether this site has no connection to the peer. Its health is unknown then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unreachable: bool,
     /// The reason codes of a degraded site, or why its health is unknown.
     pub reasons: Vec<String>,
     /// The site's role in each failover group. A site without groups takes writes.
@@ -138,7 +141,7 @@ impl SiteView {
         let reasons = Vec::from_iter(snapshot.findings().iter().map(|finding| finding.code.word().to_owned()));
         let health = if reasons.is_empty() { Health::Healthy } else { Health::Degraded };
         let roles = groups.iter().map(|it| (it.group.clone(), it.role.name().to_owned())).collect();
-        SiteView { site: snapshot.report.site.clone(), peer: None, health, reasons, roles }
+        SiteView { site: snapshot.report.site.clone(), health, reasons, roles, ..SiteView::default() }
     }
 
     /// Describes the site's roles, with the names of the groups if there are several.

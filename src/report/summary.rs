@@ -1,4 +1,5 @@
 //! Summarises the links of a large site: totals, the causes that links share, and the order from worst to best.
+use super::state::State;
 use super::{Code, LinkReport, LinkState};
 use isthmus_support::words::{bytes, seconds};
 use std::cmp::{Ordering, Reverse};
@@ -67,7 +68,7 @@ pub fn causes<'a>(links: impl IntoIterator<Item = &'a LinkReport>) -> Vec<Cause<
 pub fn totals(links: &[LinkReport]) -> String {
     let mut states: BTreeMap<&str, usize> = BTreeMap::new();
     for link in links {
-        *states.entry(if link.state.is_empty() { "starting" } else { &link.state }).or_default() += 1;
+        *states.entry(State::of_link(link).word()).or_default() += 1;
     }
     let states: Vec<String> = states.iter().map(|(state, count)| format!("{count} {state}")).collect();
     let mut line = format!("{} in total: {}", links.len(), states.join(", "));

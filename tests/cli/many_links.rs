@@ -53,9 +53,12 @@ async fn text_shows_totals_causes_and_the_worst_links_and_other_formats_show_all
         assert_eq!(run("json").await.matches("\"rule\":").count(), LINKS, "{command}");
         if command == "status" {
             let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-            for part in
-                ["400 in total: 398 blocked, 2 live", "RefusedByPeer ams 398", "VersionsParked ams 1", "and 395 more"]
-            {
+            for part in [
+                "400 in total: 398 blocked, 1 current, 1 parked",
+                "RefusedByPeer ams 398",
+                "VersionsParked ams 1",
+                "and 395 more",
+            ] {
                 assert!(words.contains(part), "no {part} in {text}");
             }
         }

@@ -68,7 +68,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
         fra,
         &[
             "<strong>DEGRADED</strong>",
-            "peer ams has been down since 20",
+            "peer ams has been unreachable since 20",
             "isthmus peer explain ams",
             "Lag to peers: ams down",
         ],
@@ -78,7 +78,7 @@ async fn the_page_shows_what_waits_to_who_may_know_it_and_a_peer_go_and_come_bac
     ams.start().await;
     ams.s3().put(KEY, Bytes::from("z")).await.expect("an acked put");
     fra.start().await;
-    until_it_says(fra, &["<strong>HEALTHY</strong>", "<code>isthmus bucket explain 'orders/&lt;img src=x"]).await;
+    until_it_says(fra, &["<strong>HEALTHY</strong>", "<code>isthmus object locate 'orders/&lt;img src=x"]).await;
     ams.edit("rules/peer-fra.yaml", "bucket: orders,", "bucket: orders, prefix: public/,");
     let deadline = Instant::now() + TIMEOUT;
     // The grant takes effect within a moment; what came before is taken.

@@ -56,13 +56,19 @@ async fn a_site_is_healthy_only_when_returned_and_swapped_drives_hold_the_data()
     let fleet = Fleet::start(&["fra"], 4).await;
     let site = &fleet.sites[0];
     let mut versions = put_objects(site, "before").await;
-    until_it_says(site, &["status"], 0, "SAFETY  redundancy is full: 2 drives may fail").await;
+    until_it_says(site, &["status"], 0, "SAFETY  fully redundant: the data survives the loss of 2 drives").await;
 
     assert!(site.stop().await.success());
     remove_drive(site, 0);
     site.start().await;
     versions.extend(put_objects(site, "meanwhile").await);
-    until_it_says(site, &["status"], 1, "redundancy is reduced: 1 more drive may fail instead of 2").await;
+    until_it_says(
+        site,
+        &["status"],
+        1,
+        "redundancy is reduced: the data survives the loss of 1 more drive instead of 2",
+    )
+    .await;
     let metrics = site.metrics().await;
     assert!(metrics.contains(&format!("{TOLERATED} 1\n")) && metrics.matches(TOLERATED).count() == 1, "{metrics}");
     for probe in ["/livez", "/readyz"] {
@@ -103,7 +109,7 @@ async fn a_separate_replicator_reports_the_redundancy_of_its_store_only_while_th
     let [store, replicator] = separate_roles(site, &api, store, json!({"admin_listen": replicator_admin}));
     store.spawn();
     replicator.spawn();
-    until_it_says(site, HEAL_STATUS, 0, "redundancy is full: 2 drives may fail").await;
+    until_it_says(site, HEAL_STATUS, 0, "fully redundant: the data survives the loss of 2 drives").await;
 
     remove_drive(site, 3);
     assert_ne!(site.cli(HEAL_STATUS).await.status.code(), Some(0), "the answer is not a cached one");

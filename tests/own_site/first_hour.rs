@@ -15,7 +15,7 @@ async fn start(root: &Path, name: &str, options: &str) -> Site {
 /// Joins `fra` and `ams` as the README does, and waits until both have the object `photos/cat`.
 async fn join(root: &Path) {
     let invitation = said(root, "peer invite ams --all --recovery-window 30d -s fra", 0);
-    said(root, &format!("{} -s ams", last_command(&invitation)), 0);
+    said(root, last_command(&invitation), 0);
     fs::write(root.join("cat"), "meow").unwrap();
     said(root, "bucket add photos -s fra", 0);
     said(root, "object upload cat photos/cat -s fra", 0);
@@ -116,7 +116,7 @@ async fn a_shared_link_has_the_advertised_address() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_healthy_status_is_short_only_on_a_terminal() {
+async fn a_status_is_short_only_on_a_terminal() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path();
     let (fra, ams) = tokio::join!(start(root, "fra", ""), start(root, "ams", ""));
@@ -127,7 +127,7 @@ async fn a_healthy_status_is_short_only_on_a_terminal() {
         process::text(&script.output().expect("run script, from util-linux"))
     };
     let parts =
-        ["HEALTHY", "2 drives may fail", "ams: 1 bucket, current", "30 days back", &fra.endpoint, "console http"];
+        ["HEALTHY", "the loss of 2 drives", "ams: 1 bucket, current", "30 days back", &fra.endpoint, "console http"];
     crate::wait::eventually(async || {
         let text = on_terminal("");
         anyhow::ensure!(text.lines().count() <= 10 && parts.iter().all(|part| text.contains(part)), "{text}");
@@ -138,5 +138,6 @@ async fn a_healthy_status_is_short_only_on_a_terminal() {
     assert_contains(&process::text(&isthmus(root, &["status", "-s", "fra"])), &["RELEASE"]);
     ams.kill().await;
     fra.until_degraded("ams").await;
-    assert_contains(&on_terminal(""), &["DEGRADED", "RELEASE"]);
+    assert_contains(&on_terminal("--details"), &["DEGRADED", "RELEASE"]);
+    assert!(!on_terminal("").contains("RELEASE"));
 }

@@ -78,7 +78,7 @@ async fn a_member_that_is_down_delays_nobody_and_gets_the_versions_of_a_site_tha
     fra.put("media", "one").await;
     waw.until_has("media", "one").await;
     fra.until_member("ams", |it| it.pending.len() == 1 && it.state == MemberState::Unreachable).await;
-    fra.until_degraded("1 bucket pending for ams").await;
+    fra.until_degraded("PENDING  media with ams").await;
 
     fra.kill().await;
     ams.start().await;

@@ -24,7 +24,7 @@ async fn a_relay_around_a_suspension_or_a_filter_is_named_until_the_remedy_stops
     let rule = |site: &str| json!({"siteRef": {"name": site}, "bucket": "media", "filter": {"prefix": "public"}, "destinations": [{"peer": "waw"}]});
     fra.write_resource("ReplicationRule", "public", rule("fra"));
     fra.until_status("the rule applies", |it| it.links.iter().any(|link| link.rule == "public")).await;
-    fra.until_prints("status", &["links suspended: isthmus peer resume waw"]).await;
+    fra.until_prints("status", &["links suspended", "isthmus peer resume waw"]).await;
     fra.run("peer resume waw", 0).await;
     fra.put("media", "public").await;
     waw.until_has("media", "public").await;

@@ -6,9 +6,6 @@ use std::sync::LazyLock;
 const REWRITES: &[(&str, &str)] = &[
     (r" \(os error \d+\)", ""),
     (r"\b(node \S+): it is down", "$1 is down"),
-    (r"\d+ of \d+ peers down \(([^,)]+)\)", "$1 is unreachable"),
-    (r"\d+ of \d+ peers down \(([^)]+)\)", "$1 are unreachable"),
-    ("peers down", "unreachable peers"),
     (r#"^([a-z ]+ "[^"]*") already exists;.*"#, "The $1 already exists."),
     ("WHY column", "links below"),
     ("STORE section", "Storage page"),

@@ -1,38 +1,45 @@
-//! The summary that `isthmus status` shows for a healthy site on a terminal, followed by whatever needs attention.
-use super::{Status, consumers_line, members, passes_line, sites};
+//! The summary that `isthmus status` shows on a terminal. A healthy site adds whatever needs attention, and a degraded one leaves
+//! out what does not help with its problems.
+use super::problems::Tables;
+use super::{Status, consumers_line, members, passes_line, sites, verdict};
 use crate::output::{self, Format, count};
-use crate::{client, suspend, target, teams};
+use crate::{client, suspend, teams};
 use isthmus_report::locations::{shared_disks, zones};
 use isthmus_report::sites::{Flow, SitesReport};
 use isthmus_report::space::BucketSpace;
+use isthmus_report::state::State;
 use isthmus_report::teams::TeamsReport;
-use isthmus_report::verdict::{why, word_and_summary};
-use isthmus_report::{SiteSnapshot, forecast};
+use isthmus_report::verdict::why;
+use isthmus_report::{PeerReport, SiteSnapshot, forecast};
 use std::path::Path;
 use storage_core::clock::{Clock, SystemClock};
 
 pub(super) async fn text(site: &Path, status: &Status<'_>, view: &SitesReport, teams: &TeamsReport) -> String {
     let (snapshot, report) = (&status.snapshot, &status.snapshot.report);
-    let (word, summary) = word_and_summary(snapshot);
+    let is_healthy = snapshot.findings().is_empty();
     let capacity = report.store.as_ref().and_then(|store| store.forecast);
     let free = capacity.map(|it| format!("{} free", output::bytes(it.free_bytes)));
     let safety = report.safety().map(|safety| safety.to_string());
-    let own = client::own_endpoint(site).await;
-    let mut text = line(word, [summary].into_iter().chain(sites::remarks(view)).map(Some));
-    text += &line("DATA", [safety, shared_disks(&status.locations), zones(&status.locations), free]);
-    text.extend(report.peers.iter().map(|peer| peer_line(&peer.peer, snapshot, view)));
-    text += &line("PEER", [report.peers.is_empty().then(|| "none, so no other site has a copy".to_owned())]);
-    text += &line("RESTORE", [Some(view.recoverable.reach())]);
-    text += &line("CLIENTS", [own.url.or(Some("unknown".into())), own.console_url.map(|url| format!("console {url}"))]);
+    let mut text = line("DATA", [safety, shared_disks(&status.locations), zones(&status.locations), free]);
+    text.extend(report.peers.iter().map(|peer| peer_line(peer, snapshot, view, is_healthy)));
+    if is_healthy {
+        let own = client::own_endpoint(site).await;
+        let console = own.console_url.map(|url| format!("console {url}"));
+        text += &line("PEER", [report.peers.is_empty().then(|| "none, so no other site has a copy".to_owned())]);
+        text += &line("RESTORE", [Some(view.recoverable.reach())]);
+        text += &line("CLIENTS", [own.url.or(Some("unknown".into())), console]);
+    }
     text += &line("CAPACITY", [capacity.filter(forecast::is_urgent).map(|it| forecast::outlook(&it))]);
-    text += &attention(site, status, view.clone());
+    text += &if is_healthy { attention(status, view.clone()) } else { context(status, view) };
     if teams.error.is_some() || !teams::problems(teams).is_empty() {
         text += &teams::status_line(teams);
     }
-    text += &line("MORE", [Some(format!("isthmus status --details{}", target::option_for(site)))]);
+    text += &line("MORE", [Some("isthmus status --details".into())]);
+
     // The lines from the full status lose their spacing, and are aligned with the others.
     let rows = text.lines().map(|row| row.split_once("  ").unwrap_or(("", row)));
-    rows.map(|(heading, rest)| line(heading, [Some(rest.trim_start().to_owned())])).collect()
+    let rows: String = rows.map(|(heading, rest)| line(heading, [Some(rest.trim_start().to_owned())])).collect();
+    verdict(snapshot, sites::remarks(view), Tables::AreLeftOut) + if is_healthy { "" } else { "\n" } + &rows
 }
 
 /// Formats the parts that are present as an escaped line, or returns nothing without any.
@@ -41,23 +48,48 @@ fn line(heading: &str, parts: impl IntoIterator<Item = Option<String>>) -> Strin
     if text.is_empty() { text } else { format!("{heading:7}  {}\n", isthmus_support::words::printable(&text)) }
 }
 
-fn peer_line(peer: &str, snapshot: &SiteSnapshot, view: &SitesReport) -> String {
+fn peer_line(report: &PeerReport, snapshot: &SiteSnapshot, view: &SitesReport, is_healthy: bool) -> String {
+    let peer = report.peer.as_str();
     let links = Vec::from_iter(snapshot.report.links.iter().filter(|link| link.peer == peer));
     let flow = Flow::of(&snapshot.report.site, peer, &links);
-    let lag = flow.lag_seconds.map_or("unknown".into(), output::seconds);
     let received = view.received.iter().flat_map(|all| &all.peers).find(|it| it.peer == peer);
-    let state = match received {
-        _ if !links.is_empty() => format!("{}, {}, lag {lag}", count(flow.buckets.len(), "bucket"), flow.state.name()),
-        Some(received) => format!("this site {}", received.line(SystemClock.now_millis())),
-        None => "no bucket is replicated".into(),
+    let now = SystemClock.now_millis();
+
+    // The problems have said that the peer is unreachable. What matters here is what each side lacks.
+    if !report.is_up {
+        let queued = flow.backlog_versions.map_or("an unknown backlog".into(), |versions| count(versions, "version"));
+        let mut received = received.cloned();
+        received.iter_mut().for_each(|it| it.limited_by = None);
+        let received = received.map(|it| format!("this site {}", it.line(now)));
+        return line("PEER", [Some(format!("{peer}: {queued} queued")), received]);
+    }
+
+    let lag = flow.lag_seconds.map_or("unknown".into(), output::seconds);
+    let state = match (links.iter().map(|link| State::of_link(link)).max(), received) {
+        (Some(state), _) => format!("{}, {state}, lag {lag}", count(flow.buckets.len(), "bucket")),
+        (None, Some(received)) => format!("this site {}", received.line(now)),
+        (None, None) => "no bucket is replicated".into(),
     };
     let worst = snapshot.consistency.iter().filter(|it| it.peer == peer).map(|it| it.state).max();
-    let trouble = links.into_iter().map(why).find(|why| why != "-");
+    let trouble = links.into_iter().filter(|_| is_healthy).map(why).find(|why| why != "-");
     line("PEER", [Some(format!("{peer}: {state}")), worst.map(|it| it.phrase().to_owned()), trouble])
 }
 
+/// Returns the lines of the full status that can matter for the problems of a degraded site.
+fn context(status: &Status<'_>, view: &SitesReport) -> String {
+    let blocked = Vec::from_iter(status.snapshot.consistency.iter().filter(|it| it.blocker.is_some()).cloned());
+    [
+        view.groups.iter().map(|group| line("ROLE", [Some(group.summary())])).collect(),
+        sites::replicas(&blocked, Format::Table),
+        sites::deletes(view, Format::Table),
+        suspend::detour_lines(&status.detours, Format::Table),
+        status.unchecked.to_string(),
+    ]
+    .concat()
+}
+
 /// Returns the lines of the full status that an operator should see although the site is healthy.
-fn attention(site: &Path, status: &Status<'_>, mut view: SitesReport) -> String {
+fn attention(status: &Status<'_>, mut view: SitesReport) -> String {
     let SiteSnapshot { report, consistency, passes, .. } = &status.snapshot;
     let now = SystemClock.now_millis();
     let received = view.received.take().unwrap_or_default();
@@ -65,12 +97,15 @@ fn attention(site: &Path, status: &Status<'_>, mut view: SitesReport) -> String 
     let has_more =
         |it: &BucketSpace| [it.old, Some(it.recoverable), it.uploads].iter().flatten().any(|it| it.count > 0);
     view.recoverable.space.take_if(|all| !all.iter().any(has_more));
-    view.recoverable.buckets.retain(|bucket| bucket.is_at_limit);
+    let deletes = sites::deletes(&view, Format::Table);
+    view.protection.mass_deletes.clear();
+    view.recoverable.buckets.retain(|bucket| bucket.is_at_limit && !bucket.is_deleted);
     let blocked = Vec::from_iter(consistency.iter().filter(|it| it.blocker.is_some()).cloned());
     let overdue = Vec::from_iter(passes.iter().filter(|it| it.due_at < now).cloned());
     let failed = report.last_drill.iter().filter(|it| it.verdict != isthmus_drill::report::Verdict::Pass.word());
     [
-        sites::details(site, &view, &blocked, Format::Table),
+        deletes,
+        sites::details(&view, &blocked, Format::Table),
         line("CLIENTS", [received.reads_refused.or(received.writes_refused).filter(|_| view.groups.is_empty())]),
         members::notes(&status.site_replication, Format::Table),
         suspend::detour_lines(&status.detours, Format::Table),

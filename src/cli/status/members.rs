@@ -2,6 +2,7 @@
 use crate::long_list;
 use crate::output::{self, Format};
 use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
+use isthmus_report::state::State;
 use isthmus_support::words::printable;
 
 /// Formats the section, which is empty without members.
@@ -44,7 +45,7 @@ fn row(member: &MemberReport) -> Vec<String> {
     };
     vec![
         member.peer.clone(),
-        format!("{:?}", member.state),
+        State::of_member(member).to_string(),
         direction.into(),
         member.shared.len().to_string(),
         member.pending.len().to_string(),

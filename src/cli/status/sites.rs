@@ -4,9 +4,10 @@ use crate::output::{self, Format};
 use crate::{gaps, long_list, target};
 use isthmus_report::consistency::{self, Consistency, ReplicaState, WindowState};
 use isthmus_report::failover::GroupReport;
-use isthmus_report::protection::{ProtectionReport, Unchecked, Unsent};
+use isthmus_report::protection::{ProtectionReport, Unchecked, Unprotected, Unsent};
 use isthmus_report::sites::{Flow, Health, SiteView, SitesReport};
 use isthmus_report::space;
+use isthmus_report::state::State;
 use isthmus_rule::site_replication::is_generated;
 use isthmus_support::exit;
 use isthmus_support::words::{printable, some_of};
@@ -42,7 +43,7 @@ pub(super) async fn run(site: &Path, format: Format) -> u8 {
     output::data_or(format, &view, || {
         let mut summary = vec![output::count(view.sites.len(), "site")];
         let troubled = view.sites.iter().filter(|site| matches!(site.health, Health::Degraded | Health::Unknown));
-        summary.extend(troubled.map(|site| format!("{} is {}", site.site, site.health.name())));
+        summary.extend(troubled.map(|site| format!("{} is {}", site.site, state_of(site))));
         summary.extend(remarks(&view));
         let sites = output::table(&["SITE", "HEALTH", "ROLE", "WHY"], view.sites.iter().map(site_row).collect());
         let mut text = format!("{word}  {}\n\n{sites}\n", printable(&summary.join("; ")));
@@ -50,15 +51,19 @@ pub(super) async fn run(site: &Path, format: Format) -> u8 {
             let head = ["FROM", "TO", "BUCKETS", "STATE", "LAG", "BACKLOG", "SETTINGS", "ACCOUNTS"];
             text += &format!("\n{}\n", output::table(&head, view.flows.iter().map(flow_row).collect()));
         }
-        say_all!(text + &details(site, &view, &[], format));
+        say_all!(target::addressed(&(text + &details(&view, &[], format)), site));
     });
     code
+}
+
+fn state_of(site: &SiteView) -> State {
+    if site.is_unreachable { State::Unreachable } else { State::of_site(site.health) }
 }
 
 fn site_row(site: &SiteView) -> Vec<String> {
     let name = if site.peer.is_none() { format!("{} (this site)", site.site) } else { site.site.clone() };
     let why = if site.reasons.is_empty() { "-".into() } else { site.reasons.join(", ") };
-    vec![name, site.health.name().into(), site.role(), why]
+    vec![name, state_of(site).to_string(), site.role(), why]
 }
 
 fn flow_row(flow: &Flow) -> Vec<String> {
@@ -74,7 +79,7 @@ fn flow_row(flow: &Flow) -> Vec<String> {
         flow.from.clone(),
         flow.to.clone(),
         flow.buckets.len().to_string(),
-        flow.state.name().into(),
+        State::of_flow(flow.state).to_string(),
         lag(true, flow.lag_seconds),
         backlog,
         lag(flow.has_settings, flow.settings_lag_seconds),
@@ -88,26 +93,26 @@ pub(super) fn remarks(view: &SitesReport) -> Vec<String> {
 }
 
 /// Formats what the view says about this site, and the state of the replicas that it has `sent`.
-pub(super) fn details(site: &Path, view: &SitesReport, sent: &[Consistency], format: Format) -> String {
+pub(super) fn details(view: &SitesReport, sent: &[Consistency], format: Format) -> String {
     let received = view.received.iter().flat_map(|received| received.lines(SystemClock.now_millis()));
-    let at = target::option_for(site);
     let blocks = [
         long_list::headed(format, "ROLE", view.groups.iter().flat_map(role_lines).collect()),
         received.map(|line| printable(&line) + "\n").collect(),
-        replicas(sent, format, &at),
+        replicas(sent, format),
         protection(view, format),
-        recoverable(view, format, &at),
+        deletes(view, format),
+        recoverable(view, format),
     ];
     blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
 }
 
-fn replicas(sent: &[Consistency], format: Format, at: &str) -> String {
+pub(super) fn replicas(sent: &[Consistency], format: Format) -> String {
     let lines = consistency::lines(sent).into_iter().map(|(line, first)| {
         let Consistency { rule, bucket, state, .. } = first;
         let command = if is_generated(rule) { format!("replicate {bucket}") } else { format!("rule set {rule}") };
         let order = format!("to order {bucket}: isthmus {command} --ordering commit-order");
         let remedy = first.way_out().or((*state == ReplicaState::Unordered).then_some(order));
-        line + &remedy.map(|remedy| format!("; {remedy}{at}")).unwrap_or_default()
+        line + &remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default()
     });
     let windows = sent.iter().filter_map(|it| it.window.as_ref()).filter(|it| it.state != WindowState::Recoverable);
     let windows = windows.map(|window| window.message.clone());
@@ -124,9 +129,12 @@ fn protection(view: &SitesReport, format: Format) -> String {
     let peers = Vec::from_iter(sites.filter_map(|site| site.peer.as_deref()));
     let peer = if peers.len() == 1 { peers[0] } else { "PEER" };
     let list = |names: &[String]| if format == Format::Wide { names.join(", ") } else { some_of(names, ", ") };
-    let [in_conflict, unprotected] = [true, false].map(|wanted| {
-        Vec::from_iter(report.unprotected.iter().filter(|it| it.is_in_conflict == wanted).map(|it| it.label()))
-    });
+    let labels = |is_wanted: fn(&Unprotected) -> bool| {
+        Vec::from_iter(report.unprotected.iter().filter(|it| is_wanted(it)).map(Unprotected::label))
+    };
+    let (in_conflict, excluded) = (labels(|it| it.is_in_conflict), labels(|it| it.is_excluded));
+    let unprotected = labels(|it| !it.is_in_conflict && !it.is_excluded);
+    let excluded = (!excluded.is_empty()).then(|| format!("site replication leaves out {}", list(&excluded)));
     let in_conflict = (!in_conflict.is_empty())
         .then(|| format!("a conflict stops the replication of {}: see CONFLICT in isthmus status", list(&in_conflict)));
     let unprotected = (!unprotected.is_empty()).then(|| {
@@ -142,8 +150,9 @@ fn protection(view: &SitesReport, format: Format) -> String {
     });
     let unknown = report.unknown.iter().map(|why| format!("whether every bucket is replicated: {why}"));
     let unchecked = report.unchecked.iter().filter(|it| it.is_likely).map(Unchecked::message);
-    let kinds: [(&str, Vec<String>); 4] = [
+    let kinds: [(&str, Vec<String>); 5] = [
         ("UNPROTECTED", in_conflict.into_iter().chain(unprotected).collect()),
+        ("EXCLUDED", Vec::from_iter(excluded)),
         ("NOT SENT", report.lasting().map(Unsent::message).collect()),
         ("UNCHECKED", unknown.chain(unchecked).collect()),
         ("HISTORY", Vec::from_iter(history)),
@@ -151,22 +160,29 @@ fn protection(view: &SitesReport, format: Format) -> String {
     kinds.into_iter().map(|(heading, lines)| long_list::headed(format, heading, lines)).collect()
 }
 
-/// `at` is the option with which a command addresses the site.
-fn recoverable(view: &SitesReport, format: Format, at: &str) -> String {
+/// Formats the deletes that may have been mistakes, and can still be undone.
+pub(super) fn deletes(view: &SitesReport, format: Format) -> String {
+    let undo = |bucket: &str| format!("to see when, or to undo it: isthmus bucket restore {bucket}");
+    let deleted = Vec::from_iter(view.recoverable.buckets.iter().filter(|it| it.is_deleted && it.versions > 0));
+    let emptied = view.protection.mass_deletes.iter().filter(|bucket| deleted.iter().all(|it| it.bucket != **bucket));
+    let emptied = emptied.map(|bucket| format!("much of {bucket} was deleted within the last hour; {}", undo(bucket)));
+    let removed = deleted.iter().map(|it| format!("bucket {} was deleted; {}", it.bucket, undo(&it.bucket)));
+    long_list::headed(format, "MASS DELETE", emptied.collect())
+        + &long_list::headed(format, "DELETED", removed.collect())
+}
+
+fn recoverable(view: &SitesReport, format: Format) -> String {
     let report = &view.recoverable;
-    let alerts = view.protection.mass_deletes.iter().map(|bucket| {
-        format!("much of {bucket} was deleted within the last hour; to see when, or to undo it: isthmus bucket restore {bucket}{at}")
-    });
     let mut lines = Vec::from_iter(report.unknown.iter().map(|why| format!("unknown: {why}")));
     lines.extend(
         report
             .adopt_with
             .iter()
-            .map(|command| format!("permanent deletes cannot be undone at this site; to change that: {command}{at}")),
+            .map(|command| format!("permanent deletes cannot be undone at this site; to change that: {command}")),
     );
     for bucket in report.buckets.iter().filter(|it| it.is_at_limit).map(|it| &it.bucket) {
         lines.push(format!(
-            "{bucket} is at its limit, and refuses writes; raise its quota, or see what can be freed: isthmus bucket free {bucket}{at}"
+            "{bucket} is at its limit, and refuses writes; raise its quota, or see what can be freed: isthmus bucket free {bucket}"
         ));
     }
     for it in &report.buckets {
@@ -174,7 +190,7 @@ fn recoverable(view: &SitesReport, format: Format, at: &str) -> String {
     }
     let held =
         report.space.iter().filter(|all| !all.is_empty()).map(|all| space::summary(all, SystemClock.now_millis()));
-    [("MASS DELETE", alerts.collect()), ("STORED", held.collect()), ("RECOVERABLE", lines)]
+    [("STORED", held.collect()), ("RECOVERABLE", lines)]
         .map(|(heading, lines)| long_list::headed(format, heading, lines))
         .concat()
 }

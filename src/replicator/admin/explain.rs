@@ -1,4 +1,4 @@
-//! Implements `isthmus bucket explain` for an object: shows the replication state of each version and why it has not reached a
+//! Implements `isthmus object locate` for an object: shows the replication state of each version and why it has not reached a
 //! peer. It queries the links and the peers, and reports "unknown" if neither can tell.
 use crate::monitoring::link_status::LinkStatus;
 use crate::outbound::run::question::LinkQuestion;

@@ -20,6 +20,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use isthmus_drill::report::Report;
 use isthmus_drill::trend;
+use isthmus_report::state;
 use isthmus_report::verdict::{self, backlog, lag};
 use isthmus_report::{Code, LinkReport, PeerReport, ScanReport, SiteReport, SiteSnapshot, Validity, summary};
 use isthmus_support::words;
@@ -126,7 +127,7 @@ fn links(report: &SiteReport, reader: Reader, history: &History) -> String {
             escaped(&l.rule),
             escaped(&l.bucket),
             escaped(&l.peer),
-            format!("<span class=\"{}\">{}</span>", picture::class(l), escaped(&l.state)),
+            format!("<span class=\"{}\">{}</span>", picture::class(l), state::State::of_link(l)),
             lag(l),
             l.rpo_seconds.map_or("-".into(), words::seconds),
             picture::sparkline(&history.of(l)),
@@ -178,7 +179,7 @@ fn why(link: &LinkReport, reader: Reader) -> String {
 
 fn peers(report: &SiteReport, reader: Reader) -> String {
     let row = |p: &PeerReport| {
-        let (class, state) = if p.is_up { ("ok", "up") } else { ("bad", "down") };
+        let (class, state) = (if p.is_up { "ok" } else { "bad" }, state::State::of_peer(p, None));
         let rtt = p.rtt_ms.map_or("-".into(), |ms| format!("{ms:.1}ms"));
         let clock = p.clock_offset_ms.map_or("-".into(), |ms| format!("{ms:+}ms"));
         let state = format!("<span class=\"{class}\">{state}</span>");
@@ -274,7 +275,7 @@ fn needs_attention(snapshot: &SiteSnapshot, waiting: &Waiting, now: u64) -> Stri
         let since =
             p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
         let command = code(&format!("isthmus peer explain {}", p.peer));
-        format!("<li>peer {} has been down {since} ({command})</li>", escaped(&p.peer))
+        format!("<li>peer {} has been unreachable {since} ({command})</li>", escaped(&p.peer))
     });
     // Of the peers each is named, with the time since when it is down.
     let others = snapshot.findings().into_iter().filter(|finding| finding.code != Code::PeerDown);

@@ -25,7 +25,9 @@ fn a_site_is_healthy_only_with_full_redundancy() {
         assert_eq!(reasons(&site(store(drives, tolerated))), expected, "{drives} {tolerated:?}");
     }
     let reduced = verdict(&site(store("ccc.....", Some(1))));
-    assert!(reduced.starts_with("DEGRADED  site fra: redundancy is reduced: 1 more drive may fail instead of 4"));
+    assert!(reduced.starts_with(
+        "DEGRADED  site fra: redundancy is reduced: the data survives the loss of 1 more drive instead of 4"
+    ));
 }
 
 #[test]
@@ -92,7 +94,7 @@ fn the_explanation_of_the_store_is_shown() {
     };
     assert_eq!(
         explained(Some(1)),
-        "redundancy is reduced: 1 more drive may fail instead of 2 (drive 0 is offline); one more failure stops writes"
+        "redundancy is reduced: the data survives the loss of 1 more drive instead of 2 (drive 0 is offline); one more failure stops writes"
     );
     assert_eq!(explained(None), "redundancy is unknown: drive 0 is offline; one more failure stops writes");
 }

@@ -52,9 +52,11 @@ def has_worked_since(site: Store, moment: float) -> bool:
 
 def is_healthy(site: Store) -> bool:
     """Allows for an overdue verification, which has had no time to run during a skipped month."""
-    verdict = site.cli("status", check=False).partition("\n")[0]
-    overdue = r"DEGRADED  site \S+ the verification pass of rule \S+ to \S+ is overdue: isthmus status --workers"
-    expect(re.fullmatch(f"HEALTHY.*|{overdue}", verdict), verdict)
+    verdict = site.cli("status", check=False)
+    problems = re.findall(r"^PROBLEM +(.*)", verdict, re.MULTILINE)
+    overdue = r"the verification pass of rule \S+ to \S+ is overdue"
+    is_only_overdue = bool(problems) and all(re.fullmatch(overdue, problem) for problem in problems)
+    expect(verdict.startswith("HEALTHY") or is_only_overdue, verdict)
     return True
 
 

@@ -102,7 +102,9 @@ fn drives_clocks_and_certificates_are_shown_as_far_as_they_are_known() {
 fn the_redundancy_and_slow_drives_are_shown() {
     use isthmus_report::fixture::store;
     let text = shown(&SiteReport { store: Some(store("xs..", Some(1))), ..site(1) }, &History::default());
-    for part in ["Data safety: redundancy is reduced: 1 more drive may fail instead of 2.", ">slow</span>"] {
+    for part in
+        ["Data safety: redundancy is reduced: the data survives the loss of 1 more drive instead of 2.", ">slow</span>"]
+    {
         assert!(text.contains(part), "no {part} in\n{text}");
     }
 }
@@ -133,7 +135,7 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
     (peer.is_up, peer.last_seen, peer.last_error) =
         (false, Some(1_800_000_000_000), Some("connection <refused>".into()));
     let open = shown(&report, &History::default());
-    let line = "peer ams has been down since 2027-01-15 08:00:00Z (<code>isthmus peer explain ams</code>)";
+    let line = "peer ams has been unreachable since 2027-01-15 08:00:00Z (<code>isthmus peer explain ams</code>)";
     let at = |what: &str| open.find(what).unwrap_or_else(|| panic!("no {what} in\n{open}"));
     assert!(at("DEGRADED") < at(line) && at(line) < at("Lag to peers"), "{open}");
     assert!(!open.contains("connection &lt;refused&gt;") && !open.contains("secret-key"), "{open}");
@@ -221,7 +223,7 @@ fn what_waits_is_listed_with_its_command_and_its_key_is_text() {
         "<td>orders/0&lt;img src=x onerror=&quot;go()&quot;&gt;&amp;amp;'</td>",
         "<code>isthmus rule retry rule-0 --version 019a0000-0000-7000-8000-000000000000</code>",
         "<td>the peer refused orders/&lt;img",
-        r"<code>isthmus bucket explain 'orders/0&lt;img src=x onerror=&quot;go()&quot;&gt;&amp;amp;'\'''</code>",
+        r"<code>isthmus object locate 'orders/0&lt;img src=x onerror=&quot;go()&quot;&gt;&amp;amp;'\'''</code>",
         "<p>2 more: <code>isthmus rule backlog --parked</code></p>",
         "<td>later-id</td><td>earlier-id</td>",
     ] {

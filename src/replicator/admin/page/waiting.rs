@@ -138,7 +138,7 @@ fn conflict_row(pair: &Conflict, reader: Reader) -> Vec<String> {
     // A key that is cut, or that no shell command can contain, must not be copied from here.
     let is_whole = object_name.chars().count() <= CHARS_MAX && !object_name.chars().any(words::terminal::needs_escape);
     let command = match reader == Reader::Trusted && is_whole {
-        true => format!("isthmus bucket explain {}", quoted(&object_name)),
+        true => format!("isthmus object locate {}", quoted(&object_name)),
         false => "isthmus rule conflicts".into(),
     };
     let object = object(&pair.bucket, &pair.key, reader);

@@ -182,7 +182,7 @@ async fn is_absent_on_both(here: &Here<'_>, difference: &Difference) -> Result<b
 }
 
 /// Returns the versions of `key` that the journal records as sent to the external S3 target, each in the state in which it
-/// was sent. Used by `isthmus bucket explain`.
+/// was sent. Used by `isthmus object locate`.
 ///
 /// # Errors
 /// Returns a message that says why the versions are unknown.
