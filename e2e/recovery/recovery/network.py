@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 import threading
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TypeVar
@@ -26,12 +26,13 @@ class Network:
         self.carried_bytes = 0
         self._busy_until = 0.0
         self._loop = asyncio.new_event_loop()
-        self._isolated: set[str] = set()
+        # Each entry says of a route whether it is cut.
+        self._cuts: list[Callable[[Route], bool]] = []
         self._connections: dict[asyncio.StreamWriter, Route] = {}
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
 
     def proxy(self, route: Route, port: int, tls: ssl.SSLContext | None = None) -> str:
-        """Returns an address that leads to the port, unless a site of the route is isolated."""
+        """Returns an address that leads to the port, unless the route is cut."""
         server = self._call(asyncio.start_server(partial(self._connect, route, port), "127.0.0.1", 0, ssl=tls))
         return f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
@@ -39,18 +40,31 @@ class Network:
     def isolating(self, site: str) -> Iterator[None]:
         """Cuts a site off from its peers. Clients and the CLI still reach it."""
         log(f"  {site} is cut off")
-        self._call(self._isolate(site))
-        yield
+        with self._cut(lambda route: site in route):
+            yield
         log(f"  {site} is connected again")
-        self._loop.call_soon_threadsafe(self._isolated.remove, site)
+
+    @contextmanager
+    def blocking(self, caller: str, callee: str) -> Iterator[None]:
+        """Keeps one site from connecting to another, as a firewall rule would. The opposite direction still works."""
+        log(f"  {caller} cannot connect to {callee}")
+        with self._cut(lambda route: route == (caller, callee)):
+            yield
+        log(f"  {caller} can connect to {callee} again")
+
+    @contextmanager
+    def _cut(self, selects: Callable[[Route], bool]) -> Iterator[None]:
+        self._call(self._begin_cut(selects))
+        yield
+        self._loop.call_soon_threadsafe(self._cuts.remove, selects)
 
     def _call(self, work: Coroutine[None, None, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    async def _isolate(self, site: str) -> None:
-        self._isolated.add(site)
+    async def _begin_cut(self, selects: Callable[[Route], bool]) -> None:
+        self._cuts.append(selects)
         for writer, route in self._connections.items():
-            if site in route:
+            if selects(route):
                 writer.transport.abort()
 
     async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -67,7 +81,7 @@ class Network:
     async def _connect(
         self, route: Route, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        if self._isolated.isdisjoint(route):
+        if not any(is_cut(route) for is_cut in self._cuts):
             self._connections[writer] = route
             with suppress(OSError):
                 far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)

@@ -20,19 +20,31 @@ class Remedy(NamedTuple):
     command: str
 
 
-def printed(answer: Answer, sites: Collection[str]) -> Iterator[Remedy]:
+def commands(answer: Answer, sites: Collection[str]) -> Iterator[Remedy]:
     """Yields each command with the site that the words next to it name, or else with the site that printed it."""
-    at_site = rf"\b[Aa]t ({'|'.join(sites)})\b"
-    for clause in re.split(r"\n|[;.] ", re.sub(r":\n+", ": ", answer.text)):
-        # The hint at a recovery window is an offer, and no remedy.
-        if clause.startswith("to change that"):
-            continue
-        for match in COMMAND.finditer(clause):
-            command = re.split(at_site, match[1])[0].strip()
-            if CHANGES.match(command) and not PLACEHOLDER.search(command):
+    names = "|".join(sites)
+    at_site = rf"\b[Aa]t ({names})\b"
+    for line in re.sub(r":\n+", ": ", answer.text).splitlines():
+        subject = [site for site in re.findall(rf"\b({names})\b", line) if site != answer.site][:1]
+        for clause in re.split(r"[;.] ", line):
+            # The hint at a recovery window is an offer, and no remedy.
+            if clause.startswith("to change that"):
+                continue
+            for match in COMMAND.finditer(clause):
+                command = re.split(f"{at_site}|  #", match[1])[0].strip()
+                there = subject if "run there" in clause else []
                 before = re.findall(rf"{at_site}[,:]", clause[: match.start()])
                 after = re.findall(rf"^`? {at_site}", clause[match.start(1) + len(command) :])
-                yield Remedy([answer.site, *before, *after][-1], command)
+                if not PLACEHOLDER.search(command):
+                    yield Remedy([answer.site, *there, *before, *after][-1], command)
+
+
+def printed(answer: Answer, sites: Collection[str]) -> Iterator[Remedy]:
+    """Yields the commands that change something, except those that would give up a site which still exists."""
+    needless = {f"peer remove {site}" for site in sites} if "lost for good" in answer.text else set()
+    for remedy in commands(answer, sites):
+        if CHANGES.match(remedy.command) and remedy.command.split(" --site ")[0] not in needless:
+            yield remedy
 
 
 def follow(answer: Answer, sites: list[Site]) -> Answer | None:

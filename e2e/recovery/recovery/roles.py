@@ -2,8 +2,6 @@
 
 import os
 import re
-import socket
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -11,10 +9,10 @@ from functools import partial
 from http.client import HTTPConnection, HTTPException
 
 from harness.expect import Failure, expect, log, wait
-from harness.paths import REPOSITORY
 from harness.s3 import translated_errors
 
 from . import checks
+from .balancer import haproxy
 from .group import join, remove
 from .own import own_bucket
 from .s3 import S3, etag
@@ -128,20 +126,10 @@ def _balancer(world: World, first: Site, second: Site) -> Iterator[S3]:
     """Runs HAProxy, and checks meanwhile that a site which asks for clients can serve them."""
     _await_writers(world, world.members)
     with ExitStack() as stack:
-        listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-        sites = {f"ISTHMUS_SITE_{at}": f"127.0.0.1:{site.s3.port}" for at, site in enumerate((first, second), 1)}
-        process = subprocess.Popen(
-            ["haproxy", "-db", "-f", REPOSITORY / "manifests/haproxy/haproxy.cfg"],
-            env=os.environ | sites | {"ISTHMUS_LISTEN": f"fd@{listener.fileno()}"},
-            pass_fds=[listener.fileno()],
-            stdout=stack.enter_context((world.directory / "haproxy.log").open("a")),
-            stderr=subprocess.STDOUT,
-        )
-        stack.enter_context(process)
-        stack.callback(process.kill)
+        port = stack.enter_context(haproxy(world.directory, (first, second)))
         for site in world.members:
             stack.enter_context(repeating(partial(_check_health_url, site), WATCH_SECONDS))
-        front = S3(listener.getsockname()[1])
+        front = S3(port)
         _write_and_read(front)
         yield front
 

@@ -39,6 +39,10 @@ class Answer(NamedTuple):
         """Returns the lines that begin with this verdict."""
         return [line for line in self.text.splitlines() if line.startswith(f"{verdict}  ")]
 
+    def data(self) -> Any:
+        """Returns the JSON with which the output begins."""
+        return json.JSONDecoder().raw_decode(self.text)[0]
+
     def __str__(self) -> str:
         return f"`isthmus {self.command}` at {self.site} exited with {self.code}:\n{self.text}"
 
@@ -57,6 +61,7 @@ class Site:
         self._directory = directory
         self._log = directory.with_suffix(".log")
         self._process: subprocess.Popen[bytes] | None = None
+        self._is_frozen = False
         self._ports: dict[str, int] = {}
         keys = {"ISTHMUS_ACCESS_KEY": ACCESS_KEY, "ISTHMUS_SECRET_KEY": SECRET_KEY}
         logging = {name: os.environ[name] for name in ("ISTHMUS_LOG", "RUST_BACKTRACE") if name in os.environ}
@@ -76,6 +81,10 @@ class Site:
     def pid(self) -> int:
         assert self._process
         return self._process.pid
+
+    @property
+    def is_awake(self) -> bool:
+        return self._process is not None and not self._is_frozen
 
     def __str__(self) -> str:
         return self.name
@@ -170,7 +179,7 @@ class Site:
         """Returns a command's JSON output."""
         answer = self.ask(f"{command} -o json")
         expect(answer.code in (0, 1), str(answer))
-        return json.JSONDecoder().raw_decode(answer.text)[0]
+        return answer.data()
 
     def announce(self, command: str) -> None:
         """Adds a command to the history."""
@@ -190,7 +199,9 @@ class Site:
         log(f"  {self} freezes")
         self._process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        self._is_frozen = True
         yield
+        self._is_frozen = False
         log(f"  {self} continues")
         self._process.send_signal(signal.SIGCONT)
 
@@ -210,7 +221,8 @@ class Site:
 
     def wipe(self, loses_journal: bool) -> None:
         """Restarts the site on empty drives."""
-        self.kill()
+        if self._process:
+            self.kill()
         log(f"  {self} loses its drives{' and its journal' if loses_journal else ''}")
         for drive in list((self._directory / "drives").iterdir()):
             shutil.rmtree(drive)
@@ -222,7 +234,8 @@ class Site:
 
     def destroy(self) -> None:
         """Leaves nothing of the site but its log."""
-        self.kill()
+        if self._process:
+            self.kill()
         shutil.rmtree(self._directory)
 
 

@@ -14,6 +14,8 @@ MESSAGES = {
     "merge with `isthmus bucket resolve a --merge-with fra` at ams": [("ams", "bucket resolve a --merge-with fra")],
     "1 of 2 links suspended: isthmus rule resume RULE": [],
     "see: isthmus status": [],
+    "ams differs; to match fra, run there: isthmus replicate --all": [("ams", "replicate --all")],
+    "if that site is lost for good, run `isthmus peer remove ams`": [],
 }
 
 
