@@ -110,6 +110,12 @@ recovery *ARGS="1-5 7 13 15 17 19":
     cargo build --locked
     e2e/recovery/run.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}
 
+# Lose sites behind HAProxy while an operator pastes what they print, and account for every write: `just outages 1-50 --jobs 8`.
+outages *ARGS="1-13":
+    .ci/install clients
+    cargo build --locked
+    e2e/recovery/outages.sh "${CARGO_TARGET_DIR:-target}/debug/isthmus" {{ARGS}}
+
 # Kill a site during a backlog, and let restic, Delta and others check their data (Debian, root): `just applications --kills 2`.
 applications *ARGS:
     .ci/install debian everyday servers applications litestream

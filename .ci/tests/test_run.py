@@ -13,6 +13,7 @@ REAL = (".ci/run", ".ci/common.sh", ".ci/slow_tests.py", ".ci/ignored_tests.py",
 RECORDERS = (
     *(".ci/install", ".ci/lint", ".ci/fixtures", "bin/api-check", "target/linters/bin/cargo-deny"),
     *("e2e/recovery/run.sh", "e2e/recovery/external.sh", "e2e/recovery/applications.sh", "target/instructions-1"),
+    "e2e/recovery/outages.sh",
 )
 RECORDER = '#!/bin/sh\necho "${0##*/} $*" >>target/calls\n[ "${0##*/}" != "$FAILING" ]'
 CARGO = """#!/bin/sh
@@ -125,6 +126,7 @@ class Run(unittest.TestCase):
         self.assertNotIn("LEFT OUT", summary)
         self.assertIn("Ran 3 of 3 slow tests, with 3 selected ones.", summary)
         self.assertEqual(self.calls("run.sh"), ["target/debug/isthmus 1 2 3 4 5 7 13 15 17 19 --jobs 6"])
+        self.assertEqual(self.calls("outages.sh"), ["target/debug/isthmus 1 2 3 4 5 6 7 8 9 10 11 12 13 --jobs 6"])
 
     def test_a_step_that_fails_in_the_background_fails_the_run(self) -> None:
         self.assertRegex(self.ci(code=1, FAILING="fixtures"), r"fixtures +FAILED")

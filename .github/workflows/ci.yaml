@@ -81,7 +81,7 @@ jobs:
       matrix:
         steps:
           - instructions fixtures
-          - recovery external applications
+          - recovery outages external applications
           - slow --shard=1/3
           - slow --shard=2/3
           - slow --shard=3/3

@@ -1,0 +1,1 @@
+"""Loses sites behind a load balancer, and checks that no acknowledged write is forgotten."""
