@@ -209,6 +209,9 @@ impl Leader {
                 Err(_) => return Ok(()),
             },
         };
+        if self.has_successor(end) {
+            pass_on_confirmation(&primary).await;
+        }
         self.serving.send_replace(None);
         primary.closing.cancel();
         stop_working.cancel();
@@ -227,6 +230,15 @@ impl Leader {
             End::Deposed | End::StaleCaches | End::Stopping => {}
         }
         Ok(())
+    }
+
+    /// Whether a term ends as planned, so that the next one follows at once.
+    fn has_successor(&self, end: End) -> bool {
+        match end {
+            End::Deposed => false,
+            End::Stopping => self.shared.nodes().has_majority(|state| !state.is_stopping),
+            End::StaleCaches | End::MovedTo(_) | End::Converted | End::PoolChanges(..) => true,
+        }
     }
 
     /// Gets a new term from Raft, fences the drives with it, and creates a store without any cached state.
@@ -371,6 +383,14 @@ impl Leader {
             }
             sleep(TICK).await;
         }
+    }
+}
+
+/// Lets the next primary keep the site's roles in its failover groups, although a member may be unreachable.
+async fn pass_on_confirmation(primary: &Primary) {
+    let saved = timeout(DRAIN_MAX, primary.store.objects().site_roles().hand_over()).await;
+    if !matches!(saved, Ok(Ok(()))) {
+        tracing::warn!("Cannot pass on the confirmation of the site's role; the next primary will ask the members.");
     }
 }
 

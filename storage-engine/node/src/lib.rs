@@ -423,6 +423,7 @@ impl StoreNode {
         let chores = async {
             tokio::join!(
                 supervisor,
+                stop.run_until_cancelled(self.objects.site_roles().watch_for_pauses()),
                 collector.run(stop),
                 self.objects.0.publisher.run(stop),
                 expirer.run(stop),

@@ -2,15 +2,19 @@
 //!
 //! The store decides and saves, and its replicators carry messages. `machine` is the pure protocol over the types of `state`,
 //! and `fence` applies the roles to the writes of clients. Each group is one system object, which also has its `local` state.
+//! `saved` decides whether the site can trust that state after a start, or after a `pause`.
 pub(crate) mod fence;
 mod forced;
 mod local;
 mod machine;
+mod pause;
+mod saved;
 mod state;
 mod storage;
 
 pub use local::{Amendment, Local, Locals};
 pub use machine::{Event, NEEDS_ACTION, Plan, Refusal};
+pub use pause::SILENCE_MIN;
 pub use state::{Consent, EndedSwitch, Group, Outage, Patterns, Role, Switch, Term};
 pub use storage::{Fields, RoleStorage};
 
@@ -20,11 +24,11 @@ use super::feed::Feed;
 use super::system::SystemObjects;
 use crate::pool::Sets;
 use crate::{Error, Fences};
+use saved::Saved;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
 
@@ -41,9 +45,6 @@ const LOCAL_FIELD: &str = "local";
 const GROUPS_MAX: usize = 64;
 /// The largest state of one group. It bounds what a peer can make this site save.
 const STATE_BYTES_MAX: usize = 48 << 10;
-/// How long a store that has just started waits to hear whether it was replaced by force. It then trusts its saved role,
-/// because it may be the only survivor, unless [`Local::confirms_start`] is set.
-const START_GRACE: Duration = Duration::from_secs(4);
 
 /// A replicator's request. Each is answered with [`Groups`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,54 +68,6 @@ pub enum Request {
 /// The state of each group that a request concerns, with the role that the store enforces.
 pub type Groups = BTreeMap<String, (Group, Role)>;
 
-/// A group whose state is on the drives.
-#[derive(Default)]
-struct Saved {
-    group: Group,
-    local: Local,
-    /// The last state that made this site a standby. It applies before it is saved, because the drives may take no writes.
-    deposed: Option<Group>,
-    /// When the state was read from the drives, unless it has been confirmed since.
-    unconfirmed_since: Option<Instant>,
-    /// The sites that have answered since then.
-    heard: BTreeSet<String>,
-    /// When a switch last asked to delay each write, and by how much.
-    throttle: Option<(Instant, Duration)>,
-    /// The buckets that have lagged during a switch, each with the deadline of that switch.
-    lagging: BTreeMap<String, u64>,
-}
-
-impl Saved {
-    fn in_force(&self) -> &Group {
-        self.deposed.as_ref().filter(|deposed| deposed.term > self.group.term).unwrap_or(&self.group)
-    }
-
-    fn is_unconfirmed(&self) -> bool {
-        self.unconfirmed_since.is_some_and(|since| self.local.confirms_start || since.elapsed() < START_GRACE)
-    }
-
-    fn may_lack(&self, is_resyncing: bool) -> bool {
-        is_resyncing && self.local.accepted_loss != Some(self.group.loss)
-            || !self.local.awaited(&self.group).is_empty()
-            || self.in_force().is_reconciling()
-            || self.local.confirms_start && self.is_unconfirmed() && self.role(0) == Role::Unconfirmed
-    }
-
-    /// Whether the site is reconciling, or has started and may have been replaced meanwhile.
-    fn may_show_late_writes(&self) -> bool {
-        self.in_force().is_reconciling()
-            || self.is_unconfirmed() && self.group.has_roles() && self.role(0) == Role::Unconfirmed
-    }
-
-    fn role(&self, now: u64) -> Role {
-        match self.in_force().role(now) {
-            Role::Active if self.is_unconfirmed() && !self.group.consent.peers.is_empty() => Role::Unconfirmed,
-            Role::Active if self.group.is_reconciling() => Role::Unconfirmed,
-            role => role,
-        }
-    }
-}
-
 /// The roles of a store.
 pub struct FailoverRoles {
     storage: Box<dyn RoleStorage>,
@@ -127,6 +80,8 @@ pub struct FailoverRoles {
     unsaved: Mutex<Option<(String, Group)>>,
     /// Whether the groups have been read, and none of them refuses reads.
     serves_reads: AtomicBool,
+    /// When the process last ran, or `None` while nothing watches for pauses. It is locked before `saved`.
+    last_beat: storage_drive::sync::Mutex<Option<pause::Beat>>,
 }
 
 impl FailoverRoles {
@@ -144,17 +99,17 @@ impl FailoverRoles {
             saved: watch::Sender::default(),
             unsaved: Mutex::default(),
             serves_reads: false.into(),
+            last_beat: Default::default(),
         }
     }
 
     /// Executes a replicator's request.
     pub async fn execute(&self, request: Request) -> Result<Groups, Error> {
-        if let Request::Step { group, event } = &request
-            && let Some(next) = self.group(group).and_then(|own| local::deposed(&own, event, self.storage.now_millis()))
-        {
-            self.publish(|all| all.entry(group.clone()).or_default().deposed = Some(next));
+        if let Request::Step { group, event } = &request {
+            self.step_down_at_once(group, event);
         }
         self.refresh().await?;
+
         let only = match request {
             Request::List => None,
             Request::Step { group, event } => self.step(&group, event).await.map(|()| Some(group))?,
@@ -165,45 +120,54 @@ impl FailoverRoles {
                 return Ok(Groups::new());
             }
         };
+
         let now = self.storage.now_millis();
         let saved = self.saved.borrow();
         let asked = saved.iter().flatten().filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
         Ok(asked.map(|(name, saved)| (name.clone(), (saved.in_force().clone(), saved.role(now)))).collect())
     }
 
-    /// Changes the local states, and returns them. The change applies even if it cannot be saved.
+    /// Applies an event in memory if it makes this site a standby. Refusing writes is always safe, so it waits for no drive.
+    fn step_down_at_once(&self, name: &str, event: &Event) {
+        let Some(own) = self.group(name) else { return };
+        let Some(next) = local::deposed(&own, event, self.storage.now_millis()) else { return };
+        self.change(name, |saved| {
+            saved.local.limit_to_consent(&own, &next);
+            saved.deposed = Some(next);
+        });
+    }
+
+    /// Changes the local states, and returns them. The change applies even if it cannot be saved, and each later call then
+    /// tries to save it again.
     pub async fn amend(&self, amendment: Amendment) -> Result<Locals, Error> {
         self.refresh().await?;
-        let mut locals = Locals::new();
-        let mut changed = Vec::new();
+        self.publish(|all| all.iter_mut().for_each(|(name, saved)| amend_group(saved, name, &amendment)));
+        Box::pin(self.save_locals()).await?;
+
+        let all = self.saved.borrow();
+        Ok(all.iter().flatten().map(|(name, saved)| (name.clone(), saved.shown_local())).collect())
+    }
+
+    /// Passes the confirmation of the roles on to the next primary, if that starts within moments.
+    pub async fn hand_over(&self) -> Result<(), Error> {
+        self.refresh().await?;
+        let now = self.storage.now_millis();
         self.publish(|all| {
-            for (name, saved) in all {
-                // A site that already serves does not stop because its next start needs a confirmation.
-                if !saved.is_unconfirmed() || matches!(&amendment, Amendment::Confirm { group } if group == name) {
-                    saved.unconfirmed_since = None;
-                }
-                match (&amendment, &saved.group.switch) {
-                    (Amendment::Throttle { group, delay }, _) if group == name => {
-                        saved.throttle = Some((Instant::now(), *delay));
-                    }
-                    (Amendment::Hold { group, buckets }, Some(switch)) if group == name => {
-                        saved.lagging.retain(|_, deadline| *deadline == switch.deadline);
-                        saved.lagging.extend(buckets.iter().map(|bucket| (bucket.clone(), switch.deadline)));
-                    }
-                    _ => {}
-                }
-                let before = saved.local.clone();
-                saved.local.amend(&amendment, name, &saved.group);
-                changed.extend((saved.local != before).then(|| name.clone()));
-                locals.insert(name.clone(), saved.local.clone());
+            for saved in all.values_mut().filter(|saved| saved.has_confirmation()) {
+                saved.local.handed_over_at = Some(now);
             }
         });
-        for name in changed {
-            let mut unsaved = Box::pin(self.lock()).await?;
+        Box::pin(self.save_locals()).await
+    }
+
+    /// Saves each local state that differs from the one on the drives.
+    async fn save_locals(&self) -> Result<(), Error> {
+        for name in self.names_where(|saved| saved.local != saved.local_on_drives) {
+            let mut unsaved = self.lock().await?;
             *unsaved = self.group(&name).map(|group| (name, group));
-            Box::pin(self.save(&mut unsaved)).await?;
+            self.save(&mut unsaved).await?;
         }
-        Ok(locals)
+        Ok(())
     }
 
     /// Returns the members of all groups, each with whether it owes this site a backlog.
@@ -221,7 +185,7 @@ impl FailoverRoles {
     pub fn may_lack(&self, bucket: &str, is_resyncing: impl Fn() -> bool) -> bool {
         let saved = self.saved.borrow();
         let mut groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.group.is_in_use());
-        groups.any(|it| it.group.buckets().contains(bucket) && it.may_lack(is_resyncing()))
+        groups.any(|it| it.covers(bucket) && it.may_lack(is_resyncing()))
     }
 
     /// Returns the role for a bucket or, with `None`, that of the group which includes `*`.
@@ -237,14 +201,22 @@ impl FailoverRoles {
         buckets.stored_bucket(name).await.is_ok_and(|held| held.stays_here())
     }
 
-    /// Returns the role for a bucket, and when its term began. A group that is named after a drill's bucket overrides all others.
+    /// Returns the role for a bucket, and when its term began.
     fn known_role(&self, bucket: &str) -> (Role, u64) {
         let now = self.storage.now_millis();
+        self.strictest(bucket, |saved| (saved.role(now), saved.group.term.at)).unwrap_or_default()
+    }
+
+    /// Returns the greatest verdict of a bucket's groups. A group that is named after a drill's bucket overrides all others.
+    fn strictest<T: Ord>(&self, bucket: &str, verdict: impl Fn(&Saved) -> T) -> Option<T> {
         let saved = self.saved.borrow();
-        let groups = saved.iter().flat_map(BTreeMap::values).filter(|it| it.group.buckets().contains(bucket));
-        let of_drill = saved.as_ref().and_then(|all| all.get(bucket)).filter(|_| bucket.starts_with(DRILL_PREFIX));
-        let role = |saved: &Saved| (saved.role(now), saved.group.term.at);
-        of_drill.map(role).or_else(|| groups.map(role).max()).unwrap_or_default()
+        let all = saved.as_ref()?;
+        if bucket.starts_with(DRILL_PREFIX)
+            && let Some(of_drill) = all.get(bucket)
+        {
+            return Some(verdict(of_drill));
+        }
+        all.values().filter(|saved| saved.covers(bucket)).map(verdict).max()
     }
 
     /// Returns the sites for which the synchronous rules of a bucket do not fail.
@@ -262,18 +234,20 @@ impl FailoverRoles {
         self.saved.borrow().as_ref().and_then(|all| Some(all.get(name)?.local.clone())).unwrap_or_default()
     }
 
-    fn names_where(&self, wanted: impl Fn(&Group) -> bool) -> Vec<String> {
-        self.saved.borrow().iter().flatten().filter(|(_, it)| wanted(&it.group)).map(|(name, _)| name.clone()).collect()
+    fn names_where(&self, wanted: impl Fn(&Saved) -> bool) -> Vec<String> {
+        self.saved.borrow().iter().flatten().filter(|(_, saved)| wanted(saved)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Reads the groups once, and undoes the switches whose deadline has passed. That needs no replicator.
+    /// Reads the groups once, notices a pause, and undoes the switches whose deadline has passed. That needs no replicator.
     async fn refresh(&self) -> Result<(), Error> {
         let is_loaded = self.saved.borrow().is_some();
         if !is_loaded {
             drop(Box::pin(self.lock()).await?);
         }
+        self.notice_pause();
+
         let now = self.storage.now_millis();
-        for name in self.names_where(|group| group.own_switch().is_some_and(|switch| now >= switch.deadline)) {
+        for name in self.names_where(|saved| saved.group.own_switch().is_some_and(|switch| now >= switch.deadline)) {
             Box::pin(self.step(&name, Event::Tick)).await?;
         }
         Ok(())
@@ -290,8 +264,7 @@ impl FailoverRoles {
                 let local = serde_json::from_str(fields.get(LOCAL_FIELD).map_or("{}", String::as_str));
                 let corrupt = |error: serde_json::Error| Error::Corrupt(format!("failover group {name}: {error}"));
                 let (group, local) = (group.map_err(corrupt)?, local.map_err(corrupt)?);
-                let saved = Saved { group, local, unconfirmed_since: Some(Instant::now()), ..Saved::default() };
-                found.insert(name, saved);
+                found.insert(name, Saved::loaded(group, local, self.storage.now_millis()));
             }
             self.publish(|all| *all = found);
         }
@@ -301,70 +274,91 @@ impl FailoverRoles {
 
     async fn step(&self, name: &str, mut event: Event) -> Result<(), Error> {
         let mut unsaved = self.lock().await?;
-        let before = match self.group(name) {
-            Some(group) => group,
-            None if !matches!(event, Event::Configure { .. }) => {
-                return Err(Error::Unavailable(format!("the store has not applied failover group {name} yet")));
-            }
-            None if self.names_where(Group::is_in_use).len() >= GROUPS_MAX => {
-                return Err(Error::Conflict(format!("a site can have at most {GROUPS_MAX} failover groups")));
-            }
-            None => Group { site: self.storage.site().into(), ..Group::default() },
-        };
+        let before = self.group_for(name, &event)?;
+        if matches!(event, Event::Start(_) | Event::Force { .. }) {
+            self.check_rivals(name, &before)?;
+        }
         if let Event::Force { feed_end, .. } = &mut event {
             *feed_end = self.storage.feed_end();
         }
-        let is_command = matches!(event, Event::Start(_) | Event::Force { .. });
-        let rivals = self.names_where(|other| other.has_roles() && other.buckets().overlaps(before.buckets()));
-        let rival = rivals.iter().find(|other| !other.starts_with(DRILL_PREFIX) && !name.starts_with(DRILL_PREFIX));
-        if let Some(other) = rival.filter(|_| is_command && !before.has_roles()) {
-            let advice = "exclude them from one group, or return that group to active-active";
-            return Err(Error::Conflict(format!("group {other} already has roles for some of the buckets; {advice}")));
-        }
+
         let mut next = before.clone();
         next.step(event.clone(), self.storage.now_millis()).map_err(|refusal| Error::Conflict(refusal.to_string()))?;
-        let is_appointed = matches!(event, Event::Force { .. })
-            || next.term > before.term && next.term.active.as_ref() == Some(&next.site);
-        let witness = local::witness(event, &next);
         if before.is_reconciling() && !next.is_reconciling() {
             next.note_collected(&self.storage.feed_end().unwrap_or_default());
         }
-        // These debts end at once, or listings would fail until the replicator has noticed.
-        for site in next.consent.peers.iter().filter(|site| local::has_delivered(site, &before, &next)) {
-            self.publish(|all| _ = all.get_mut(name).map(|saved| saved.local.owing.remove(site)));
-        }
+        let is_forced_here = matches!(event, Event::Force { .. });
+        let is_appointed = next.term > before.term && next.term.active.as_ref() == Some(&next.site);
+        let witness = local::witness(event, &next);
+
         if next != before {
             if encode(&next).len() > STATE_BYTES_MAX {
-                return Err(Error::Invalid(format!(
-                    "the state of failover group {name} exceeds {STATE_BYTES_MAX} bytes"
-                )));
+                let why = format!("the state of failover group {name} exceeds {STATE_BYTES_MAX} bytes");
+                return Err(Error::Invalid(why));
             }
+            self.change(name, |saved| {
+                // These debts end at once, or listings would fail until the replicator has noticed.
+                saved.local.owing.retain(|site| !local::has_delivered(site, &before, &next));
+                saved.local.limit_to_consent(&before, &next);
+            });
             *unsaved = Some((name.to_owned(), next));
             self.save(&mut unsaved).await?;
         }
-        if is_appointed || witness.is_some() {
-            self.publish(|all| {
-                let Some(saved) = all.get_mut(name) else { return };
-                saved.heard.extend(witness);
-                if is_appointed || saved.local.is_confirmed_by(&saved.heard, &saved.group) {
-                    saved.unconfirmed_since = None;
-                }
-            });
+
+        // Only a state that is on the drives can confirm the role.
+        if is_forced_here {
+            self.change(name, Saved::confirm);
+        } else if is_appointed {
+            self.change(name, Saved::appoint);
+        } else if let Some(site) = witness {
+            self.change(name, |saved| saved.hear(site));
         }
         Ok(())
     }
 
+    /// Returns the state to which an event applies. Only a resource can create a group.
+    fn group_for(&self, name: &str, event: &Event) -> Result<Group, Error> {
+        if let Some(group) = self.group(name) {
+            return Ok(group);
+        }
+        if !matches!(event, Event::Configure { .. }) {
+            return Err(Error::Unavailable(format!("the store has not applied failover group {name} yet")));
+        }
+        if self.names_where(|saved| saved.group.is_in_use()).len() >= GROUPS_MAX {
+            return Err(Error::Conflict(format!("a site can have at most {GROUPS_MAX} failover groups")));
+        }
+        Ok(Group { site: self.storage.site().into(), ..Group::default() })
+    }
+
+    /// Refuses to give a group roles if another one has roles for some of its buckets. The groups of drills may overlap any.
+    fn check_rivals(&self, name: &str, own: &Group) -> Result<(), Error> {
+        if own.has_roles() || name.starts_with(DRILL_PREFIX) {
+            return Ok(());
+        }
+        let rivals = self.names_where(|other| other.group.has_roles() && other.group.buckets().overlaps(own.buckets()));
+        let Some(rival) = rivals.iter().find(|other| !other.starts_with(DRILL_PREFIX)) else { return Ok(()) };
+
+        let advice = "exclude them from one group, or return that group to active-active";
+        Err(Error::Conflict(format!("group {rival} already has roles for some of the buckets; {advice}")))
+    }
+
     async fn save(&self, unsaved: &mut Option<(String, Group)>) -> Result<(), Error> {
         let Some((name, group)) = unsaved.clone() else { return Ok(()) };
-        let fields = [(FIELD.to_owned(), encode(&group)), (LOCAL_FIELD.to_owned(), encode(&self.local(&name)))];
+        let local = self.local(&name);
+        let fields = [(FIELD.to_owned(), encode(&group)), (LOCAL_FIELD.to_owned(), encode(&local))];
         self.storage.save(&name, Some(fields.into())).await?;
         *unsaved = None;
+
         let now = self.storage.now_millis();
         let (role, term) = (group.role(now), group.term.number);
         if self.group(&name).is_none_or(|old| (old.role(now), old.term.number) != (role, term)) {
             tracing::info!(target: LOG_TARGET, group = name, role = role.name(), term, "The site's role has changed.");
         }
-        self.publish(|all| all.entry(name).or_default().group = group);
+        self.publish(|all| {
+            let saved = all.entry(name).or_default();
+            saved.group = group;
+            saved.local_on_drives = local;
+        });
         Ok(())
     }
 
@@ -373,6 +367,15 @@ impl FailoverRoles {
         self.storage.save(name, None).await?;
         self.publish(|all| drop(all.remove(name)));
         Ok(())
+    }
+
+    /// Changes a group in memory, if it exists.
+    fn change(&self, name: &str, change: impl FnOnce(&mut Saved)) {
+        self.publish(|all| {
+            if let Some(saved) = all.get_mut(name) {
+                change(saved);
+            }
+        });
     }
 
     fn publish(&self, change: impl FnOnce(&mut BTreeMap<String, Saved>)) {
@@ -385,75 +388,28 @@ impl FailoverRoles {
     }
 }
 
+/// Applies the part of an amendment that concerns the group `name`.
+fn amend_group(saved: &mut Saved, name: &str, amendment: &Amendment) {
+    saved.forget_expired_doubt();
+    saved.local.amend(amendment, name, &saved.group);
+
+    // The other effects are only in memory.
+    match amendment {
+        Amendment::Confirm { group } if group == name => saved.confirm(),
+        Amendment::Answered { group, site, pause } if group == name => saved.hear_after_pause(site, *pause),
+        Amendment::Throttle { group, delay } if group == name => saved.throttle = Some((Instant::now(), *delay)),
+        Amendment::Hold { group, buckets } if group == name => {
+            let Some(deadline) = saved.group.switch.as_ref().map(|switch| switch.deadline) else { return };
+            saved.lagging.retain(|_, of_switch| *of_switch == deadline);
+            saved.lagging.extend(buckets.iter().map(|bucket| (bucket.clone(), deadline)));
+        }
+        _ => {}
+    }
+}
+
 fn encode(state: &impl Serialize) -> String {
     serde_json::to_string(state).expect("all map keys are strings")
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct Nowhere;
-
-    #[async_trait::async_trait]
-    impl RoleStorage for Nowhere {
-        async fn load(&self) -> Result<Vec<(String, Fields)>, Error> {
-            Ok(Vec::new())
-        }
-
-        async fn save(&self, _: &str, _: Option<Fields>) -> Result<(), Error> {
-            Ok(())
-        }
-
-        fn site(&self) -> &'static str {
-            "ams"
-        }
-
-        fn now_millis(&self) -> u64 {
-            1
-        }
-    }
-
-    #[tokio::test]
-    async fn the_return_of_a_lost_site_does_not_stop_the_listings_of_the_survivor() {
-        for is_shared in [false, true] {
-            let roles = FailoverRoles::over(Box::new(Nowhere));
-            let step = async |event| roles.execute(Request::Step { group: "site".into(), event }).await.unwrap();
-            let owe = async || roles.amend(Amendment::Owing([("fra".into(), true)].into())).await.unwrap();
-            let may_lack = || roles.may_lack("orders", || false);
-            let buckets = Patterns { include: ["*".into()].into(), ..Patterns::default() };
-            step(Event::Configure {
-                consent: Consent { peers: ["fra".into()].into(), buckets },
-                is_new: true,
-                loss: 0,
-            })
-            .await;
-            owe().await;
-            assert!(may_lack());
-            step(Event::Force { lost: [("fra".into(), None)].into(), is_shared, feed_end: None }).await;
-            assert!(!may_lack());
-            step(Event::Returned { site: "fra".into(), at: 2 }).await;
-            assert!(!may_lack());
-            owe().await;
-            assert_eq!(may_lack(), is_shared, "only a site that takes writes can have a new backlog");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_site_lists_as_soon_as_a_switch_has_made_it_active() {
-        let roles = FailoverRoles::over(Box::new(Nowhere));
-        let step = async |event| roles.execute(Request::Step { group: "site".into(), event }).await.unwrap();
-        let buckets = Patterns { include: ["*".into()].into(), ..Patterns::default() };
-        let consent = Consent { peers: ["fra".into()].into(), buckets };
-        step(Event::Configure { consent, is_new: true, loss: 0 }).await;
-        roles.amend(Amendment::Owing([("fra".into(), true)].into())).await.unwrap();
-        step(Event::Start(Plan { to: Some("ams".into()), timeout_millis: 1000, ..Plan::default() })).await;
-        for _ in 0..2 {
-            assert!(roles.may_lack("orders", || false));
-            let switch = roles.group("site").unwrap().switch.unwrap();
-            let ready = switch.voters.iter().map(|site| (site.clone(), switch.clone())).collect();
-            step(Event::Votes { ready, waits_for: None }).await;
-        }
-        assert!(!roles.may_lack("orders", || false));
-    }
-}
+mod tests;

@@ -96,10 +96,18 @@ pub(super) async fn guarded(
         tokio::time::sleep(delay).await;
     }
     let admitted = FailoverRoles::guard(async {
-        match roles.admit(bucket).await {
-            Ok(()) => request.await,
-            Err(refusal) => refused(error::from_object(refusal, false)),
+        if let Err(refusal) = roles.admit(bucket).await {
+            return refused(error::from_object(refusal, false));
         }
+        let response = request.await?;
+
+        // A failover may have been forced meanwhile, and the new active site would not show this write.
+        if response.status().as_u16() < 400
+            && let Err(refusal) = roles.acknowledge(bucket).await
+        {
+            return refused(error::from_object(refusal, false));
+        }
+        Ok(response)
     });
     let mut response = admitted.await?;
     if response.status() == StatusCode::SERVICE_UNAVAILABLE && !roles.is_active(bucket) {

@@ -3,7 +3,10 @@
 //! A request has a ticket from its admission until its response. It gives the ticket back while object data arrives, and is
 //! admitted again before it commits, so a slow upload neither delays a switch nor slips past it. Replicas and the store's own
 //! writes run outside [`FailoverRoles::guard`], and are not affected.
-use super::{FailoverRoles, Role, Saved};
+//!
+//! A forced failover waits for no ticket, so a request checks once more before it is answered.
+use super::saved::{Acknowledgement, Saved};
+use super::{FailoverRoles, Role};
 use crate::Error;
 use crate::metadata::admission::{self, Counter, Fence, Reason};
 use std::cell::Cell;
@@ -28,7 +31,7 @@ impl FailoverRoles {
     }
 
     fn any_group(&self, bucket: &str, holds: impl Fn(&Saved) -> bool) -> bool {
-        self.saved.borrow().iter().flatten().any(|(_, it)| it.group.buckets().contains(bucket) && holds(it))
+        self.saved.borrow().iter().flatten().any(|(_, it)| it.covers(bucket) && holds(it))
     }
 
     /// Whether a change to a bucket may be a late write of a site that a forced failover went without.
@@ -85,6 +88,48 @@ impl FailoverRoles {
         let ticket = admission::admit(bucket, self.saved.subscribe(), || self.attempt(bucket)).await?;
         _ = TICKET.try_with(|held| held.set(Some(ticket)));
         Ok(())
+    }
+
+    /// Checks that the current request, which has made its change, may be answered with success. After a pause, it waits for
+    /// the members to confirm the role.
+    ///
+    /// # Errors
+    /// [`Error::Replication`] if the site has been replaced, or cannot rule that out in time.
+    pub async fn acknowledge(&self, bucket: &str) -> Result<(), Error> {
+        if self.acknowledgement(bucket) == Acknowledgement::Allowed {
+            return Ok(());
+        }
+        Box::pin(self.await_acknowledgement(bucket)).await
+    }
+
+    fn acknowledgement(&self, bucket: &str) -> Acknowledgement {
+        self.notice_pause();
+        self.strictest(bucket, Saved::acknowledgement).unwrap_or(Acknowledgement::Allowed)
+    }
+
+    async fn await_acknowledgement(&self, bucket: &str) -> Result<(), Error> {
+        // A request without a ticket has committed no version, like the part of an upload.
+        let has_ticket = TICKET.try_with(|held| {
+            let ticket = held.take();
+            let has_ticket = ticket.is_some();
+            held.set(ticket);
+            has_ticket
+        });
+        if !has_ticket.unwrap_or(false) || self.is_exempt(Some(bucket)).await {
+            return Ok(());
+        }
+
+        let attempt = || async {
+            let reason = match self.acknowledgement(bucket) {
+                Acknowledgement::Allowed => return Ok(Ok(())),
+                Acknowledgement::Held => Reason::Unconfirmed,
+                Acknowledgement::Refused => Reason::Standby { is_new: false },
+            };
+            Ok(Err(Fence { reason, until: None }))
+        };
+        let allowed = admission::admit(bucket, self.saved.subscribe(), attempt).await;
+        allowed
+            .map_err(|_| Error::Replication(format!("another site may have become the active one for bucket {bucket}")))
     }
 
     async fn attempt(&self, bucket: &str) -> Result<Result<Counter, Fence>, Error> {

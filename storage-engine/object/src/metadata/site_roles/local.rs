@@ -1,5 +1,5 @@
 //! The part of a group's state that a site saves, but does not exchange with its peers, and what the site concludes from both. Pure.
-use super::{Event, Group, Role};
+use super::{Event, Group, Patterns, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Local {
-    /// Whether the site waits after each start until the members or an operator have confirmed its role.
+    /// Whether the site waits after each start or long pause until the members or an operator have confirmed its role.
     pub confirms_start: bool,
     /// The members that had a backlog for this site when it came back, and have not delivered it yet.
     pub owing: BTreeSet<String>,
@@ -17,6 +17,16 @@ pub struct Local {
     pub accepted_loss: Option<u64>,
     /// The ID of a switch of this site, and the buckets that it does not wait for.
     pub skipped: (u64, BTreeSet<String>),
+    /// The buckets that this site had agreed to, if a forced failover has brought a term with others. The role applies only to
+    /// the buckets in both lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consented: Option<Patterns>,
+    /// When a primary whose role was confirmed handed over to another node, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handed_over_at: Option<u64>,
+    /// Identifies the pause since which the role has not been confirmed. Replicators get it, but it is never saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<u64>,
 }
 
 /// The [`Local`] state of each group.
@@ -38,6 +48,8 @@ pub enum Amendment {
     Throttle { group: String, delay: Duration },
     /// Stops the writes to those of these buckets whose class is strict, until the running switch ends. It is not saved.
     Hold { group: String, buckets: BTreeSet<String> },
+    /// A member has answered a request that was sent after this [`Local::pause`], and knows no later term. It is not saved.
+    Answered { group: String, site: String, pause: u64 },
 }
 
 impl Local {
@@ -58,6 +70,15 @@ impl Local {
         }
     }
 
+    /// Keeps a term that was forced elsewhere from fencing buckets to which this site has not consented.
+    pub(super) fn limit_to_consent(&mut self, before: &Group, next: &Group) {
+        if *next.buckets() == next.consent.buckets {
+            self.consented = None;
+        } else if next.buckets() != before.buckets() {
+            self.consented.get_or_insert_with(|| before.buckets().clone());
+        }
+    }
+
     /// Returns the members whose writes this site knows that it lacks. A forced failover has given up those of the lost sites.
     pub fn awaited(&self, own: &Group) -> Vec<String> {
         // A lost site that returns as a standby has no other writes.
@@ -66,7 +87,7 @@ impl Local {
         self.owing.iter().filter(|site| own.consent.peers.contains(*site) && !is_given_up(site)).cloned().collect()
     }
 
-    /// Whether a site that has started was not replaced meanwhile, now that it has `heard` these sites. Any member can have
+    /// Whether a site that was absent was not replaced meanwhile, now that it has `heard` these sites. Any member can have
     /// forced a failover without the knowledge of the others, except one that a failover has already gone without.
     pub(super) fn is_confirmed_by(&self, heard: &BTreeSet<String>, own: &Group) -> bool {
         let is_accounted_for = |site: &String| heard.contains(site) || own.awaits(site);

@@ -112,6 +112,7 @@ impl Group {
             self.unheard.clone_from(&consent.peers);
             self.end_switch(Some("the site has lost data".into()), now);
         }
+
         self.unheard.retain(|site| consent.peers.contains(site));
         // A resource that is deleted and applied again must not erase what may be missing.
         self.outages.retain(|site, _| consent.peers.is_empty() || consent.peers.contains(site) || *site == self.site);
@@ -123,25 +124,38 @@ impl Group {
             return;
         }
         if other.term > self.term {
-            let is_agreed = [self.buckets(), &self.consent.buckets].contains(&&other.term.buckets);
-            if other.term.active.is_some() && !is_agreed {
+            if !self.accepts(&other.term) {
                 return;
             }
             self.end_switch(Some("another site changed the roles first".into()), now);
             self.adopt(other.term.clone());
         }
+
+        // The coordinator no longer has the switch that this site holds, so it was undone. But a coordinator that has lost
+        // its state cannot know whether it had committed.
         let theirs = other.own_switch();
-        // A coordinator that has lost its state cannot know whether it had committed.
         let is_undone = |held: &mut Switch| {
             let is_over = other.serial >= held.id && theirs.is_none_or(|switch| switch.id != held.id);
             held.coordinator == other.site && is_over && other.unheard.is_empty()
         };
         self.switch.take_if(is_undone);
-        let invitation = theirs.filter(|switch| other.term == self.term && switch.voters.contains(&self.site));
+
         // This site may have voted for the switch before it lost its state, so it must join again before it accepts writes.
+        let invitation = theirs.filter(|switch| other.term == self.term && switch.voters.contains(&self.site));
         if invitation.is_none_or(|switch| self.join(switch, now)) {
             self.unheard.remove(&other.site);
         }
+    }
+
+    /// Whether this site adopts a greater term.
+    fn accepts(&self, term: &Term) -> bool {
+        let fences_nothing = term.active.is_none();
+        let is_agreed = term.buckets == *self.buckets() || term.buckets == self.consent.buckets;
+
+        // A forced failover does not ask the members, so it can come with other buckets. Ignoring it would leave two active
+        // sites for the buckets in both lists.
+        let follows_forced_failover = term.takeovers > 0 && term.buckets.overlaps(self.buckets());
+        fences_nothing || is_agreed || follows_forced_failover
     }
 
     /// Takes part in another site's switch, and returns whether it does. Of two rivals, the earlier one wins.
@@ -164,6 +178,8 @@ impl Group {
         if from_term.is_some_and(|number| number != self.term.number) {
             return Err(Refusal::OtherTerm(self.term.number));
         }
+
+        // A repeated request joins the switch that it has started.
         let mut excused = without.clone();
         excused.extend(is_for_maintenance.then(|| self.site.clone()));
         if let Some(switch) = &self.switch {
@@ -172,6 +188,8 @@ impl Group {
         if self.role(now) != Role::Active {
             return Err(Refusal::NotActive(self.site.clone()));
         }
+
+        // Every site that accepts writes before or after the switch must vote.
         let mut voters = self.consent.peers.clone();
         voters.insert(self.site.clone());
         if let Some(site) = to.iter().chain(&without).find(|site| !voters.contains(*site)) {
@@ -183,6 +201,7 @@ impl Group {
             return Err(Refusal::Needed(site.clone()));
         }
         voters.retain(|site| !without.contains(site));
+
         self.serial = now.max(self.serial + 1);
         self.switch = Some(Switch {
             id: self.serial,

@@ -50,6 +50,16 @@ impl Patterns {
     pub fn overlaps(&self, other: &Patterns) -> bool {
         self.include.iter().chain(&other.include).any(|entry| self.contains(entry) && other.contains(entry))
     }
+
+    /// Returns the buckets that are in both selections.
+    #[must_use]
+    pub fn intersection(&self, other: &Patterns) -> Patterns {
+        // Two entries either match no common name, or one matches all that the other does.
+        let is_in_both =
+            |entry: &&String| [self, other].iter().all(|it| bucket_pattern::any_matches(&it.include, entry));
+        let include = self.include.union(&other.include).filter(is_in_both).cloned().collect();
+        Patterns { include, exclude: &self.exclude | &other.exclude }
+    }
 }
 
 /// What this site's administrator has agreed to.
