@@ -4,7 +4,8 @@
 //! `preflight` checks a drill that this site starts and `conduct` drives it, while `answer` follows a peer's drill. Both
 //! sides change the site through `participant` and measure it through `observer`. Whatever needs cleanup (the canary
 //! bucket, or test objects in user buckets) is recorded in the journal, and any of the site's processes removes it after
-//! the deadline. `outbound/drill_registry.rs` holds the injected faults.
+//! the deadline, or as soon as the process that drove the drill is known to be gone.
+//! `outbound/drill_registry.rs` holds the injected faults.
 mod answer;
 mod client;
 mod conduct;
@@ -73,17 +74,33 @@ impl DrillRunner {
 
     /// Enables this process to run drills and take part in those of its peers. Reports are stored in `directory`.
     pub fn open(self: &Arc<Self>, directory: PathBuf) {
-        if self.directory.set(directory).is_ok() {
-            self.site.drills.set_handler(Arc::downgrade(&self.responder));
-            let (runner, stop) = (self.clone(), self.site.tasks.stopping.clone());
-            self.site.tasks.tracker.spawn(worker::inherit(async move {
-                // The last drill and its metrics are shown again after a restart.
-                for report in runner.reports().await.iter().rev().filter(|report| report.is_over()) {
-                    runner.publish(report);
-                }
-                runner.participant.keep_parts(stop).await;
-            }));
+        if self.directory.get().is_some() {
+            return;
         }
+        // This comes before the first drill of this process can leave a file of its own.
+        let interrupted = report_directory::finish_interrupted(&directory, self.site.shared.clock.now_millis());
+        let interrupted = interrupted.unwrap_or_else(|error| {
+            storage_core::warn!(%error, "Cannot record the drills that an earlier process has not finished.");
+            Vec::new()
+        });
+        if self.directory.set(directory).is_err() {
+            return;
+        }
+
+        self.site.drills.set_handler(Arc::downgrade(&self.responder));
+        for report in interrupted {
+            storage_core::warn!(drill = report.plan.id, "The drill has failed, because the site stopped during it.");
+            let participant = self.participant.clone();
+            self.site.tasks.spawn(async move { participant.end_interrupted(&report.plan).await });
+        }
+        let (runner, stop) = (self.clone(), self.site.tasks.stopping.clone());
+        self.site.tasks.tracker.spawn(worker::inherit(async move {
+            // The last drill and its metrics are shown again after a restart.
+            for report in runner.reports().await.iter().rev().filter(|report| report.is_over()) {
+                runner.publish(report);
+            }
+            runner.participant.keep_parts(stop).await;
+        }));
     }
 
     /// Publishes the result of a finished drill in the metrics and the status.

@@ -261,6 +261,33 @@ async fn a_dry_run_counts_what_is_not_at_the_peer_now_and_says_what_to_do() {
     assert!(dry_run(1, "1. restore the connection to ams first").await);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_drill_whose_site_dies_is_listed_as_failed_and_removed_long_before_its_deadline() {
+    let fleet = sites().await;
+    let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };
+    for waits_for_peer in [false, true] {
+        let args = ["run", "--peer", "ams", "--duration", "10m", "--deadline", "30m"];
+        let running = drill(fra, &args).spawn().expect("run isthmus");
+        until("hold", async || is_at(fra, "hold").await).await;
+        let id = shown(fra).await.expect("a report")["id"].take();
+        fra.kill().await;
+        running.wait_with_output().await.expect("it ends");
+        if waits_for_peer {
+            until_within("the peer cleans up alone", TIMEOUT, async || canaries(ams).await.is_empty()).await;
+        }
+
+        fra.start().await;
+        nothing_is_left(&fleet, &format!("interrupted-{waits_for_peer}")).await;
+        let report = shown(fra).await.expect("a report");
+        assert_eq!((&report["id"], &report["verdict"]), (&id, &"fail".into()));
+        assert_eq!(report["reason"], "site fra stopped during the drill");
+        for site in [fra, ams] {
+            site.until_logged("Finished cleaning up after a drill").await;
+        }
+    }
+}
+
 /// Starts a drill at `fra` and kills that site once the step is under way.
 async fn killed_at(fleet: &Fleet, step: &str, comes_back: bool) {
     let [fra, ams] = &fleet.sites[..] else { unreachable!("two sites") };

@@ -79,6 +79,8 @@ impl Conductor {
         let deadline = Instant::now() + Duration::from_millis(self.plan.deadline_millis);
         let kind = self.plan.kind.name();
         storage_core::info!(drill = self.plan.id, peer = self.plan.peer, kind, "Drill started.");
+        self.save_as_interrupted().await;
+
         let mut order = self.machine.step(self.now(), Event::Begin);
         let mut is_refused = false;
         while let Order::Do(step) = order {
@@ -118,7 +120,26 @@ impl Conductor {
             Verdict::Pass => storage_core::info!(drill = self.plan.id, verdict, "Drill finished."),
             _ => storage_core::warn!(drill = self.plan.id, verdict, reason, "Drill finished."),
         }
+        let has_failed = report.verdict == Verdict::Fail;
         self.show.send_replace(report);
+
+        // A peer that has died during the drill learns of its end when it returns, and can then take part in the next one.
+        if has_failed {
+            _ = self.ask_peer(Act::End, deadline.saturating_duration_since(Instant::now())).await;
+        }
+    }
+
+    /// Saves the report that the next start publishes if this process ends before the drill does.
+    async fn save_as_interrupted(&self) {
+        let Some(directory) = self.runner.directory.get().cloned() else { return };
+        let mut report = self.show.borrow().clone();
+        report.verdict = Verdict::Fail;
+        report.reason = Some(format!("site {} stopped during the drill", report.site));
+        report.left_to_a_person = Vec::from_iter(self.remedy_for_roles());
+
+        if let Ok(Err(e)) = tokio::task::spawn_blocking(move || report_directory::begin(&directory, &report)).await {
+            storage_core::warn!(drill = self.plan.id, error = %e, "Cannot record the start of the drill.");
+        }
     }
 
     fn now(&self) -> u64 {

@@ -4,18 +4,19 @@
 //! An intent record is written to the journal before anything is created and is deleted only after cleanup, so a
 //! restart leaves nothing behind. Names contain a random ID, and an existing bucket is never used as a canary.
 use super::observer;
+use super::peer::PEER_TIMEOUT;
 use super::site::DrillSite;
 use crate::outbound::drill_registry::{Busy, DrillPrefix, LivePart, Part};
 use crate::outbound::run::removal::claim_and_forget;
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
-use isthmus_drill::{Cut, DEADLINE_MAX_MILLIS, Fence, canary, is_id};
+use isthmus_drill::{Cut, DEADLINE_MAX_MILLIS, Fence, Plan, canary, is_id};
 use isthmus_journal as journal;
-use isthmus_peer::frame::drill::DrillState;
+use isthmus_peer::frame::drill::{Act, DrillState};
 use isthmus_report::labels::LinkLabels;
 use isthmus_store as store;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
@@ -28,6 +29,8 @@ const LOOK: Duration = Duration::from_millis(250);
 /// How often the journal is read for drills of other processes or from before a restart, and how soon a failed
 /// removal is tried again.
 const FRESH: Duration = Duration::from_secs(2);
+/// A drill is given up once its other site has been disconnected for this long. A step waits only half as long for it.
+const DISCONNECTED_MAX: Duration = Duration::from_secs(20);
 /// How long a link may take to end. By then its versions in flight have arrived or were cut.
 const LINK_END: Duration = Duration::from_secs(40);
 
@@ -76,11 +79,13 @@ impl Participant {
         };
         let parts = async {
             let worker = Worker::start("drill-cleanup");
+            let mut disconnected_since = BTreeMap::new();
             loop {
                 let clean = async {
                     if let Err(e) = self.adopt().await {
                         worker::fail("Cannot read the state of drills from the journal.", e);
                     }
+                    self.expire_abandoned(&mut disconnected_since);
                     for id in self.site.drills.overdue() {
                         self.remove_or_log(&id).await;
                     }
@@ -90,6 +95,41 @@ impl Participant {
             }
         };
         stop.run_until_cancelled(async { tokio::join!(faults, parts) }).await;
+    }
+
+    /// Brings forward the deadline of each drill that a peer drives, once that peer seems to be gone.
+    fn expire_abandoned(&self, disconnected_since: &mut BTreeMap<String, Instant>) {
+        let drills = &self.site.drills;
+        let is_disconnected = |id: &String| {
+            let peer = drills.with_part(id, |part| (!part.is_driven_here).then(|| part.peer.clone())).flatten();
+            peer.is_some_and(|peer| self.site.connections.get(&peer).is_none_or(|it| it.connection().is_none()))
+        };
+        let disconnected = BTreeSet::from_iter(drills.ids().into_iter().filter(is_disconnected));
+        disconnected_since.retain(|id, _| disconnected.contains(id));
+
+        for id in disconnected {
+            if disconnected_since.entry(id.clone()).or_insert_with(Instant::now).elapsed() >= DISCONNECTED_MAX {
+                drills.expire(&id);
+            }
+        }
+    }
+
+    /// Ends a drill that an earlier process of this site drove, here and at the peer.
+    pub(super) async fn end_interrupted(&self, plan: &Plan) {
+        // What the fault has held back must arrive before it is removed, or it would return.
+        let lift = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
+        if plan.is_live() {
+            _ = self.site.ask_peer(plan, lift, PEER_TIMEOUT).await;
+        }
+        if self.adopt().await.is_ok() {
+            self.site.drills.expire(&plan.id);
+        }
+        while plan.is_live() && self.site.drills.with_part(&plan.id, |_| ()).is_some() {
+            tokio::time::sleep(LOOK).await;
+        }
+
+        // A peer that stays away for longer cleans up by itself.
+        _ = self.site.ask_peer(plan, Act::End, Duration::from_millis(plan.deadline_millis)).await;
     }
 
     /// Cleans up after a drill at this site. A failure is logged, and the cleanup is retried later.

@@ -1,5 +1,7 @@
 //! Saves drill reports as `<id>.json` and `<id>.md` in a directory next to the journal, keeping only the newest ones. A
 //! failed write is logged and does not stop the drill.
+//!
+//! While a drill runs, `<id>.unfinished` has the report that takes effect if the process ends before the drill does.
 use isthmus_drill::is_id;
 use isthmus_drill::report::Report;
 use std::path::Path;
@@ -10,6 +12,30 @@ use storage_core::durable;
 const REPORTS_MAX: usize = 50;
 /// A report takes a few kilobytes; a larger file is not one of ours.
 const REPORT_BYTES_MAX: u64 = 1 << 20;
+const UNFINISHED: &str = "unfinished";
+
+/// Saves the report that [`finish_interrupted`] keeps, unless [`keep`] gets another one first. It blocks.
+pub(super) fn begin(directory: &Path, report: &Report) -> io::Result<()> {
+    durable::create_dir_all(directory)?;
+    let json = serde_json::to_vec_pretty(report).map_err(io::Error::other)?;
+    durable::write(&directory.join(format!("{}.{UNFINISHED}", report.plan.id)), json, durable::ORDINARY)
+}
+
+/// Keeps the reports of the drills that an earlier process has not finished, and returns them. It blocks.
+pub(super) fn finish_interrupted(directory: &Path, now: u64) -> io::Result<Vec<Report>> {
+    let mut interrupted = Vec::new();
+    for report in read_all(directory, UNFINISHED)? {
+        // The process has ended between saving the result and removing this file.
+        if let Some(result) = list(directory)?.iter().find(|it| it.plan.id == report.plan.id) {
+            keep(directory, result)?;
+            continue;
+        }
+        let report = Report { ended_at: Some(now), ..report };
+        keep(directory, &report)?;
+        interrupted.push(report);
+    }
+    Ok(interrupted)
+}
 
 /// Saves a drill report, and deletes the oldest reports if there are more than [`REPORTS_MAX`]. It blocks.
 pub(super) fn keep(directory: &Path, report: &Report) -> io::Result<()> {
@@ -19,6 +45,11 @@ pub(super) fn keep(directory: &Path, report: &Report) -> io::Result<()> {
         let file = directory.join(format!("{}.{ending}", report.plan.id));
         durable::write(&file, bytes, durable::ORDINARY)?;
     }
+    let unfinished = directory.join(format!("{}.{UNFINISHED}", report.plan.id));
+    if unfinished.exists() {
+        durable::remove_file(&unfinished)?;
+    }
+
     for old in list(directory)?.into_iter().skip(REPORTS_MAX) {
         for ending in ["json", "md"] {
             durable::remove_file(&directory.join(format!("{}.{ending}", old.plan.id)))?;
@@ -29,6 +60,10 @@ pub(super) fn keep(directory: &Path, report: &Report) -> io::Result<()> {
 
 /// Returns the stored reports, newest first, and skips other files. It blocks.
 pub(super) fn list(directory: &Path) -> io::Result<Vec<Report>> {
+    read_all(directory, "json")
+}
+
+fn read_all(directory: &Path, ending: &str) -> io::Result<Vec<Report>> {
     let entries = match fs::read_dir(directory) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -37,7 +72,8 @@ pub(super) fn list(directory: &Path) -> io::Result<Vec<Report>> {
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        let is_report = name.to_str().and_then(|n| n.strip_suffix(".json")).is_some_and(is_id);
+        let is_report =
+            name.to_str().and_then(|name| name.split_once('.')).is_some_and(|(id, it)| is_id(id) && it == ending);
         if !is_report || entry.metadata()?.len() > REPORT_BYTES_MAX {
             continue;
         }
@@ -69,6 +105,21 @@ mod tests {
             rules: Vec::new(),
         };
         Report::refused(plan, "fra", number, "the peer is down".into())
+    }
+
+    #[test]
+    fn only_a_drill_without_a_result_counts_as_interrupted_and_only_once() {
+        let dir = tempfile::tempdir().unwrap();
+        for number in [1, 2] {
+            begin(dir.path(), &report(number)).unwrap();
+        }
+        keep(dir.path(), &report(1)).unwrap();
+        assert_eq!(list(dir.path()).unwrap(), [report(1)]);
+
+        let interrupted = Report { ended_at: Some(9), ..report(2) };
+        assert_eq!(finish_interrupted(dir.path(), 9).unwrap(), std::slice::from_ref(&interrupted));
+        assert_eq!(finish_interrupted(dir.path(), 10).unwrap(), []);
+        assert_eq!(list(dir.path()).unwrap(), [interrupted, report(1)]);
     }
 
     #[test]

@@ -102,7 +102,9 @@ impl LivePart {
 
 /// The site already takes part in the drill with this ID.
 #[derive(Debug, thiserror::Error)]
-#[error("drill {0} is still running or has not been cleaned up yet; see isthmus failover drill list")]
+#[error(
+    "drill {0} is still running or has not been cleaned up yet; to end it, run `isthmus failover drill abort` at that site"
+)]
 pub(crate) struct Busy(pub String);
 
 /// Performs the drill steps that peers request. The receiver reaches it through [`Drills`], because the implementation
@@ -312,6 +314,15 @@ impl Drills {
     /// Forgets a drill that left nothing behind.
     pub(crate) fn remove(&self, id: &str) {
         self.parts().remove(id);
+    }
+
+    /// Moves the deadline of a drill and of its fault to the present, unless it has passed.
+    pub(crate) fn expire(&self, id: &str) {
+        let now = Instant::now();
+        self.with_part(id, |part| {
+            part.until = part.until.min(now);
+            part.fault.until = part.fault.until.map(|until| until.min(now));
+        });
     }
 
     /// Ends the faults whose time is over.

@@ -101,6 +101,15 @@ impl Conductor {
         restored.map_err(|why| anyhow!("cannot restore the roles of the sites: {why}; see isthmus failover status"))
     }
 
+    /// Says how to restore the present roles by hand, if the drill moves those of the whole site.
+    pub(super) fn remedy_for_roles(&self) -> Option<String> {
+        if self.extent == Extent::Plan {
+            return None;
+        }
+        let command = self.active_site().map_or_else(|| "active-active".into(), |site| format!("switch {site}"));
+        Some(format!("the roles may have moved; to restore them, run `isthmus failover {command}`"))
+    }
+
     /// Waits for the results of the client at the endpoint, which stops when it sees the step that calls this.
     pub(super) async fn await_client(&self) -> anyhow::Result<()> {
         let reported = async {
