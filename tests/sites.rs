@@ -5,6 +5,7 @@ mod accounts;
 mod adding_windows;
 mod bucket_windows;
 mod consistency;
+mod duplicates;
 mod erasure;
 mod failover;
 mod following;

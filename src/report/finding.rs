@@ -40,6 +40,7 @@ codes! {
     ClockDoubted: "implausible clocks at this site", "isthmus status";
     ClockOff: "peers whose clock differs from this site's", "isthmus status -o wide";
     Crashed: "processes that have crashed within the last hour", "isthmus status";
+    DuplicateSite: "sites with two running instances", "isthmus status";
     FailoverProblem: "problems of failover groups", "isthmus status";
     NotRelayed: "buckets of which a peer will never get a third site's versions", "isthmus status";
     NotRecovered: "recoveries from a peer that are not complete", "isthmus status";

@@ -10,7 +10,7 @@ use crate::scope::{self, Item};
 use crate::sequence::{Entry, Stage};
 use crate::{Action, Change, Failure, Link, Millis, Outcome, PushId, Reason, RetryRequest, RowState, Why};
 use storage_core::feed::Cursor;
-use storage_object::publication::{Poll, Progress};
+use storage_object::publication::{BATCH_TORN, Poll, Progress};
 
 const BY_OPERATOR: &str = "skipped by an operator, and now sent out of order";
 
@@ -62,12 +62,21 @@ impl Link {
     }
 
     /// Records the peer's answer to a poll of this run.
-    pub fn polled(&mut self, run: u64, progress: Progress) {
-        if run == self.sequence.run {
+    pub fn polled(&mut self, run: u64, mut progress: Progress) {
+        // The peer says this only once, so it also counts in the answer to an earlier run.
+        let is_torn = progress.error.take_if(|error| *error == BATCH_TORN).is_some();
+        self.ordering.was_disturbed |= is_torn;
+
+        if self.is_current_run(run) {
             self.sequence.publish(progress.published);
             self.sequence.error = progress.error;
             self.ordering.needs_rewind |= progress.is_lost;
         }
+    }
+
+    /// Whether the link still numbers its changes in this run.
+    pub fn is_current_run(&self, run: u64) -> bool {
+        run == self.sequence.run
     }
 
     /// Takes the staged changes that have been published since the last call. They get no [`Action::Done`].

@@ -2,7 +2,7 @@
 use super::*;
 use crate::order::{Disorder, Wait};
 use storage_model::version::Stamp;
-use storage_object::publication::Progress;
+use storage_object::publication::{BATCH_TORN, Progress};
 
 const EIGHT_DAYS: Millis = 8 * 86_400_000;
 
@@ -52,6 +52,19 @@ fn staging_frees_the_window_but_only_publication_delivers() {
     let (seq, saved) = record(&publish(&mut link, 13, 9)).unwrap();
     assert_eq!(place(&saved.checkpoint.floor), 9);
     assert!(link.step(14, Event::Recorded { seq }).contains(&Action::Stop));
+}
+
+#[test]
+fn a_batch_that_the_peer_applied_in_part_disturbs_the_order() {
+    let mut link = staging(settings());
+    acknowledge(&mut link, 10, changed(1..=4), None);
+    link.take_disturbance();
+
+    let run = link.poll(false).unwrap().run;
+    link.polled(run, Progress { error: Some("full".into()), ..Progress::default() });
+    assert!(!link.take_disturbance());
+    link.polled(run, Progress { error: Some(BATCH_TORN.into()), ..Progress::default() });
+    assert!(link.take_disturbance());
 }
 
 #[test]

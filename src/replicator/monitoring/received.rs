@@ -2,10 +2,11 @@
 //!
 //! Only the sender knows what it has not sent, so `contact` asks each peer, whose `sender` sums up its links (`progress`).
 //! `figures` keeps the resulting `table` for the time when the peer is gone. `catch_up` decides on the store's health URLs, and
-//! `stall` on the health of an archive.
+//! `stall` on the health of an archive. The same requests show whether a site has two running `instances`.
 mod catch_up;
 mod contact;
 mod figures;
+mod instances;
 mod progress;
 pub(crate) mod sender;
 mod stall;
@@ -18,6 +19,7 @@ use contact::{Answer, Contact, Heard};
 use figures::Figures;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, SiteChannel};
+use isthmus_report::failover::GroupState;
 use isthmus_report::received::{Received, ReceivedBucket, ReceivedReport};
 use isthmus_report::{Code, Condition, LinkReport};
 use isthmus_rule::PeerDoc;
@@ -43,6 +45,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a standby waits before it offers reads. After a switch, it takes a moment to hear that the new site serves.
 const VACANCY_MIN: Duration = Duration::from_secs(4);
+/// How long an obstacle that also occurs while a site starts must last, before a failover group reports it.
+const PASSING_OBSTACLE_MAX: Duration = Duration::from_secs(10);
 /// How long a status report waits for the store.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,7 +64,10 @@ pub struct Receipts {
     /// Whether an external store, which takes no verdict, has caught up.
     is_current: AtomicBool,
     answered: Notify,
-    is_sick: AtomicBool,
+    /// Why the store's write health URL failed when it was last asked, and since when.
+    obstacle: Mutex<Option<(Obstacle, Instant)>>,
+    /// Identifies this run of the site to its peers.
+    instance: Mutex<Option<u64>>,
     /// Since when this site has been a standby without a member that serves clients.
     vacant_since: Mutex<Option<Instant>>,
 }
@@ -75,7 +82,7 @@ impl Receipts {
             async move { Ok::<_, CallError>(sender.answer(caller, request).await) }
         });
         let figures = Arc::new(Figures::new(shared.journal.clone(), sender.refill.clone()));
-        let (contacts, verdict, answered, is_sick, vacant_since) = Default::default();
+        let (contacts, verdict, answered, obstacle, instance, vacant_since) = Default::default();
         Arc::new(Receipts {
             store: shared.store.clone(),
             channel,
@@ -86,7 +93,8 @@ impl Receipts {
             verdict,
             is_current: false.into(),
             answered,
-            is_sick,
+            obstacle,
+            instance,
             vacant_since,
         })
     }
@@ -193,7 +201,54 @@ impl Receipts {
 
     /// Whether the store was full or took no writes when it was last asked.
     pub(crate) fn is_sick(&self) -> bool {
-        self.is_sick.load(Ordering::Relaxed)
+        matches!(*self.obstacle.lock(), Some((Obstacle::Full | Obstacle::Unavailable, _)))
+    }
+
+    /// Returns why the site's write health URL fails, apart from its role.
+    pub(crate) fn write_obstacle(&self) -> Option<GroupState> {
+        let is_resyncing = self.figures.past_loss().is_none();
+        let last = *self.obstacle.lock();
+        match last {
+            Some((Obstacle::Unavailable, _)) => Some(GroupState::ReadOnly),
+            Some((Obstacle::Full, _)) => Some(GroupState::Full),
+            _ if is_resyncing => Some(GroupState::Resyncing),
+            Some((_, since)) if since.elapsed() < PASSING_OBSTACLE_MAX => None,
+            Some((Obstacle::Resyncing, _)) => Some(GroupState::Resyncing),
+            Some((Obstacle::Starting | Obstacle::CatchingUp, _)) => Some(GroupState::CatchingUp),
+            Some((Obstacle::NoSynchronousPeer, _)) => Some(GroupState::NoSynchronousPeer),
+            _ => None,
+        }
+    }
+
+    /// Counts the present obstacle as a passing one again, because a forced failover may just have ended it.
+    pub(crate) fn expect_recovery(&self) {
+        if let Some((_, since)) = &mut *self.obstacle.lock() {
+            *since = Instant::now();
+        }
+    }
+
+    fn note_obstacle(&self, found: Option<Obstacle>) {
+        let mut last = self.obstacle.lock();
+        if last.map(|(obstacle, _)| obstacle) != found {
+            *last = found.map(|obstacle| (obstacle, Instant::now()));
+        }
+    }
+
+    /// Returns a condition for each site of which two instances are running, including this one.
+    pub(crate) fn duplicates(&self) -> Vec<Condition> {
+        let remedy = "stop the one that was started from a copy or a backup";
+        let of_peers = self.sender.duplicated_peers().into_iter().map(|peer| {
+            let message = format!("two processes connect with the identity of site {peer}; {remedy}");
+            Condition::new(&format!("Peer/{peer}"), Code::DuplicateSite, message)
+        });
+
+        let witness = self.contacts.lock().values().map(|(it, _)| it).find(|it| it.sees_duplicate()).cloned();
+        let of_this_site = witness.map(|contact| {
+            let message =
+                format!("a second process connects to {} with the identity of this site; {remedy}", contact.peer);
+            Condition::new(&format!("Site/{}", self.sender.status.site), Code::DuplicateSite, message)
+        });
+        of_peers.chain(of_this_site).collect()
     }
 
     /// Runs until the future is dropped.
@@ -204,6 +259,10 @@ impl Receipts {
         loop {
             let warning = "Cannot tell the store whether the site has caught up; will retry.";
             let offer = worker.try_pass(warning, Box::pin(self.pass(&mut since))).await;
+            if offer.is_none() {
+                // The store may have restarted, and its earlier run must not look like a second one.
+                *self.instance.lock() = None;
+            }
             *self.sender.offer.lock() = offer.unwrap_or_default();
             _ = timeout(INTERVAL, self.answered.notified()).await;
         }
@@ -217,7 +276,13 @@ impl Receipts {
                 *since = Some(Instant::now());
             }
             self.follow_peers();
-            if self.is_sick.swap(store.unreachable().is_some(), Ordering::Relaxed) {
+            // Only replicators that share a journal can belong to the same site.
+            if !self.figures.is_shared() {
+                self.instance.lock().get_or_insert_with(|| storage_drive::entropy::id().as_u64_pair().1);
+            }
+            let was_sick = self.is_sick();
+            self.note_obstacle(store.unreachable().map(|_| Obstacle::Unavailable));
+            if was_sick {
                 self.is_current.store(false, Ordering::Relaxed);
                 self.contacts.lock().values().for_each(|(contact, _)| contact.reopen());
             }
@@ -229,13 +294,16 @@ impl Receipts {
             let serves = is_current && !self.is_sick() && store.is_active_member().await?;
             return Ok(if serves { Offer::Serves } else { Offer::Refuses });
         }
-        let Some(Serving { verdict: found, mut reads, writes, is_standby, owing, .. }) =
+        let Some(Serving { verdict: found, mut reads, writes, is_standby, owing, torn_buckets, .. }) =
             self.store.serving(None).await?
         else {
             worker::postpone("until the store is upgraded");
             return Ok(Offer::Refuses);
         };
-        self.is_sick.store(matches!(writes, Some(Obstacle::Full | Obstacle::Unavailable)), Ordering::Relaxed);
+        self.note_obstacle(writes);
+        *self.instance.lock() = Some(found.session);
+        self.figures.doubt_all(&torn_buckets).await;
+
         // The store has restarted, or another replicator has found the site to be behind.
         let is_news = |last: Verdict| {
             (last.session, last.freshness) != (found.session, found.freshness) && found.freshness != Freshness::Current

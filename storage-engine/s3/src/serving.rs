@@ -60,6 +60,9 @@ pub struct Serving {
     /// The members of the site's failover groups, each with whether it owes this site a backlog.
     #[serde(default)]
     pub owing: BTreeMap<String, bool>,
+    /// The buckets that show only a part of a replicated batch.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub torn_buckets: Vec<String>,
 }
 
 /// Applies a replicator's verdict, if there is one, and returns the state afterwards.
@@ -68,7 +71,9 @@ pub async fn exchange(objects: &Objects, verdict: Option<Verdict>) -> Serving {
     let reads = Probe { is_write: false, query: None }.obstacle(objects, None).await;
     let writes = Probe { is_write: true, query: None }.obstacle(objects, None).await;
     let is_standby = matches!(Box::pin(objects.site_role(None)).await, Ok(Role::Standby));
-    Serving { verdict, reads, writes, end: objects.end().0.to_vec(), is_standby, owing: objects.site_roles().owing() }
+    let owing = objects.site_roles().owing();
+    let torn_buckets = objects.0.publisher.torn_buckets();
+    Serving { verdict, reads, writes, end: objects.end().0.to_vec(), is_standby, owing, torn_buckets }
 }
 
 /// A request for one of the health URLs.

@@ -3,7 +3,7 @@ use super::SiteReceiver;
 use futures::FutureExt;
 use isthmus_peer::Ack;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
-use isthmus_peer::ordered::{POLL_TOPIC, Poll, Progress};
+use isthmus_peer::ordered::{POLL_TOPIC, Poll, Progress, RUN_REPLACED};
 use isthmus_store::{Applied, Body, Error};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,7 +43,11 @@ impl SiteReceiver {
         if peer.is_none_or(|peer| peer.inbound.is_empty()) {
             return Err(CallError::Unavailable(format!("the peer has no grant for bucket {bucket}")));
         }
-        if self.check_epoch(link, poll.epoch).await.is_err() {
+        let owned = self.check_epoch(link, poll.epoch).await;
+        if matches!(owned, Err(Ack::Fenced { .. })) {
+            return Err(CallError::Unavailable(RUN_REPLACED.into()));
+        }
+        if owned.is_err() {
             return Err(CallError::Unavailable("the peer cannot confirm that this process owns the link".into()));
         }
         if self.drills.grants.outages.is_loading.load(Ordering::SeqCst) {

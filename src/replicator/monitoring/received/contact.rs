@@ -46,6 +46,8 @@ pub(super) struct Heard {
     pub note: Option<String>,
     /// Why the peer's writes do not arrive, and since when.
     pub stall: Option<(Stall, Instant)>,
+    /// Whether the peer gets calls from two instances of this site.
+    pub sees_duplicate: bool,
 }
 
 /// What the two sites have told each other, and do not repeat.
@@ -105,6 +107,10 @@ impl Contact {
         }
     }
 
+    pub fn sees_duplicate(&self) -> bool {
+        self.heard.lock().sees_duplicate
+    }
+
     /// Forgets that this site has caught up with the peer.
     pub fn reopen(&self) {
         let mut heard = self.heard.lock();
@@ -117,9 +123,11 @@ impl Contact {
     async fn ask(&self, receipts: &Receipts, exchanged: &mut Exchanged) -> Result<(), CallError> {
         let Receipts { figures, sender, channel, .. } = receipts;
         let loss = figures.past_loss();
-        let request =
-            Request { wants_mark: !sender.refill.has_heard(&self.site), digest: exchanged.digest, mark: None };
+        let wants_mark = !sender.refill.has_heard(&self.site);
+        let instance = *receipts.instance.lock();
+        let request = Request { wants_mark, digest: exchanged.digest, mark: None, instance };
         let response: Response = channel.call(&self.peer, TOPIC, &request, PEER_TIMEOUT).await?;
+        self.heard.lock().sees_duplicate = response.sees_duplicate;
         if let Some(mark) = &response.mark
             && !sender.refill.check_remembered(&self.site, mark).await
         {
@@ -172,7 +180,8 @@ impl Contact {
         let is_alike = std::mem::discriminant(&last.answer) == std::mem::discriminant(&answer);
         let since = last.stall.as_ref().filter(|_| is_alike).map_or_else(Instant::now, |(_, since)| *since);
         let is_complete = flow.map_or(last.is_complete, |flow| gap.is_complete(flow, last.is_complete));
-        *last = Heard { answer, gap, is_complete, note, stall: stall.map(|stall| (stall, since)) };
+        let sees_duplicate = last.sees_duplicate && !matches!(answer, Answer::Silent);
+        *last = Heard { answer, gap, is_complete, note, stall: stall.map(|stall| (stall, since)), sees_duplicate };
     }
 
     fn note_failure(&self, error: &CallError, silence: Duration) {

@@ -3,7 +3,7 @@
 //! A figure names the last loss of local data before it, and is void after the next one.
 use super::table::Table;
 use crate::outbound::refill::Refill;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use isthmus_journal::Journal;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,21 @@ impl Figures {
         let (figures, site, figure) = (self.clone(), site.to_owned(), figure.clone());
         // After a failure, the peer's `Contact` saves it.
         Some(async move { drop(figures.save(&site, &figure).await) }.boxed())
+    }
+
+    /// Records that these buckets show only a part of some peer's batch.
+    pub(super) async fn doubt_all(self: &Arc<Self>, buckets: &[String]) {
+        for bucket in buckets {
+            let sites = Vec::from_iter(self.by_site.lock().keys().cloned());
+            for site in sites {
+                OptionFuture::from(self.doubt(&site, bucket)).await;
+            }
+        }
+    }
+
+    /// Whether several replicators can use the journal.
+    pub(super) fn is_shared(&self) -> bool {
+        self.journal.catalogs().is_shared()
     }
 
     /// Reads the saved figures, and has the local store checked for data loss. Returns whether that check was possible.

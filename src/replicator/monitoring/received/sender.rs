@@ -1,5 +1,6 @@
 //! The sending side: tells each peer how far the links to it have got, and whether this site can take its clients.
 use super::catch_up::Offer;
+use super::instances::Instances;
 use super::progress::Progress;
 use crate::monitoring::elsewhere::Elsewhere;
 use crate::monitoring::link_status::LinkStatus;
@@ -40,6 +41,8 @@ pub(super) struct Request {
     pub digest: Option<u64>,
     /// The loss, time and end of a new high-water mark of the caller's store. Such a request asks for nothing.
     pub mark: Option<(u64, u64, Vec<u8>)>,
+    /// Identifies the run of the caller's site. All its replicators name the same one.
+    pub instance: Option<u64>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -50,6 +53,8 @@ pub(super) struct Response {
     pub offer: Offer,
     /// What the site remembers of the caller's store.
     pub mark: Option<String>,
+    /// Whether two instances of the caller's site are calling.
+    pub sees_duplicate: bool,
 }
 
 pub(crate) struct Sender {
@@ -58,16 +63,20 @@ pub(crate) struct Sender {
     pub(super) members: Arc<Members>,
     pub(super) offer: Mutex<Offer>,
     elsewhere: Arc<Elsewhere>,
+    /// The instances that have called, by Peer name.
+    instances: Mutex<BTreeMap<String, Instances>>,
     last: tokio::sync::Mutex<Option<(Instant, Summary)>>,
 }
 
 impl Sender {
     pub fn new(status: LinkStatus, elsewhere: Arc<Elsewhere>, refill: Arc<Refill>, members: Arc<Members>) -> Self {
         let offer = Mutex::new(Offer::CatchesUp(None));
-        Sender { status, refill, members, offer, elsewhere, last: Default::default() }
+        Sender { status, refill, members, offer, elsewhere, instances: Mutex::default(), last: Default::default() }
     }
 
     pub(super) async fn answer(&self, caller: Caller, request: Request) -> Response {
+        let sees_duplicate = request.instance.is_some_and(|instance| self.note_instance(&caller.peer, instance));
+
         // The marks have been read from the journal by then.
         self.refill.judged().await;
         if let Some((loss, at, end)) = request.mark {
@@ -84,7 +93,29 @@ impl Sender {
         // An archive sends nothing, but a source without buckets has no link that would tell it of its loss.
         let has_copies = progress.is_some() || self.members.with(&caller.peer, |it, _| it.receives) == Some(true);
         let mark = self.refill.remembered_mark(&caller.site).filter(|_| request.wants_mark && has_copies);
-        Response { progress, offer: *self.offer.lock(), mark }
+        Response { progress, offer: *self.offer.lock(), mark, sees_duplicate }
+    }
+
+    /// Records a peer's call, and returns whether two of its instances are running.
+    fn note_instance(&self, peer: &str, instance: u64) -> bool {
+        let mut all = self.instances.lock();
+        let instances = all.entry(peer.into()).or_default();
+        let was_known = instances.has_duplicate();
+        instances.note_call(instance);
+
+        let has_duplicate = instances.has_duplicate();
+        if has_duplicate && !was_known {
+            storage_core::warn!(
+                peer,
+                "Two processes connect with the identity of one site; the writes of both arrive."
+            );
+        }
+        has_duplicate
+    }
+
+    pub(super) fn duplicated_peers(&self) -> Vec<String> {
+        let all = self.instances.lock();
+        all.iter().filter(|(_, instances)| instances.has_duplicate()).map(|(peer, _)| peer.clone()).collect()
     }
 
     pub(super) async fn summary(&self) -> Summary {

@@ -4,14 +4,14 @@ use super::batch::{PAUSE, changes};
 use super::existing::{self, Surveyed};
 use super::feed::{BackfillError, FeedError, FeedRead};
 use super::next::LinkInput;
-use super::ordered::Mark;
+use super::ordered::{Mark, OrderInput};
 use super::perform::Landed;
 use super::{Command, Ended, RunningLink};
 use crate::outbound::send::push::Pushed;
 use futures::stream::FuturesUnordered;
 use isthmus_journal as journal;
 use isthmus_link::{Event, Failure, Reason, Scope};
-use isthmus_peer::ordered::STAGING_FULL;
+use isthmus_peer::ordered::{RUN_REPLACED, STAGING_FULL};
 use isthmus_store::recovery::OrderedBatch;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -38,6 +38,11 @@ impl RunningLink<'_> {
             }
             LinkInput::CalledBack => self.start_draining(Ended::CalledBack),
             LinkInput::Landed(landed) => self.push_landed(landed)?,
+            LinkInput::Order(OrderInput::Polled { run, result: Err(error) })
+                if self.link.is_current_run(run) && error.to_string().ends_with(RUN_REPLACED) =>
+            {
+                return Err(self.replaced());
+            }
             LinkInput::Order(input) => {
                 self.apply_order(input);
                 Event::Tick
@@ -113,6 +118,11 @@ impl RunningLink<'_> {
                 self.link.defer(id);
                 Ok(Event::Tick)
             }
+            Pushed::Failed(Failure::Retryable(why))
+                if self.link.placement(id).is_some() && why.message.ends_with(RUN_REPLACED) =>
+            {
+                Err(self.replaced())
+            }
             Pushed::Failed(failure) => {
                 self.count_failure(&failure);
                 Ok(Event::PushFailed { id, failure })
@@ -122,6 +132,13 @@ impl RunningLink<'_> {
                 Err(Ended::Fenced { highest })
             }
         }
+    }
+
+    /// Ends a link whose present run the peer has given up for another process's, such as that of a copy of this site. The link
+    /// then starts again in a higher epoch, which outranks any run whatever the clocks were.
+    fn replaced(&self) -> Ended {
+        storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Another process has sent to the peer as this link; the link starts again.");
+        Ended::Fenced { highest: self.route.claim.epoch }
     }
 
     fn count_failure(&mut self, failure: &Failure) {

@@ -8,6 +8,7 @@ mod change;
 mod log;
 mod message;
 pub mod queue;
+mod torn;
 
 pub use message::*;
 pub use queue::STAGED_CHANGES_MAX;
@@ -181,17 +182,25 @@ impl Publisher {
     pub async fn poll(self: &Arc<Self>, poll: Poll) -> Result<Polled, Error> {
         let bucket = self.replicas.buckets.bucket_of_replica(&poll.bucket).await?;
         let target = Target { id: bucket.id, name: bucket.name };
-        let run = self.run_of(target, poll.link, (poll.epoch, poll.run), poll.published)?;
+        let run = self.run_of(target, poll.link.clone(), (poll.epoch, poll.run), poll.published)?;
         for slot in poll.skipped {
             run.state.lock().queue.skip(slot);
         }
         self.start_publishing(&run, true);
         run.wait_if(|state| state.queue.published <= poll.published && state.queue.first_gap >= poll.staged).await;
+
+        let torn = self.batches.torn.tell(&run.target.name, &poll.link).then(|| BATCH_TORN.to_owned());
         let mut state = run.state.lock();
         let published = state.queue.published;
         let is_lost = state.queue.first_gap < poll.staged;
-        let progress = Progress { published, is_lost, staged_bytes: state.queue.bytes, error: state.error.clone() };
+        let error = torn.or_else(|| state.error.clone());
+        let progress = Progress { published, is_lost, staged_bytes: state.queue.bytes, error };
         Ok((progress, std::mem::take(&mut state.conflicts)))
+    }
+
+    /// Lists the buckets that show only a part of a batch, because its data was lost.
+    pub fn torn_buckets(&self) -> Vec<String> {
+        self.batches.torn.list()
     }
 
     /// Finds or begins a run, of which the sender knows that `published` changes are published.
@@ -199,7 +208,7 @@ impl Publisher {
         let mut runs = self.runs.lock();
         let run = runs.entry((target, link)).or_insert_with_key(|key| Arc::new(Run::new(id, key.0.clone())));
         if run.id > id {
-            return Err(Error::Unavailable("the link has started again since this request was sent".into()));
+            return Err(Error::Unavailable(RUN_REPLACED.into()));
         }
         if run.id < id {
             *run = Arc::new(Run::new(id, run.target.clone()));

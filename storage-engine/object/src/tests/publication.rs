@@ -3,7 +3,7 @@ use super::encryption::with_keys;
 use super::restore::bytes;
 use super::*;
 use crate::copies::{ReplicaCopy, Restore, RestoreSource};
-use crate::publication::{Poll, Progress, Slot, Stage, Ticket};
+use crate::publication::{BATCH_TORN, Poll, Progress, Slot, Stage, Ticket};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
@@ -284,6 +284,27 @@ async fn a_full_store_publishes_the_deletes_that_free_it() {
     }
     assert_eq!(until_published(&peer, 3).await, Progress { published: 3, ..Progress::default() });
     assert!(listed(&peer).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_batch_that_lacks_staged_data_is_reported_to_the_replicator_and_once_to_its_link() {
+    let (source, peer) = (site("source").await, site("peer").await);
+    stage(&peer, ticket(0, 2), &plain(&source, "data", HELD_BYTES).await).await.unwrap();
+    let holder = peer.0.system.documents("piece/staged/").await.unwrap().remove(0);
+    peer.0.system.delete_key(&holder.key).await.unwrap();
+    stage(&peer, ticket(1, 2), &plain(&source, "commit", 10).await).await.unwrap();
+    assert!(until_published(&peer, 2).await.error.is_some());
+
+    peer.0.publisher.maintain().await.unwrap();
+    assert_eq!(listed(&peer).await.unwrap(), ["commit"]);
+    assert_eq!(peer.0.publisher.torn_buckets(), ["bucket"]);
+    for is_told in [true, false] {
+        let (progress, _) = peer.0.publisher.poll(poll()).await.unwrap();
+        assert_eq!(progress.error.as_deref() == Some(BATCH_TORN), is_told);
+    }
+
+    skip_time(Duration::from_secs(5)).await;
+    assert!(peer.0.publisher.torn_buckets().is_empty());
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 use super::change::{Change, Holder};
 use super::log::{self, Entry};
 use super::message::Conflicting;
+use super::torn::Torn;
 use crate::metadata::bucket::gate::{BatchGate, BucketLocks, log_key};
 use crate::metadata::feed::Feed;
 use crate::metadata::leftovers::Leftover;
@@ -43,11 +44,12 @@ pub(super) struct Batches {
     feed: Arc<Feed>,
     /// A bucket has one log, so its batches take turns.
     turns: BucketLocks,
+    pub(super) torn: Torn,
 }
 
 impl Batches {
     pub(super) fn new(replicas: Arc<Replicas>, feed: Arc<Feed>) -> Self {
-        Batches { replicas, feed, turns: BucketLocks::default() }
+        Batches { replicas, feed, turns: BucketLocks::default(), torn: Torn::default() }
     }
 
     fn gate(&self) -> &BatchGate {
@@ -116,6 +118,7 @@ impl Batches {
                 // Waiting would not bring the data back, and the link has not been told that the batch is published.
                 Err(error @ Error::Corrupt(_)) => {
                     storage_core::error!(bucket = target.name, %error, "Cannot complete a batch of replicated changes.");
+                    self.torn.note(&target.name);
                 }
                 Err(error) => return Err(error),
             }

@@ -9,6 +9,10 @@ pub const STAGE_OPERATION: &str = "StageReplica";
 pub const POLL_OPERATION: &str = "PollPublication";
 /// The end of the error for a change that must wait until earlier ones are published. It is part of the peer protocol.
 pub const STAGING_FULL: &str = "no more changes can be staged until earlier ones are published";
+/// The end of the error for a request whose run a later one has replaced. It is part of the peer protocol.
+pub const RUN_REPLACED: &str = "the link has started again since this request was sent";
+/// The [`Progress::error`] that tells a link, once, that its replica shows a part of a batch. It is part of the peer protocol.
+pub const BATCH_TORN: &str = "a batch was applied only in part, because its data was lost";
 
 /// The place of a change in its link's order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
