@@ -198,7 +198,7 @@ impl Replicator {
             Arc::new(Protection::new(holdings, links.clone(), health.clone(), clock.clone(), tasks.clone()));
         let reads = Arc::new(with_clones!(ReadSources { site, links, connections, drills, refill }));
         let coordination = Arc::new(Coordination::new(&status, refill.clone(), elsewhere.clone()));
-        let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone()));
+        let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone(), received.clone()));
         drills.grants.outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
         let votes = with_clones!(operations::failover::Votes::new(groups, elsewhere, status, members));
         let failover = operations::failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
@@ -502,6 +502,7 @@ impl Replicator {
             self.protection.conditions(),
             self.resync.conditions(),
             self.received.conditions(&links),
+            self.received.duplicates(),
             consistency.iter().flat_map(|it| [it.condition(), it.window_condition()]).flatten().collect(),
         ];
         let (conditions, guarantees, causes) = (conditions.concat(), self.coordination.reports(), self.causes());

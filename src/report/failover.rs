@@ -1,6 +1,10 @@
 //! The requests and reports of failover groups: which site is active, and how a switch is going.
+mod situation;
+
+pub use situation::{Action, ActionKind, GroupMember, GroupState, Line, Situation};
+
 use super::{Code, Condition};
-use isthmus_support::words::{some_of, utc};
+use isthmus_support::words::utc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -73,7 +77,11 @@ pub struct GroupReport {
     pub confirms_start: bool,
     /// The IDs of the other members.
     pub peers: Vec<String>,
-    /// The members that do not answer.
+    /// Whether a site accepts the group's writes, and what to do if not.
+    pub situation: Situation,
+    /// This site, and then the other members.
+    pub members: Vec<GroupMember>,
+    /// The members from which nothing is heard.
     pub silent: Vec<String>,
     /// The members that answer, but whose stores are full or read-only.
     pub sick: Vec<String>,
@@ -190,22 +198,10 @@ impl GroupReport {
     }
 
     fn explain(&mut self, own: &Group, now: u64) {
-        let coordinator = own.switch.iter().filter(|switch| switch.is_fenced).map(|switch| &switch.coordinator);
-        let awaited = Vec::from_iter(own.unheard.iter().chain(coordinator));
-        if self.role == Role::Unconfirmed && !awaited.is_empty() {
-            self.problems.push(format!(
-                "this site accepts no writes until it has heard from {0}; if that is lost, run `isthmus failover force --lost {0}`",
-                some_of(&awaited, ",")
-            ));
-        }
         if own.term.active.is_some() && own.consent.peers.is_empty() {
             self.problems.push(
                 "the role stays although its FailoverGroup or its peers are gone; run `isthmus failover active-active`"
                     .into(),
-            );
-        } else if *own.buckets() != own.consent.buckets {
-            self.problems.push(
-                "spec.buckets can change only while all sites are active; undo the edit, and switch with --skip".into(),
             );
         }
         for OutageReport { site, missing_since, returned_at, has_lost_data, .. } in &self.outages {
@@ -229,30 +225,40 @@ impl GroupReport {
         self.notes.extend(undone.map(|why| format!("the last switch was undone, because {why}")));
     }
 
-    /// Adds what to do if the active site accepts no writes. `silent`, `sick` and `received_until` must be set.
+    /// Judges the situation, and makes it the first problem if it is one. `members` and `received_until` must be set.
     pub fn advise(&mut self) {
-        let others = self.silent.iter().filter(|site| Some(*site) != self.active_site.as_ref());
-        self.notes.extend(others.map(|site| format!("{site} does not answer")));
-        let Some(active) = self.active_site.clone().filter(|site| !self.is_usable(site)) else { return };
-        let group = if self.group == DEFAULT_GROUP { String::new() } else { format!(" --group {}", self.group) };
-        let lost = BTreeSet::from_iter(self.silent.iter().chain([&active]));
-        let lost = String::from_iter(lost.iter().map(|site| format!(" --lost {site}")));
-        let cost = match self.received_until {
-            Some(until) => format!("A forced failover may lose what it wrote since {}", utc(until)),
-            None => "It is unknown which of its writes a forced failover would lose".into(),
-        };
-        let (state, condition) = if self.silent.contains(&active) {
-            ("does not answer", "If it is lost, and not just cut off from this site")
-        } else {
-            ("is full or read-only", "If it cannot be repaired, and a planned switch fails")
-        };
-        let command = format!("isthmus failover force{lost}{group}");
-        self.problems.insert(0, format!("the active site {active} {state}. {cost}. {condition}, run `{command}`"));
+        let is_sick = |it: &GroupMember| matches!(it.obstacle, Some(GroupState::Full | GroupState::ReadOnly));
+        let others = || self.members.iter().skip(1);
+        self.silent = others().filter(|it| it.line == Line::Lost).map(|it| it.site.clone()).collect();
+        self.sick = others().filter(|it| is_sick(it)).map(|it| it.site.clone()).collect();
+
+        self.situation = Situation::of(self);
+        if self.situation.is_problem() {
+            let advice = self.situation.advice(self);
+            self.problems.insert(0, advice);
+        }
+
+        // The situation already describes the line to the active site.
+        for GroupMember { site, line, .. } in self.members.iter().filter(|it| it.site != self.situation.site) {
+            let what = match line {
+                Line::Connected => continue,
+                Line::Incoming | Line::Relayed => "is running, but this site cannot connect to it",
+                Line::Outgoing => "answers, but cannot connect to this site",
+                Line::Lost => "does not answer",
+            };
+            self.notes.push(format!("{site} {what}"));
+        }
     }
 
-    /// Whether a member is not known to be silent or sick.
+    pub fn member(&self, site: &str) -> Option<&GroupMember> {
+        self.members.iter().find(|member| member.site == site)
+    }
+
+    /// Whether nothing is known that would keep a member from accepting writes as the active site.
     pub fn is_usable(&self, site: &str) -> bool {
-        self.silent.iter().chain(&self.sick).all(|other| other != site)
+        // The report of an earlier release has only these two lists.
+        let is_listed = self.silent.iter().chain(&self.sick).any(|other| other == site);
+        !is_listed && self.member(site).is_none_or(GroupMember::is_usable)
     }
 
     pub fn has_bucket(&self, bucket: &str) -> bool {
@@ -262,6 +268,9 @@ impl GroupReport {
     /// Says in one line which site accepts writes.
     pub fn summary(&self) -> String {
         let roles: String = match (self.role, &self.active_site) {
+            (Role::Active, _) if self.situation.is_problem() && !self.situation.is_writable => {
+                "no site is known to accept writes".into()
+            }
             (Role::Active, None) => "all sites are active".into(),
             (Role::Active, Some(site)) if !self.unfenced.is_empty() => {
                 format!("{site} is active, but clients can also write at {}", self.unfenced.join(", "))
@@ -291,25 +300,6 @@ impl GroupReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn standby(silent: &[&str], sick: &[&str], received_until: Option<u64>) -> GroupReport {
-        let [silent, sick] = [silent, sick].map(|sites| Vec::from_iter(sites.iter().map(|it| it.to_string())));
-        let (group, role, active_site) = ("shop".into(), Role::Standby, Some("fra".into()));
-        let mut report =
-            GroupReport { group, role, active_site, silent, sick, received_until, ..GroupReport::default() };
-        report.advise();
-        report
-    }
-
-    #[test]
-    fn only_the_loss_of_the_active_site_is_a_problem_and_its_remedy_names_every_silent_site() {
-        assert!(standby(&["waw"], &[], None).problems.is_empty());
-        let command = "`isthmus failover force --lost fra --lost waw --group shop`";
-        let dead = standby(&["fra", "waw"], &[], Some(60_000)).problems.concat();
-        assert!(dead.contains(&format!("since {}", utc(60_000))) && dead.ends_with(command), "{dead}");
-        let full = standby(&["waw"], &["fra"], None).problems.concat();
-        assert!(full.contains("is full or read-only. It is unknown") && full.ends_with(command), "{full}");
-    }
 
     #[test]
     fn a_site_that_returned_empty_is_not_said_to_have_delivered() {

@@ -2,7 +2,7 @@
 use super::samples::{Samples, seconds};
 use isthmus_peer::client::meter::Totals;
 use isthmus_report::consistency::{Consistency, ReplicaState};
-use isthmus_report::failover::{GroupReport, Role};
+use isthmus_report::failover::{GroupReport, GroupState, Role};
 use isthmus_report::labels::OTHERS;
 use isthmus_report::protection::{ProtectionReport, UnsentCause};
 use isthmus_report::received::Received;
@@ -32,6 +32,8 @@ pub fn failover(all: &mut Samples, groups: &[GroupReport]) {
         for role in Role::ALL {
             all.set("failover_role", &[group, role.name()], f64::from(role == report.role));
         }
+        let is_known = report.situation.state != GroupState::Unknown;
+        all.set("failover_writable", &[group], is_known.then_some(f64::from(report.situation.is_writable)));
         all.set("failover_term", &[group], report.term as f64);
         all.set("failover_problems", &[group], report.problems.len() as f64);
         all.set("failover_received_until_timestamp_seconds", &[group], report.received_until.map(seconds));

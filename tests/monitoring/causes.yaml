@@ -897,6 +897,41 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusNoActiveSite", alertstate="firing"}) or vector(0)'
         eval_time: 15m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusNoActiveSite fires while the active site resyncs
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_writable{site="fra", group="site"}', values: '0x20'}
+      - {series: 'isthmus_failover_member_up{site="fra", group="site", peer="ams", role="standby"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusNoActiveSite", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusNoActiveSite is silent while another active site has the clients
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_writable{site="fra", group="site"}', values: '1x20'}
+      - {series: 'isthmus_failover_member_up{site="fra", group="site", peer="ams", role="standby"}', values: '1x20'}
+      - {series: 'isthmus_failover_role{site="fra", group="site", role="unconfirmed"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusNoActiveSite", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusDuplicateSite fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_site_degraded{site="ams", reason="DuplicateSite"}', values: '1x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusDuplicateSite", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusDuplicateSite is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_site_degraded{site="ams", reason="DuplicateSite"}', values: '0x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusDuplicateSite", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusTwoActiveSites fires
     interval: 1m
     input_series:

@@ -1,9 +1,11 @@
 //! Active and standby roles at real sites: the helpers, and the tests of the fence.
+mod absences;
 mod emergencies;
 mod forced;
 mod late;
 mod planned;
 mod simulation;
+mod situations;
 
 use super::{Layout, Site, Sites};
 use crate::process::{self, http};

@@ -330,9 +330,11 @@ spec:
           annotations: {summary: "{{ $value }} replicators of site {{ $labels.site }} claim to be the leader", runbook: docs/runbooks/IsthmusTwoLeaders.md}
         - alert: IsthmusNoActiveSite
           expr: >-
-            max by (site, group) (isthmus_failover_member_up{role="active"}) == 0
+            max by (site, group) (isthmus_failover_writable) == 0
+            or ((max by (site, group) (isthmus_failover_member_up{role="active"}) == 0
             or (min by (site, group) (isthmus_failover_role{role="unconfirmed"}) == 1
-            and on (site, group) isthmus_failover_member_up)
+            and on (site, group) isthmus_failover_member_up))
+            unless on (site, group) isthmus_failover_writable)
           for: 1m
           labels: {severity: critical}
           annotations: {summary: "Site {{ $labels.site }} knows of no site that accepts the writes of failover group {{ $labels.group }}", runbook: docs/runbooks/IsthmusNoActiveSite.md}
@@ -345,6 +347,11 @@ spec:
           for: 1m
           labels: {severity: critical}
           annotations: {summary: "Site {{ $labels.site }} accepts writes, but another active site of failover group {{ $labels.group }} takes it for a standby", runbook: docs/runbooks/IsthmusTwoActiveSites.md}
+        - alert: IsthmusDuplicateSite
+          expr: >-
+            max by (site) (isthmus_site_degraded{reason="DuplicateSite"}) > 0
+          labels: {severity: critical}
+          annotations: {summary: "Site {{ $labels.site }} or one of its peers runs twice", runbook: docs/runbooks/IsthmusDuplicateSite.md}
         - alert: IsthmusStandbyBehind
           expr: >-
             max by (site, group) (isthmus_failover_member_up{role="active"}) == 1

@@ -1,9 +1,11 @@
 //! Runs the switches and forced failovers of a site's failover groups. Without a group, nothing runs.
 //!
 //! The store holds all state and makes every decision (`storage_object::site_roles`), so any replicator can continue a
-//! switch. `groups` is the way to the store, `peers` carries messages, `votes` checks whether this site is ready, and `driver`
+//! switch. `groups` is the way to the store, `peers` carries messages, `contacts` tracks who is heard,
+//! `votes` checks whether this site is ready, and `driver`
 //! repeats these steps. This file has the operators' commands. After a forced failover, `reconciling` gets the site ready for
 //! clients, and `late` lists and accepts what a lost site has delivered.
+mod contacts;
 mod driver;
 mod fencing;
 mod groups;
@@ -31,10 +33,15 @@ use peers::{Ask, Message, Peers, Reply, TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 use storage_object::site_roles::{Amendment, Event, Group};
+use tokio::time::{Instant, sleep};
 
 /// The limits of a switch's timeout.
 const TIMEOUT_MILLIS: RangeInclusive<u64> = 1_000..=3_600_000;
+/// How long a forced failover waits for the lost sites to have been silent for long enough, and how often it looks.
+const SILENCE_WAIT_MAX: Duration = Duration::from_secs(8);
+const SILENCE_POLL: Duration = Duration::from_millis(100);
 
 /// The failover groups of one site.
 pub struct Failover {
@@ -73,11 +80,6 @@ impl Failover {
     pub fn reports(&self) -> Vec<GroupReport> {
         let mut reports = self.groups.reports();
         reports.retain(|report| !is_canary(&report.group));
-        for report in &mut reports {
-            let active = report.active_site.as_ref().and_then(|site| self.groups.peer_name(site));
-            report.received_until = active.and_then(|peer| self.received.until(&peer, |it| report.has_bucket(it)));
-            report.advise();
-        }
         reports
     }
 
@@ -147,14 +149,18 @@ impl Failover {
         let members = self.groups.current(name).await?.consent.peers;
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
         let replies = join_all(asking).await;
-        let may_be_named = |reply: &Reply| reply.is_sick || is_shared && reply.state.is_none();
-        let answering = members
-            .iter()
-            .zip(&replies)
-            .filter(|(site, reply)| reply.as_ref().is_ok_and(|it| !(may_be_named(it) && lost.contains(*site))))
-            .map(|(site, _)| site.clone());
-        let answering = BTreeSet::from_iter(answering);
         let group = self.groups.current(name).await?;
+
+        let may_be_named = |reply: &Reply| reply.is_sick || is_shared && reply.state.is_none();
+        let mut answering = Vec::new();
+        let mut silent = Vec::new();
+        for (site, reply) in members.iter().zip(&replies) {
+            match reply {
+                Ok(reply) if may_be_named(reply) && lost.contains(site) => {}
+                Ok(_) => answering.push(self.groups.member(name, &group, site)),
+                Err(_) => silent.push(site),
+            }
+        }
         if let Some(why) = obstacles::against_force(&group, &lost, &answering) {
             return Err(AdminError::Conflict(why));
         }
@@ -164,6 +170,23 @@ impl Failover {
                 "the group at {site} does not list this site; run the command there"
             )));
         }
+
+        // A site that does not answer may still accept writes. A drill cuts off its bucket at both ends.
+        let may_write =
+            |site: &String| group.switch.is_some() || group.term.active.as_ref().is_none_or(|it| it == site);
+        silent.retain(|site| may_write(site) && !is_canary(name));
+        let objection = || {
+            let member = |site: &str| self.groups.member(name, &group, site);
+            silent.iter().find_map(|site| obstacles::against_loss(&member(site), self.groups.silence(name, site)))
+        };
+        let began = Instant::now();
+        while objection().is_some() && began.elapsed() < SILENCE_WAIT_MAX {
+            sleep(SILENCE_POLL).await;
+        }
+        if let Some(why) = objection() {
+            return Err(AdminError::Conflict(why));
+        }
+
         // A full or read-only site can still send.
         for (site, reply) in members.iter().zip(&replies) {
             if let (true, Ok(reply)) = (lost.contains(site), reply) {
@@ -174,8 +197,11 @@ impl Failover {
         let since =
             |site: &String| self.received.until(&self.groups.peer_name(site)?, |it| group.buckets().contains(it));
         let lost = BTreeMap::from_iter(lost.iter().map(|site| (site.clone(), since(site))));
+
+        // A site that wakes now and asks for the term either stops this step, or gets the new term in its answer.
         storage_core::warn!(group = name, ?lost, "Forcing a failover.");
-        self.groups.step(name, Event::Force { lost, is_shared, feed_end: None }).await?;
+        self.groups.step_unless(name, Event::Force { lost, is_shared, feed_end: None }, objection).await?;
+        self.received.expect_recovery();
         Ok(GroupReport { restores, ..self.report(name)? })
     }
 
@@ -207,7 +233,7 @@ impl Failover {
     async fn answer(
         &self,
         site: &str,
-        Message { group: name, state, ask, skipped }: Message,
+        Message { group: name, state, ask, skipped, status }: Message,
     ) -> Result<Reply, AdminError> {
         if state.site != site {
             return Err(AdminError::Denied("the message carries the state of another site".into()));
@@ -237,6 +263,8 @@ impl Failover {
                 Err(error) => return Err(error),
             }
         }
+
+        self.groups.note_call(&name, site, status);
         let mut own = self.groups.hear(&name, site, Some(state)).await?;
         let obstacle = match ask {
             Ask::Nothing => None,
@@ -248,8 +276,16 @@ impl Failover {
                 None
             }
         };
-        let is_sick = self.received.is_sick();
-        Ok(Reply { state: Some(own), obstacle, is_sick, now: self.groups.clock.now_millis() })
+
+        let is_from_active_site = own.term.active.as_deref() == Some(site);
+        Ok(Reply {
+            state: Some(own),
+            obstacle,
+            is_sick: self.received.is_sick(),
+            now: self.groups.clock.now_millis(),
+            status: self.groups.status(&name),
+            wish: if is_from_active_site { self.groups.wish(&name) } else { None },
+        })
     }
 }
 

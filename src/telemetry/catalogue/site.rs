@@ -34,8 +34,11 @@ pub(super) const SITE: Section = Section {
              acknowledged writes are not at enough peers (`onTimeout: Continue`)";
         Gauge failover_role [group, role]:
             "1 for this site's [role](guides/failover.md#roles) in a failover group, and 0 for the other roles";
+        Gauge failover_writable [group]:
+            "1 if this site knows of a site that [accepts the group's writes](reference/failover.md#when-no-site-accepts-writes); \
+             absent if its store does not answer";
         Gauge failover_member_up [group, peer, role]:
-            "In a group with one active site: 1 if this member answers and its store can write. `role` is the one it should have";
+            "In a group with one active site: 1 if this member is heard from and could accept writes. `role` is the one it should have";
         Gauge failover_received_until_timestamp_seconds [group]:
             "At a standby, the time until which it has the active site's writes; absent if unknown";
         Gauge failover_term, failover_problems [group]:

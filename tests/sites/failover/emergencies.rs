@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 /// Creates [`BUCKET`], which anybody may use, at two sites that replicate everything, and puts them into a group.
-async fn prepare(fra: &Site, ams: &Site, options: &str) {
+pub(super) async fn prepare(fra: &Site, ams: &Site, options: &str) {
     fra.create_bucket(BUCKET).await;
     fra.allow_anybody(BUCKET).await;
     fra.put(BUCKET, "first").await;

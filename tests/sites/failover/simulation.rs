@@ -17,6 +17,8 @@ enum Bug {
     FirstVoteCountsTwice,
     CoordinatorWaitsOnlyForTarget,
     UndoIsNotPassedOn,
+    /// A site ignores a forced term whose buckets differ from its own.
+    ForcedTermNeedsSameBuckets,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -47,13 +49,20 @@ struct World {
     random: u64,
     now: u64,
     bug: Option<Bug>,
+    /// Whether each site leaves another bucket out of the group, so that a forced failover has to move the role first.
+    lists_differ: bool,
     sites: Vec<Site>,
     network: Vec<Message>,
 }
 
 impl World {
     fn new(seed: u64, bug: Option<Bug>) -> World {
-        let mut world = World { random: seed, now: 1_000_000, bug, sites: Vec::new(), network: Vec::new() };
+        World::with_lists(seed, bug, false)
+    }
+
+    fn with_lists(seed: u64, bug: Option<Bug>, lists_differ: bool) -> World {
+        let mut world =
+            World { random: seed, now: 1_000_000, bug, lists_differ, sites: Vec::new(), network: Vec::new() };
         world.sites.resize_with(2 + seed as usize % 3, Site::default);
         for at in 0..world.sites.len() {
             world.sites[at].skew = world.below(2_000) as u64;
@@ -74,12 +83,17 @@ impl World {
     fn install(&mut self, at: usize, is_new: bool) {
         self.sites[at].group = Group { site: NAMES[at].into(), ..Group::default() };
         let peers = self.others(at).into_iter().map(|other| NAMES[other].to_owned()).collect();
-        let buckets = Patterns { include: ["*".to_owned()].into(), ..Patterns::default() };
+        let exclude = BTreeSet::from_iter(self.lists_differ.then(|| format!("local-{}", NAMES[at])));
+        let buckets = Patterns { include: ["*".to_owned()].into(), exclude };
         self.step(at, Event::Configure { consent: Consent { peers, buckets }, is_new, loss: 0 });
     }
 
     fn step(&mut self, at: usize, event: Event) {
         let Site { group, skew, .. } = &mut self.sites[at];
+        let has_other_buckets = matches!(&event, Event::Hear(other) if other.term.buckets != *group.buckets());
+        if has_other_buckets && self.bug == Some(Bug::ForcedTermNeedsSameBuckets) {
+            return;
+        }
         let (term, switch) = (group.term.number, group.switch.clone());
         _ = group.step(event, self.now + *skew);
         match self.bug {
@@ -229,6 +243,13 @@ fn planned_switches_never_leave_two_active_sites_or_end_with_none() {
 #[test]
 fn the_sites_agree_again_after_rival_forced_failovers() {
     run_seeds(SEEDS / 3, true);
+}
+
+#[test]
+fn a_forced_failover_leaves_one_active_site_although_the_bucket_lists_differ() {
+    let failures = |bug| (0..SEEDS / 3).filter(|seed| World::with_lists(*seed, bug, true).run(true).is_err()).count();
+    assert_eq!(failures(None), 0);
+    assert!(failures(Some(Bug::ForcedTermNeedsSameBuckets)) > 0);
 }
 
 #[test]

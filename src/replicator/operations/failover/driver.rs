@@ -1,8 +1,8 @@
 //! The background work of failover groups. Every step starts from the store's state, so it can be repeated after a kill, or by
 //! two replicators at once.
 use super::fencing::Roles;
-use super::peers::Ask;
-use super::{Failover, membership, obstacles};
+use super::peers::{Ask, SwitchWish};
+use super::{Failover, check_timeout, membership, obstacles};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -140,6 +140,15 @@ impl Failover {
     async fn exchange(&self, name: &str, own: &Group, site: &str) -> Result<(), AdminError> {
         let is_awaited = own.awaits(site);
         let reply = self.peers.exchange(name, site, if is_awaited { Ask::Delivered } else { Ask::Nothing }).await?;
+        if let Some(SwitchWish { plan, skipped }) = reply.wish {
+            let start = async {
+                check_timeout(plan.timeout_millis)?;
+                self.peers.start(name, plan, skipped).await
+            };
+            if let Err(error) = Box::pin(start).await {
+                storage_core::warn!(group = name, site, %error, "Cannot start the switch that a standby has asked for.");
+            }
+        }
         if is_awaited && reply.obstacle.is_none() && reply.state.is_some_and(|theirs| theirs.term >= own.term) {
             self.groups.step(name, Event::Returned { site: site.into(), at: reply.now }).await?;
         }

@@ -1,12 +1,15 @@
 //! Applies the FailoverGroup resources to the store, and remembers what the store and the peers have said last.
+use super::contacts::{Contacts, Status};
 use super::fencing::{Fencing, Roles};
+use super::peers::SwitchWish;
 use super::{membership, obstacles};
 use crate::monitoring::link_status::LinkStatus;
+use crate::monitoring::received::Receipts;
 use crate::outbound::links::Links;
 use crate::outbound::refill::Refill;
 use isthmus_drill::is_canary;
 use isthmus_report::capability::Capability;
-use isthmus_report::failover::{GroupReport, Role};
+use isthmus_report::failover::{GroupMember, GroupReport, GroupState, Line, Role};
 use isthmus_routes::error::AdminError;
 use isthmus_rule::channel::Snapshots;
 use isthmus_rule::failover_group::DeclaredGroup;
@@ -18,9 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
-use storage_object::site_roles::{self, Amendment, Consent, Event, Group, Locals, Patterns, Request};
+use storage_object::site_roles::{self, Amendment, Consent, Event, Group, Local, Locals, Patterns, Request};
 use tokio::sync::{Mutex, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long the store may take to answer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,10 +62,12 @@ pub(super) struct Known {
     locals: Locals,
     /// The peers outside each group that accept writes to its buckets.
     second_writers: BTreeMap<String, Vec<String>>,
-    /// The state at each peer that answers, by group and site ID. It is `None` if the peer has not consented.
+    /// The state at each peer that is heard, by group and site ID. It is `None` if the peer has not consented.
     peers: BTreeMap<(String, String), Option<Group>>,
-    /// The IDs of the sites whose stores were full or read-only at their last reply.
-    sick: BTreeSet<String>,
+    /// What is heard of the members of each group.
+    contacts: BTreeMap<String, Contacts>,
+    /// The switches that wait for the active site's next request, each with its expiry.
+    wishes: BTreeMap<String, (SwitchWish, Instant)>,
     /// What has failed in the last pass over a group.
     troubles: BTreeMap<String, String>,
     /// Why the last attempt to get ready after a forced failover has failed.
@@ -70,6 +75,48 @@ pub(super) struct Known {
     store_error: Option<String>,
     /// Whether the store has listed its groups, or is too old to have any.
     is_read: bool,
+}
+
+impl Known {
+    /// Returns the members that are heard, with their states.
+    fn heard<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, Option<&'a Group>)> {
+        self.peers.iter().filter(move |((group, _), _)| group == name).map(|((_, site), state)| (site, state.as_ref()))
+    }
+
+    /// Describes another member. `now` is in Unix milliseconds.
+    fn member(&self, name: &str, own: &Group, site: &str, now: u64) -> GroupMember {
+        let mut member = match self.contacts.get(name) {
+            Some(contacts) => contacts.member(&own.site, site, now),
+            None => GroupMember { site: site.into(), ..GroupMember::default() },
+        };
+        if let Some(theirs) = self.heard(name).find(|(other, _)| *other == site).and_then(|(_, state)| state) {
+            member.awaits = obstacles::awaited(theirs);
+            if obstacles::disagree_on_roles(own, theirs) && theirs.role(0) != Role::Active {
+                member.obstacle = Some(GroupState::MembersDiffer);
+            }
+        }
+        member
+    }
+
+    /// Returns why this site would turn clients away even as the active site. `of_store` is what its health URL says.
+    fn own_obstacle(&self, name: &str, of_store: Option<GroupState>) -> Option<GroupState> {
+        let (own, role) = self.own.get(name)?;
+        let is_refusing_term = self.heard(name).any(|(_, theirs)| {
+            theirs.is_some_and(|theirs| theirs.term > own.term && obstacles::disagree_on_roles(own, theirs))
+        });
+        if is_refusing_term && *role == Role::Unconfirmed {
+            return Some(GroupState::MembersDiffer);
+        }
+        obstacles::against_clients(own, *role, self.locals.get(name), of_store)
+    }
+
+    /// Returns a group's buckets to which this site's role applies.
+    fn enforced(&self, name: &str, own: &Group) -> Patterns {
+        match self.locals.get(name).and_then(|local| local.consented.as_ref()) {
+            Some(consented) => own.buckets().intersection(consented),
+            None => own.buckets().clone(),
+        }
+    }
 }
 
 /// The groups in the local store.
@@ -82,6 +129,7 @@ pub(crate) struct Groups {
     pub(super) refill: Arc<Refill>,
     pub(super) links: Arc<Links>,
     pub(super) fencing: Fencing,
+    received: Arc<Receipts>,
     known: watch::Sender<Known>,
     /// The groups that a store has lost if it lacks them: those that this process found at its start, or has applied. The lock
     /// is held during each request, so that `known` gets the answers in order.
@@ -89,11 +137,11 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    pub(crate) fn new(status: &LinkStatus, refill: Arc<Refill>) -> Self {
+    pub(crate) fn new(status: &LinkStatus, refill: Arc<Refill>, received: Arc<Receipts>) -> Self {
         let LinkStatus { site, rules, store, clock, links, .. } = status.clone();
         let expected = Mutex::new(consents(&rules.borrow(), &site).into_keys().collect());
         let (fencing, known) = Default::default();
-        Groups { site, rules, store, clock, refill, links, fencing, known, expected }
+        Groups { site, rules, store, clock, refill, links, fencing, received, known, expected }
     }
 
     pub(super) fn declared(&self) -> Vec<DeclaredGroup> {
@@ -177,8 +225,10 @@ impl Groups {
     /// store, it cannot hold their writes during a switch.
     pub(crate) fn takes_clients(&self, bucket: Option<&str>) -> bool {
         let (is_needed, known) = (self.is_needed(), self.known.borrow());
-        let is_active =
-            |name: &str| known.own.values().all(|it| it.1 == Role::Active || !it.0.buckets().contains(name));
+        let is_active = |bucket: &str| {
+            let mut inactive = known.own.iter().filter(|(_, (_, role))| *role != Role::Active);
+            !inactive.any(|(name, (own, _))| known.enforced(name, own).contains(bucket))
+        };
         let is_denied = self.fencing.denies(|name| bucket.map_or_else(|| is_active(name), |bucket| bucket == name));
         known.is_read && (!is_needed || known.store_error.is_none()) && is_active(bucket.unwrap_or("*")) && !is_denied
     }
@@ -187,7 +237,13 @@ impl Groups {
     pub(super) fn roles(&self) -> Roles {
         let declared = self.declared();
         let fence = |name: &str| declared.iter().find(|it| it.name == name).and_then(|it| it.spec.fence);
-        self.in_use().into_iter().filter(|(name, _)| !is_canary(name)).map(|(name, own)| (own, fence(&name))).collect()
+        let followed = |(name, mut own): (String, Group)| {
+            if own.term.active.is_some() {
+                own.term.buckets = self.known.borrow().enforced(&name, &own);
+            }
+            (own, fence(&name))
+        };
+        self.in_use().into_iter().filter(|(name, _)| !is_canary(name)).map(followed).collect()
     }
 
     /// Fails while the store's clients may have made writes that its change feed lacks, or could not be kept from making more.
@@ -236,7 +292,21 @@ impl Groups {
 
     /// Applies an event in the store, and returns the state afterwards.
     pub(super) async fn step(&self, name: &str, event: Event) -> Result<Group, AdminError> {
+        self.step_unless(name, event, || None).await
+    }
+
+    /// Like [`Groups::step`], unless `objection` names one. No peer's message is applied or answered between the two.
+    pub(super) async fn step_unless(
+        &self,
+        name: &str,
+        event: Event,
+        objection: impl FnOnce() -> Option<String>,
+    ) -> Result<Group, AdminError> {
         let mut expected = self.expected.lock().await;
+        if let Some(why) = objection() {
+            return Err(AdminError::Conflict(why));
+        }
+
         let found = self.ask(Request::Step { group: name.into(), event }).await?.remove(name);
         let (group, role) = found.ok_or_else(|| not_found(name))?;
         expected.insert(name.into());
@@ -252,13 +322,72 @@ impl Groups {
         Ok(own)
     }
 
-    pub(super) fn note_sickness(&self, site: &str, is_sick: bool) {
-        self.known
-            .send_if_modified(|known| if is_sick { known.sick.insert(site.into()) } else { known.sick.remove(site) });
+    /// Changes what is heard of a group's members, and wakes nobody.
+    fn note_contact(&self, name: &str, note: impl FnOnce(&mut Contacts)) {
+        self.known.send_if_modified(|known| {
+            note(known.contacts.entry(name.into()).or_default());
+            false
+        });
     }
 
+    pub(super) fn note_answer(&self, name: &str, site: &str, status: Status) {
+        self.note_contact(name, |contacts| contacts.note_answer(site, status));
+    }
+
+    pub(super) fn note_call(&self, name: &str, site: &str, status: Option<Status>) {
+        self.note_contact(name, |contacts| contacts.note_call(site, status));
+    }
+
+    /// Records a failed request. The member's state is forgotten unless its own requests still bring it.
     pub(super) fn note_silence(&self, name: &str, site: &str) {
-        self.known.send_if_modified(|known| known.peers.remove(&(name.to_owned(), site.to_owned())).is_some());
+        self.known.send_if_modified(|known| {
+            let contacts = known.contacts.entry(name.into()).or_default();
+            contacts.note_failure(site);
+            !contacts.is_heard(site) && known.peers.remove(&(name.to_owned(), site.to_owned())).is_some()
+        });
+    }
+
+    pub(super) fn member(&self, name: &str, own: &Group, site: &str) -> GroupMember {
+        self.known.borrow().member(name, own, site, self.clock.now_millis())
+    }
+
+    /// Returns for how long a member has neither answered nor called.
+    pub(super) fn silence(&self, name: &str, site: &str) -> Duration {
+        self.known.borrow().contacts.get(name).map(|contacts| contacts.silence(site)).unwrap_or_default()
+    }
+
+    /// Returns what this site tells the members about itself.
+    pub(super) fn status(&self, name: &str) -> Status {
+        let confirms_start = self.declared().iter().find(|it| it.name == name).map(DeclaredGroup::confirms_start);
+        let of_store = self.received.write_obstacle();
+        let known = self.known.borrow();
+        let obstacle = match known.store_error {
+            Some(_) => Some(GroupState::ReadOnly),
+            None => known.own_obstacle(name, of_store),
+        };
+        Status { obstacle, confirms_start, ..known.contacts.get(name).map(Contacts::status).unwrap_or_default() }
+    }
+
+    /// Returns the pause of the store since which its role has not been confirmed.
+    pub(super) fn pause(&self, name: &str) -> Option<u64> {
+        self.known.borrow().locals.get(name)?.pause
+    }
+
+    /// Whether this site's role applies only to some of the group's buckets.
+    pub(super) fn is_limited(&self, name: &str) -> bool {
+        self.known.borrow().locals.get(name).is_some_and(|local| local.consented.is_some())
+    }
+
+    pub(super) fn set_wish(&self, name: &str, wish: Option<(SwitchWish, Instant)>) {
+        self.known.send_modify(|known| {
+            known.wishes.remove(name);
+            known.wishes.extend(wish.map(|wish| (name.to_owned(), wish)));
+        });
+    }
+
+    pub(super) fn wish(&self, name: &str) -> Option<SwitchWish> {
+        let (wish, expiry) = self.known.borrow().wishes.get(name).cloned()?;
+        (Instant::now() < expiry).then_some(wish)
     }
 
     pub(super) fn note_second_writers(&self, name: &str, peers: Vec<String>) {
@@ -304,6 +433,8 @@ impl Groups {
         let stored = self.ask(Request::List).await?;
         self.known.send_modify(|known| {
             known.peers.retain(|(name, site), _| stored.get(name).is_some_and(|it| it.0.consent.peers.contains(site)));
+            known.contacts.retain(|name, _| stored.contains_key(name));
+            known.contacts.iter_mut().for_each(|(name, contacts)| contacts.retain(&stored[name].0.consent.peers));
             known.own.clone_from(&stored);
         });
         let earlier = expected.clone();
@@ -331,57 +462,31 @@ impl Groups {
         self.amend(Amendment::ConfirmStart(confirming)).await
     }
 
+    /// Describes each group from memory.
     pub(super) fn reports(&self) -> Vec<GroupReport> {
         let declared = self.declared();
-        let is_resyncing = self.refill.open_loss().is_some();
-        let mut external = BTreeMap::from_iter(self.in_use().into_iter().map(|it| (it.0, self.fenceless(&it.1))));
-        let known = self.known.borrow();
+        let of_store = self.received.write_obstacle();
         let mut reports = Vec::new();
-        for (name, (own, role)) in known.own.iter().filter(|(_, it)| it.0.is_in_use()) {
-            let heard = || known.peers.iter().filter(|((group, _), _)| group == name);
-            let others = Vec::from_iter(heard().flat_map(|(_, state)| state));
-            let mut report = GroupReport::new(name, own, *role, &others, self.clock.now_millis());
-            let fenceless = external.remove(name).unwrap_or_default();
-            let ungrouped = heard().filter(|(_, state)| state.is_none()).map(|((_, site), _)| site);
-            // Nothing fences an external store while its replicator is cut off.
-            let unheard = fenceless.iter().filter(|site| heard().all(|((_, other), _)| other != *site));
-            let unfenced = ungrouped.chain(unheard).chain(known.second_writers.get(name).into_iter().flatten());
-            report.unfenced = BTreeSet::from_iter(unfenced).into_iter().cloned().collect();
-            let fence = declared.iter().find(|it| it.name == *name).and_then(|it| it.spec.fence);
-            report.problems.extend(self.fencing.error(own).into_iter().chain(self.fencing.strays(own)));
-            if fence == Some(Fence::LoadBalancer) {
-                report.notes.push("only the load balancer keeps clients away while this site is a standby".into());
-            }
-            let allow = format!("run `{}` at every site", obstacles::for_group("isthmus failover allow", name));
-            let is_inherited =
-                !own.consent.peers.is_empty() && !is_canary(name) && declared.iter().all(|it| it.name != *name);
-            if is_inherited {
-                report.notes.push(format!("this site has inherited its role; to make it a full member, {allow}"));
-            }
-            for peer in known.second_writers.get(name).into_iter().flatten().filter(|_| own.term.active.is_some()) {
-                report.problems.push(format!("{peer} is a second writer, because it is outside the group; {allow}"));
-            }
-            if let Some(local) = known.locals.get(name) {
-                report.confirms_start = local.confirms_start;
-                report.problems.extend(obstacles::confirmable(name, own, *role, local, is_resyncing));
-            }
-            for ((_, site), state) in heard().filter(|(_, state)| !is_inherited || state.is_none()) {
-                let has_roles = own.has_roles() || state.as_ref().is_some_and(Group::has_roles);
-                let list = if has_roles { &mut report.problems } else { &mut report.notes };
-                let option = if state.is_none() && fenceless.contains(site) { " --fence LoadBalancer" } else { "" };
-                list.extend(obstacles::disagreement(name, own, site, state.as_ref()).map(|why| why + option));
-            }
-            let silent = own.consent.peers.iter().filter(|site| heard().all(|((_, other), _)| other != *site));
-            report.silent = silent.cloned().collect();
-            report.sick = heard().map(|((_, site), _)| site.clone()).filter(|site| known.sick.contains(site)).collect();
-            report.problems.extend(known.troubles.get(name).cloned());
-            report.problems.extend(obstacles::reconciling(
-                name,
-                own,
-                known.delays.get(name).and_then(Option::as_deref),
-            ));
+        for (name, own) in self.in_use() {
+            let facts = Facts {
+                name: &name,
+                own: &own,
+                declared: declared.iter().find(|group| group.name == name),
+                fenceless: self.fenceless(&own),
+                of_store,
+                is_resyncing: self.refill.open_loss().is_some(),
+                now: self.clock.now_millis(),
+            };
+            let mut report = facts.report(&self.known.borrow());
+            report.problems.extend(self.fencing.error(&own).into_iter().chain(self.fencing.strays(&own)));
+
+            let active = report.active_site.as_ref().and_then(|site| self.peer_name(site));
+            report.received_until = active.and_then(|peer| self.received.until(&peer, |it| report.has_bucket(it)));
+            report.advise();
             reports.push(report);
         }
+
+        let known = self.known.borrow();
         if let Some(error) = &known.store_error {
             let unapplied = declared.into_iter().filter(|group| !known.own.contains_key(&group.name));
             reports.extend(unapplied.map(|group| GroupReport { group: group.name, ..GroupReport::default() }));
@@ -391,5 +496,109 @@ impl Groups {
             }
         }
         reports
+    }
+}
+
+/// What the report of one group needs besides [`Known`].
+struct Facts<'a> {
+    name: &'a str,
+    own: &'a Group,
+    declared: Option<&'a DeclaredGroup>,
+    /// The members whose stores cannot refuse writes by themselves.
+    fenceless: BTreeSet<String>,
+    /// Why the store's health URL fails, apart from the role.
+    of_store: Option<GroupState>,
+    is_resyncing: bool,
+    now: u64,
+}
+
+impl Facts<'_> {
+    fn report(&self, known: &Known) -> GroupReport {
+        let Facts { name, own, now, .. } = *self;
+        let role = known.own.get(name).map_or(Role::Unconfirmed, |(_, role)| *role);
+        let others = Vec::from_iter(known.heard(name).filter_map(|(_, state)| state));
+        let local = known.locals.get(name);
+
+        let mut report = GroupReport::new(name, own, role, &others, now);
+        report.confirms_start = local.is_some_and(|local| local.confirms_start);
+        report.members = self.members(known);
+        report.unfenced = self.unfenced(known);
+        if self.declared.is_some_and(|group| group.spec.fence == Some(Fence::LoadBalancer)) {
+            report.notes.push("only the load balancer keeps clients away while this site is a standby".into());
+        }
+
+        self.add_disagreements(known, local, &mut report);
+        report.problems.extend(local.and_then(|local| obstacles::confirmable(name, own, local, self.is_resyncing)));
+        report.problems.extend(known.troubles.get(name).cloned());
+        report.problems.extend(obstacles::reconciling(name, own, known.delays.get(name).and_then(Option::as_deref)));
+        report
+    }
+
+    /// Describes this site, and then the other members.
+    fn members(&self, known: &Known) -> Vec<GroupMember> {
+        let Facts { name, own, now, .. } = *self;
+        let obstacle = match known.store_error {
+            Some(_) => Some(GroupState::Unknown),
+            None => known.own_obstacle(name, self.of_store),
+        };
+        let this_site = GroupMember {
+            site: own.site.clone(),
+            line: Line::Connected,
+            obstacle,
+            silent_since: None,
+            confirms_start: self.declared.map(DeclaredGroup::confirms_start),
+            awaits: obstacles::awaited(own),
+        };
+        let others = own.consent.peers.iter().map(|site| known.member(name, own, site, now));
+        [this_site].into_iter().chain(others).collect()
+    }
+
+    /// Lists the sites that accept writes whatever the roles are.
+    fn unfenced(&self, known: &Known) -> Vec<String> {
+        let ungrouped = known.heard(self.name).filter(|(_, state)| state.is_none()).map(|(site, _)| site);
+        // Nothing fences an external store while its replicator is cut off.
+        let unheard = self.fenceless.iter().filter(|site| known.heard(self.name).all(|(other, _)| other != *site));
+        let outsiders = known.second_writers.get(self.name).into_iter().flatten();
+        BTreeSet::from_iter(ungrouped.chain(unheard).chain(outsiders)).into_iter().cloned().collect()
+    }
+
+    /// Reports the sites whose resources differ from this one's. That is only a note while all sites are active.
+    fn add_disagreements(&self, known: &Known, local: Option<&Local>, report: &mut GroupReport) {
+        let Facts { name, own, .. } = *self;
+        let is_anywhere_on = report.members.iter().any(|member| member.confirms_start == Some(true));
+        let allow = if is_anywhere_on { "isthmus failover allow --confirm-start" } else { "isthmus failover allow" };
+        let allow = format!("run `{}` at every site", obstacles::for_group(allow, name));
+
+        let is_inherited = self.declared.is_none() && !own.consent.peers.is_empty() && !is_canary(name);
+        if is_inherited {
+            report.notes.push(format!("this site has inherited its role; to make it a full member, {allow}"));
+        }
+        for peer in known.second_writers.get(name).into_iter().flatten().filter(|_| own.term.active.is_some()) {
+            report.problems.push(format!("{peer} is a second writer, because it is outside the group; {allow}"));
+        }
+        if local.is_some_and(|local| local.consented.is_some()) {
+            report.problems.push(obstacles::limited(name, own));
+        } else if *own.buckets() != own.consent.buckets && !own.consent.peers.is_empty() {
+            let why = "spec.buckets can change only while all sites are active; undo the edit, and switch with --skip";
+            report.problems.push(why.into());
+        }
+
+        for (site, state) in known.heard(name).filter(|(_, state)| !is_inherited || state.is_none()) {
+            let has_roles = own.has_roles() || state.is_some_and(Group::has_roles);
+            let list = if has_roles { &mut report.problems } else { &mut report.notes };
+            let option = if state.is_none() && self.fenceless.contains(site) { " --fence LoadBalancer" } else { "" };
+            let why = match state {
+                // The buckets of a role cannot be edited, so the site that lacks the role has to change.
+                Some(theirs) if theirs.term > own.term && obstacles::disagree_on_roles(own, theirs) => {
+                    obstacles::disagreement(name, theirs, &own.site, Some(own))
+                }
+                _ => obstacles::disagreement(name, own, site, state),
+            };
+            list.extend(why.map(|why| why + option));
+        }
+
+        let unconfirming = obstacles::unconfirming(name, &report.members);
+        let list = if own.has_roles() { &mut report.problems } else { &mut report.notes };
+        list.extend(unconfirming);
     }
 }

@@ -1,7 +1,7 @@
 //! Finds what stands in the way of a switch or a forced failover. Pure.
 use crate::sharing::members::Sharing;
 use isthmus_drill::is_canary;
-use isthmus_report::failover::DEFAULT_GROUP;
+use isthmus_report::failover::{DEFAULT_GROUP, GroupMember, GroupState, Line};
 use isthmus_report::site_replication::{BucketNote, MemberReport, MemberState};
 use isthmus_report::verdict::{NEEDS_ACTION, awaits_operator};
 use isthmus_report::{Code, LinkReport};
@@ -10,7 +10,7 @@ use isthmus_rule::{Destination, Rule, RuleSet};
 use isthmus_support::words::some_of;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
-use storage_object::site_roles::{Amendment, Group, Local, Patterns, Role};
+use storage_object::site_roles::{Amendment, Group, Local, Patterns, Role, SILENCE_MIN};
 
 /// Writes are held only once every link is within this lag, which keeps the pause short.
 const LAG_MAX_SECONDS: f64 = 2.0;
@@ -46,12 +46,79 @@ pub(super) fn for_group(command: &str, name: &str) -> String {
     if name == DEFAULT_GROUP { command.into() } else { format!("{command} --group {name}") }
 }
 
-/// Says what this site waits for that an operator can do without.
-pub(super) fn confirmable(name: &str, own: &Group, role: Role, local: &Local, is_resyncing: bool) -> Option<String> {
+/// Whether two members have different terms, and neither adopts the other's because their buckets differ.
+pub(super) fn disagree_on_roles(own: &Group, theirs: &Group) -> bool {
+    let later = if own.term > theirs.term { own } else { theirs };
+    own.term != theirs.term && later.term.active.is_some() && own.buckets() != theirs.buckets()
+}
+
+/// Says that a forced failover has brought other buckets than this site had agreed to.
+pub(super) fn limited(name: &str, own: &Group) -> String {
+    let list = |items: &BTreeSet<String>| Vec::from_iter(items.iter().cloned()).join(",");
+    let Patterns { include, exclude } = own.buckets();
+    let mut command = format!("isthmus failover allow --include '{}'", list(include));
+    if !exclude.is_empty() {
+        command += &format!(" --exclude '{}'", list(exclude));
+    }
+    format!(
+        "a failover was forced for other buckets than this site has in the group, so the roles apply only to those in both \
+         lists; to match them, run `{}`",
+        for_group(&command, name)
+    )
+}
+
+/// Names the members that do not confirm their starts although another one does.
+pub(super) fn unconfirming(name: &str, members: &[GroupMember]) -> Vec<String> {
+    let Some(model) = members.iter().find(|member| member.confirms_start == Some(true)) else { return Vec::new() };
+    let command = for_group("isthmus failover allow --confirm-start", name);
+    let describe = |GroupMember { site, .. }: &GroupMember| {
+        format!("{site} does not confirm its starts, unlike {}; run at {site}: `{command}`", model.site)
+    };
+    members.iter().filter(|member| member.confirms_start == Some(false)).map(describe).collect()
+}
+
+/// Lists the members that a site must hear from, because it has lost its state or the outcome of a switch.
+pub(super) fn awaited(group: &Group) -> Vec<String> {
+    let fence = group.switch.iter().filter(|switch| switch.is_fenced && switch.coordinator != group.site);
+    let sites = BTreeSet::from_iter(group.unheard.iter().chain(fence.map(|switch| &switch.coordinator)));
+    sites.into_iter().cloned().collect()
+}
+
+/// Returns why this site would turn clients away even as the active site. `of_store` is what its health URL says apart from
+/// the role.
+pub(super) fn against_clients(
+    own: &Group,
+    role: Role,
+    local: Option<&Local>,
+    of_store: Option<GroupState>,
+) -> Option<GroupState> {
+    // No confirmation helps a store that cannot write.
+    if of_store == Some(GroupState::ReadOnly) {
+        return of_store;
+    }
+    let is_unconfirmed = role == Role::Unconfirmed;
+    if is_unconfirmed && !awaited(own).is_empty() {
+        return Some(GroupState::Unconfirmed);
+    }
+    if own.is_reconciling() {
+        return Some(GroupState::Reconciling);
+    }
+    if is_unconfirmed {
+        return Some(match local {
+            Some(Local { pause: Some(_), .. }) => GroupState::Paused,
+            Some(Local { confirms_start: true, .. }) => GroupState::Unconfirmed,
+            _ => GroupState::Starting,
+        });
+    }
+
+    // The health URL is about the whole site, and a smaller group may not have the bucket of the synchronous rule.
+    of_store.filter(|state| *state != GroupState::NoSynchronousPeer || own.buckets().contains("*"))
+}
+
+/// Says which writes this site waits for, which an operator can do without.
+pub(super) fn confirmable(name: &str, own: &Group, local: &Local, is_resyncing: bool) -> Option<String> {
     let awaited = local.awaited(own).join(", ");
-    let what = if role == Role::Unconfirmed && local.confirms_start && own.role(0) == Role::Active {
-        "has restarted, and takes no clients until all members answer; if no failover was forced elsewhere".to_owned()
-    } else if !awaited.is_empty() {
+    let what = if !awaited.is_empty() {
         format!(
             "lacks writes of {awaited}, so listings and reads of missing keys get 503; to serve without those writes"
         )
@@ -74,22 +141,53 @@ pub(super) fn way_around(own: &Group, to: Option<&str>, site: &str) -> String {
 }
 
 /// Returns why a failover without the `lost` sites must not be forced.
-pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &BTreeSet<String>) -> Option<String> {
+pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &[GroupMember]) -> Option<String> {
+    let answers = |site: &String| answering.iter().any(|member| member.site == *site);
     let coordinator = own.switch.as_ref().map(|switch| &switch.coordinator);
     let mut members = BTreeSet::from_iter(own.consent.peers.iter().chain(&own.term.active).chain(coordinator).cloned());
     members.remove(&own.site);
+
     if lost.is_empty() {
         Some("name the lost sites with --lost".into())
     } else if let Some(site) = lost.difference(&members).next() {
         Some(format!("{site} is not another member of the group"))
-    } else if let Some(site) = lost.intersection(answering).next() {
-        Some(format!("{site} still answers; use `isthmus failover switch`, which loses nothing, or stop {site} first"))
-    } else if let Some(site) = members.difference(lost).find(|site| !answering.contains(*site)) {
+    } else if let Some(member) = answering.iter().find(|member| lost.contains(&member.site)) {
+        Some(still_running(member))
+    } else if let Some(site) = members.difference(lost).find(|site| !answers(site)) {
         Some(format!("{site} does not answer either; if it is lost too, add --lost {site}"))
     } else {
-        let active = own.term.active.as_ref().filter(|site| answering.contains(*site))?;
+        let active = own.term.active.as_ref().filter(|site| answers(site))?;
         Some(format!("the active site {active} still answers; run the command there"))
     }
+}
+
+/// Returns why a member that may accept writes, and does not answer, cannot be taken for lost yet.
+///
+/// A site doubts its role after a pause of [`SILENCE_MIN`]. Waiting for that long ensures that no failover fits into a pause
+/// which the site would ignore.
+pub(super) fn against_loss(member: &GroupMember, silence: Duration) -> Option<String> {
+    let site = &member.site;
+    let cannot_write = matches!(member.obstacle, Some(GroupState::Full | GroupState::ReadOnly));
+    match member.line {
+        _ if cannot_write => None,
+        Line::Lost if silence >= SILENCE_MIN => None,
+        Line::Lost => Some(format!("{site} has been silent for less than {} s; try again", SILENCE_MIN.as_secs())),
+        Line::Relayed => {
+            Some(format!("another member still hears from {site}; repair the connection, or stop {site} first"))
+        }
+        Line::Incoming | Line::Connected | Line::Outgoing => Some(still_running(member)),
+    }
+}
+
+/// Says what to do instead of forcing a failover without a member that runs.
+fn still_running(GroupMember { site, line, .. }: &GroupMember) -> String {
+    let switch = "use `isthmus failover switch`, which loses nothing";
+    let (sign, remedy) = match line {
+        Line::Incoming => ("still connects to this site", switch),
+        Line::Outgoing => ("still answers, but cannot connect to this site", "repair that connection"),
+        _ => ("still answers", switch),
+    };
+    format!("{site} {sign}; {remedy}, or stop {site} first")
 }
 
 /// Says why the site turns clients away after a forced failover, if it does. `delay` is what has failed last.

@@ -1,20 +1,24 @@
 //! The messages between the members of a group. Each request and each reply carries its sender's saved state.
+use super::contacts::Status;
 use super::groups::{Groups, not_found};
 use super::obstacles;
 use futures::future::join_all;
 use isthmus_peer::channel::{CallError, SiteChannel};
-use isthmus_report::failover::SwitchRequest;
+use isthmus_report::failover::{GroupState, Line, SwitchRequest};
 use isthmus_routes::error::AdminError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_object::site_roles::{Amendment, Event, Group, Plan, Role};
+use tokio::time::{Instant, sleep};
 
 pub(super) const TOPIC: &str = "failover";
 /// How long a peer may take to answer from its store, and how long if it must ask its links or other sites.
 const STATE_TIMEOUT: Duration = Duration::from_secs(4);
 const WORK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two looks at whether the active site has started a requested switch.
+const REQUEST_POLL: Duration = Duration::from_millis(50);
 /// The most characters of a peer's obstacle that are kept.
 const OBSTACLE_CHARS_MAX: usize = 1_000;
 /// The most bytes of the names that a switch skips. The store saves them with the group.
@@ -27,6 +31,16 @@ pub(super) struct Message {
     pub ask: Ask,
     /// The buckets that the switch does not wait for. An earlier release ignores them, and so only waits longer.
     #[serde(default)]
+    pub skipped: BTreeSet<String>,
+    /// An earlier release sends none.
+    #[serde(default)]
+    pub status: Option<Status>,
+}
+
+/// A standby's request for a switch. It travels in a reply, because the standby cannot connect to the active site.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct SwitchWish {
+    pub plan: Plan,
     pub skipped: BTreeSet<String>,
 }
 
@@ -53,6 +67,18 @@ pub(super) struct Reply {
     pub is_sick: bool,
     /// The site's clock, in Unix milliseconds.
     pub now: u64,
+    #[serde(default)]
+    pub status: Status,
+    #[serde(default)]
+    pub wish: Option<SwitchWish>,
+}
+
+impl Reply {
+    /// Returns the site's status. An earlier release only says whether it is sick, which a forced failover remedies.
+    fn status(&self) -> Status {
+        let obstacle = self.status.obstacle.or(self.is_sick.then_some(GroupState::ReadOnly));
+        Status { obstacle, ..self.status.clone() }
+    }
 }
 
 /// The other members of a site's groups.
@@ -69,11 +95,15 @@ impl Peers {
 
     /// Tells a peer outside the group about the roles. Returns whether it answers, and is not a standby afterwards.
     pub async fn keeps_writing(&self, name: &str, own: &Group, peer: &str) -> bool {
-        let message = Message { group: name.into(), state: own.clone(), ask: Ask::Nothing, skipped: BTreeSet::new() };
+        let message = self.message(name, own.clone(), Ask::Nothing, BTreeSet::new());
         match self.channel.call::<Message, Reply>(peer, TOPIC, &message, STATE_TIMEOUT).await {
             Ok(reply) => reply.state.is_none_or(|theirs| theirs.role(0) == Role::Active),
             Err(error) => matches!(error, CallError::TooOld),
         }
+    }
+
+    fn message(&self, name: &str, state: Group, ask: Ask, skipped: BTreeSet<String>) -> Message {
+        Message { group: name.into(), state, ask, skipped, status: Some(self.groups.status(name)) }
     }
 
     async fn send(&self, name: &str, site: &str, ask: Ask, skipped: BTreeSet<String>) -> Result<Reply, AdminError> {
@@ -85,8 +115,11 @@ impl Peers {
         if self.groups.links.drills.isolates(name) {
             return Err(AdminError::Unavailable(format!("a drill has disconnected {site}")));
         }
+
+        // This is read before the request is sent, so that the reply is known to be from after the pause.
+        let pause = self.groups.pause(name);
         let limit = if ask == Ask::Nothing { STATE_TIMEOUT } else { WORK_TIMEOUT };
-        let message = Message { group: name.into(), state, ask, skipped };
+        let message = self.message(name, state, ask, skipped);
         let answer: Result<Reply, CallError> = self.channel.call(&peer, TOPIC, &message, limit).await;
         let mut reply = match answer {
             Ok(reply) if reply.state.as_ref().is_none_or(|state| state.site == site) => reply,
@@ -100,9 +133,17 @@ impl Peers {
                 });
             }
         };
-        self.groups.note_sickness(site, reply.is_sick);
+
+        self.groups.note_answer(name, site, reply.status());
         reply.obstacle = reply.obstacle.map(|text| text.chars().take(OBSTACLE_CHARS_MAX).collect());
-        self.groups.hear(name, site, reply.state.clone()).await?;
+        let own = self.groups.hear(name, site, reply.state.clone()).await?;
+
+        let knows_later_term = reply.state.as_ref().is_some_and(|theirs| theirs.term > own.term);
+        if let Some(pause) = pause
+            && !knows_later_term
+        {
+            self.groups.amend(Amendment::Answered { group: name.into(), site: site.into(), pause }).await?;
+        }
         Ok(reply)
     }
 
@@ -112,6 +153,10 @@ impl Peers {
         let own = self.groups.current(name).await?;
         let plan = request.plan(|site| self.groups.site_id(site));
         let started = match own.term.active.as_ref().filter(|site| **site != own.site) {
+            Some(active) if self.groups.member(name, &own, active).line == Line::Incoming => {
+                let plan = Plan { from_term: plan.from_term.or(Some(own.term.number)), ..plan };
+                return self.wish(name, active, SwitchWish { plan, skipped: request.skipped.clone() }).await;
+            }
             Some(active) => {
                 let advice = obstacles::way_around(&own, plan.to.as_deref(), active);
                 match self.send(name, active, Ask::Start(plan), request.skipped.clone()).await {
@@ -127,6 +172,25 @@ impl Peers {
         id.ok_or_else(|| {
             AdminError::Conflict("the active site has no such group; run `isthmus failover allow` there".into())
         })
+    }
+
+    /// Asks the active site for a switch in the replies to its own requests, and returns the ID of that switch.
+    async fn wish(&self, name: &str, active: &str, wish: SwitchWish) -> Result<u64, AdminError> {
+        let last_id = || self.groups.others(name).into_iter().find(|it| it.site == active).map(|it| it.serial);
+        let earlier_id = last_id();
+        let deadline = Instant::now() + WORK_TIMEOUT;
+        self.groups.set_wish(name, Some((wish, deadline)));
+
+        while Instant::now() < deadline {
+            if let Some(id) = last_id().filter(|id| earlier_id.is_some_and(|earlier| *id > earlier)) {
+                self.groups.set_wish(name, None);
+                return Ok(id);
+            }
+            sleep(REQUEST_POLL).await;
+        }
+        Err(AdminError::Unavailable(format!(
+            "this site cannot connect to {active}, which has not started the switch; run the command there"
+        )))
     }
 
     /// Starts a switch at this site, if all its voters answer and have consented.

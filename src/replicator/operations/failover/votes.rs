@@ -87,6 +87,10 @@ impl Votes {
             !own.is_reconciling(),
             "it has not caught up with a forced failover; see `isthmus failover status` there"
         );
+        ensure!(
+            is_target || !self.groups.is_limited(name),
+            "it has other buckets in the group; see `isthmus failover status` there"
+        );
         ensure!(!is_target || self.groups.refill.open_loss().is_none(), "it is resyncing after a data loss");
         // The next active site must be able to send to all others, and they must have sent everything to it.
         let mut peers = Vec::new();

@@ -102,7 +102,7 @@ impl FailoverRoles {
         Box::pin(self.await_acknowledgement(bucket)).await
     }
 
-    fn acknowledgement(&self, bucket: &str) -> Acknowledgement {
+    pub(super) fn acknowledgement(&self, bucket: &str) -> Acknowledgement {
         self.notice_pause();
         self.strictest(bucket, Saved::acknowledgement).unwrap_or(Acknowledgement::Allowed)
     }

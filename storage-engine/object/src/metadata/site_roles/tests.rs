@@ -276,3 +276,48 @@ async fn a_site_lists_as_soon_as_a_switch_has_made_it_active() {
     }
     assert!(!roles.may_lack("orders", || false));
 }
+
+/// A model of the network around the store of `ams`, in which `fra` may force a failover during any long pause.
+///
+/// Messages from before a pause are delivered after it, in any order. No write may be acknowledged once `fra` has forced.
+#[tokio::test(start_paused = true)]
+async fn no_order_of_pauses_and_old_messages_lets_a_replaced_site_acknowledge() {
+    let mut acknowledged = 0;
+    for seed in 0..200_u64 {
+        let mut random = seed;
+        let mut below = |limit: usize| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (random >> 33) as usize % limit
+        };
+        let drives = Drives::default();
+        let roles = watched(&drives).await;
+        let mut is_replaced = false;
+        // What fra has sent. An answer has the pause that the store had when the request left.
+        let mut network: Vec<(Event, Option<u64>)> = Vec::new();
+
+        for _ in 0..40 {
+            let from_peer = if is_replaced { forced_at_fra("*") } else { from_fra(Term::default()) };
+            match below(8) {
+                0 => drives.skip(below(5_000) as u64),
+                1 => {
+                    drives.skip(5_000);
+                    is_replaced |= below(4) == 0;
+                }
+                2 => network.push((from_peer, None)),
+                3 | 4 => network.push((from_peer, roles.amend(confirm_start()).await.unwrap()["site"].pause)),
+                _ if network.is_empty() => {}
+                _ => {
+                    let (event, pause) = network.swap_remove(below(network.len()));
+                    apply(&roles, "site", event).await;
+                    if let Some(pause) = pause {
+                        answer(&roles, pause).await;
+                    }
+                }
+            }
+            let may_acknowledge = roles.acknowledgement("orders") == saved::Acknowledgement::Allowed;
+            assert!(!(may_acknowledge && is_replaced), "seed {seed}");
+            acknowledged += usize::from(may_acknowledge);
+        }
+    }
+    assert!(acknowledged > 1_000, "only {acknowledged} writes were acknowledged");
+}
