@@ -23,6 +23,7 @@ mod routes;
 mod self_service;
 mod serve;
 pub mod socket;
+mod trace;
 mod view_key;
 pub mod warnings;
 

@@ -4,6 +4,7 @@
 pub mod accounts;
 pub mod commands;
 mod contents;
+mod deletes;
 mod drills;
 pub mod explain;
 mod failover;
@@ -95,6 +96,7 @@ pub fn local(replicator: Arc<Replicator>) -> Router {
         .serve(api::GET_LOCATIONS, locations)
         .merge(requests::routes())
         .merge(contents::routes())
+        .serve(api::LIST_DELETES, deletes::list)
         .merge(drills::routes())
         .merge(failover::routes())
         .merge(restores::routes())

@@ -15,6 +15,7 @@ pub mod consistency;
 pub mod consumer;
 pub mod contents;
 pub mod coverage;
+pub mod deletes;
 pub mod diagnosis;
 pub mod endpoints;
 pub mod failover;

@@ -17,6 +17,7 @@ use isthmus_report::answer::{
 };
 use isthmus_report::contents::ContentsReport;
 use isthmus_report::coverage::Coverage;
+use isthmus_report::deletes::DeleteHistory;
 use isthmus_report::failover::{GroupReport, LateWrites};
 use isthmus_report::guarantee::MovedRole;
 use isthmus_report::history::{KeptVersions, PastFolder, Timeline};
@@ -44,6 +45,7 @@ use storage_api::PoolList;
 use storage_object::LifecycleAnswer;
 use storage_object::locations::Locations;
 use storage_s3::admin::Decision;
+use storage_s3::admin::watch::WatchedRequest;
 use storage_services::account::{AccountAnswer, AccountList, ListedKey, NewKey, Secret};
 
 /// One method of one path, which answers with a `T` as JSON.
@@ -90,6 +92,7 @@ operations! {
     GET_STORE: GET "/store" => StoreReport;
     GET_LOCATIONS: GET "/locations" => Locations;
     GET_REQUEST_HISTORY: GET "/request-history" => storage_s3::admin::history::RequestHistory;
+    TRACE_REQUESTS: GET "/trace" => TraceEvent;
     LIST_ACCOUNTS: GET "/accounts" => AccountList;
     CHANGE_ACCOUNTS: POST "/accounts" => AccountAnswer;
     LIST_KEYS: GET "/keys" => UserKeys;
@@ -144,6 +147,7 @@ operations! {
     GET_TIMELINE: GET "/history/timeline" => Timeline;
     LIST_PAST_FOLDER: GET "/history/folder" => PastFolder;
     LIST_KEPT_VERSIONS: GET "/history/kept" => KeptVersions;
+    LIST_DELETES: GET "/history/deletes" => DeleteHistory;
     LIST_DELETED_BUCKETS: GET "/deleted-buckets" => Vec<String>;
     START_RESTORE: POST "/restores" => RestoreReport;
     LIST_RESTORES: GET "/restores" => Vec<RestoreReport>;
@@ -169,6 +173,22 @@ operations! {
     START_SITE_DRILL: POST "/drill/site" => Report;
     REPORT_DRILL_CLIENT: POST "/drill/client" => Report;
     ABORT_DRILL: POST "/drill/abort" => String;
+}
+
+/// One line in a stream of S3 requests. Empty lines keep the connection open.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum TraceEvent {
+    /// The stream has the requests that arrive from now on.
+    Started,
+    Request(WatchedRequest),
+    /// Requests are missing here, because they were read too slowly. After a lost connection, their number is absent.
+    Missed {
+        requests: Option<u64>,
+    },
+    /// An event of a later release.
+    #[serde(other)]
+    Other,
 }
 
 /// A bucket whose conflict with another site was resolved.

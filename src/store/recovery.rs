@@ -2,6 +2,7 @@
 use crate::{Body, Cursor, Error, Store};
 use std::ops::Range;
 use storage_model::version::{Hlc, VersionId};
+use storage_object::audit::deletes::{DeleteQuery, DeleteRecord};
 pub use storage_object::ordered::{OrderedBatch, Setting};
 pub use storage_object::recovery::*;
 
@@ -115,6 +116,12 @@ impl Recovery<'_> {
     /// Returns how a version was permanently deleted, even if the window no longer keeps it.
     pub async fn removal(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Removal>, Error> {
         ask!(self.0, Removal { bucket: bucket.into(), key: key.into(), id: *id.as_bytes() })
+    }
+
+    /// Searches the store's delete log. Returns `None` if it has none, because it is external or of an earlier release.
+    pub async fn deletes(&self, query: DeleteQuery) -> Result<Option<Vec<DeleteRecord>>, Error> {
+        let Some(Response::Deletes(all)) = self.0.recovery(Request::Deletes(query)).await? else { return Ok(None) };
+        Ok(Some(all))
     }
 
     /// Runs one step of an erasure.

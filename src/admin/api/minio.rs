@@ -15,6 +15,7 @@ mod request;
 mod routes;
 mod server;
 mod sites;
+mod trace;
 mod unsupported;
 mod users;
 

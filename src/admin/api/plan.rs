@@ -2,6 +2,7 @@
 use super::input::{JoinRequest, Query, UnknownFields, encode, parse_body};
 use super::key_requests::{KeyRequest, change_of};
 use super::route::{Handler, Intent, Route};
+use super::trace::TraceRequest;
 use super::view_key::ViewRequest;
 use super::{ApiError, accounts};
 use crate::joining::group::SiteRequest;
@@ -21,10 +22,11 @@ use storage_services::account::AccountRequest;
 use storage_services::config::redact_url;
 
 /// The operations that concern only the bucket in their query. Others that name one also affect peers, teams or the site.
-const OF_ONE_BUCKET: [&str; 8] = [
+const OF_ONE_BUCKET: [&str; 9] = [
     "CancelRestores",
     "GetQuota",
     "GetTimeline",
+    "ListDeletes",
     "ListKeptVersions",
     "ListLocks",
     "ListPastFolder",
@@ -46,6 +48,7 @@ pub enum Work {
     Relay { query: String, body: Bytes },
     Store,
     Locations,
+    Trace(TraceRequest),
     RequestHistory,
     Pools(PoolRequest),
     ListAccounts,
@@ -181,6 +184,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         }
         Handler::Store => Work::Store,
         Handler::Locations => Work::Locations,
+        Handler::Trace => Work::Trace(TraceRequest::parse(query)?),
         Handler::RequestHistory => Work::RequestHistory,
         Handler::ListPools => Work::Pools(PoolRequest::List),
         Handler::ChangePool(request) => {

@@ -61,6 +61,7 @@ pub enum Handler {
     ReplicateSite,
     Store,
     Locations,
+    Trace,
     RequestHistory,
     ListPools,
     ChangePool(fn(PoolId) -> PoolRequest),

@@ -4,6 +4,7 @@ use super::input::JoinRequest;
 use super::operations::{self as api, BucketQuota, KeySettings, Operation};
 use super::redact::INSPECT_OBJECTS;
 use super::route::{Handler, Route};
+use super::trace::SERVER_TRACE;
 use super::warnings::AnswerWithWarnings;
 use crate::joining::group::SiteRequest;
 use crate::joining::migrate::Change;
@@ -56,6 +57,14 @@ fn restores() -> Vec<Route> {
         of_history(Route::new(api::LIST_KEPT_VERSIONS, "ListKeptVersions", INSPECT)).about(
             "List a page of the permanently deleted versions that are kept. It also needs s3:ListBucketVersions.",
         ),
+        Route::new(api::LIST_DELETES, "ListDeletes", INSPECT)
+            .about("List who deleted objects or a bucket, at this site and its peers. It also needs s3:ListBucketVersions.")
+            .required::<String>("bucket", "The bucket, which may have been deleted.")
+            .optional::<String>("prefix", "Only keys with this prefix.")
+            .optional::<bool>("exact", "Take the prefix as a whole key. Without one, list the deletions of the bucket itself.")
+            .optional::<String>("version_id", "Only this version or delete marker.")
+            .optional::<usize>("limit", "The most deletes to list, up to 1000. Default: 100.")
+            .handler(Handler::ReadHistory),
         Route::new(api::LIST_DELETED_BUCKETS, "ListDeletedBuckets", INSPECT)
             .about("List the deleted buckets that can be restored."),
         Route::new(api::START_RESTORE, "StartRestore", &["admin:ConfigureReplication", INSPECT_OBJECTS])
@@ -84,6 +93,14 @@ fn store() -> Vec<Route> {
         Route::new(api::GET_REQUEST_HISTORY, "GetRequestHistory", INFO)
             .about("Count the S3 requests of the last hour, with their bytes and their most frequent failures.")
             .handler(Handler::RequestHistory),
+        Route::new(api::TRACE_REQUESTS, "TraceRequests", &[SERVER_TRACE])
+            .about("Stream the S3 requests as they are answered. Each line of the response is one JSON document.")
+            .optional::<String>("bucket", "Only requests for this bucket.")
+            .optional::<String>("prefix", "Only requests for keys with this prefix.")
+            .optional::<String>("user", "Only requests of this user, or with this access key.")
+            .optional::<bool>("errors", "Only requests that have failed.")
+            .optional::<u32>("seconds", "End the stream after this time. Default: never.")
+            .handler(Handler::Trace),
         Route::new(api::LIST_ACCOUNTS, "ListAccounts", accounts::LIST)
             .about("List the users, groups, policies and keys that the caller may list.")
             .handler(Handler::ListAccounts),

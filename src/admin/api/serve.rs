@@ -121,6 +121,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
         Work::Store => to_json(&StoreReport::from(call.objects.health().await)),
         Work::Locations => to_json(&call.objects.locations()),
         Work::RequestHistory => to_json(&call.request_history()),
+        Work::Trace(request) => request.start(call).map(|()| Bytes::new()),
         Work::Pools(request) => to_json(&call.objects.administer_pools(request).await?),
         Work::ListAccounts => to_json(&accounts::list(call).await?),
         Work::ChangeAccounts(request) => to_json(&super::warnings::change_accounts(call, request).await?),

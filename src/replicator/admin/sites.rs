@@ -64,6 +64,7 @@ struct Answer {
 pub fn serve(replicator: Arc<Replicator>) -> impl Future<Output = ()> + Send {
     let site = replicator.clone();
     replicator.channel.serve(TOPIC, move |caller: Caller, question: Question| answer(site.clone(), caller, question));
+    super::deletes::serve(&replicator);
     let partners = super::recoverable::erase::serve(&replicator);
     Box::pin(async move { tokio::join!(replicator.protection.run(), partners).0 })
 }

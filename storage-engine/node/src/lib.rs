@@ -427,6 +427,7 @@ impl StoreNode {
                 collector.run(stop),
                 self.objects.0.publisher.run(stop),
                 expirer.run(stop),
+                self.objects.delete_log().run(stop),
                 tiers.run(stop),
                 inventories.run(stop),
                 OptionFuture::from(attach),
@@ -496,6 +497,8 @@ impl StoreNode {
     }
 
     async fn close(&self) {
+        // Requests can end after the workers.
+        self.objects.delete_log().finish().await;
         self.objects.settle().await;
         join_all(self.objects.store_drives().iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
     }

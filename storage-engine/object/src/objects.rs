@@ -48,6 +48,7 @@ use super::background::pools::PoolAdmin;
 use super::background::recovery::Windows;
 use super::background::space::SpaceCounter;
 use super::metadata::audit::Auditor;
+use super::metadata::audit::deletes::DeleteLog;
 use super::metadata::bucket::Buckets;
 use super::metadata::cluster::Cluster;
 use super::metadata::completeness::CompletenessState;
@@ -181,7 +182,8 @@ impl Objects {
         let clock = sets.clock.clone();
         let is_new = sets.in_use().iter().all(|set| set::is_new(&set.drives));
         let system = shared! { SystemObjects::new(sets, origin) };
-        let audit = shared! { Auditor::new(clock) };
+        let deletes = shared! { DeleteLog::new(system) };
+        let audit = shared! { Auditor::new(clock, deletes) };
         let cluster = shared! { Cluster::new(sets) };
         let encryptor = shared! { Encryptor::new(system, cluster) };
         let journal = shared! { Journal::new(system, encryptor) };
@@ -195,7 +197,7 @@ impl Objects {
         let damage = shared! { DamageList::new(system, buckets, is_new) };
         let redundancy = shared! { RedundancyMonitor::new(sets, damage) };
         let reader = shared! { Reader::new(sets, buckets, feed, encryptor, tiers, packs, completeness, origin) };
-        let writer = shared! { VersionWriter { sets, buckets, feed, packs, origin } };
+        let writer = shared! { VersionWriter { sets, buckets, feed, packs, deletes, origin } };
         let direct = shared! { DirectTransfers { sets, encryptor, reader } };
         let bucket_admin = shared! { BucketAdmin { sets, system, buckets, feed, encryptor } };
         let replicas =

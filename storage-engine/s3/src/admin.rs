@@ -9,6 +9,7 @@ pub mod relay;
 
 pub use super::bucket::replication::minio_arn;
 pub use super::security::access::caller::{AccessQuestion, Caller, Decision};
+pub use super::security::audit::watch;
 pub use body::{AdminBody, BodyError};
 pub use json::{JsonLimit, TooManyValues};
 
@@ -19,6 +20,9 @@ use super::server::budget::{self, Need};
 use super::server::standby;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::StreamExt;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Response, Uri};
@@ -30,6 +34,7 @@ use s3s::{Body, HttpResponse, S3Request, S3Response, S3Result, s3_error};
 use std::sync::{Arc, OnceLock};
 use storage_object::{Error, Objects};
 use storage_services::account::Accounts;
+use watch::{WATCHERS_MAX, WatchFormat};
 
 /// The start of the paths that are never S3 requests, because a bucket name cannot contain an underscore.
 pub const RESERVED_PREFIX: &str = "/_isthmus/";
@@ -65,6 +70,29 @@ impl AdminCall {
     #[doc(hidden)]
     pub fn event_targets(&self, bucket: &str) -> std::collections::BTreeMap<String, String> {
         self.provisioner.handler.events.targets_of(bucket)
+    }
+
+    /// Makes the body of the response a stream of the S3 requests, for as long as the caller has `action` and this store
+    /// serves them, and for `duration` at most.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if there are too many watchers, or the store is stopping or only reads.
+    #[doc(hidden)]
+    pub fn watch_requests(
+        &self,
+        action: &'static str,
+        format: Box<dyn WatchFormat>,
+        duration: Option<std::time::Duration>,
+    ) -> Result<(), Error> {
+        let handler = &self.provisioner.handler;
+        let ends = handler.events.ends.clone();
+        if ends.is_cancelled() {
+            return Err(Error::Unavailable("the store is stopping, or has no primary node".into()));
+        }
+        let lines = handler.watchers.watch(format, self.caller.still_may(action), ends, duration);
+        let too_many = || Error::Unavailable(format!("{WATCHERS_MAX} clients are watching requests already; stop one"));
+        *self.caller.stream.lock() = Some(lines.ok_or_else(too_many)?);
+        Ok(())
     }
 
     /// Returns the S3 requests of the last hour.
@@ -139,6 +167,7 @@ impl S3Route for AdminRoute {
         let caller = Caller::of(&request, self.authorizer.clone())?;
         let service = self.service.get().ok_or_else(|| s3_error!(NotImplemented, "This store has no admin API."))?;
         let body = AdminBody::new(request.input, &request.headers);
+        let stream = caller.stream.clone();
         let call = AdminCall {
             method: request.method,
             uri: request.uri,
@@ -149,8 +178,16 @@ impl S3Route for AdminRoute {
             provisioner: self.provisioner.clone(),
             relay: self.relay.clone(),
         };
-        let (head, body) = service.answer(call, body).await.into_parts();
+        let (mut head, body) = service.answer(call, body).await.into_parts();
         let mut response = S3Response::new(Body::from(body));
+        let lines = stream.lock().take();
+        if let Some(lines) = lines.filter(|_| head.status.is_success()) {
+            let frames = lines.map(|lines| Ok::<_, std::io::Error>(Frame::data(lines)));
+            response.output = Body::http_body_unsync(StreamBody::new(frames));
+            head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
+            // Otherwise nginx holds the lines back until its buffer is full.
+            head.headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+        }
         (response.status, response.headers) = (Some(head.status), head.headers);
         Ok(response)
     }

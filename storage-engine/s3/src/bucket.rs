@@ -22,6 +22,7 @@ use super::object::acl::NewBucketAccess;
 use super::request::document::xml_body;
 use super::request::{supported, text};
 use super::security::access::sender;
+use super::security::audit::delete_author;
 use s3s::dto::{
     Bucket, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput, DeleteBucketInput,
     GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput, GetBucketVersioningOutput,
@@ -94,7 +95,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteBucketInput>) 
         }
         error => handler.fail(error),
     })?;
-    handler.metrics.filters.forget(&request.input.bucket, None);
+    handler.note_deleted_bucket(&request.input.bucket, delete_author(&request.extensions));
     Ok(())
 }
 

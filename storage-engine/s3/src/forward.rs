@@ -163,6 +163,7 @@ async fn write(handler: &S3Handler, upstream: &Upstream, call: &mut Call<'_>) ->
         "DeleteObjects" => delete::forward(upstream, call, request).await?,
         _ => send_with_document(upstream, call, request).await?,
     };
+    delete::record(handler, call, &reply);
     let id = match operation {
         "CreateMultipartUpload" => {
             xml::text(&reply.document, "UploadId").ok_or_else(|| invalid(upstream, "UploadId"))?

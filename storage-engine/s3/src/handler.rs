@@ -5,6 +5,7 @@ use super::admin::relay::Relay;
 use super::error;
 use super::remote_upload::Transfers;
 use super::security::access::sender;
+use super::security::audit::watch::Watchers;
 use super::security::auth::RequestLabels;
 use super::security::rules::{BucketRules, KnownRules};
 use hyper::HeaderMap;
@@ -18,6 +19,7 @@ use storage_core::access::{Acl, Ownership};
 use storage_core::metrics::Metrics;
 use storage_core::trace::TracedRequest;
 use storage_model::version::{Version, VersionId};
+use storage_object::audit::deletes::{DeleteAuthor, DeleteEffect};
 use storage_object::{Bucket, DocumentKind, Error, Objects, OpenedVersion, Upload};
 use storage_services::account::Accounts;
 use storage_services::event::EventRegistry;
@@ -34,6 +36,7 @@ pub struct S3Handler {
     pub region: Arc<str>,
     pub metrics: Arc<Metrics>,
     pub requests: Arc<RequestCounter>,
+    pub watchers: Arc<Watchers>,
     pub accounts: Arc<Accounts>,
     /// Whether SSE-C keys are accepted over plain HTTP.
     pub takes_keys_over_http: bool,
@@ -72,6 +75,12 @@ impl S3Handler {
             self.metrics.read_without_quorum();
         }
         error::from_object(error, by_id)
+    }
+
+    /// Records who has deleted a bucket, and drops its request metrics.
+    pub fn note_deleted_bucket(&self, bucket: &str, by: DeleteAuthor) {
+        self.objects.delete_log().record(bucket, "", None, DeleteEffect::BucketDeleted, by);
+        self.metrics.filters.forget(bucket, None);
     }
 
     /// Reads a bucket's configuration of one kind, or returns `None` if it has none.

@@ -125,6 +125,7 @@ pub fn limited_gate(
         ownership: settings.object_ownership,
         takes_keys_over_http: settings.customer_keys_over_http,
         relay,
+        watchers: Arc::default(),
         admin_service: Arc::default(),
         transfers: Arc::default(),
     };

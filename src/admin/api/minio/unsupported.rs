@@ -19,7 +19,7 @@ const EQUIVALENTS: &[(&[&str], &str)] = &[
     (&["-iam"], "use `isthmus user export` and `isthmus user import`, or `isthmus migrate`"),
     (&["bucket-metadata"], "use `isthmus migrate` or `isthmus replicate`"),
     (&["-job"], "use a ReplicationJob resource, or `isthmus rule verify --repair`"),
-    (&["trace"], "read the audit log, which store.audit_dir enables"),
+    (&["trace"], "use `mc admin trace` or `isthmus bucket trace`"),
     (&["log"], "read the standard error of the process, for example with journalctl or `kubectl logs`"),
     (&["revoke-tokens", "temporary-account"], "sessions are not stored; end them with `isthmus key disable`"),
     (&["service", "update"], "restart or upgrade the process with systemd or Kubernetes"),

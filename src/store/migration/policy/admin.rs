@@ -22,7 +22,7 @@ pub const OF_ACCOUNTS: [&str; 15] = [
     "admin:UpdateServiceAccount",
 ];
 /// The other actions that MinIO has too.
-const OTHERS: [&str; 16] = [
+const OTHERS: [&str; 17] = [
     "admin:DataUsageInfo",
     "admin:Decommission",
     "admin:GetBucketQuota",
@@ -38,6 +38,7 @@ const OTHERS: [&str; 16] = [
     "admin:Prometheus",
     "admin:RemoveServiceAccount",
     "admin:ServerInfo",
+    "admin:ServerTrace",
     "admin:SetBucketQuota",
 ];
 

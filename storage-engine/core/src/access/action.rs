@@ -46,6 +46,7 @@ pub const ADMIN: &[&str] = &[
     "admin:RemoveUserFromGroup",
     "admin:RunDrill",
     "admin:ServerInfo",
+    "admin:ServerTrace",
     "admin:SetBucketQuota",
     "admin:UpdateServiceAccount",
 ];

@@ -1,4 +1,7 @@
 //! Passes changes to the audit log from code that does not know which request, if any, has caused them.
+pub mod deletes;
+
+use deletes::{DeleteAuthor, DeleteLog};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use storage_core::clock::HlcClock;
@@ -73,11 +76,16 @@ impl RequestChanges {
 pub struct Auditor {
     clock: HlcClock,
     sink: OnceLock<Arc<dyn AuditSink>>,
+    deletes: Arc<DeleteLog>,
 }
 
 impl Auditor {
-    pub(crate) fn new(clock: HlcClock) -> Self {
-        Auditor { clock, sink: Default::default() }
+    pub(crate) fn new(clock: HlcClock, deletes: Arc<DeleteLog>) -> Self {
+        Auditor { clock, sink: Default::default(), deletes }
+    }
+
+    pub(crate) fn delete_log(&self) -> &DeleteLog {
+        &self.deletes
     }
 
     /// Records committed changes on the audit line of the request that this task serves. Outside a request they get a line
@@ -96,6 +104,11 @@ impl Auditor {
 
     /// Writes a line to the audit log, if the store has one.
     pub fn audit(&self, entry: &AuditEntry) {
+        let is_command = entry.origin == "socket" && entry.status == 200;
+        if is_command && let Ok(time) = entry.time.parse::<jiff::Timestamp>() {
+            let by = || DeleteAuthor::Socket { uid: entry.uid };
+            self.deletes.record_command(&entry.operation, &entry.target, time.as_millisecond().unsigned_abs(), by);
+        }
         if let Some(log) = self.sink.get() {
             log.record(entry, self.clock.now_millis());
         }

@@ -2,6 +2,7 @@
 use super::Store;
 use crate::background::erase::Eraser;
 use crate::background::recovery::{Request, Response};
+use crate::metadata::audit::deletes::DeleteAuthor;
 use crate::metadata::bucket::state::StoredBucket;
 use crate::{Error, Objects, PastBucket};
 use futures::future::BoxFuture;
@@ -41,7 +42,10 @@ impl Objects {
                 Request::FreeOld(request) => {
                     Response::FreeOld(Box::pin(self.0.lifecycles.free_old(writer, request)).await?)
                 }
-                Request::FreeWritten(request) => Response::FreeWritten(windows.free_written(request).await?),
+                Request::FreeWritten(request) => {
+                    Response::FreeWritten(DeleteAuthor::Free.scope(Box::pin(windows.free_written(request))).await?)
+                }
+                Request::Deletes(query) => Response::Deletes(writer.deletes.search(&query).await?),
                 Request::Removal { bucket, key, id } => {
                     Response::Removal(windows.removal(&bucket, &key, VersionId::from_bytes(id)).await?)
                 }
@@ -49,7 +53,7 @@ impl Objects {
                     let publisher = &self.0.publisher;
                     let eraser =
                         with_clones!(Eraser { sets, system, cluster, buckets, tiers, writer, operations, publisher });
-                    Response::Erase(Box::pin(eraser.erase(request)).await?)
+                    Response::Erase(DeleteAuthor::Erase.scope(Box::pin(eraser.erase(request))).await?)
                 }
             })
         })

@@ -1,5 +1,6 @@
 //! The methods of [`Objects`] for the whole store: pools, nodes, redundancy, master keys and the audit log.
 use crate::background::pools::report::PoolStatus;
+use crate::metadata::audit::deletes::DeleteLog;
 use crate::metadata::audit::{AuditEntry, AuditSink};
 use crate::metadata::cluster::{ClusterReport, ClusterView};
 use crate::metadata::locations::Locations;
@@ -113,5 +114,7 @@ impl Objects {
         pub fn audit(entry: &AuditEntry);
         #[doc(hidden)]
         pub fn set_audit_log(log: Arc<dyn AuditSink>);
+        #[doc(hidden)]
+        pub fn delete_log() -> &DeleteLog;
     }
 }

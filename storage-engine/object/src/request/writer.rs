@@ -4,6 +4,7 @@ mod keep_tags;
 
 pub(crate) use keep::Keeping;
 
+use crate::metadata::audit::deletes::DeleteLog;
 use crate::metadata::bucket::Buckets;
 use crate::metadata::feed::Feed;
 use crate::metadata::packed::Packs;
@@ -28,6 +29,7 @@ pub struct VersionWriter {
     /// Knows which states of a version the change feed's consumers have received.
     pub(crate) feed: Arc<Feed>,
     pub(crate) packs: Arc<Packs>,
+    pub(crate) deletes: Arc<DeleteLog>,
     pub(crate) origin: Origin,
 }
 

@@ -2,13 +2,14 @@
 use super::allow::{BYPASS, check_key, check_version};
 use super::call::Call;
 use super::response::{invalid, send_bytes};
-use crate::handler::KEY_BYTES_MAX;
+use crate::handler::{KEY_BYTES_MAX, S3Handler};
 use crate::object::write::{DELETE_KEYS_MAX, not_deleted};
 use crate::request::text::to_xml;
-use crate::security::audit::KeyResult;
+use crate::security::audit::{KeyResult, delete_author};
 use crate::security::auth::RequestLabels;
 use s3s::dto::{self, Delete, DeleteObjectsInput, DeleteObjectsOutput, DeletedObject, ObjectIdentifier};
 use s3s::{S3Result, s3_error};
+use storage_object::audit::deletes::DeleteEffect;
 use storage_object::migration::{OldRequest, Reply, Upstream, xml};
 
 /// Returns the keys that the request names and may delete.
@@ -66,6 +67,30 @@ pub async fn forward(upstream: &Upstream, call: &Call<'_>, request: OldRequest) 
     let deleted = Some(deleted).filter(|_| delete.quiet != Some(true));
     let document = to_xml(&DeleteObjectsOutput { deleted, errors: Some(errors), ..Default::default() })?;
     Ok(Reply { document, ..Reply::default() })
+}
+
+/// Adds what a forwarded request has deleted at the old store to the delete log.
+pub fn record(handler: &S3Handler, call: &Call<'_>, reply: &Reply) {
+    let add = |key: &str, named: Option<&str>, marker: Option<&str>| {
+        let (id, effect) = match (named.filter(|id| !id.is_empty()), marker) {
+            (None, Some(marker)) => (marker, DeleteEffect::MarkerAdded),
+            (named, _) => (named.unwrap_or("null"), DeleteEffect::VersionDeleted),
+        };
+        let by = delete_author(call.extensions);
+        handler.objects.delete_log().record(&call.route.bucket, key, Some(id.to_owned()), effect, by);
+    };
+
+    if call.route.operation == "DeleteObject" && reply.status.is_success() {
+        add(&call.route.key, call.route.parameter("versionId"), reply.header("x-amz-version-id"));
+    }
+    let results = call.extensions.get::<RequestLabels>().and_then(|labels| labels.results.get());
+    if let Some(results) = results
+        && let Ok(input) = call.input::<DeleteObjectsInput>()
+    {
+        for (named, result) in input.delete.objects.iter().zip(results).filter(|(_, result)| result.error.is_none()) {
+            add(&named.key, named.version_id.as_deref(), result.version.as_deref());
+        }
+    }
 }
 
 async fn send(upstream: &Upstream, request: OldRequest, batch: &Delete) -> S3Result<String> {

@@ -10,7 +10,7 @@ use crate::request::detour::Trailers;
 use crate::request::lenient;
 use crate::request::withheld::UnsizedBody;
 use crate::security::access::sender;
-use crate::security::audit::KeyResult;
+use crate::security::audit::{KeyResult, delete_author};
 use crate::security::auth::RequestLabels;
 use crate::server::budget;
 use futures::{StreamExt, stream};
@@ -205,6 +205,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteObjectInput>) 
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
     let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
     let deleting = absent_is_deleted(handler.objects.delete_for(&input.bucket, &input.key, id, how));
+    let deleting = delete_author(&extensions).scope(Box::pin(deleting));
     let deleted = traced.follow(deleting, |deleted| deleted.version_id.or(id)).await.map_err(|e| handler.fail(e))?;
     Ok(DeleteObjectOutput {
         delete_marker: deleted.delete_marker.then_some(true),
@@ -240,10 +241,15 @@ pub async fn delete_many(handler: &S3Handler, request: S3Request<DeleteObjectsIn
     let quiet = delete.quiet.unwrap_or(false);
     let (bucket, cause) = (bucket.as_str(), &traced.traceparent());
     let has_timed_out = &AtomicBool::new(false);
+    let author = &delete_author(&request.extensions);
     let one = |named: ObjectIdentifier| async move {
         let bypass = sender.bypasses(bypass_governance_retention, bucket, &named.key);
         match sender.may_delete(bucket, &named.key, named.version_id.as_deref()) {
-            Ok(reason) => (delete_named(handler, bucket, &named, bypass, cause, has_timed_out).await, reason, named),
+            Ok(reason) => {
+                let deleting = Box::pin(delete_named(handler, bucket, &named, bypass, cause, has_timed_out));
+                let deleted = author.clone().scope(deleting).await;
+                (deleted, reason, named)
+            }
             Err(denied) => {
                 let reason = denied.message().unwrap_or_default().to_owned();
                 (Err(denied), reason, named)

@@ -313,6 +313,9 @@ impl S3Access for Authorizer {
 
         let operation = context.s3_op().name().to_owned();
         let labels = context.extensions_mut().get::<RequestLabels>().cloned().unwrap_or_default();
+        if let Some(signed) = signed.as_ref().filter(|_| operation.starts_with("Delete")) {
+            let _ = labels.deleting_key.set(signed.access_key.clone()); // both codecs know the same key
+        }
         let permitted = self.permit_all(&operation, signed.as_ref(), context, &labels).await;
         if self.is_audited
             && let Err(denied) = &permitted

@@ -1,16 +1,19 @@
 //! The audit log: one JSON line per request, with the sender, the objects, the result and the policy statement that decided.
 //!
 //! A line is written to the file before the response is sent, so it survives a crash of the process. A file that is full, or that an
-//! earlier process wrote, never changes again and can be archived in a bucket (`keep`). `send` forwards lines to a webhook.
+//! earlier process wrote, never changes again and can be archived in a bucket (`keep`). `send` forwards lines to a webhook,
+//! and `watch` shows requests to administrators as they arrive.
 mod file;
 mod keep;
 mod pending;
 mod send;
+pub mod watch;
 
 use super::access::Connection;
 use super::auth::RequestLabels;
 use crate::request::text::{date, query_pairs};
 use hyper::Uri;
+use hyper::http::Extensions;
 use s3s::HttpResponse;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -20,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::percent;
 use storage_drive::sync::Mutex;
+use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::audit::{AuditEntry, AuditSink, RequestChanges};
 use storage_services::account::Accounts;
 
@@ -283,6 +287,15 @@ impl AuditedRequest {
         }
         self
     }
+}
+
+/// Returns the author of an authorized request that deletes, for the delete log.
+pub fn delete_author(extensions: &Extensions) -> DeleteAuthor {
+    let (Some(labels), Some(from)) = (extensions.get::<RequestLabels>(), extensions.get::<Connection>()) else {
+        return DeleteAuthor::Unknown;
+    };
+    let (user, access_key) = (labels.user.get().cloned(), labels.deleting_key.get().cloned());
+    DeleteAuthor::Client { user, access_key, address: from.client.to_canonical().to_string() }
 }
 
 /// Describes the setting that an operation writes. Policies and tags can hold confidential values, so they are only hashed.

@@ -21,6 +21,7 @@ use crate::request::document::{carries_document, copy_while_read};
 use crate::request::withheld::withhold;
 use crate::request::{dropped, text};
 use crate::security::access::{Connection, is_write};
+use crate::security::audit::watch::RequestHead;
 use crate::security::audit::{AuditLog, AuditedRequest, PendingLine};
 use crate::security::auth::{self, RequestLabels};
 use crate::security::failures::{Failures, PENALTY};
@@ -41,6 +42,7 @@ use std::time::Duration;
 use storage_core::metrics::Metrics;
 use storage_core::percent;
 use storage_drive::entropy;
+use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::name;
 use storage_object::{Completeness, Objects};
 use tokio::time::{Instant, sleep};
@@ -113,8 +115,14 @@ impl RequestGate {
         let (body, end) = paced_body(body, PACE_LIMIT);
         if parts.method == Method::OPTIONS {
             // Browsers send it without a signature, before the signed request.
+            let line = self.pending_line(None, (&parts, &path, from), &operation, start, true);
             let response = Box::pin(self.preflight(&parts, &path)).await?;
-            return Ok(self.sent(("Preflight", None), response, end.was_seen(), start));
+            let response = self.sent(("Preflight", None), response, end.was_seen(), start);
+            if let Some(mut line) = line {
+                _ = operation.name.set("Preflight".into());
+                line.write(&response, "");
+            }
+            return Ok(response);
         }
         if parts.uri.path().starts_with(MINIO_PREFIX)
             && client.is_ok()
@@ -137,11 +145,7 @@ impl RequestGate {
             self.objects.fences().enter(&bucket_of(&path), !is_admin)
         });
         let is_guarded = matches!(writing, Some((_, true)));
-        let mut audited = self.audit.as_deref().map(|log| {
-            let request = AuditedRequest::new(from, &access_key, &path, &parts.uri);
-            let request = request.with_console_event(&parts.uri, &self.minio.accounts, self.objects.now_millis());
-            Box::new(PendingLine { log: Some(log), request, labels: &operation, objects: &self.objects, start })
-        });
+        let mut audited = self.pending_line(self.audit.as_deref(), (&parts, &path, from), &operation, start, !is_admin);
         let for_pages = preflight::of_answer(&self.objects, &self.cors_origins, &parts, &path).await;
         let admitted = match client {
             Ok(_) if is_admin => match admin::check_mechanism(&parts.headers) {
@@ -215,6 +219,9 @@ impl RequestGate {
         if let Some(counted) = operation.counted.get() {
             counted.count(&self.metrics, &response);
         }
+        if is_admin && response.status() == StatusCode::OK {
+            self.record_command(&operation, access_key, from, start);
+        }
         if let Some(line) = &mut audited {
             let document = response.body().bytes().unwrap_or_default();
             let error =
@@ -223,6 +230,41 @@ impl RequestGate {
             line.write(&response, error);
         }
         Ok(response)
+    }
+
+    /// Begins the line of a request, if it goes to `log` or to a watcher. Only S3 requests are watched.
+    fn pending_line<'a>(
+        &'a self,
+        log: Option<&'a AuditLog>,
+        (parts, path, from): (&Parts, &str, Connection),
+        labels: &'a RequestLabels,
+        start: Instant,
+        is_s3: bool,
+    ) -> Option<Box<PendingLine<'a>>> {
+        let watchers = &*self.provisioner.handler.watchers;
+        let is_watched = is_s3 && watchers.is_watched();
+        if log.is_none() && !is_watched {
+            return None;
+        }
+
+        let (accounts, now_millis) = (&self.minio.accounts, self.objects.now_millis());
+        let access_key = auth::access_key(parts);
+        let request = AuditedRequest::new(from, access_key, path, &parts.uri);
+        let request = request.with_console_event(&parts.uri, accounts, now_millis);
+        let head = || RequestHead::of(parts, accounts.now().secret(access_key, now_millis).is_some());
+        let watched = is_watched.then(|| (watchers, head()));
+        Some(Box::new(PendingLine { log, watched, request, labels, objects: &self.objects, start }))
+    }
+
+    /// Passes a successful admin request to the delete log, which records those that delete.
+    fn record_command(&self, labels: &RequestLabels, access_key: &str, from: Connection, start: Instant) {
+        let Some((operation, target)) = labels.name.get().zip(labels.target.get()) else { return };
+        let began_millis = self.objects.now_millis().saturating_sub(start.elapsed().as_millis() as u64 + 1);
+        self.objects.delete_log().record_command(operation, target, began_millis, || DeleteAuthor::Client {
+            user: labels.user.get().cloned(),
+            access_key: Some(access_key.into()),
+            address: from.client.to_canonical().to_string(),
+        });
     }
 
     fn add_to_history(&self, operation: &str, (received_bytes, sent_bytes): (u64, u64), response: &HttpResponse) {

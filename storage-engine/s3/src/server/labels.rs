@@ -24,6 +24,8 @@ pub struct Labels {
     pub is_repair: AtomicBool,
     /// The name of the user who signed the request.
     pub user: OnceLock<String>,
+    /// The verified access key of a request that deletes.
+    pub deleting_key: OnceLock<String>,
     /// Why the request was allowed or denied.
     pub verdict: OnceLock<String>,
     /// What an admin request is about.

@@ -11,6 +11,7 @@ use storage_core::access::User;
 use storage_model::version::Hlc;
 
 /// The credentials that signed a request.
+#[derive(Clone)]
 pub struct Credentials {
     access_key: String,
     token: Option<String>,

@@ -8,6 +8,7 @@ mod search;
 
 use super::Healer;
 use crate::error::unavailable;
+use crate::metadata::audit::deletes;
 use crate::metadata::bucket::earlier_settings;
 use crate::metadata::damage;
 use crate::metadata::system::passes::{Pass, PassKind};
@@ -37,12 +38,13 @@ const OVERDUE_AFTER: Duration = Duration::from_hours(72);
 /// Changes, keys or tombstones that are handled at a time.
 const PAGE: usize = 256;
 /// The prefixes of the system objects that come and go in large numbers, and whose delete markers are dropped.
-const PREFIXES: [&str; 11] = [
+const PREFIXES: [&str; 12] = [
     earlier_settings::PREFIX,
     COLD_COPIES,
     PACKS,
     JOURNAL,
     damage::PREFIX,
+    deletes::PREFIX,
     "upload/",
     "part/",
     "piece/",

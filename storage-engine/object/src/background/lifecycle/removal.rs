@@ -4,6 +4,7 @@
 //! latest and still matches the rule. Permanently deleting any other version is a merge, which cannot be conditional.
 //! So the version is read directly before and after the delete. If it changed in between and no longer matches a rule,
 //! the delete is cancelled by writing an Object Lock entry that it had not seen, and the version survives.
+use crate::metadata::audit::deletes::{DeleteAuthor, DeleteEffect};
 use crate::metadata::bucket::state::DAY_MILLIS;
 use crate::metadata::feed::floors::Floors;
 use crate::pool::Sets;
@@ -108,16 +109,40 @@ impl Remover<'_> {
         if let Some(consumer) = self.writer.feed.lacking(floors, bucket.id, &due.version).await? {
             return Ok(Removed::Lacking(consumer));
         }
-        match due.fate {
-            Fate::Expire if bucket.versioning == Versioning::Enabled => self.hide(bucket.id, rules, due).await,
-            Fate::Expire => self.delete_unversioned(bucket, rules, due).await,
-            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due, keeping).await,
-            _ => self.purge_due(bucket, rules, due, keeping).await,
-        }
+        let mut id = due.version.id;
+        let removed = match due.fate {
+            Fate::Expire if bucket.versioning == Versioning::Enabled => {
+                let (removed, marker) = self.hide(bucket.id, rules, due).await?;
+                id = marker.unwrap_or(id);
+                removed
+            }
+            Fate::Expire => {
+                id = VersionId::NULL;
+                self.delete_unversioned(bucket, rules, due).await?
+            }
+            _ if due.version.id.is_null() => self.purge_null_due(bucket, rules, due, keeping).await?,
+            _ => self.purge_due(bucket, rules, due, keeping).await?,
+        };
+
+        let effect = match removed {
+            Removed::Expired if bucket.versioning != Versioning::Unversioned => DeleteEffect::MarkerAdded,
+            Removed::Expired | Removed::Purged => DeleteEffect::VersionDeleted,
+            Removed::Marker => DeleteEffect::MarkerDeleted,
+            _ => return Ok(removed),
+        };
+        let rule = due.rule.map(|rule| rules.rules[rule].id.clone()).filter(|id| !id.is_empty());
+        let by = if keeping == Keeping::Never { DeleteAuthor::Free } else { DeleteAuthor::Lifecycle { rule } };
+        self.writer.deletes.record(&bucket.name, &due.version.key, Some(id.to_string()), effect, by);
+        Ok(removed)
     }
 
-    /// Puts the marker above the latest version that every site would put there.
-    async fn hide(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<Removed, Error> {
+    /// Puts the marker above the latest version that every site would put there. Also returns its ID, if it stays.
+    async fn hide(
+        &self,
+        bucket: BucketId,
+        rules: &Lifecycle,
+        due: &Due,
+    ) -> Result<(Removed, Option<VersionId>), Error> {
         let (key, mut at) = (due.version.key.as_str(), due.at);
         let packed = self.packed_markers(bucket, due).await?;
         for _ in 0..RACES_MAX {
@@ -130,20 +155,20 @@ impl Remover<'_> {
                 if now == Some(at) { Ok(()) } else { Err(Error::PreconditionFailed(RACE)) }
             };
             match self.sets.write(draft(bucket, key, NewId::Given(marker.id), &make, &test)).await {
-                Ok(_) if self.is_covered(bucket, rules, due).await? => return Ok(Removed::Expired),
-                Ok(_) => return self.purge_by_lifecycle(bucket, &marker, at).await.map(|()| Removed::Changed),
+                Ok(_) if self.is_covered(bucket, rules, due).await? => return Ok((Removed::Expired, Some(marker.id))),
+                Ok(_) => return self.purge_by_lifecycle(bucket, &marker, at).await.map(|()| (Removed::Changed, None)),
                 // Somebody had removed this marker, so it is due at another time.
                 Err(Error::PreconditionFailed(_)) => {
                     let now = due_now.into_inner();
                     match now.filter(|now| *now != at && now.millis() <= self.sets.clock.now_millis()) {
                         Some(now) => at = now,
-                        None => return Ok(Removed::Changed),
+                        None => return Ok((Removed::Changed, None)),
                     }
                 }
                 Err(err) => return Err(err),
             }
         }
-        Ok(Removed::Changed)
+        Ok((Removed::Changed, None))
     }
 
     /// Reads the packed delete markers of a version that is due without a rule, because one of them may hide it.

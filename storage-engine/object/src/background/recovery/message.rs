@@ -1,6 +1,7 @@
 //! The requests of the private API about recoverable data and the ordered change feed, and their responses.
 //! Times are Unix milliseconds.
 use super::{Entry, HistoryPage, HistoryQuery, Position, SettingChange};
+use crate::metadata::audit::deletes::{DeleteQuery, DeleteRecord};
 use crate::metadata::feed::ordered::{OrderedBatch, Setting};
 use crate::metadata::lifecycle_place::Place;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,7 @@ pub enum Request {
     FreeOld(FreeOld),
     FreeWritten(FreeWritten),
     Removal { bucket: String, key: String, id: [u8; 16] },
+    Deletes(DeleteQuery),
     Erase(Erase),
     SetOrder { bucket: String, consumer: String, setting: Setting },
     Changes { bucket: String, consumer: String, cursor: Option<Cursor>, limit: usize },
@@ -49,6 +51,7 @@ pub enum Response {
     FreeOld(FreedOld),
     FreeWritten(Freed),
     Removal(Option<Removal>),
+    Deletes(Vec<DeleteRecord>),
     Erase(Erased),
     /// The bits of [`OrderedBatch::ordered_from`].
     SetOrder(u64),

@@ -1,6 +1,7 @@
 //! Returns one key to an earlier state, by adding a version or a delete marker. Unlike CopyObject, it keeps the ETag, the
 //! parts and the ACL, needs no customer-provided key, and has no size limit.
 use super::{Copies, References, sent_bytes};
+use crate::metadata::audit::deletes::{DeleteAuthor, DeleteEffect};
 use crate::metadata::bucket::past::source_id;
 use crate::metadata::quotas::QuotaWrite;
 use crate::metadata::site_roles::FailoverRoles;
@@ -127,7 +128,8 @@ impl Copies {
             conditions = conditions_for(check_expected(latest.as_deref(), expected.as_ref())?);
         }
         if is_purge {
-            return Box::pin(operations.delete(&bucket.name, key, None, conditions, false)).await.map(drop);
+            let delete = Box::pin(operations.delete(&bucket.name, key, None, conditions, false));
+            return DeleteAuthor::Restore.scope(delete).await.map(drop);
         }
         let make = |hlc, version_id, base| {
             let stamp = operations.writer.stamp(hlc);
@@ -151,7 +153,12 @@ impl Copies {
         let test = |records: &[Record]| check_expected(newest(records), expected.as_ref()).map(drop);
         let new = NewVersion { key, make: &make, data, conditions: &conditions, test: Some(&test), traceparent: None };
         let quota = model.as_ref().map(|(_, birth)| QuotaWrite::Restore { key, size_bytes: birth.size_bytes });
-        operations.create_version(bucket, new, quota).await.map(drop)
+        let written = operations.create_version(bucket, new, quota).await?;
+        if model.is_none() {
+            let id = Some(written.id.to_string());
+            operations.writer.deletes.record(&bucket.name, key, id, DeleteEffect::MarkerAdded, DeleteAuthor::Restore);
+        }
+        Ok(())
     }
 }
 

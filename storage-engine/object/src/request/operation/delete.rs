@@ -5,6 +5,7 @@
 //! different object with the same ID.
 use super::Operations;
 use super::put::{NewVersion, marker};
+use crate::metadata::audit::deletes::DeleteEffect;
 use crate::metadata::condition::conditions_hold;
 use crate::request::coordination::{Admitted, Change, Expected};
 use crate::request::writer::VersionWriter;
@@ -109,7 +110,9 @@ impl Operations {
         };
         let new =
             NewVersion { key, make: &make, data: BlobSet::default(), conditions: &conditions, test: None, traceparent };
-        Ok(Deleted { version_id: Some(self.create_version(bucket, new, None).await?.id), delete_marker: true })
+        let id = self.create_version(bucket, new, None).await?.id;
+        self.writer.deletes.record_in_scope(&bucket.name, key, id, DeleteEffect::MarkerAdded);
+        Ok(Deleted { version_id: Some(id), delete_marker: true })
     }
 }
 
@@ -157,6 +160,7 @@ impl VersionWriter {
             if is_guarded {
                 self.confirm_purge(bucket, key, id).await?;
             }
+            self.deletes.record_in_scope(&bucket.name, key, id, DeleteEffect::of_purge(is_marker));
         }
         Ok((Deleted { version_id: Some(id), delete_marker: is_marker }, change))
     }
@@ -241,7 +245,10 @@ impl VersionWriter {
         let test = options.conditions.are_set().then_some(&test as Test<'_>);
         let (data, traceparent) = (BlobSet::default(), options.traceparent.clone());
         let draft = RecordDraft { bucket: bucket.id, key, id: NewId::Null, make: &make, data, test, traceparent };
-        self.write_for_client(bucket, draft).await.map(drop)
+        self.write_for_client(bucket, draft).await?;
+        let effect = DeleteEffect::of_purge(null.is_delete_marker());
+        self.deletes.record_in_scope(&bucket.name, key, VersionId::NULL, effect);
+        Ok(())
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::team_buckets::{Claim, Outcome, Reason, Retention, Team};
 use storage_model::version::guard::RetentionMode;
+use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::state::Sharing;
 use storage_object::bucket::team::StoredClaim;
 use storage_object::system::document::{RACES_MAX, is_race};
@@ -194,7 +195,8 @@ async fn try_unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<()
     let Some((team, claim)) = held.team().zip(held.claim()) else { return Ok(()) };
     if is_gone && claim.deletes && is_empty(handler, name).await? {
         Box::pin(objects.delete_stored_bucket(&held)).await?;
-        handler.metrics.filters.forget(name, None);
+        handler
+            .note_deleted_bucket(name, DeleteAuthor::Resource { name: format!("{}/{}", team.namespace, claim.name) });
         record(handler, &team.namespace, &claim.name, format!("deleted the empty bucket {name}"));
         return Ok(());
     }

@@ -16,6 +16,7 @@ use storage_core::shared_buckets::scope::{self, Rejection, Scope};
 use storage_core::shared_buckets::{Effective, Source, Subject, Windows};
 use storage_core::team_buckets::{ClassTerms, Classes};
 use storage_model::version::Hlc;
+use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::state::Sharing;
 use storage_object::system::document::{RACES_MAX, is_race};
 use storage_object::{Bucket, DocumentKind, Error, ListQuery, Versioning};
@@ -244,7 +245,7 @@ impl Case {
                 Some(Step::Delete) => {
                     let Some(held) = &local.stored.held else { continue };
                     Box::pin(handler.objects.delete_stored_bucket(held)).await?;
-                    handler.metrics.filters.forget(&local.name, None);
+                    handler.note_deleted_bucket(&local.name, DeleteAuthor::Peer { name: peer.name.clone() });
                     record(handler, &peer.name, format!("deleted the empty bucket {}", local.name));
                     return Ok(true);
                 }

@@ -1,7 +1,10 @@
 //! [`Caller`]: the sender of an admin request, and what the policies allow.
 use super::facts::{facts, tag_fact};
 use super::{Authorizer, Connection, Signed};
+use crate::request::text::date;
 use crate::security::auth::{self, RequestLabels, SessionToken};
+use bytes::Bytes;
+use futures::stream::BoxStream;
 use hyper::HeaderMap;
 use s3s::{Body, S3Request, S3Result, s3_error};
 use schemars::JsonSchema;
@@ -9,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::access::{self, AccessRequest, Terms, User, action};
+use storage_drive::sync::Mutex;
 use storage_object::Error;
 use storage_services::account::{Credentials, Secret};
 
@@ -25,6 +29,8 @@ pub struct Caller {
     facts: Facts,
     labels: RequestLabels,
     authorizer: Authorizer,
+    /// The stream that replaces the body of a successful response, if the route has set one.
+    pub(crate) stream: Arc<Mutex<Option<BoxStream<'static, Bytes>>>>,
 }
 
 /// An action on a resource, to be evaluated without performing it.
@@ -63,7 +69,8 @@ impl Caller {
         let facts = facts(&request.headers, &none, &none, connection, Some((&user, &signed)), now_millis);
         let secret_key = Secret(keys.secret_key.expose().to_owned());
         let credentials = authorizer.accounts.now().credentials(&keys.access_key, token.map(|it| it.0.as_str()));
-        Ok(Caller { user, access_key: keys.access_key.clone(), secret_key, credentials, facts, labels, authorizer })
+        let (access_key, stream) = (keys.access_key.clone(), Arc::default());
+        Ok(Caller { user, access_key, secret_key, credentials, facts, labels, authorizer, stream })
     }
 
     /// Names the operation in metrics and the audit log. Only the first name counts.
@@ -85,6 +92,19 @@ impl Caller {
     /// Whether the caller has an admin action. Nothing is recorded.
     pub fn may(&self, action: &str) -> bool {
         decide_admin(Some(&self.user), &self.facts, action).allowed
+    }
+
+    /// Returns a check of whether the caller's credentials still have an admin action, for a response that does not end.
+    pub(crate) fn still_may(&self, action: &'static str) -> impl Fn() -> bool + Send + use<> {
+        let (authorizer, credentials, facts) = (self.authorizer.clone(), self.credentials.clone(), self.facts.clone());
+        move || {
+            let now_millis = authorizer.objects.now_millis();
+            let (mut facts, now) = (facts.clone(), date(now_millis));
+            facts.insert("aws:currenttime".into(), vec![now.to_string()]);
+            facts.insert("aws:epochtime".into(), vec![now.as_second().to_string()]);
+            let user = authorizer.accounts.now().holder(&credentials, now_millis);
+            user.is_some_and(|user| decide_admin(Some(&user), &facts, action).allowed)
+        }
     }
 
     /// Whether a statement explicitly denies an admin action. Nothing is recorded.
