@@ -6,6 +6,7 @@ mod browser;
 mod cli;
 mod commands;
 mod console_forms;
+mod folders;
 mod imports;
 mod limits;
 mod own_keys;
@@ -13,6 +14,7 @@ mod raw;
 mod relay;
 mod requests;
 mod secrets;
+mod trace;
 
 use crate::own_site::until;
 use crate::process::files::Scratch;

@@ -28,12 +28,17 @@ impl Mc {
         Mc { dir: self.dir.clone(), url: self.url.clone(), keys: keys.into() }
     }
 
-    /// Runs a command whose arguments are separated by spaces, and returns its exit code and output.
-    pub async fn run(&self, args: &str) -> (u16, String) {
+    /// Prepares a command whose arguments are separated by spaces.
+    pub fn command(&self, args: &str) -> Command {
         let mut command = Command::new(PROGRAM);
         command.args(["--config-dir", "mc", "--quiet"]).args(args.split(' ')).current_dir(&self.dir);
         command.env("MC_HOST_s", self.url.replace("://", &format!("://{}@", self.keys)));
-        let output = timeout(TIMEOUT, command.kill_on_drop(true).output()).await.expect(args).unwrap();
+        command
+    }
+
+    /// Runs a command, and returns its exit code and output.
+    pub async fn run(&self, args: &str) -> (u16, String) {
+        let output = timeout(TIMEOUT, self.command(args).kill_on_drop(true).output()).await.expect(args).unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         println!("mc {args}\n{text}");
         (u16::from(!output.status.success()), text)

@@ -1,5 +1,6 @@
 //! Runs `isthmus` as child processes, and hands out ports for them. [`Site`] is the fixture for a whole site.
 pub mod files;
+pub mod following;
 mod handle;
 pub mod http;
 pub mod objects;

@@ -27,6 +27,7 @@ pub mod traffic;
 mod uploads;
 mod verdicts;
 mod views;
+mod who_deleted;
 
 use crate::process::files::{self, Scratch};
 pub use crate::process::{Layout, Site};

@@ -2,6 +2,7 @@
 mod expire;
 mod restore;
 mod settings;
+mod trace;
 
 use super::client::{TIMEOUT, api, call};
 use super::output::{self, Format};
@@ -43,6 +44,11 @@ pub(super) enum BucketCommand {
     },
     /// Remove an empty bucket. With site replication, peers remove their copies too, unless other versions remain there.
     Remove(OneBucket),
+    /// Show who deleted a bucket, when, and from where. For its objects, use `isthmus object who-deleted`.
+    WhoDeleted(OneBucket),
+    /// Watch the S3 requests as they arrive, for all buckets or for one.
+    #[command(visible_alias = "watch")]
+    Trace(trace::Args),
     /// Free the old and deleted versions that only a bucket's recovery window keeps at this site.
     Free(super::recoverable::FreeArgs),
     /// Restore a bucket to an earlier time at all sites, even a deleted one. Without --to, show its changes over time.
@@ -159,6 +165,8 @@ impl BucketCommand {
                 bucket.write("", None).await?;
                 bucket.done("removed")
             }
+            Self::WhoDeleted(bucket) => super::object::deletes::of_bucket(&bucket.request, &bucket.name).await?,
+            Self::Trace(args) => Box::pin(trace::run(args)).await?,
             Self::Free(args) => super::recoverable::free(&args).await?,
             Self::Restore(args) => args.run().await?,
             Self::Resolve { bucket, keep, merge_with } => {

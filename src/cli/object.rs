@@ -1,7 +1,11 @@
-//! `isthmus object`: does with single objects what the console does. S3 clients are better for many.
+//! `isthmus object`: does with objects and folders what the console does.
+pub(super) mod deletes;
+mod folder;
 mod inspect;
 mod past;
 mod transfer;
+
+pub(super) use transfer::split;
 
 use super::remote::{NOT_HTTP, Remote, is_not_http};
 use super::resource::Switch;
@@ -14,7 +18,6 @@ use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use aws_sdk_s3::types::{ObjectLockLegalHold, ObjectLockRetention, Tag, Tagging};
 use isthmus_support::exit;
-use std::path::PathBuf;
 use std::time::Duration;
 use storage_core::percent::{encode_component, encode_path};
 
@@ -35,17 +38,10 @@ pub(super) enum ObjectCommand {
     /// Show which sites have an object, and why the others do not.
     #[command(alias = "explain")]
     Locate(super::explain::OneObject),
-    /// Upload a file.
+    /// Upload a file, or a folder with everything in it.
     Upload(transfer::UploadArgs),
-    /// Download an object to a new file.
-    Download {
-        #[command(flatten)]
-        object: OneVersion,
-        /// File to create.
-        file: PathBuf,
-        #[command(flatten)]
-        at: past::AtArg,
-    },
+    /// Download an object, or a folder with everything in it.
+    Download(transfer::DownloadArgs),
     /// Print a link with which anyone can download an object.
     Share {
         #[command(flatten)]
@@ -66,6 +62,8 @@ pub(super) enum ObjectCommand {
     Restore(OneVersion),
     /// Delete an object, or one of its versions permanently.
     Remove(OneVersion),
+    /// Show who deleted an object, a version or the objects in a folder, when, and from where.
+    WhoDeleted(deletes::Args),
     /// Remove every version of a key or prefix from the drives of all sites, beyond recovery.
     Erase(super::recoverable::erase::Args),
 }
@@ -162,11 +160,12 @@ impl ObjectCommand {
             Self::Show { object, at } => Box::pin(inspect::show(object, at)),
             Self::Locate(it) => Box::pin(async move { Ok(super::explain::object(&it.request, &it.object).await) }),
             Self::Upload(args) => Box::pin(transfer::upload(args)),
-            Self::Download { object, file, at } => Box::pin(transfer::download(object, file, at)),
+            Self::Download(args) => Box::pin(transfer::download(args)),
             Self::Share { object, expires } => Box::pin(object.share(expires)),
             Self::Set { object, settings } => Box::pin(object.set(settings)),
             Self::Restore(object) => Box::pin(object.restore()),
             Self::Remove(object) => Box::pin(object.remove()),
+            Self::WhoDeleted(args) => Box::pin(deletes::of_objects(args)),
         };
         command.await
     }

@@ -7,7 +7,8 @@ use super::target;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+use hyper::{Method, Request, Response, StatusCode};
 use isthmus_admin::api::PREFIX;
 use isthmus_store::s3;
 use isthmus_support::https::signing::{Keys, REGION};
@@ -105,12 +106,36 @@ impl Remote {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
+        self.read(self.begin(method, path, headers, body).await?).await
+    }
+
+    /// Calls a route of the admin API whose response does not end, and returns its body.
+    pub async fn stream(&self, path: &str) -> Result<Incoming, Error> {
+        let response = self.begin(Method::GET, &format!("{PREFIX}{path}"), &[], Bytes::new()).await;
+        let response = response.map_err(Error::Unknown)?;
+        if response.status().is_success() {
+            return Ok(response.into_body());
+        }
+        let failure = self.read(response).await.and_then(|(status, body)| self.explain(path, status, &body));
+        let (status, why) = failure.map_err(Error::Unknown)?;
+        let why = String::from_utf8_lossy(&why);
+        Err(if status.is_client_error() { Error::refused(why) } else { Error::Unknown(anyhow!("{why}")) })
+    }
+
+    /// Sends a signed request, and returns once the response has begun.
+    async fn begin(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+    ) -> anyhow::Result<Response<Incoming>> {
         let endpoint = &self.profile.endpoint;
         let request = Request::builder().method(method).uri(format!("{endpoint}{path}"));
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let mut request = request.body(Full::new(body.clone()))?;
         self.profile.keys.sign(&mut request, Some(&body))?;
-        let response = self.transport.send(request).await.map_err(|error| {
+        self.transport.send(request).await.map_err(|error| {
             let error = anyhow::Error::from_boxed(error);
             let hint = match error.chain().find_map(tls_error) {
                 Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
@@ -121,8 +146,11 @@ impl Remote {
                 _ => "",
             };
             anyhow!("the request to {endpoint} failed: {}{hint}", error.root_cause())
-        })?;
-        let status = response.status();
+        })
+    }
+
+    async fn read(&self, response: Response<Incoming>) -> anyhow::Result<(StatusCode, Bytes)> {
+        let (endpoint, status) = (&self.profile.endpoint, response.status());
         let body =
             Limited::new(response.into_body(), REPLY_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed);
         Ok((status, body.with_context(|| format!("cannot read the response of {endpoint}"))?.to_bytes()))
@@ -130,13 +158,15 @@ impl Remote {
 
     /// Calls the admin API. Returns the status with the JSON response, or with the message of an error.
     pub async fn fetch(&self, method: Method, path: &str, json: Vec<u8>) -> anyhow::Result<(StatusCode, Bytes)> {
-        let endpoint = &self.profile.endpoint;
         let headers = [("content-type", "application/json")];
         let (status, body) = self.send(method, &format!("{PREFIX}{path}"), &headers, json.into()).await?;
-        if status.is_success() {
-            return Ok((status, body));
-        }
-        let Ok(ErrorBody { code, message }) = serde_json::from_slice(&body) else {
+        if status.is_success() { Ok((status, body)) } else { self.explain(path, status, &body) }
+    }
+
+    /// Returns the status and the message of an error response.
+    fn explain(&self, path: &str, status: StatusCode, body: &[u8]) -> anyhow::Result<(StatusCode, Bytes)> {
+        let endpoint = &self.profile.endpoint;
+        let Ok(ErrorBody { code, message }) = serde_json::from_slice(body) else {
             bail!(
                 "{endpoint} answered {status}, but not as an admin API; check that this is the site's S3 endpoint, with the \
                  right scheme, and that the site runs this release"

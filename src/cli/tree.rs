@@ -16,10 +16,10 @@ pub(super) enum Command {
     /// Show the S3 and console URLs, how to log in, and the CA bundle for TLS.
     #[command(aliases = ["login", "info"])]
     Endpoints(endpoints::Args),
-    /// Create, list and configure buckets, and set their quotas and lifecycle rules.
+    /// Create, list and configure buckets, set their quotas and lifecycle rules, and watch their requests.
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
-    /// List, upload, download, share, restore and delete objects.
+    /// List, share, restore and delete objects, upload and download files and folders, and see who deleted them.
     #[command(subcommand)]
     Object(object::ObjectCommand),
     /// Check drives and nodes, and plan, add or remove capacity.

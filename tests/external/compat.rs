@@ -4,6 +4,7 @@ mod events;
 mod extensions;
 mod mc;
 mod mc_admin;
+mod mc_trace;
 mod monitoring;
 mod policy_meaning;
 mod provisioning;

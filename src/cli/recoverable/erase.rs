@@ -22,7 +22,7 @@ const KEY_OVERHEAD_BYTES: usize = 3;
 const SKEW_MAX_MILLIS: u64 = 60_000;
 /// How often a site is erased again for what has arrived meanwhile.
 const REPEATS_MAX: usize = 2;
-const WHAT_STAYS: &str = "Names, sizes, checksums and dates stay in the tombstones, and names in audit logs, events and \
+const WHAT_STAYS: &str = "Names, sizes, checksums and dates stay in the tombstones, and names in delete logs, audit logs, events and \
                           inventories. Backups, and copies under other keys or in other buckets, stay too.";
 
 #[derive(clap::Args, Debug)]
