@@ -141,7 +141,12 @@ pub(super) fn way_around(own: &Group, to: Option<&str>, site: &str) -> String {
 }
 
 /// Returns why a failover without the `lost` sites must not be forced.
-pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &[GroupMember]) -> Option<String> {
+pub(super) fn against_force(
+    name: &str,
+    own: &Group,
+    lost: &BTreeSet<String>,
+    answering: &[GroupMember],
+) -> Option<String> {
     let answers = |site: &String| answering.iter().any(|member| member.site == *site);
     let coordinator = own.switch.as_ref().map(|switch| &switch.coordinator);
     let mut members = BTreeSet::from_iter(own.consent.peers.iter().chain(&own.term.active).chain(coordinator).cloned());
@@ -152,7 +157,7 @@ pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &[G
     } else if let Some(site) = lost.difference(&members).next() {
         Some(format!("{site} is not another member of the group"))
     } else if let Some(member) = answering.iter().find(|member| lost.contains(&member.site)) {
-        Some(still_running(member))
+        Some(still_running(name, own, member))
     } else if let Some(site) = members.difference(lost).find(|site| !answers(site)) {
         Some(format!("{site} does not answer either; if it is lost too, add --lost {site}"))
     } else {
@@ -165,7 +170,7 @@ pub(super) fn against_force(own: &Group, lost: &BTreeSet<String>, answering: &[G
 ///
 /// A site doubts its role after a pause of [`SILENCE_MIN`]. Waiting for that long ensures that no failover fits into a pause
 /// which the site would ignore.
-pub(super) fn against_loss(member: &GroupMember, silence: Duration) -> Option<String> {
+pub(super) fn against_loss(name: &str, own: &Group, member: &GroupMember, silence: Duration) -> Option<String> {
     let site = &member.site;
     let cannot_write = matches!(member.obstacle, Some(GroupState::Full | GroupState::ReadOnly));
     match member.line {
@@ -175,13 +180,14 @@ pub(super) fn against_loss(member: &GroupMember, silence: Duration) -> Option<St
         Line::Relayed => {
             Some(format!("another member still hears from {site}; repair the connection, or stop {site} first"))
         }
-        Line::Incoming | Line::Connected | Line::Outgoing => Some(still_running(member)),
+        Line::Incoming | Line::Connected | Line::Outgoing => Some(still_running(name, own, member)),
     }
 }
 
 /// Says what to do instead of forcing a failover without a member that runs.
-fn still_running(GroupMember { site, line, .. }: &GroupMember) -> String {
-    let switch = "use `isthmus failover switch`, which loses nothing";
+fn still_running(name: &str, own: &Group, GroupMember { site, line, .. }: &GroupMember) -> String {
+    let command = for_group(&format!("isthmus failover switch {}", own.site), name);
+    let switch = &*format!("use `{command}`, which loses nothing");
     let (sign, remedy) = match line {
         Line::Incoming => ("still connects to this site", switch),
         Line::Outgoing => ("still answers, but cannot connect to this site", "repair that connection"),
