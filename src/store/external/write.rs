@@ -2,6 +2,7 @@
 //!
 //! A key's catalog rows say what the store should hold. `merge` changes the rows, and `copies` makes the store match them.
 //! docs/decisions/external-stores.md explains why each step is safe to interrupt and to repeat.
+mod again;
 mod buckets;
 mod copies;
 mod drill;

@@ -121,6 +121,8 @@ const HIDES_NOTHING: u32 = 15;
 // Field 16 names the sources of a copy. The object layer reads and writes it.
 /// The optional field of a [`Birth`] that names the version which a restore has brought back. Earlier releases pass it on too.
 const RESTORED_FROM: u32 = 17;
+/// The optional field of a [`Birth`] that marks the cover of a late write. Earlier releases pass it on too.
+const IS_COVER: u32 = 20;
 
 impl Birth {
     /// Records that the version was created by a request with a precondition, such as `If-None-Match`.
@@ -158,6 +160,18 @@ impl Birth {
         }
         let bytes = self.unknown.clone().take_bytes(RESTORED_FROM).ok()??;
         Some(VersionId::from_bytes(bytes.try_into().ok()?))
+    }
+
+    /// Records that no client wrote this version: it only keeps a lost site's late write from being current.
+    #[doc(hidden)]
+    pub fn set_cover(&mut self) {
+        self.unknown.put(IS_COVER, &true);
+    }
+
+    /// Whether the version is known to cover a late write. Release 0.3 does not record it.
+    #[doc(hidden)]
+    pub fn is_cover(&self) -> bool {
+        self.has_flag(IS_COVER)
     }
 
     fn has_flag(&self, field: u32) -> bool {

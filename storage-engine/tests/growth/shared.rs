@@ -14,7 +14,7 @@ async fn restore(rig: &Rig, id: VersionId) -> VersionId {
     let latest = async || rig.objects.versions(VERSIONED, "k").await.unwrap().remove(0);
     let expected = latest().await.birth.map(|birth| birth.order);
     let source = RestoreSource::Stored { bucket: VERSIONED.into(), id };
-    let restore = Restore { bucket: VERSIONED.into(), key: "k".into(), expected, source, tags: None };
+    let restore = Restore { bucket: VERSIONED.into(), key: "k".into(), expected, source, tags: None, is_cover: false };
     assert_eq!(rig.objects.0.copies.restore_version(restore, None).await.unwrap(), Restored::Written);
     latest().await.id
 }

@@ -182,8 +182,14 @@ fn a_full_store_takes_a_restore_and_account_changes_until_their_share_of_the_res
         }
         let restore = async |original: &Version| {
             let source = RestoreSource::Stored { bucket: VERSIONED.into(), id: original.id };
-            let restore =
-                Restore { bucket: VERSIONED.into(), key: original.key.clone(), expected: None, source, tags: None };
+            let restore = Restore {
+                bucket: VERSIONED.into(),
+                key: original.key.clone(),
+                expected: None,
+                source,
+                tags: None,
+                is_cover: false,
+            };
             rig.objects.0.copies.restore_version(restore, None).await
         };
 

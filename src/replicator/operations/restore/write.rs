@@ -88,7 +88,10 @@ impl Writer {
         let tags = source.and_then(|version| version.tags.as_ref()).map(|tags| &tags.set);
         let restore = |source, body| {
             let (bucket, key, expected) = (self.request.target().into(), key.into(), expected.clone());
-            self.site.status.store.restore_version(Restore { bucket, key, expected, source, tags: tags.cloned() }, body)
+            self.site
+                .status
+                .store
+                .restore_version(Restore { bucket, key, expected, source, tags: tags.cloned(), is_cover: false }, body)
         };
         let Some(version) = source else { return restore(RestoreSource::Marker, None).await };
         let id = source_id(version);

@@ -8,9 +8,10 @@
 //! and `early` frees what a recovery window holds.
 //!
 //! A version is skipped while it is under retention or legal hold, or while a registered change feed consumer has not
-//! received it.
+//! received it. `late_writes` keeps the versions that an operator may still accept after a forced failover.
 mod early;
 mod forecast;
+mod late_writes;
 mod moves;
 mod pass;
 mod preview;
@@ -300,7 +301,14 @@ impl Expirer {
         let floors = self.feed.floors(bucket.id).await?;
         let remover = Remover { sets: &self.sets, writer: &self.writer };
         let remove = |due| remover.remove(bucket, &set.rules.all, &floors, due);
-        let removals: Vec<_> = due.iter().map(remove).collect();
+        let held = self.lifecycles.held_keys(bucket, due).await?;
+        let mut removals = Vec::new();
+        for due in due {
+            match held.outcome(due) {
+                Some(outcome) => pass.count(due, &outcome),
+                None => removals.push(remove(due)),
+            }
+        }
         let mut removals = futures::stream::iter(removals).buffer_unordered(at_once);
         while let Some((due, removed)) = removals.next().await {
             removed.name().into_iter().for_each(|name| self.sets.metrics.removed_by_lifecycle(name));

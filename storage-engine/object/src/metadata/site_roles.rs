@@ -5,6 +5,7 @@
 //! `saved` decides whether the site can trust that state after a start, or after a `pause`.
 pub(crate) mod fence;
 mod forced;
+mod incidents;
 mod local;
 mod machine;
 mod pause;
@@ -12,6 +13,7 @@ mod saved;
 mod state;
 mod storage;
 
+pub use incidents::{Incident, Incidents, Selection, Tally, later_changes};
 pub use local::{Amendment, Local, Locals};
 pub use machine::{Event, NEEDS_ACTION, Plan, Refusal};
 pub use pause::SILENCE_MIN;
@@ -38,6 +40,8 @@ const LOG_TARGET: &str = "storage_engine::object::site_roles";
 pub const OPERATION: &str = "FailoverRoles";
 /// The name of the operation that carries an [`Amendment`].
 pub const AMEND_OPERATION: &str = "AmendRoles";
+/// The name under which a lifecycle scan counts the versions that stay because of late writes.
+pub const LATE_WRITES: &str = "late writes";
 /// The fields of the system object that hold the state, as JSON.
 const FIELD: &str = "group";
 const LOCAL_FIELD: &str = "local";
@@ -217,6 +221,18 @@ impl FailoverRoles {
             return Some(verdict(of_drill));
         }
         all.values().filter(|saved| saved.covers(bucket)).map(verdict).max()
+    }
+
+    /// Returns the incidents of each group that has a bucket, including those that no replicator has saved yet.
+    pub(crate) async fn incidents(&self, bucket: &str) -> Result<Vec<Incidents>, Error> {
+        self.refresh().await?;
+        let mut all = Vec::new();
+        for name in self.names_where(|group| group.is_in_use() && group.buckets().contains(bucket)) {
+            let mut incidents = self.local(&name).incidents;
+            incidents.observe(&self.group(&name).unwrap_or_default());
+            all.push(incidents);
+        }
+        Ok(all)
     }
 
     /// Returns the sites for which the synchronous rules of a bucket do not fail.

@@ -39,7 +39,10 @@ async fn try_restore(
     objects
         .0
         .copies
-        .restore_version(Restore { bucket: bucket.into(), key: "k".into(), expected, source, tags: None }, None)
+        .restore_version(
+            Restore { bucket: bucket.into(), key: "k".into(), expected, source, tags: None, is_cover: false },
+            None,
+        )
         .await
 }
 

@@ -232,7 +232,8 @@ async fn a_reference_shares_published_data_but_not_staged_data() {
     let (original, other) = (plain(&source, "k", 1_100_000).await, plain(&source, "other", 10).await);
     let expected = original.0.birth.as_ref().map(|birth| birth.order.clone());
     let stored = RestoreSource::Stored { bucket: "bucket".into(), id: original.0.id };
-    let restore = Restore { bucket: "bucket".into(), key: "k".into(), expected, source: stored, tags: None };
+    let restore =
+        Restore { bucket: "bucket".into(), key: "k".into(), expected, source: stored, tags: None, is_cover: false };
     source.0.copies.restore_version(restore, None).await.unwrap();
     let (version, third) = (Box::new(record(&source).await.version), Some(ticket(2, 1)));
     let copy = ReplicaCopy { bucket: "bucket".into(), version, chunk: None, traceparent: None, ticket: third };

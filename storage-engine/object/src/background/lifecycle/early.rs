@@ -32,6 +32,10 @@ impl Lifecycles {
         let until_millis = before_millis.saturating_add(window.millis());
         let mut page = self.due_page(bucket.id, &rules, None, place.as_ref(), until_millis, &mut |_| {}).await?;
         page.due.retain(|due| due.fate == Fate::Purge && due.rule == Some(window_rule));
+        let late = self.held_keys(bucket, &page.due).await?;
+        let awaiting_decision = page.due.extract_if(.., |due| late.outcome(due).is_some());
+        freed.waiting = awaiting_decision.map(|due| Amount::of(&due.version).versions).sum();
+
         let now = self.sets.clock.present();
         // The oldest go first, because a version from before the window expires only while its successor is known.
         let due = Vec::from_iter(page.due.into_iter().rev().map(|due| Due { at: now, ..due }));

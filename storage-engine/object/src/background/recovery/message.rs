@@ -112,7 +112,7 @@ pub struct FreedOld {
     pub amount: Amount,
     /// The versions that stay, because Object Lock protects them.
     pub locked: u64,
-    /// The versions that stay, because a peer or a notification target has yet to get them.
+    /// The versions that stay, because a peer or a notification target has yet to get them, or their keys have late writes.
     pub waiting: u64,
     pub next: Option<Place>,
 }

@@ -1,5 +1,5 @@
 //! The part of a group's state that a site saves, but does not exchange with its peers, and what the site concludes from both. Pure.
-use super::{Event, Group, Patterns, Role};
+use super::{Event, Group, Incidents, Patterns, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,6 +27,9 @@ pub struct Local {
     /// Identifies the pause since which the role has not been confirmed. Replicators get it, but it is never saved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<u64>,
+    /// This site's copy of the group's incidents. The role machine does not read it, and the replicators exchange it.
+    #[serde(skip_serializing_if = "Incidents::is_empty")]
+    pub incidents: Incidents,
 }
 
 /// The [`Local`] state of each group.
@@ -50,6 +53,8 @@ pub enum Amendment {
     Hold { group: String, buckets: BTreeSet<String> },
     /// A member has answered a request that was sent after this [`Local::pause`], and knows no later term. It is not saved.
     Answered { group: String, site: String, pause: u64 },
+    /// Merges what a peer or an operator has said about late writes, unless the result would be too large.
+    Incidents { group: String, incidents: Incidents },
 }
 
 impl Local {
@@ -66,6 +71,13 @@ impl Local {
                 self.accepted_loss = Some(own.loss);
             }
             Amendment::Skip { group, switch, buckets } if group == name => self.skipped = (*switch, buckets.clone()),
+            Amendment::Incidents { group, incidents } if group == name => {
+                let mut merged = self.incidents.clone();
+                merged.merge(incidents);
+                if merged.fits() {
+                    self.incidents = merged;
+                }
+            }
             _ => {}
         }
     }

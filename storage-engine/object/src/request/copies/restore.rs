@@ -28,6 +28,9 @@ pub struct Restore {
     /// The tags of the new version, if they are not those that its source has now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tags: Option<BTreeMap<String, String>>,
+    /// Whether the new version only hides a lost site's late write, and so does not count as a client's change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cover: bool,
 }
 
 /// The state that a key returns to.
@@ -109,7 +112,7 @@ impl Copies {
     async fn commit(
         &self,
         bucket: &Bucket,
-        Restore { key, expected, tags, .. }: &Restore,
+        Restore { key, expected, tags, is_cover, .. }: &Restore,
         model: Option<(&Version, Birth)>,
         data: BlobSet,
     ) -> Result<(), Error> {
@@ -131,7 +134,7 @@ impl Copies {
             let delete = Box::pin(operations.delete(&bucket.name, key, None, conditions, false));
             return DeleteAuthor::Restore.scope(delete).await.map(drop);
         }
-        let make = |hlc, version_id, base| {
+        let repeat = |hlc, version_id, base| {
             let stamp = operations.writer.stamp(hlc);
             let order = Order { hlc, origin: stamp.origin.clone(), version_id };
             let Some((old, birth)) = &model else {
@@ -149,6 +152,13 @@ impl Copies {
                 access: old.access.as_ref().map(|access| AccessList::new(stamp.clone(), access.text.clone())),
                 ..Version::blank(key, version_id)
             }
+        };
+        let make = |hlc, version_id, base| {
+            let mut version = repeat(hlc, version_id, base);
+            if *is_cover {
+                version.birth.iter_mut().for_each(Birth::set_cover);
+            }
+            version
         };
         let test = |records: &[Record]| check_expected(newest(records), expected.as_ref()).map(drop);
         let new = NewVersion { key, make: &make, data, conditions: &conditions, test: Some(&test), traceparent: None };
