@@ -5,6 +5,7 @@
 //! nothing. `isthmus failover` also moves the deciding site (`failover/deciding.rs`).
 mod deciding;
 mod findings;
+mod late_writes;
 mod roles;
 mod surprises;
 

@@ -9,6 +9,7 @@ use rules::read_rules;
 use serde::Serialize;
 use std::path::PathBuf;
 use storage_object::lifecycle::{Forecast, ForecastRow, LifecyclePass};
+use storage_object::site_roles::LATE_WRITES;
 use storage_object::{LifecycleAnswer, LifecycleQuestion};
 
 /// Arguments of `isthmus bucket lifecycle`.
@@ -143,7 +144,12 @@ fn text(bucket: &str, answer: &LifecycleAnswer, is_trial: bool) -> String {
     }
     lines.extend(state.next_millis.map(|next| format!("NEXT SCAN  {}", output::utc(next))));
     let waits = state.pass.lacking.iter();
-    lines.extend(waits.map(|(whom, count)| format!("WAITS  {count} versions must first be delivered to {whom}")));
+    lines.extend(waits.map(|(whom, count)| match whom.as_str() {
+        LATE_WRITES => {
+            format!("WAITS  {count} versions stay until the late writes to their keys are accepted or dismissed")
+        }
+        _ => format!("WAITS  {count} versions must first be delivered to {whom}"),
+    }));
     lines.join("\n")
 }
 

@@ -96,7 +96,9 @@ pub(super) async fn free(args: &FreeArgs) -> Result<u8, Error> {
     }
     if sum.waiting > 0 && !args.request.output.is_data() {
         let versions = output::count(sum.waiting, "old version");
-        say!("WAITING  {versions} cannot be freed until every peer and notification target has got them.");
+        say!(
+            "WAITING  {versions} cannot be freed until every peer and notification target has got them, and late writes to their keys are decided."
+        );
     }
     if sum.unsent > 0 && !args.request.output.is_data() {
         let effect = "A peer never gets a freed version, and its replica is not consistent until it has caught up";

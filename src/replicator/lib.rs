@@ -165,6 +165,7 @@ impl Replicator {
         let SiteResources { store, journal, clock, metrics, .. } = shared.clone();
         let (tasks, replan, drills, health): (Tasks, Arc<Notify>, Arc<Drills>, Arc<Health>) = Default::default();
         let refill = Arc::new(with_clones!(Refill::new(store, journal, clock)));
+        let outages = refill.outages.clone();
         let comparer = with_clones!(Comparer { store, clock, refill });
         let connections =
             Arc::new(Connections::new(doc, refs.clone(), listener.clone(), journal.clone(), tasks.tracker.clone()));
@@ -184,8 +185,17 @@ impl Replicator {
         let figures = received.figures.clone();
         _ = drills.grants.on_disorder.set(Box::new(move |site: &str, bucket: &str| figures.doubt(site, bucket)));
         let (name, id) = (&site, &site_id);
-        let recovering =
-            with_clones!(inbound::recovery::Site { name, id, rules, links, members, connections, drills, comparer });
+        let recovering = with_clones!(inbound::recovery::Site {
+            name,
+            id,
+            rules,
+            links,
+            members,
+            connections,
+            drills,
+            outages,
+            comparer
+        });
         let recovering = Arc::new(recovering);
         inbound::recovery::serve(&recovering, &channel);
         let fetcher = Arc::new(inbound::recovery::Fetcher::new(recovering));
@@ -199,7 +209,7 @@ impl Replicator {
         let reads = Arc::new(with_clones!(ReadSources { site, links, connections, drills, refill }));
         let coordination = Arc::new(Coordination::new(&status, refill.clone(), elsewhere.clone()));
         let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone(), received.clone()));
-        drills.grants.outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
+        outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
         let votes = with_clones!(operations::failover::Votes::new(groups, elsewhere, status, members));
         let failover = operations::failover::Failover::new(votes, &channel, coordination.clone(), received.clone());
         let (epochs, conflicts, refused) = Default::default();
@@ -210,7 +220,7 @@ impl Replicator {
         inbound::receive::ordered::serve(&receive, &channel);
         inbound::receive::history::serve(&receive, received.clone(), &channel);
         let restoring = with_clones! {
-            operations::restore::Site { status, elsewhere, received, members, connections, channel, drills, comparer }
+            operations::restore::Site { status, elsewhere, received, members, connections, channel, outages, comparer }
         };
         let restores = Arc::new(operations::restore::Restores::new(restoring, jobs.clone(), shared.claims.clone()));
         Replicator {
@@ -244,7 +254,7 @@ impl Replicator {
             reads,
             protection,
             consumers: with_clones!(Consumers { shared, rules, health }),
-            commands: Commands { journal, migrations: migrations.clone(), status: status.clone() },
+            commands: Commands { journal, migrations: migrations.clone(), status: status.clone(), outages },
             explainer: Explainer { site_id: site_id.clone(), status: status.clone() },
             elsewhere,
             received,
@@ -348,7 +358,7 @@ impl Replicator {
                 .run_until_cancelled(state::destinations::publish(&*self.shared.store, self.destinations.subscribe())),
             stopping.run_until_cancelled(self.coordination.run()),
             stopping.run_until_cancelled(self.failover.run()),
-            stopping.run_until_cancelled(self.failover.follow_outages(&self.drills.grants.outages, &*self.fetcher)),
+            stopping.run_until_cancelled(self.failover.follow_outages(&self.refill.outages, &*self.fetcher)),
             stopping.run_until_cancelled(self.status.share(&self.shared)),
             stopping.run_until_cancelled(self.resync.run()),
             stopping.run_until_cancelled(self.completeness.run()),

@@ -1,6 +1,8 @@
 //! The requests and reports of failover groups: which site is active, and how a switch is going.
+pub mod late_writes;
 mod situation;
 
+pub use late_writes::{LateAction, LateState, LateSummary, LateWrite, LateWrites};
 pub use situation::{Action, ActionKind, GroupMember, GroupState, Line, Situation};
 
 use super::{Code, Condition};
@@ -100,11 +102,13 @@ pub struct GroupReport {
     pub excused: Vec<String>,
     /// The sites that a forced failover went without.
     pub outages: Vec<OutageReport>,
+    /// The late writes of those sites that wait for a decision.
+    pub late_writes: LateSummary,
     /// What an operator should fix.
     pub problems: Vec<String>,
     /// What an operator should know.
     pub notes: Vec<String>,
-    /// Only in the answer to a forced failover: the commands that return the buckets without order to a consistent state.
+    /// Only in the answer to a forced failover: the commands that hide what the lost sites had sent out of order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<String>,
 }
@@ -123,30 +127,6 @@ pub struct OutageReport {
     pub is_forced_here: bool,
     /// Whether the site says that it lost data before it returned, so that its unsent writes may be gone.
     pub has_lost_data: bool,
-}
-
-/// A page of the writes that a lost site delivered after a forced failover.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct LateWrites {
-    pub writes: Vec<LateWrite>,
-    /// The position of the next page, if there is one.
-    pub next: Option<String>,
-}
-
-/// A version that a lost site created or changed.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct LateWrite {
-    pub site: String,
-    pub bucket: String,
-    pub key: String,
-    pub version_id: String,
-    /// When it did so, in Unix milliseconds.
-    pub written_at: u64,
-    pub is_delete: bool,
-    /// Whether the version is the key's latest now.
-    pub is_latest: bool,
 }
 
 impl GroupReport {

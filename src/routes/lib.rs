@@ -167,6 +167,7 @@ operations! {
     FORCE_FAILOVER: POST "/failover/force" => GroupReport;
     LIST_LATE_WRITES: GET "/failover/late-writes" => LateWrites;
     ACCEPT_LATE_WRITES: POST "/failover/late-writes" => LateWrites;
+    REVIEW_LATE_WRITES: POST "/failover/late-writes/review" => LateWrites;
     LIST_DRILLS: GET "/drills" => Vec<Report>;
     GET_DRILL: GET "/drill" => Report;
     START_DRILL: POST "/drill" => Report;

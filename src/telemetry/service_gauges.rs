@@ -35,6 +35,7 @@ pub fn failover(all: &mut Samples, groups: &[GroupReport]) {
         let is_known = report.situation.state != GroupState::Unknown;
         all.set("failover_writable", &[group], is_known.then_some(f64::from(report.situation.is_writable)));
         all.set("failover_term", &[group], report.term as f64);
+        all.set("failover_late_writes", &[group], report.late_writes.pending as f64);
         all.set("failover_problems", &[group], report.problems.len() as f64);
         all.set("failover_received_until_timestamp_seconds", &[group], report.received_until.map(seconds));
         for peer in report.peers.iter().filter(|_| report.active_site.is_some()) {

@@ -30,6 +30,7 @@ const ELSEWHERE: &[&str] = &[
     "failover_received_until_timestamp_seconds",
     "failover_term",
     "failover_problems",
+    "failover_late_writes",
     "failover_missing_since_timestamp_seconds",
     "external_scan_timestamp_seconds",
     "external_scan_duration_seconds",

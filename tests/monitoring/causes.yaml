@@ -980,6 +980,22 @@ tests:
       - expr: 'count(ALERTS{alertname="IsthmusStandbyBehind", alertstate="firing"}) or vector(0)'
         eval_time: 15m
         exp_samples: [{labels: '{}', value: 0}]
+  - name: IsthmusLateWrites fires
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_late_writes{site="ams", group="site"}', values: '3x20'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusLateWrites", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 1}]
+  - name: IsthmusLateWrites is silent
+    interval: 1m
+    input_series:
+      - {series: 'isthmus_failover_late_writes{site="ams", group="site"}', values: '3x10 0x10'}
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IsthmusLateWrites", alertstate="firing"}) or vector(0)'
+        eval_time: 15m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: IsthmusDrillFailed fires
     interval: 1m
     input_series:

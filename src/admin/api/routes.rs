@@ -10,6 +10,7 @@ use crate::joining::group::SiteRequest;
 use crate::joining::migrate::Change;
 use isthmus_drill::{Direction, Type};
 use isthmus_report::coverage::Coverage;
+use isthmus_report::failover::LateAction;
 use isthmus_report::guarantee::RoleMove;
 use isthmus_report::migration::MigrationReport;
 use isthmus_report::resources::RuleRequest;
@@ -476,14 +477,25 @@ fn failover() -> Vec<Route> {
             .optional::<String>("group", GROUP)
             .optional::<bool>("active_active", "Make all sites active."),
         Route::new(api::LIST_LATE_WRITES, "ListLateWrites", INSPECT)
-            .about("List a page of the writes that a lost site delivered after a forced failover.")
-            .required::<String>("site", "The lost site.")
+            .about("List a page of the keys that a lost site wrote, but delivered only after a forced failover.")
+            .optional::<String>("site", "Only this lost site.")
+            .optional::<String>("target", "Only this bucket, or BUCKET/PREFIX.")
+            .optional::<bool>("exact", "Take the prefix for one whole key.")
             .optional::<String>("group", GROUP)
             .optional::<String>("after", "The position that the previous page returned."),
         Route::new(api::ACCEPT_LATE_WRITES, "AcceptLateWrites", &["admin:Failover", INSPECT_OBJECTS])
-            .about("Make a page of a lost site's late writes current, and list one for each changed key.")
+            .about("Make a page of late writes current and list them, except in keys that a client has changed since.")
             .required::<String>("site", "The lost site.")
             .required::<String>("target", "A bucket, or BUCKET/PREFIX.")
+            .optional::<String>("group", GROUP)
+            .optional::<String>("after", "The position that the previous page returned."),
+        Route::new(api::REVIEW_LATE_WRITES, "ReviewLateWrites", &["admin:Failover", INSPECT_OBJECTS])
+            .about("Decide on a page of late writes, and list them with their new states. A dismissal applies with the last page.")
+            .required::<LateAction>("action", "The decision.")
+            .required::<String>("target", "A bucket, or BUCKET/PREFIX.")
+            .optional::<bool>("exact", "Take the prefix for one whole key.")
+            .optional::<bool>("dry_run", "Only list what would happen.")
+            .optional::<String>("site", "Only this lost site.")
             .optional::<String>("group", GROUP)
             .optional::<String>("after", "The position that the previous page returned."),
         Route::new(api::LIST_DRILLS, "ListDrills", INFO).about("List the reports of drills, newest first."),

@@ -1,13 +1,14 @@
 //! The `isthmus failover` commands that show and move the active role.
+use super::late_writes::LateArgs;
 use super::surprises;
 use crate::client::{api, call};
 use crate::drill::millis;
 use crate::resource::OnePeer;
 use crate::socket::Error;
 use crate::{RequestArgs, output};
-use isthmus_report::failover::{DEFAULT_GROUP, GroupReport, LateWrite, Role};
+use isthmus_report::failover::{DEFAULT_GROUP, GroupReport, Role};
 use isthmus_support::exit;
-use isthmus_support::words::{count, utc};
+use isthmus_support::words::count;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -15,8 +16,6 @@ use tokio::time::{Instant, sleep};
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait, beyond a switch's timeout, for the new active site to confirm its role.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a page of late writes may take. Accepting them can copy their data.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(clap::Subcommand, Debug)]
@@ -97,11 +96,10 @@ pub(crate) enum RoleCommand {
         #[command(flatten)]
         at: GroupAtSite,
     },
-    /// List the writes that a lost site delivered only after a forced failover.
+    /// List, accept or dismiss the writes that a lost site delivered only after a forced failover.
     LateWrites {
-        /// Make the late writes to this bucket or prefix current, in place of what their keys hold now.
-        #[arg(long, value_name = "BUCKET[/PREFIX]")]
-        accept: Option<String>,
+        #[command(flatten)]
+        args: LateArgs,
         #[command(flatten)]
         at: GroupAtSite,
     },
@@ -150,8 +148,13 @@ impl RoleCommand {
                 Ok(code)
             }
             Self::Deny(GroupAtSite { group: GroupName { group }, request }) => {
+                let pending = find(&request, &group).await?.map_or(0, |report| report.late_writes.pending);
                 let remove = call(&request.socket, api::DENY_FAILOVER).query(&[("group", &*group)]);
                 let place = remove.within(START_TIMEOUT).send().await?;
+                if pending > 0 {
+                    let number = count(pending, "late write");
+                    eprintln!("WARNING  without the group, this site no longer lists {number}, and lets them expire");
+                }
                 // Listing the groups applies the removal to the store, from which peers learn of it.
                 _ = find(&request, &group).await;
                 Ok(output::done(request.output, &format!("removed {place}")))
@@ -177,7 +180,9 @@ impl RoleCommand {
             }
             Self::ActiveActive { lost, at, .. } => force(&at.request, &at.group.group, &lost.join(","), true).await,
             Self::Force { lost, at } => force(&at.request, &at.group.group, &lost.join(","), false).await,
-            Self::LateWrites { accept, at } => late_writes(&at.request, &at.group.group, accept.as_deref()).await,
+            Self::LateWrites { args, at } => {
+                args.run(&at.request, &existing(&at.request, &at.group.group).await?).await
+            }
         }
     }
 }
@@ -331,77 +336,16 @@ async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) 
     if !forced.restores.is_empty() {
         eprintln!(
             "WARNING  these buckets were not replicated in order, so a backup or table in them may refer to missing files.\n\
-             Before its application writes again, restore such a bucket to its last complete time. That undoes all later\n\
-             writes, and ends with WAITING while {lost} is down:"
+             For such a bucket, hide what {lost} wrote after its last complete time. Those writes become late writes, and what\n\
+             clients write here stays. Without --yes, the command shows its plan:"
         );
         for line in &forced.restores {
+            // Release 0.3 may add a comment.
             let (command, comment) = line.split_at(line.find("  #").unwrap_or(line.len()));
             eprintln!("  {command}{}{comment}", crate::target::option_for(&request.socket));
         }
     }
     Ok(code)
-}
-
-async fn late_writes(request: &RequestArgs, group: &str, accept: Option<&str>) -> Result<u8, Error> {
-    let outages = existing(request, group).await?.outages;
-    if outages.is_empty() {
-        return Err(Error::refused(format!("this site has survived no forced failover of group {group}")));
-    }
-    let mut writes = Vec::new();
-    for outage in &outages {
-        let mut after: Option<String> = None;
-        loop {
-            let mut query = vec![("group", group), ("site", &*outage.site)];
-            query.extend(after.as_deref().map(|after| ("after", after)));
-            query.extend(accept.map(|target| ("target", target)));
-            let route = if accept.is_some() { api::ACCEPT_LATE_WRITES } else { api::LIST_LATE_WRITES };
-            let page = call(&request.socket, route).query(&query).within(PAGE_TIMEOUT).send().await?;
-            writes.extend(page.writes);
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
-        }
-    }
-    let awaited = Vec::from_iter(outages.iter().filter(|it| it.returned_at.is_none()).map(|it| &*it.site)).join(", ");
-    let emptied = outages.iter().find(|outage| outage.has_lost_data);
-    if request.output.is_data() {
-        output::data(request.output, &serde_json::json!({"outages": outages, "writes": writes}));
-    } else if let Some(target) = accept {
-        say!("ACCEPTED  {} changed in {target}; the earlier contents remain as versions", count(writes.len(), "key"));
-    } else {
-        let found = count(writes.len(), "late write");
-        if let Some(outage) = emptied {
-            let since = outage.missing_since.map_or("an unknown time".into(), utc);
-            say!("LOST  {found}; {} has lost data, so what it wrote since {since} may be gone", outage.site);
-        } else if awaited.is_empty() {
-            say!("COMPLETE  {found}; the lost sites have sent all that they still had");
-        } else {
-            say!("INCOMPLETE  {found} so far; more may come from {awaited}");
-        }
-        if outages.iter().any(|outage| !outage.is_forced_here) {
-            say!("NOTE  this list may include writes that arrived in time; ask the site that forced the failover");
-        }
-        if let Some(LateWrite { bucket, .. }) = writes.iter().find(|write| !write.is_latest) {
-            let at = crate::target::option_for(&request.socket);
-            say!(
-                "NOTE  with a recovery window, they take effect only if accepted, which can damage a repository or table \
-                 that has changed since. For independent objects, run: isthmus failover late-writes --group {group} --accept {bucket}{at}"
-            );
-        }
-        if !writes.is_empty() {
-            let head = ["WRITTEN", "SITE", "OBJECT", "VERSION", "CHANGE", "LATEST"];
-            say_all!(format_args!("\n{}\n", output::table(&head, writes.into_iter().map(row).collect())));
-        }
-    }
-    Ok(if awaited.is_empty() && (emptied.is_none() || accept.is_some()) { exit::OK } else { exit::UNKNOWN })
-}
-
-fn row(write: LateWrite) -> Vec<String> {
-    let change = if write.is_delete { "delete" } else { "write" };
-    let latest = if write.is_latest { "yes" } else { "no" };
-    let object = format!("{}/{}", write.bucket, write.key);
-    vec![utc(write.written_at), write.site, object, write.version_id, change.into(), latest.into()]
 }
 
 #[cfg(test)]

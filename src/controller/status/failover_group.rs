@@ -41,5 +41,7 @@ pub(crate) fn status(
     let observed_generation = i64::try_from(object.generation).ok();
     let role = report.map(|report| report.role.name().into());
     let term = report.and_then(|report| i64::try_from(report.term).ok());
-    FailoverGroupStatus { observed_generation, conditions: conditions(all, object, view.now), role, active_site, term }
+    let late_writes = report.and_then(|report| i64::try_from(report.late_writes.pending).ok());
+    let conditions = conditions(all, object, view.now);
+    FailoverGroupStatus { observed_generation, conditions, role, active_site, term, late_writes }
 }

@@ -4,6 +4,7 @@ use crate::monitoring::link_status::LinkStatus;
 use crate::operations::migration::Migrations;
 use crate::outbound::run::feed::BATCH;
 use crate::outbound::run::question::LinkQuestion;
+use crate::state::outages::Outages;
 pub use crate::state::refused::Refused;
 use crate::state::refused::{check_peer, existing};
 use crate::state::suspensions::Subject;
@@ -71,6 +72,7 @@ pub(crate) struct Commands {
     pub journal: Arc<dyn Journal>,
     pub migrations: Arc<Migrations>,
     pub status: LinkStatus,
+    pub outages: Arc<Outages>,
 }
 
 impl Commands {
@@ -214,7 +216,26 @@ impl Commands {
     /// # Errors
     /// [`AdminError::Unavailable`] when the journal cannot be read.
     pub async fn conflict_pairs(&self, limit: usize) -> Result<Vec<Conflict>, AdminError> {
-        Ok(self.journal.conflicts(limit).await?)
+        let mut pairs = Vec::new();
+        for pair in self.journal.conflicts(limit).await? {
+            if !self.is_late_write(&pair).await {
+                pairs.push(pair);
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Whether a recorded conflict is really a late write, which release 0.3 recorded as one.
+    async fn is_late_write(&self, Conflict { bucket, key, later, earlier, .. }: &Conflict) -> bool {
+        if !self.outages.has_incidents(bucket) {
+            return false;
+        }
+        let mut births = Vec::new();
+        for id in [later.parse::<VersionId>(), earlier.parse()].into_iter().flatten() {
+            let version = self.status.store.stat(bucket, key, id).await.ok().flatten();
+            births.extend(version.and_then(|version| version.birth));
+        }
+        matches!(births.as_slice(), [later, earlier] if self.outages.explains(bucket, later, earlier))
     }
 
     /// Lists this site's most recent write conflicts, each with the current state of its two versions.

@@ -1,14 +1,18 @@
 //! The admin routes for the roles of failover groups. `joining/failover_group.rs` has those that write the resource.
 use crate::Replicator;
+use crate::operations::failover::{self, Review};
 use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::{Json, Router};
-use isthmus_report::failover::{DEFAULT_GROUP, DEFAULT_TIMEOUT_MILLIS, GroupReport, SwitchRequest};
-use isthmus_routes::error::RouteGroup;
+use isthmus_report::failover::{
+    DEFAULT_GROUP, DEFAULT_TIMEOUT_MILLIS, GroupReport, LateAction, LateState, SwitchRequest,
+};
+use isthmus_routes::error::{AdminError, RouteGroup};
 use isthmus_routes::{self as api, Serve};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage_object::site_roles::Selection;
 
 /// The query parameters of all routes. Lists are separated by commas.
 #[derive(Default, Deserialize)]
@@ -23,14 +27,22 @@ struct FailoverQuery {
     from_term: Option<u64>,
     lost: String,
     active_active: bool,
-    site: String,
-    target: String,
+    site: Option<String>,
+    target: Option<String>,
+    exact: bool,
+    action: Option<LateAction>,
+    dry_run: bool,
     after: Option<String>,
 }
 
 impl FailoverQuery {
     fn group(&self) -> &str {
         self.group.as_deref().unwrap_or(DEFAULT_GROUP)
+    }
+
+    fn late_writes(&self) -> failover::Query<'_> {
+        let selection = self.target.as_deref().map(|target| Selection::new(target, self.exact));
+        failover::Query { group: self.group(), site: self.site.as_deref(), selection, after: self.after.as_deref() }
     }
 }
 
@@ -46,6 +58,7 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
         .serve(api::FORCE_FAILOVER, force)
         .serve(api::LIST_LATE_WRITES, late_writes)
         .serve(api::ACCEPT_LATE_WRITES, accept)
+        .serve(api::REVIEW_LATE_WRITES, review)
 }
 
 async fn list(State(replicator): State<Arc<Replicator>>) -> Json<Vec<GroupReport>> {
@@ -73,11 +86,24 @@ async fn force(State(replicator): State<Arc<Replicator>>, Query(query): Query<Fa
 }
 
 async fn late_writes(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
-    RouteGroup::Store.respond(replicator.failover.late_writes(query.group(), &query.site, query.after.as_deref()).await)
+    RouteGroup::Store.respond(replicator.failover.late.list(query.late_writes()).await)
 }
 
 async fn accept(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
-    let FailoverQuery { site, target, after, .. } = &query;
-    RouteGroup::Store
-        .respond(replicator.failover.accept_late_writes(query.group(), site, target, after.as_deref()).await)
+    let review = Review { action: LateAction::Accept, is_dry_run: false };
+    let mut page = replicator.failover.late.review(query.late_writes(), review).await;
+    if let Ok(page) = &mut page {
+        page.writes.retain(|write| write.state == LateState::Accepted);
+    }
+    RouteGroup::Store.respond(page)
+}
+
+async fn review(State(replicator): State<Arc<Replicator>>, Query(query): Query<FailoverQuery>) -> Response {
+    let page = match query.action {
+        Some(action) => {
+            replicator.failover.late.review(query.late_writes(), Review { action, is_dry_run: query.dry_run }).await
+        }
+        None => Err(AdminError::Invalid("name the action: accept, overwrite, dismiss or undo".into())),
+    };
+    RouteGroup::Store.respond(page)
 }

@@ -114,7 +114,7 @@ impl Receiver for SiteReceiver {
         }
         // A site that was lost must not show its late writes to the clients of another.
         let is_returning = |own: &Group| own.is_reconciling() && !own.is_collecting();
-        if read.version_id.is_none() && self.drills.grants.outages.find(&read.bucket, is_returning).is_some() {
+        if read.version_id.is_none() && self.outages().find(&read.bucket, is_returning).is_some() {
             return ReadAnswer::Nothing;
         }
         match self.reader(peer, &read.bucket, read.names_destination()).await {
@@ -187,7 +187,10 @@ impl SiteReceiver {
     /// Returns a Peer with only its grant for `bucket`, which may come from a pattern or a drill. After an error, the peer
     /// should try again.
     async fn peer_for(&self, peer: &str, bucket: &str) -> Result<Option<PeerDoc>, Error> {
-        let peer = self.drills.grants.peer_for(&self.snapshots(), &*self.store, peer, bucket).await?;
+        let mut peer = self.drills.grants.peer_for(&self.snapshots(), &*self.store, peer, bucket).await?;
+        if let Some(peer) = &mut peer {
+            self.outages().widen(peer, bucket);
+        }
         Ok(peer.map(|peer| self.drills.granting(peer, bucket)))
     }
 
@@ -461,6 +464,10 @@ impl SiteReceiver {
             birth.base.as_ref().map(|base| base.hlc).filter(|_| !version.id.is_null() && !version.is_displaced());
         let Ok(siblings) = self.store.versions_since(bucket, &version.key, known).await else { return };
         for (later, earlier) in merge::conflicts(version, &siblings.iter().collect::<Vec<_>>()) {
+            let births = later.birth.as_ref().zip(earlier.birth.as_ref());
+            if births.is_some_and(|(later, earlier)| self.outages().explains(bucket, later, earlier)) {
+                continue;
+            }
             self.conflicts.fetch_add(1, Ordering::Relaxed);
             let is_put = !later.is_delete_marker() && !earlier.is_delete_marker();
             let [put, delete] = CONFLICTS;

@@ -4,7 +4,7 @@
 //! switch. `groups` is the way to the store, `peers` carries messages, `contacts` tracks who is heard,
 //! `votes` checks whether this site is ready, and `driver`
 //! repeats these steps. This file has the operators' commands. After a forced failover, `reconciling` gets the site ready for
-//! clients, and `late` lists and accepts what a lost site has delivered.
+//! clients, and `late` tracks what a lost site has delivered.
 mod contacts;
 mod driver;
 mod fencing;
@@ -18,7 +18,7 @@ mod votes;
 
 pub(crate) use groups::Groups;
 pub use groups::{consents, restore};
-pub(crate) use late::write_again;
+pub(crate) use late::{Purpose, Query, Review, write_again};
 pub(crate) use reconciling::Collect;
 pub(crate) use votes::Votes;
 
@@ -27,8 +27,9 @@ use crate::monitoring::received::Receipts;
 use futures::future::join_all;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
-use isthmus_report::failover::{GroupReport, LateWrites, SwitchRequest};
+use isthmus_report::failover::{GroupReport, SwitchRequest};
 use isthmus_routes::error::AdminError;
+use late::Late;
 use peers::{Ask, Message, Peers, Reply, TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -46,8 +47,9 @@ const SILENCE_POLL: Duration = Duration::from_millis(100);
 /// The failover groups of one site.
 pub struct Failover {
     pub(crate) groups: Arc<Groups>,
+    pub(crate) late: Late,
     peers: Peers,
-    votes: Votes,
+    votes: Arc<Votes>,
     coordination: Arc<Coordination>,
     received: Arc<Receipts>,
 }
@@ -62,7 +64,9 @@ impl Failover {
     ) -> Arc<Self> {
         let groups = votes.groups.clone();
         let peers = Peers { groups: groups.clone(), channel: channel.clone() };
-        let failover = Arc::new(Failover { groups, peers, votes, coordination, received });
+        let votes = Arc::new(votes);
+        let late = Late::new(votes.clone(), received.clone());
+        let failover = Arc::new(Failover { groups, late, peers, votes, coordination, received });
         let serving = failover.clone();
         channel.serve(TOPIC, move |caller: Caller, message: Message| {
             let failover = serving.clone();
@@ -80,6 +84,7 @@ impl Failover {
     pub fn reports(&self) -> Vec<GroupReport> {
         let mut reports = self.groups.reports();
         reports.retain(|report| !is_canary(&report.group));
+        reports.iter_mut().for_each(|report| self.late.describe(report));
         reports
     }
 
@@ -134,7 +139,10 @@ impl Failover {
     }
 
     fn report(&self, name: &str) -> Result<GroupReport, AdminError> {
-        self.groups.reports().into_iter().find(|report| report.group == name).ok_or_else(|| groups::not_found(name))
+        let found = self.groups.reports().into_iter().find(|report| report.group == name);
+        let mut report = found.ok_or_else(|| groups::not_found(name))?;
+        self.late.describe(&mut report);
+        Ok(report)
     }
 
     /// Activates this site, or with `is_shared` every site, without the `lost` ones. Exactly those must be unreachable,
@@ -195,7 +203,10 @@ impl Failover {
                 self.drain(&group, site, reply.now).await;
             }
         }
-        let restores = late::restores(&group, &lost, &self.received.all());
+
+        // Where all sites accept writes, an undo at one of them could hide a client's write at another.
+        let restores =
+            if is_shared { Vec::new() } else { late::undo_commands(name, &group, &lost, &self.received.all()) };
         let since =
             |site: &String| self.received.until(&self.groups.peer_name(site)?, |it| group.buckets().contains(it));
         let lost = BTreeMap::from_iter(lost.iter().map(|site| (site.clone(), since(site))));
@@ -207,35 +218,10 @@ impl Failover {
         Ok(GroupReport { restores, ..self.report(name)? })
     }
 
-    /// Lists a page of the writes that `site` has delivered since a failover was forced without it.
-    pub(crate) async fn late_writes(
-        &self,
-        name: &str,
-        site: &str,
-        after: Option<&str>,
-    ) -> Result<LateWrites, AdminError> {
-        let group = self.groups.current(name).await?;
-        let mut buckets = self.votes.bucket_names(false).await?;
-        buckets.retain(|bucket| group.buckets().contains(bucket));
-        late::page(&*self.groups.store, &group, &self.groups.site_id(site), &buckets, after).await
-    }
-
-    /// Makes a page of the late writes of `site` current, and returns them. `target` is a bucket, or `BUCKET/PREFIX`.
-    pub(crate) async fn accept_late_writes(
-        &self,
-        name: &str,
-        site: &str,
-        target: &str,
-        after: Option<&str>,
-    ) -> Result<LateWrites, AdminError> {
-        let group = self.groups.current(name).await?;
-        late::accept(&*self.groups.store, &group, &self.groups.site_id(site), target, after).await
-    }
-
     async fn answer(
         &self,
         site: &str,
-        Message { group: name, state, ask, skipped, status }: Message,
+        Message { group: name, state, ask, skipped, status, incidents }: Message,
     ) -> Result<Reply, AdminError> {
         if state.site != site {
             return Err(AdminError::Denied("the message carries the state of another site".into()));
@@ -268,6 +254,7 @@ impl Failover {
 
         self.groups.note_call(&name, site, status);
         let mut own = self.groups.hear(&name, site, Some(state)).await?;
+        self.groups.hear_incidents(&name, &incidents).await;
         let obstacle = match ask {
             Ask::Nothing => None,
             Ask::Vote => self.votes.obstacle(&name, &own, &skipped).await,
@@ -286,6 +273,7 @@ impl Failover {
             is_sick: self.received.is_sick(),
             now: self.groups.clock.now_millis(),
             status: self.groups.status(&name),
+            incidents: self.groups.incidents(&name),
             wish: if is_from_active_site { self.groups.wish(&name) } else { None },
         })
     }

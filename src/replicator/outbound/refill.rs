@@ -13,6 +13,7 @@ mod remembered;
 
 pub use super::send::losses::{LinkLosses, Losses};
 use crate::state::observations::{Observations, check_round};
+use crate::state::outages::Outages;
 use isthmus_journal::Journal;
 use isthmus_peer::frame::store::{StoreMark, StoreNews};
 use isthmus_report::{RefillReport, StoreReport};
@@ -61,6 +62,8 @@ pub struct Refill {
     last_loss: Arc<AtomicU64>,
     /// What else the bucket checks of incoming links reveal, for status reports.
     pub(crate) observations: Arc<Observations>,
+    /// The peers whose writes this site lacks because a forced failover went without them.
+    pub(crate) outages: Arc<Outages>,
 }
 
 #[derive(Default)]
@@ -123,7 +126,17 @@ impl Refill {
     /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
     pub fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
         let (memory, judging, is_started, last_loss) = Default::default();
-        Refill { observations: Arc::default(), store, journal, clock, memory, judging, is_started, last_loss }
+        Refill {
+            observations: Arc::default(),
+            outages: Arc::default(),
+            store,
+            journal,
+            clock,
+            memory,
+            judging,
+            is_started,
+            last_loss,
+        }
     }
 
     /// Records the position at which the local change feed ended before the store accepted writes. Data loss is detected from

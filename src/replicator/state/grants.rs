@@ -1,6 +1,5 @@
 //! Looks up the grant and the rules of one bucket for each request, in indexes that are rebuilt when the resources change.
 //! It also keeps patterns away from the audit bucket and from buckets that are being migrated.
-use super::outages::Outages;
 use crate::sharing::members::Members;
 use futures::future::BoxFuture;
 use isthmus_peer::channel::SiteChannel;
@@ -46,8 +45,6 @@ pub(crate) struct Grants {
     pub channel: OnceLock<Arc<SiteChannel>>,
     /// Knows which grants come from a SiteReplication.
     pub members: OnceLock<Arc<Members>>,
-    /// Knows which peers a forced failover went without.
-    pub outages: Outages,
     pub on_disorder: OnceLock<OnDisorder>,
     /// The audit bucket, and the session of the store in which it was read.
     audit: tokio::sync::RwLock<Option<(u64, AuditBucket)>>,
@@ -140,7 +137,6 @@ impl Grants {
                 return Err(Error::Unavailable("the bucket is being migrated at the receiving site".into()));
             }
         }
-        self.outages.widen(&mut peer, bucket);
         Ok(Some(peer))
     }
 

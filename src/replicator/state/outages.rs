@@ -1,17 +1,20 @@
-//! Tells the receiving side how to treat the sites that a forced failover went without. Without an outage it holds nothing.
+//! Tells the receiving side how to treat the sites that a forced failover went without.
+use isthmus_drill::is_canary;
 use isthmus_rule::PeerDoc;
 use isthmus_store::recovery::Recovery;
 use isthmus_store::{Error, Store};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use storage_object::site_roles::Group;
+use storage_model::version::Birth;
+use storage_object::site_roles::{Group, Incident, Incidents};
 
-/// A failover group in which a failover was forced.
+/// What this site knows about the forced failovers of one group.
 pub(crate) struct Forced {
     pub own: Group,
     /// The states of the members that answer.
     pub others: Vec<Group>,
+    pub incidents: Incidents,
     /// Until when this site has the writes of the active site, in Unix milliseconds.
     pub received_until: Option<u64>,
 }
@@ -21,7 +24,9 @@ pub(crate) struct Forced {
 pub(crate) enum Intake {
     Take,
     /// It is a late write, which must not become current.
-    Cover,
+    Cover {
+        forced_at: u64,
+    },
     /// The sender must try again, for this reason.
     Wait(&'static str),
 }
@@ -40,33 +45,54 @@ impl Forced {
             .is_some_and(|it| it.outages.get(site).is_none_or(|it| it.returned_at.is_some_and(has_arrived)))
     }
 
-    /// Decides on a change from the lost `site`.
-    fn intake(&self, site: &str, has_window: bool) -> Intake {
+    /// Decides on a change from the lost `site`. `must_hide` says whether the bucket's late writes are covered.
+    fn intake(&self, site: &str, must_hide: bool) -> Intake {
         let own = &self.own;
+        let Some(outage) = own.outages.get(site) else { return Intake::Take };
         let active = own.term.active.as_deref();
+
         // A site that has lost data since the failover cannot tell a late write from one that it once had.
-        let has_forgotten = own.outages.get(site).is_some_and(|outage| own.loss > outage.forced_at);
+        let has_forgotten = own.loss > outage.forced_at;
         if active == Some(site) || has_forgotten {
-            Intake::Take
-        } else if self.others.iter().chain([own]).any(Group::is_collecting) {
-            Intake::Wait("the survivors of a forced failover are collecting each other's writes")
-        } else if !has_window || active.is_none() {
-            Intake::Take
-        } else if self.state_of(site).is_none() {
-            Intake::Wait(
-                "a forced failover has replaced the sender; if it has no failover group, run there: isthmus failover allow",
-            )
-        } else if active == Some(own.site.as_str()) {
-            Intake::Cover
+            return Intake::Take;
+        }
+
+        // The survivors must first agree on what had arrived in time.
+        if self.others.iter().chain([own]).any(Group::is_collecting) {
+            return Intake::Wait("the survivors of a forced failover are collecting each other's writes");
+        }
+
+        // Where all sites are active, a cover could hide a client's write at another one.
+        if !must_hide || active.is_none() {
+            return Intake::Take;
+        }
+
+        // A sender that still takes itself for the active site would confirm a synchronous write to its client.
+        if self.state_of(site).is_none() {
+            return Intake::Wait(
+                "a forced failover has replaced the sender, which must learn that first; see `isthmus failover status` there",
+            );
+        }
+
+        if active == Some(own.site.as_str()) {
+            Intake::Cover { forced_at: outage.forced_at }
         } else if self.has_covers_for(site) {
             Intake::Take
         } else {
             Intake::Wait("after a forced failover, the active site gets the late writes first")
         }
     }
+
+    /// Whether a member has written a version while this site took itself for the only active one. A site that was replaced
+    /// can receive such a version just before the news of the failover.
+    fn was_replaced_by(&self, birth: &Birth) -> bool {
+        let Group { site, term, consent, .. } = &self.own;
+        let is_of_member = consent.peers.contains(birth.order.origin.as_str());
+        term.active.as_ref() == Some(site) && is_of_member && birth.order.hlc.millis() > term.at
+    }
 }
 
-/// The groups of this site in which a failover was forced.
+/// The forced failovers of this site's groups.
 #[derive(Default)]
 pub(crate) struct Outages {
     groups: Mutex<Vec<Arc<Forced>>>,
@@ -91,14 +117,29 @@ impl Outages {
             return Ok(Intake::Wait("the receiving site has not read its failover groups yet"));
         }
         let Some(forced) = self.find(bucket, |own| own.awaits(site)) else { return Ok(Intake::Take) };
-        Ok(forced.intake(site, Box::pin(window_start(store, bucket)).await?.is_some()))
+        let incident = forced.incidents.all.iter().rfind(|incident| incident.site == site);
+        Ok(forced.intake(site, Box::pin(hides_late_writes(store, incident, bucket)).await?))
+    }
+
+    /// Whether a bucket is in a group that has lost a site.
+    pub fn has_incidents(&self, bucket: &str) -> bool {
+        self.groups.lock().iter().any(|it| !it.incidents.all.is_empty() && it.own.buckets().contains(bucket))
+    }
+
+    /// Whether two concurrent versions are due to a forced failover. They are then reported as a late write, not as a conflict.
+    pub fn explains(&self, bucket: &str, one: &Birth, other: &Birth) -> bool {
+        let groups = self.groups.lock();
+        let mut groups = groups.iter().filter(|it| it.own.buckets().contains(bucket));
+        groups.any(|it| it.incidents.explains(one, other) || it.was_replaced_by(one) || it.was_replaced_by(other))
     }
 
     /// Lets a survivor exchange the lost sites' versions with this site, unless its grant lists origins. The members' own are
     /// included, because a lost site may have changed them.
     pub fn widen(&self, peer: &mut PeerDoc, bucket: &str) {
         let site = &peer.site_id;
-        let is_survivor = |own: &Group| own.consent.peers.contains(site) && !own.term.lost.contains_key(site);
+        let is_survivor = |own: &Group| {
+            !own.outages.is_empty() && own.consent.peers.contains(site) && !own.term.lost.contains_key(site)
+        };
         let Some(forced) = self.find(bucket, is_survivor) else { return };
         if forced.own.is_collecting() || forced.state_of(site).is_some_and(Group::is_collecting) {
             for grant in peer.inbound.iter_mut().filter(|grant| grant.origins.is_empty()) {
@@ -108,11 +149,23 @@ impl Outages {
     }
 }
 
-/// Returns since when a bucket's history is complete, or `None` if it has no recovery window.
-pub(crate) async fn window_start(store: &dyn Store, bucket: &str) -> Result<Option<u64>, Error> {
+/// Whether a bucket's late writes are covered, and so take effect only if they are accepted.
+pub(crate) async fn hides_late_writes(
+    store: &dyn Store,
+    incident: Option<&Incident>,
+    bucket: &str,
+) -> Result<bool, Error> {
+    // An external store has no window, and cannot know those of a lost site. But it keeps the versions just as well.
+    if store.external().is_some() {
+        return Ok(!is_canary(bucket));
+    }
+    if incident.is_some_and(|incident| incident.undone.contains(bucket)) {
+        return Ok(true);
+    }
+
     match Recovery(store).incarnations(bucket).await {
         // An older store has no windows.
-        Err(Error::Invalid(_)) => Ok(None),
-        all => Ok(all?.last().and_then(|it| it.complete_since_millis)),
+        Err(Error::Invalid(_)) => Ok(false),
+        all => Ok(all?.last().is_some_and(|it| it.complete_since_millis.is_some())),
     }
 }

@@ -359,6 +359,11 @@ spec:
           for: 10m
           labels: {severity: warning}
           annotations: {summary: "Standby {{ $labels.site }} of failover group {{ $labels.group }} is over a minute behind, or cannot tell", runbook: docs/runbooks/IsthmusStandbyBehind.md}
+        - alert: IsthmusLateWrites
+          expr: max by (site, group) (isthmus_failover_late_writes) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations: {summary: "Failover group {{ $labels.group }} at {{ $labels.site }} has acknowledged writes that wait to be accepted or dismissed", runbook: docs/runbooks/IsthmusLateWrites.md}
         - alert: IsthmusDrillFailed
           expr: >-
             max by (site, peer, type) (isthmus_drill_last_timestamp_seconds{result="fail"})

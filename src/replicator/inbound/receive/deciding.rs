@@ -57,7 +57,7 @@ impl SiteReceiver {
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
         }
-        if !matches!(self.drills.grants.outages.intake(&*self.store, &site, &bucket).await, Ok(Intake::Take)) {
+        if !matches!(self.outages().intake(&*self.store, &site, &bucket).await, Ok(Intake::Take)) {
             return retry(Why::new(Reason::Unavailable, "a forced failover may have replaced the sender"));
         }
         if body.is_none() {

@@ -3,8 +3,8 @@
 //! Before the active site stores one, it adds a *cover*: a new version or delete marker that repeats the key's current state.
 //! The late write then sorts below the cover at every site. Nothing is removed, so this also works under Object Lock.
 use super::{SiteReceiver, retry};
-use crate::operations::failover::write_again;
-use crate::state::outages::Intake;
+use crate::operations::failover::{Purpose, write_again};
+use crate::state::outages::{Intake, Outages};
 use isthmus_link::{Reason, Why};
 use isthmus_peer::Ack;
 use isthmus_store::Error;
@@ -26,6 +26,8 @@ fn would_show(late: &Version, current: Option<&Version>) -> bool {
     if current.id.is_null() {
         return late != current;
     }
+
+    // The change is to the current version itself.
     let mut merged = current.clone();
     merge::join(&mut merged, late);
     !merged.is_live() || merged.tags != current.tags || merged.access != current.access
@@ -36,13 +38,17 @@ fn later(why: impl ToString) -> Ack {
 }
 
 impl SiteReceiver {
+    pub(super) fn outages(&self) -> &Outages {
+        &self.refill.outages
+    }
+
     /// Makes a lost site wait, or covers its change, as the state of the failover requires.
     pub(super) async fn check_late(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
-        match self.drills.grants.outages.intake(&*self.store, site, bucket).await.map_err(later)? {
+        match self.outages().intake(&*self.store, site, bucket).await.map_err(later)? {
             Intake::Take => Ok(()),
             Intake::Wait(why) => Err(later(why)),
-            Intake::Cover => {
-                let covered = Box::pin(self.cover(bucket, version)).await;
+            Intake::Cover { forced_at } => {
+                let covered = Box::pin(self.cover(bucket, version, forced_at)).await;
                 covered.map_err(|error| later(format!("cannot cover a late write: {error}")))
             }
         }
@@ -51,12 +57,14 @@ impl SiteReceiver {
     /// Returns the name under which the store stages a link's changes. A forced failover gives a lost site's links new ones, so
     /// that what they staged before it is sent again, and gets its covers.
     pub(super) fn staging_name(&self, site: &str, link: &str, bucket: &str) -> String {
-        let forced = self.drills.grants.outages.find(bucket, |own| own.outages.contains_key(site));
+        let forced = self.outages().find(bucket, |own| own.outages.contains_key(site));
         format!("{site}/{link}/{}", forced.map_or(0, |it| it.own.outages[site].forced_at))
     }
 
-    async fn cover(&self, bucket: &str, late: &Version) -> Result<(), Error> {
+    async fn cover(&self, bucket: &str, late: &Version, forced_at: u64) -> Result<(), Error> {
+        let after_millis = order(late).map_or(0, |order| order.hlc.millis()).max(forced_at);
         for _ in 0..ATTEMPTS_MAX {
+            // The first listing is cheap for a key with a long history, but may omit everything.
             let now = Hlc::from_millis(self.clock.now_millis());
             let mut newest = self.store.versions_since(bucket, &late.key, Some(now)).await?;
             if newest.is_empty() {
@@ -66,10 +74,14 @@ impl SiteReceiver {
             if !would_show(late, current) {
                 return Ok(());
             }
-            if order(late) > current.and_then(order) && order(late).is_some_and(|it| it.hlc >= now) {
+
+            let would_sort_above_cover = order(late).is_some_and(|it| it.hlc >= now);
+            if order(late) > current.and_then(order) && would_sort_above_cover {
                 return Err(Error::Conflict("it is dated ahead of the active site's clock".into()));
             }
-            write_again(&*self.store, bucket, &late.key, current, current).await?;
+
+            // The next round confirms the cover, or sees the write of a client that came first.
+            write_again(&*self.store, (bucket, &late.key), current, current, Purpose::Cover { after_millis }).await?;
         }
         Err(Error::Conflict("its key keeps changing".into()))
     }

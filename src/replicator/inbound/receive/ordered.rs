@@ -50,7 +50,7 @@ impl SiteReceiver {
         if owned.is_err() {
             return Err(CallError::Unavailable("the peer cannot confirm that this process owns the link".into()));
         }
-        if self.drills.grants.outages.is_loading.load(Ordering::SeqCst) {
+        if self.outages().is_loading.load(Ordering::SeqCst) {
             return Err(CallError::Unavailable("the peer has not read its failover groups yet".into()));
         }
         if poll.is_out_of_order {

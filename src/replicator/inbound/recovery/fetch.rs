@@ -129,7 +129,7 @@ impl Fetcher {
             "cannot resync bucket {bucket} from Peer {name}; add the bucket to that Peer's inbound list, or run: isthmus peer \
              restore {name} --bucket {bucket}"
         );
-        let intake = site.drills.grants.outages.intake(&*site.comparer.store, &peer.site_id, bucket).await?;
+        let intake = site.outages.intake(&*site.comparer.store, &peer.site_id, bucket).await?;
         ensure!(intake == Intake::Take, "{name} has not delivered its late writes yet; see isthmus failover status");
         ensure!(!peer.suspend, "Peer {name} is suspended");
         ensure!(

@@ -4,6 +4,7 @@ use crate::outbound::connections::Connections;
 use crate::outbound::drill_registry::Drills;
 use crate::outbound::links::{ActiveLink, Links};
 use crate::sharing::members::{Members, bindings};
+use crate::state::outages::Outages;
 use anyhow::Context as _;
 use isthmus_drill::is_canary;
 use isthmus_peer::client::Connection;
@@ -21,6 +22,7 @@ pub(crate) struct Site {
     pub members: Arc<Members>,
     pub connections: Arc<Connections>,
     pub drills: Arc<Drills>,
+    pub outages: Arc<Outages>,
     pub comparer: Comparer,
 }
 
@@ -56,7 +58,9 @@ impl Site {
     /// Returns a Peer with only its grant for the bucket, if it has one.
     pub(super) async fn peer_for(&self, peer: &str, bucket: &str) -> anyhow::Result<PeerDoc> {
         let doc = self.drills.grants.peer_for(&self.rules, &*self.comparer.store, peer, bucket).await?;
-        doc.with_context(|| format!("Peer {peer} no longer exists"))
+        let mut doc = doc.with_context(|| format!("Peer {peer} no longer exists"))?;
+        self.outages.widen(&mut doc, bucket);
+        Ok(doc)
     }
 
     /// Lists the links to other sites, except those of drills.

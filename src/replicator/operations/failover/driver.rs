@@ -31,7 +31,10 @@ struct LastingObstacle(String);
 impl Failover {
     /// Runs until the future is dropped.
     pub(crate) async fn run(&self) {
-        Box::pin(async { tokio::join!(self.follow_store(), self.run_groups(), self.fence_external()) }).await;
+        Box::pin(async {
+            tokio::join!(self.follow_store(), self.run_groups(), self.fence_external(), self.late.run())
+        })
+        .await;
     }
 
     /// Applies the roles to an external store. New roles interrupt that, so that a long scan does not delay the clients' return.

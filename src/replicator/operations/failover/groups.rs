@@ -1,6 +1,7 @@
 //! Applies the FailoverGroup resources to the store, and remembers what the store and the peers have said last.
 use super::contacts::{Contacts, Status};
 use super::fencing::{Fencing, Roles};
+use super::obstacles::Options;
 use super::peers::SwitchWish;
 use super::{membership, obstacles};
 use crate::monitoring::link_status::LinkStatus;
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
-use storage_object::site_roles::{self, Amendment, Consent, Event, Group, Local, Locals, Patterns, Request};
+use storage_object::site_roles::{self, Amendment, Consent, Event, Group, Incidents, Local, Locals, Patterns, Request};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
@@ -322,6 +323,55 @@ impl Groups {
         Ok(own)
     }
 
+    /// Returns a group's incidents: the saved ones, and those that only the members' states show so far. Drills have none.
+    pub(super) fn incidents(&self, name: &str) -> Incidents {
+        let Some(own) = self.get(name).filter(|_| !is_canary(name)) else { return Incidents::default() };
+        let mut incidents = self.saved_incidents(name);
+        for group in self.others(name).iter().chain([&own]) {
+            incidents.observe(group);
+        }
+
+        // The writes of a site that is active again are not late, even if nobody has noted its return.
+        if let Some(active) = &own.term.active {
+            incidents.end(active, own.term.at);
+        }
+        incidents
+    }
+
+    fn saved_incidents(&self, name: &str) -> Incidents {
+        self.known.borrow().locals.get(name).map(|local| local.incidents.clone()).unwrap_or_default()
+    }
+
+    /// Merges incidents into the saved ones. Only a change costs a request to the store.
+    pub(super) async fn add_incidents(&self, name: &str, incidents: &Incidents) -> Result<(), AdminError> {
+        let saved = self.saved_incidents(name);
+        let mut merged = saved.clone();
+        merged.merge(incidents);
+        if merged == saved {
+            return Ok(());
+        }
+        if !merged.fits() {
+            return Err(AdminError::Conflict(
+                "too many late writes were dismissed one by one; accept those that you want, and dismiss their bucket"
+                    .into(),
+            ));
+        }
+        self.amend(Amendment::Incidents { group: name.into(), incidents: merged }).await
+    }
+
+    /// Adds a member's incidents. A failure must not hold up the roles, and the next exchange brings them again.
+    pub(super) async fn hear_incidents(&self, name: &str, incidents: &Incidents) {
+        if let Err(error) = self.add_incidents(name, incidents).await {
+            storage_core::debug!(group = name, %error, "Cannot save a member's record of late writes.");
+        }
+    }
+
+    /// Returns the options with which `isthmus failover allow` makes a member as safe as this site.
+    pub(super) fn options_for(&self, name: &str, own: &Group, site: &str) -> Options {
+        let confirms_start = self.declared().iter().any(|group| group.name == name && group.confirms_start());
+        Options { confirms_start, needs_fence: self.fenceless(own).contains(site) }
+    }
+
     /// Changes what is heard of a group's members, and wakes nobody.
     fn note_contact(&self, name: &str, note: impl FnOnce(&mut Contacts)) {
         self.known.send_if_modified(|known| {
@@ -586,15 +636,14 @@ impl Facts<'_> {
         for (site, state) in known.heard(name).filter(|(_, state)| !is_inherited || state.is_none()) {
             let has_roles = own.has_roles() || state.is_some_and(Group::has_roles);
             let list = if has_roles { &mut report.problems } else { &mut report.notes };
-            let option = if state.is_none() && self.fenceless.contains(site) { " --fence LoadBalancer" } else { "" };
-            let why = match state {
+            let options = |needs_fence| Options { confirms_start: is_anywhere_on, needs_fence };
+            list.extend(match state {
                 // The buckets of a role cannot be edited, so the site that lacks the role has to change.
                 Some(theirs) if theirs.term > own.term && obstacles::disagree_on_roles(own, theirs) => {
-                    obstacles::disagreement(name, theirs, &own.site, Some(own))
+                    obstacles::disagreement(name, theirs, &own.site, Some(own), options(false))
                 }
-                _ => obstacles::disagreement(name, own, site, state),
-            };
-            list.extend(why.map(|why| why + option));
+                _ => obstacles::disagreement(name, own, site, state, options(self.fenceless.contains(site))),
+            });
         }
 
         let unconfirming = obstacles::unconfirming(name, &report.members);

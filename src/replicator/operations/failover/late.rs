@@ -1,197 +1,145 @@
-//! Lists and accepts the writes of a lost site that arrived only after a forced failover.
+//! Tracks the writes of a lost site that arrived only after a forced failover, until an operator has decided on each.
 //!
-//! The site that forced it reads its change feed from where that ended then. Any other site reads the whole feed and goes by
-//! timestamps, so it may also list writes that arrived in time.
-use crate::operations::restore::versions_read_alike;
-use crate::state::outages::window_start;
+//! Nothing lists these writes. `search` finds candidates in a bucket's change feed, and `key` concludes from the versions of
+//! each whether its late write is pending. Any member can therefore answer, also after a failback or a resync. The members share
+//! only the group's [`Incidents`]: when each site was lost, what was dismissed, and the count that `counting` keeps current.
+//! `review` lists the late writes and carries out decisions.
+mod counting;
+mod key;
+mod review;
+mod search;
+
+pub(crate) use review::{Query, Review};
+
+use super::groups::Groups;
+use super::votes::Votes;
+use crate::monitoring::received::Receipts;
 use isthmus_drill::is_canary;
 use isthmus_report::consistency::ReplicaState;
-use isthmus_report::failover::{LateWrite, LateWrites};
-use isthmus_report::history::exact_time;
+use isthmus_report::failover::{GroupReport, LateSummary, late_writes};
 use isthmus_report::received::Received;
 use isthmus_routes::error::AdminError;
-use isthmus_store::{Cursor, Error, FeedBatch, Interest, Store};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-use storage_core::feed::sets::StoreCursor;
-use storage_model::version::{Birth, Origin, Version};
+use isthmus_store::{Error, Store};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage_model::version::{Version, VersionKind};
 use storage_object::copies::{Restore, RestoreSource, Restored};
-use storage_object::pools::PoolState;
 use storage_object::recovery::source_id;
-use storage_object::site_roles::{Group, Outage};
-use tokio::time::{Instant, timeout};
+use storage_object::site_roles::{Group, Incident, Incidents};
 
-/// The changes that are read at once. A page ends once it has as many writes, or has taken this long.
-const BATCH: usize = 256;
-const PAGE_TIME: Duration = Duration::from_secs(3);
-
-/// Returns when `origin` created or changed a version, if that write was late.
-fn late_at(version: &Version, origin: &Origin, outage: &Outage) -> Option<u64> {
-    let birth = version.birth.iter().map(|it| (&it.order.origin, it.order.hlc));
-    let stamps = version.tags.iter().map(|it| &it.stamp).chain(version.access.iter().map(|it| &it.stamp));
-    let purges = version.purges.iter().map(|(_, it)| (&it.origin, it.hlc));
-    let all = birth.chain(stamps.map(|it| (&it.origin, it.hlc))).chain(purges);
-    let times = Vec::from_iter(all.filter(|(by, _)| *by == origin).map(|(_, hlc)| hlc.millis()));
-    let at = times.iter().copied().filter(|at| outage.returned_at.is_none_or(|end| *at <= end)).max()?;
-    // A multipart upload is dated before its completion. If nothing else has put it into the feed, it was late nevertheless.
-    let has_arrived_late =
-        outage.feed_end.is_some() && version.is_wholly_of(origin) && times.iter().all(|it| *it <= at);
-    (has_arrived_late || outage.missing_since.is_none_or(|since| at >= since)).then_some(at)
+/// The late writes of a site's groups.
+pub(crate) struct Late {
+    groups: Arc<Groups>,
+    votes: Arc<Votes>,
+    received: Arc<Receipts>,
+    starts: search::Starts,
+    schedule: counting::Schedule,
 }
 
-/// Reads the next changes, unless `origin` has made none after the cursor.
-async fn read(
-    store: &dyn Store,
-    bucket: &str,
-    cursor: Option<&Cursor>,
-    origin: &Origin,
-) -> Result<Option<FeedBatch>, Error> {
-    let interest = Interest { made_at: Some(origin.clone()), ..Interest::default() };
-    if store.backlog(bucket, cursor, &interest).await?.versions == 0 {
-        return Ok(None);
+/// One incident, with what this site knows about its group.
+#[derive(Clone, Copy)]
+struct Case<'a> {
+    group: &'a str,
+    own: &'a Group,
+    incidents: &'a Incidents,
+    incident: &'a Incident,
+}
+
+impl Case<'_> {
+    /// Whether the lost site is still a member, and may have late writes that it has not sent to this site.
+    fn is_awaited(&self) -> bool {
+        let Incident { site, returned_at, .. } = self.incident;
+        let Some(outage) = self.own.outages.get(site).filter(|_| self.own.consent.peers.contains(site)) else {
+            return false;
+        };
+        let is_later_outage = returned_at.is_some_and(|end| outage.forced_at > end);
+        outage.returned_at.is_none() && !is_later_outage
     }
-    let batch = timeout(PAGE_TIME, store.changes(bucket, cursor, BATCH)).await;
-    batch.map_err(|_| Error::Unavailable(format!("the change feed of bucket {bucket} is stalled")))?.map(Some)
 }
 
-/// Lists one page. A position is a bucket, a cursor in hexadecimal and whether the feed is read from its beginning.
-pub(super) async fn page(
-    store: &dyn Store,
-    own: &Group,
-    site: &str,
-    buckets: &BTreeSet<String>,
-    after: Option<&str>,
-) -> Result<LateWrites, AdminError> {
-    let outage = own.outages.get(site).cloned();
-    let mut outage = outage.ok_or_else(|| AdminError::NotFound(format!("no failover was forced without {site}")))?;
-    let decode =
-        |text: &str| hex::decode(text).ok().filter(|bytes| !bytes.is_empty()).map(|bytes| Cursor(bytes.into()));
-    let position = Vec::from_iter(after.unwrap_or("//false").split('/'));
-    let &[first, resumed, is_whole] = position.as_slice() else {
-        return Err(AdminError::Invalid("invalid position: pass the one that the previous page returned".into()));
-    };
-    // Only a reader that starts at the beginning meets the versions that a drain has moved since the failover.
-    let retired = StoreCursor::parse(outage.feed_end.as_deref().and_then(decode).as_ref()).unwrap_or_default().retired;
-    let pools = store.health().await?.map(|health| health.pools).unwrap_or_default();
-    let has_moved = pools.iter().any(|pool| pool.state != PoolState::Active && !retired.contains(&pool.id));
-    outage.feed_end.take_if(|_| is_whole == "true" || has_moved);
-    let origin = Origin::new(site);
-    let began = Instant::now();
-    let mut writes = Vec::new();
-    for bucket in buckets.range(first.to_owned()..) {
-        let mut cursor = if bucket == first { decode(resumed) } else { outage.feed_end.as_deref().and_then(decode) };
-        loop {
-            if writes.len() >= BATCH || began.elapsed() >= PAGE_TIME {
-                let next =
-                    format!("{bucket}/{}/{}", hex::encode(cursor.unwrap_or_default().0), outage.feed_end.is_none());
-                return Ok(LateWrites { writes, next: Some(next) });
-            }
-            let found = read(store, bucket, cursor.as_ref(), &origin).await;
-            let batch = match found {
-                Ok(Some(batch)) => batch,
-                Ok(None) | Err(Error::NoSuchBucket(_)) => break,
-                Err(Error::Expired) if cursor.is_some() => {
-                    (cursor, outage.feed_end) = (None, None);
-                    continue;
-                }
-                Err(error) => return Err(error.into()),
-            };
-            cursor = Some(batch.cursor);
-            for event in batch.events {
-                let version = event.version;
-                let Some(written_at) = late_at(&version, &origin, &outage) else { continue };
-                let since = version.birth.as_ref().map(|birth| birth.order.hlc);
-                let newer = store.versions_since(bucket, &version.key, since).await?;
-                writes.push(LateWrite {
-                    site: site.into(),
-                    bucket: bucket.clone(),
-                    version_id: version.id.to_string(),
-                    written_at,
-                    is_delete: version.is_delete_marker() || version.purged().is_some(),
-                    is_latest: newer.first().is_some_and(|latest| latest.id == version.id),
-                    key: version.key,
-                });
-            }
+/// Why a key is written again.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    /// To hide a late write. The new version must be dated after this time.
+    Cover { after_millis: u64 },
+    /// To make a late write current. The new version must be dated after this time.
+    Accept { after_millis: u64 },
+}
+
+impl Late {
+    pub(super) fn new(votes: Arc<Votes>, received: Arc<Receipts>) -> Self {
+        let groups = votes.groups.clone();
+        Late { groups, votes, received, starts: Default::default(), schedule: Default::default() }
+    }
+
+    fn store(&self) -> &dyn Store {
+        &*self.groups.store
+    }
+
+    /// Adds the late writes to a group's report.
+    pub(super) fn describe(&self, report: &mut GroupReport) {
+        let incidents = self.groups.incidents(&report.group);
+        let is_external = self.store().external().is_some();
+        report.late_writes = LateSummary { is_external, ..LateSummary::of(&incidents) };
+        if let Some(note) = LateSummary::note(&report.group, &incidents) {
+            report.notes.insert(0, note);
         }
     }
-    Ok(LateWrites { writes, next: None })
+
+    /// Lists the buckets of a group that have a change feed.
+    async fn buckets_of(&self, own: &Group) -> Result<BTreeSet<String>, AdminError> {
+        let mut names = match self.store().external() {
+            Some(store) => store.watched_names(),
+            None => self.votes.bucket_names(false).await?,
+        };
+        names.retain(|bucket| own.buckets().contains(bucket) && !is_canary(bucket));
+        Ok(names)
+    }
+
+    /// Changes one incident at this site, from where the change reaches the other members.
+    async fn amend(&self, case: Case<'_>, change: impl FnOnce(&mut Incident)) -> Result<(), AdminError> {
+        let mut incident = case.incident.clone();
+        change(&mut incident);
+        self.groups.add_incidents(case.group, &storage_core::build!(Incidents { all: vec![incident] })).await
+    }
 }
 
 /// Adds a version that repeats `wanted`, or else a delete marker, if the key's latest version is still `current`.
 pub(crate) async fn write_again(
     store: &dyn Store,
-    bucket: &str,
-    key: &str,
+    (bucket, key): (&str, &str),
     current: Option<&Version>,
     wanted: Option<&Version>,
+    purpose: Purpose,
 ) -> Result<Restored, Error> {
-    let expected = current.and_then(|it| Some(it.birth.as_ref()?.order.clone()));
-    let object = wanted.filter(|it| !it.is_delete_marker());
-    let source =
-        object.map_or(RestoreSource::Marker, |it| RestoreSource::Stored { bucket: bucket.into(), id: source_id(it) });
-    store.restore_version(Restore { bucket: bucket.into(), key: key.into(), expected, source, tags: None }, None).await
+    let is_object = |version: &&Version| version.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::Object);
+    let source = match wanted.filter(is_object) {
+        Some(object) => RestoreSource::Stored { bucket: bucket.into(), id: source_id(object) },
+        None => RestoreSource::Marker,
+    };
+    let expected = current.and_then(|version| version.birth.as_ref()).map(|birth| birth.order.clone());
+    let is_cover = matches!(purpose, Purpose::Cover { .. });
+    let restore = Restore { bucket: bucket.into(), key: key.into(), expected, source, tags: None, is_cover };
+
+    // The bundled store dates the version by its clock.
+    let (Purpose::Cover { after_millis } | Purpose::Accept { after_millis }) = purpose;
+    match store.external() {
+        Some(external) => Box::pin(external.write_again(restore, after_millis)).await,
+        None => store.restore_version(restore, None).await,
+    }
 }
 
-/// Gives the keys in one page of late writes the state that they last had at `site`. Returns a write of each changed key.
-pub(super) async fn accept(
-    store: &dyn Store,
-    own: &Group,
-    site: &str,
-    target: &str,
-    after: Option<&str>,
-) -> Result<LateWrites, AdminError> {
-    let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
-    let refuse = |why: String| Err(AdminError::Conflict(why));
-    let Some(outage) = own.outages.get(site).filter(|it| it.feed_end.is_some()) else {
-        return refuse(format!("only the site that forced a failover without {site} can accept its late writes"));
-    };
-    let Some(returned_at) = outage.returned_at else {
-        return refuse(format!("{site} has not delivered all its late writes yet; see `isthmus status` there"));
-    };
-    store.bucket(bucket).await?;
-    if !own.buckets().contains(bucket)
-        || window_start(store, bucket).await?.is_none_or(|start| start > outage.forced_at)
-    {
-        return refuse(format!(
-            "bucket {bucket} is not in the group, or no recovery window reaches back to the failover"
-        ));
-    }
-    let was_there = |version: &&Version| {
-        version.birth.as_ref().is_some_and(|Birth { order, .. }| {
-            order.hlc.millis() <= if order.origin.as_str() == site { returned_at } else { outage.forced_at }
-        })
-    };
-    let mut found = page(store, own, site, &BTreeSet::from([bucket.to_owned()]), after).await?;
-    found.writes.retain(|write| write.key.starts_with(prefix));
-    for write in std::mem::take(&mut found.writes) {
-        let versions = store.versions_of(bucket, &write.key).await?;
-        let (current, wanted) = (versions.first(), versions.iter().find(was_there));
-        if !versions_read_alike(wanted, current) {
-            if write_again(store, bucket, &write.key, current, wanted).await? != Restored::Written {
-                return refuse(format!("a client is writing to {target}; stop it, and repeat the command"));
-            }
-            found.writes.push(write);
-        }
-    }
-    Ok(found)
-}
-
-/// Returns the commands that restore each bucket which a `lost` writer replicated out of order to its last complete time.
-pub(super) fn restores(own: &Group, lost: &BTreeSet<String>, received: &[Received]) -> Vec<String> {
+/// Returns a command for each bucket that a `lost` writer has replicated out of order, and that was complete at a known time.
+pub(super) fn undo_commands(name: &str, own: &Group, lost: &BTreeSet<String>, received: &[Received]) -> Vec<String> {
     let was_writer = |site: &String| own.term.active.as_ref().is_none_or(|active| active == site);
-    let buckets =
-        received.iter().filter(|it| lost.contains(&it.site) && was_writer(&it.site)).flat_map(|it| &it.buckets);
-    let mut times = BTreeMap::new();
-    for it in buckets.filter(|it| it.state != ReplicaState::Consistent && own.buckets().contains(&it.bucket)) {
-        let time = times.entry(it.bucket.as_str()).or_insert(it.until);
-        *time = it.until.min(*time);
-    }
-    let command = |(bucket, until): (&str, Option<u64>)| match until {
-        // The bucket has what was written before that millisecond, and a restore includes its own.
-        Some(at) => {
-            format!("isthmus bucket restore {bucket} --to {} --timeout 10s --yes", exact_time(at.saturating_sub(1)))
+    let senders = received.iter().filter(|it| lost.contains(&it.site) && was_writer(&it.site));
+
+    let mut buckets = BTreeSet::new();
+    for it in senders.flat_map(|sender| &sender.buckets) {
+        let is_in_group = own.buckets().contains(&it.bucket) && !is_canary(&it.bucket);
+        if is_in_group && it.state != ReplicaState::Consistent && it.until.is_some() {
+            buckets.insert(&it.bucket);
         }
-        None => format!("isthmus bucket restore {bucket}  # no complete time is known; this shows the history"),
-    };
-    times.into_iter().filter(|(bucket, _)| !is_canary(bucket)).map(command).collect()
+    }
+    buckets.into_iter().map(|bucket| format!("{} --undo {bucket} --yes", late_writes::command(name))).collect()
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::site_roles::{Amendment, Event, Group, Plan, Role};
+use storage_object::site_roles::{Amendment, Event, Group, Incidents, Plan, Role};
 use tokio::time::{Instant, sleep};
 
 pub(super) const TOPIC: &str = "failover";
@@ -35,6 +35,8 @@ pub(super) struct Message {
     /// An earlier release sends none.
     #[serde(default)]
     pub status: Option<Status>,
+    #[serde(default)]
+    pub incidents: Incidents,
 }
 
 /// A standby's request for a switch. It travels in a reply, because the standby cannot connect to the active site.
@@ -71,6 +73,8 @@ pub(super) struct Reply {
     pub status: Status,
     #[serde(default)]
     pub wish: Option<SwitchWish>,
+    #[serde(default)]
+    pub incidents: Incidents,
 }
 
 impl Reply {
@@ -95,7 +99,9 @@ impl Peers {
 
     /// Tells a peer outside the group about the roles. Returns whether it answers, and is not a standby afterwards.
     pub async fn keeps_writing(&self, name: &str, own: &Group, peer: &str) -> bool {
+        // The incidents name keys and buckets, which are no business of such a peer.
         let message = self.message(name, own.clone(), Ask::Nothing, BTreeSet::new());
+        let message = Message { incidents: Incidents::default(), ..message };
         match self.channel.call::<Message, Reply>(peer, TOPIC, &message, STATE_TIMEOUT).await {
             Ok(reply) => reply.state.is_none_or(|theirs| theirs.role(0) == Role::Active),
             Err(error) => matches!(error, CallError::TooOld),
@@ -103,7 +109,8 @@ impl Peers {
     }
 
     fn message(&self, name: &str, state: Group, ask: Ask, skipped: BTreeSet<String>) -> Message {
-        Message { group: name.into(), state, ask, skipped, status: Some(self.groups.status(name)) }
+        let (status, incidents) = (Some(self.groups.status(name)), self.groups.incidents(name));
+        Message { group: name.into(), state, ask, skipped, status, incidents }
     }
 
     async fn send(&self, name: &str, site: &str, ask: Ask, skipped: BTreeSet<String>) -> Result<Reply, AdminError> {
@@ -137,6 +144,7 @@ impl Peers {
         self.groups.note_answer(name, site, reply.status());
         reply.obstacle = reply.obstacle.map(|text| text.chars().take(OBSTACLE_CHARS_MAX).collect());
         let own = self.groups.hear(name, site, reply.state.clone()).await?;
+        self.groups.hear_incidents(name, &reply.incidents).await;
 
         let knows_later_term = reply.state.as_ref().is_some_and(|theirs| theirs.term > own.term);
         if let Some(pause) = pause
@@ -170,7 +178,9 @@ impl Peers {
         };
         let id = started.and_then(|group| group.switch).map(|switch| switch.id);
         id.ok_or_else(|| {
-            AdminError::Conflict("the active site has no such group; run `isthmus failover allow` there".into())
+            let active = own.term.active.as_deref().unwrap_or(&own.site);
+            let why = obstacles::disagreement(name, &own, active, None, self.groups.options_for(name, &own, active));
+            AdminError::Conflict(why.unwrap_or_default())
         })
     }
 
@@ -208,7 +218,8 @@ impl Peers {
             let advice = obstacles::way_around(&own, plan.to.as_deref(), site);
             let reply =
                 reply.map_err(|error| AdminError::Conflict(format!("{error}; nothing was changed. {advice}")))?;
-            if let Some(why) = obstacles::disagreement(name, &own, site, reply.state.as_ref()) {
+            let options = self.groups.options_for(name, &own, site);
+            if let Some(why) = obstacles::disagreement(name, &own, site, reply.state.as_ref(), options) {
                 return Err(AdminError::Conflict(why));
             }
             if reply.is_sick && plan.to.as_ref() == Some(site) {

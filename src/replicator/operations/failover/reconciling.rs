@@ -39,7 +39,7 @@ impl Failover {
     fn forced(&self, name: &str, own: Group) -> Forced {
         let until = |active: &String| self.received.until(active, |bucket| own.buckets().contains(bucket));
         let received_until = own.term.active.as_ref().and_then(until);
-        Forced { own, others: self.groups.others(name), received_until }
+        Forced { own, others: self.groups.others(name), incidents: self.groups.incidents(name), received_until }
     }
 
     async fn publish_outages(&self, outages: &Outages) {
@@ -47,8 +47,8 @@ impl Failover {
         // The state of a group in use is renewed every second, which also renews what has been received.
         loop {
             if self.groups.is_read() {
-                let forced = self.groups.in_use().into_iter().filter(|(_, own)| !own.outages.is_empty());
-                outages.set(forced.map(|(name, own)| Arc::new(self.forced(&name, own))).collect());
+                let groups = self.groups.in_use().into_iter();
+                outages.set(groups.map(|(name, own)| Arc::new(self.forced(&name, own))).collect());
             }
             _ = changes.changed().await;
         }

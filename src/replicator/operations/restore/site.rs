@@ -6,8 +6,8 @@ use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::received::Receipts;
 use crate::outbound::compare::Comparer;
 use crate::outbound::connections::Connections;
-use crate::outbound::drill_registry::Drills;
 use crate::sharing::members::Members;
+use crate::state::outages::Outages;
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::LinkReport;
 use isthmus_report::received::Received;
@@ -30,7 +30,7 @@ pub(crate) struct Site {
     pub members: Arc<Members>,
     pub connections: Arc<Connections>,
     pub channel: Arc<SiteChannel>,
-    pub drills: Arc<Drills>,
+    pub outages: Arc<Outages>,
     pub comparer: Comparer,
 }
 
@@ -181,7 +181,7 @@ impl Site {
     /// Objects to a time at which the history shows late writes as current, because their covers are dated later.
     pub(super) fn late_writes_at(&self, bucket: &str, time: u64) -> Option<String> {
         let spans = |it: &Outage| it.missing_since <= Some(time) && Some(time) < it.returned_at;
-        self.drills.grants.outages.find(bucket, |own| own.outages.values().any(spans))?;
+        self.outages.find(bucket, |own| own.outages.values().any(spans))?;
         Some("the result includes what a lost site had written by then; see isthmus failover late-writes".into())
     }
 

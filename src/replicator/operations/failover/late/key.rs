@@ -1,0 +1,150 @@
+//! Concludes from the versions of one key what has become of its late write. Pure.
+//!
+//! An incident splits the versions in two. Those that *precede* it give the state that the key last had at the lost site. The
+//! others *follow* it: covers, the writes of clients, and accepted copies. Each version names the one that was the newest when it
+//! was written, its *base*, so every site can tell alike whether clients ever saw the lost site's state.
+use crate::operations::restore::versions_read_alike;
+use isthmus_report::failover::LateState;
+use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionKind};
+use storage_object::recovery::source_id;
+use storage_object::site_roles::{Incident, Incidents, later_changes};
+
+/// All records of one key, including tombstones, in any order.
+pub(super) struct History<'a> {
+    pub incidents: &'a Incidents,
+    pub incident: &'a Incident,
+    pub versions: &'a [Version],
+}
+
+/// A key whose late write is pending or has taken effect by itself.
+#[derive(Debug)]
+pub(super) struct LateKey {
+    pub state: LateState,
+    /// Whether a client has changed the key since the failover.
+    pub is_changed: bool,
+    /// The record that the lost site changed last, and when it did.
+    pub last_changed: Version,
+    pub written_at: u64,
+    /// The version or delete marker that was current at the lost site.
+    pub wanted: Option<Version>,
+    /// The one that is current now.
+    pub current: Option<Version>,
+}
+
+fn order(version: &Version) -> Option<&Order> {
+    version.birth.as_ref().map(|birth| &birth.order)
+}
+
+/// Returns the version, unless it reads like a missing key. Unlike [`Version::is_delete_marker`], this suits tombstones too.
+fn object(version: Option<&Version>) -> Option<&Version> {
+    version.filter(|it| it.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::Object))
+}
+
+pub(super) fn reads_alike(one: Option<&Version>, other: Option<&Version>) -> bool {
+    versions_read_alike(object(one), object(other))
+}
+
+impl History<'_> {
+    /// Returns `None` if the key has no late write, or if that needs no decision any more.
+    pub fn late_key(&self) -> Option<LateKey> {
+        let changes = self.versions.iter().filter_map(|version| Some((self.incident.changed_at(version)?, version)));
+        let (written_at, last_changed) = changes.max_by_key(|(at, _)| *at)?;
+
+        // An operator cannot accept what a client has permanently deleted since.
+        let wanted = self.state_at_lost_site();
+        if wanted.is_some_and(|version| !version.is_live()) {
+            return None;
+        }
+
+        // The date of a multipart upload is that of its beginning, so only its cover shows that it was late.
+        let writes = Vec::from_iter(self.following().filter(|(version, _)| !version.is_expiry_marker()));
+        let first_write = writes.iter().min_by_key(|(_, birth)| &birth.order);
+        let is_covered = first_write.is_some_and(|(_, birth)| self.is_cover(birth));
+        if !is_covered && !self.incident.spans(written_at) {
+            return None;
+        }
+
+        // A cover has the same base if only tags were changed late, and the lost site expires objects before it has the covers.
+        let current = self.versions.iter().filter(|version| version.is_live()).max_by_key(|version| order(version));
+        let has_replaced_it = |(version, birth): (&Version, &Birth)| {
+            let proves_nothing = self.is_cover(birth) || is_covered && version.is_expiry_marker();
+            !proves_nothing && birth.base.as_ref() == wanted.and_then(order)
+        };
+        let is_current = current.and_then(order) == wanted.and_then(order);
+        let has_taken_effect = writes.is_empty() || is_current || self.following().any(has_replaced_it);
+
+        // It does not matter whether an operator has accepted the write, or a client has repeated it.
+        let repeats_it = |(version, birth): &(&Version, &Birth)| {
+            let is_accepted_copy = wanted.is_some_and(|it| birth.restored_from() == Some(source_id(it)));
+            is_accepted_copy && !self.is_cover(birth) || reads_alike(wanted, Some(version))
+        };
+        if !has_taken_effect && writes.iter().any(repeats_it) {
+            return None;
+        }
+
+        Some(LateKey {
+            state: if has_taken_effect { LateState::InEffect } else { LateState::Pending },
+            is_changed: writes.iter().any(|(_, birth)| !self.is_cover(birth)) || self.has_changed_versions(),
+            last_changed: last_changed.clone(),
+            written_at,
+            wanted: wanted.cloned(),
+            current: current.cloned(),
+        })
+    }
+
+    /// Returns what was current before the changes that the lost site made from a time on. It may be a tombstone by now.
+    pub fn state_before(&self, since_millis: u64) -> Option<&Version> {
+        let is_undone =
+            |origin: &Origin, hlc: Hlc| origin.as_str() == self.incident.site && hlc.millis() >= since_millis;
+        let existed = |version: &&Version| {
+            let was_created = order(version).is_some_and(|it| !is_undone(&it.origin, it.hlc));
+            was_created && version.purged().is_none_or(|purge| is_undone(&purge.origin, purge.hlc))
+        };
+        self.versions.iter().filter(existed).max_by_key(|version| order(version))
+    }
+
+    /// Returns the version or delete marker that the lost site's clients had made current when it stepped down.
+    fn state_at_lost_site(&self) -> Option<&Version> {
+        let incident = self.incident;
+        let was_there = |version: &&Version| {
+            let Some(birth) = &version.birth else { return false };
+            let Order { origin, hlc, .. } = &birth.order;
+
+            // A site can be lost before it has sent the covers of an earlier incident. They are no client's writes.
+            let is_late_cover = birth.is_cover() && origin.as_str() == incident.site && incident.spans(hlc.millis());
+            let was_deleted = version.purged().is_some_and(|purge| incident.precedes(&purge.origin, purge.hlc));
+            incident.precedes(origin, *hlc) && !was_deleted && !is_late_cover && !version.is_expiry_marker()
+        };
+        self.versions.iter().filter(was_there).max_by_key(|version| order(version))
+    }
+
+    /// Lists the versions that were written after the failover, and the markers of lifecycle rules.
+    fn following(&self) -> impl Iterator<Item = (&Version, &Birth)> {
+        let born = self.versions.iter().filter_map(|version| Some((version, version.birth.as_ref()?)));
+        born.filter(|(version, birth)| {
+            version.is_expiry_marker() || !self.incident.precedes(&birth.order.origin, birth.order.hlc)
+        })
+    }
+
+    /// Whether a client has changed tags or an ACL, or permanently deleted a version, since the failover.
+    fn has_changed_versions(&self) -> bool {
+        let mut changes = self.versions.iter().flat_map(later_changes);
+        changes.any(|(origin, hlc)| !origin.is_lifecycle() && !self.incident.precedes(origin, hlc))
+    }
+
+    /// Whether a version only hides a late write. Release 0.3 did not mark its covers, but each of them repeats its base.
+    fn is_cover(&self, birth: &Birth) -> bool {
+        if birth.is_cover() || !self.incidents.may_be_cover(birth) {
+            return birth.is_cover();
+        }
+        let Some(base) = &birth.base else { return birth.kind == VersionKind::DeleteMarker };
+
+        // A late permanent delete may have removed the base.
+        let live = self.versions.iter().filter(|version| version.is_live());
+        let base = live.filter_map(|version| version.birth.as_ref()).find(|other| other.order == *base);
+        base.is_none_or(|base| (base.kind, &base.etag) == (birth.kind, &birth.etag))
+    }
+}
+
+#[cfg(test)]
+mod tests;
