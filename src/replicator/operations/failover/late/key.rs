@@ -60,18 +60,22 @@ impl History<'_> {
         let writes = Vec::from_iter(self.following().filter(|(version, _)| !version.is_expiry_marker()));
         let first_write = writes.iter().min_by_key(|(_, birth)| &birth.order);
         let is_covered = first_write.is_some_and(|(_, birth)| self.is_cover(birth));
-        if !is_covered && !self.incident.spans(written_at) {
+        let is_recent = self.incident.spans(written_at);
+        let is_own = wanted.and_then(order).is_some_and(|it| it.origin.as_str() == self.incident.site);
+        let may_be_late = is_recent || is_covered && is_own;
+        if !may_be_late {
             return None;
         }
 
         // A cover has the same base if only tags were changed late, and the lost site expires objects before it has the covers.
         let current = self.versions.iter().filter(|version| version.is_live()).max_by_key(|version| order(version));
         let has_replaced_it = |(version, birth): (&Version, &Birth)| {
-            let proves_nothing = self.is_cover(birth) || is_covered && version.is_expiry_marker();
+            let proves_nothing = self.is_cover(birth) || is_covered && is_recent && version.is_expiry_marker();
             !proves_nothing && birth.base.as_ref() == wanted.and_then(order)
         };
         let is_current = current.and_then(order) == wanted.and_then(order);
-        let has_taken_effect = writes.is_empty() || is_current || self.following().any(has_replaced_it);
+        let mut successors = self.following().chain(self.born().filter(|(_, birth)| self.is_of_other_loss(birth)));
+        let has_taken_effect = writes.is_empty() || is_current || successors.any(has_replaced_it);
 
         // It does not matter whether an operator has accepted the write, or a client has repeated it.
         let repeats_it = |(version, birth): &(&Version, &Birth)| {
@@ -113,15 +117,29 @@ impl History<'_> {
             // A site can be lost before it has sent the covers of an earlier incident. They are no client's writes.
             let is_late_cover = birth.is_cover() && origin.as_str() == incident.site && incident.spans(hlc.millis());
             let was_deleted = version.purged().is_some_and(|purge| incident.precedes(&purge.origin, purge.hlc));
-            incident.precedes(origin, *hlc) && !was_deleted && !is_late_cover && !version.is_expiry_marker()
+            let is_foreign = is_late_cover || version.is_expiry_marker() || self.is_of_other_loss(birth);
+            incident.precedes(origin, *hlc) && !was_deleted && !is_foreign
         };
         self.versions.iter().filter(was_there).max_by_key(|version| order(version))
     }
 
+    /// Whether another site wrote a version while it was lost too, so that this incident's site may never have had it.
+    fn is_of_other_loss(&self, birth: &Birth) -> bool {
+        let Order { origin, hlc, .. } = &birth.order;
+        let is_its_late_write = |other: &Incident| {
+            let was_still_away = other.returned_at.is_none_or(|end| end > self.incident.forced_at);
+            other.site == origin.as_str() && other.spans(hlc.millis()) && was_still_away
+        };
+        origin.as_str() != self.incident.site && self.incidents.all.iter().any(is_its_late_write)
+    }
+
+    fn born(&self) -> impl Iterator<Item = (&Version, &Birth)> {
+        self.versions.iter().filter_map(|version| Some((version, version.birth.as_ref()?)))
+    }
+
     /// Lists the versions that were written after the failover, and the markers of lifecycle rules.
     fn following(&self) -> impl Iterator<Item = (&Version, &Birth)> {
-        let born = self.versions.iter().filter_map(|version| Some((version, version.birth.as_ref()?)));
-        born.filter(|(version, birth)| {
+        self.born().filter(|(version, birth)| {
             version.is_expiry_marker() || !self.incident.precedes(&birth.order.origin, birth.order.hlc)
         })
     }

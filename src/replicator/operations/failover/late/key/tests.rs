@@ -125,6 +125,30 @@ fn the_unmarked_covers_of_an_earlier_release_are_told_from_the_writes_of_clients
 }
 
 #[test]
+fn the_late_write_of_one_lost_site_is_not_taken_for_that_of_another() {
+    let of_ams = json!({"site": "ams", "missing_since": 28, "forced_at": 35, "returned_at": 50});
+    let mut incidents = incidents(0);
+    incidents.all.push(serde_json::from_value(of_ams).unwrap());
+    let verdicts = |versions: &[Version]| {
+        let pending = |incident| {
+            let found = History { incidents: &incidents, incident, versions }.late_key()?;
+            (found.state == LateState::Pending).then_some(found.is_changed)
+        };
+        [pending(&incidents.all[0]), pending(&incidents.all[1])]
+    };
+
+    // fra is only cut off, and writes after ams. waw then covers both.
+    let at_waw = |content, base| {
+        let mut version = write("waw", 40, content, base);
+        version.birth.as_mut().unwrap().set_cover();
+        version
+    };
+    let (second, cut_off) = (write("ams", 30, "second", None), write("fra", 32, "late", None));
+    assert_eq!(verdicts(&[second.clone(), cut_off.clone(), at_waw("second", Some(&second))]), [Some(true), None]);
+    assert_eq!(verdicts(&[second.clone(), cut_off, at_waw("", None)]), [Some(true), Some(false)]);
+}
+
+#[test]
 fn an_expiry_is_no_change_of_a_client() {
     let old = write("fra", 1, "old", None);
     let (late, covered) = (write("fra", 15, "late", Some(&old)), cover(40, "old", Some(&old)));
