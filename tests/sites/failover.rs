@@ -149,6 +149,18 @@ async fn a_standby_replicates_and_stays_fenced_after_a_restart_and_a_wipe() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_command_that_a_peer_is_told_to_run_has_this_sites_options() {
+    let sites = pair([Layout::OneProcess; 2], json!({})).await;
+    let [fra, _] = sites.first();
+    fra.run("failover allow ams --confirm-start", 0).await;
+    let command = "run there: isthmus failover allow fra --include '*' --confirm-start";
+    for asking in ["failover status", "failover switch --peer ams"] {
+        fra.until_prints(asking, &[command]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "release: four nodes and their elections"]
 async fn a_standby_on_four_nodes_stays_fenced_under_each_primary() {
     let sites = pair([Layout::FourNodes, Layout::OneProcess], json!({})).await;

@@ -90,6 +90,54 @@ async fn a_site_on_minio_returns_as_a_standby_and_reports_the_writes_that_reach_
     fra.until("the health URL passes", async || fra.page(HEALTH).await.contains("200 OK")).await;
 }
 
+async fn read(site: &Site, bucket: &str, key: &str) -> Option<String> {
+    let object = site.s3.get_object().bucket(bucket).key(key).send().await.ok()?;
+    String::from_utf8(object.body.collect().await.ok()?.to_vec()).ok()
+}
+
+/// Waits until both sites have these contents at the keys `added`, `changed`, `deleted` and `edited`.
+async fn until_read(pair: &Pair, bucket: &str, expected: [Option<&str>; 4]) {
+    for site in [&pair.fra, &pair.ams] {
+        for (key, text) in ["added", "changed", "deleted", "edited"].into_iter().zip(expected) {
+            site.until(&format!("{key} is {text:?}"), async || read(site, bucket, key).await.as_deref() == text).await;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn a_site_on_minio_hides_late_writes_until_they_are_accepted() {
+    let minio = Minio::start().await.expect("MinIO is installed");
+    let pair = Pair::start(&minio.endpoint, "").await;
+    let bucket = &pair.replicate(false).await;
+    let Pair { fra, ams } = &pair;
+    fra.run("failover allow --fence LoadBalancer", 0).await;
+    ams.run("failover switch ams", 0).await;
+    for key in ["changed", "deleted", "edited"] {
+        put(&ams.s3, bucket, key, "old").await;
+    }
+    until_read(&pair, bucket, [None, Some("old"), Some("old"), Some("old")]).await;
+
+    ams.run("peer suspend fra", 0).await;
+    for key in ["added", "changed", "edited"] {
+        put(&ams.s3, bucket, key, "late").await;
+    }
+    ams.s3.delete_object().bucket(bucket).key("deleted").send().await.unwrap();
+    ams.kill().await;
+    fra.until_exits("failover force --lost ams", 0, "FORCED").await;
+    put(&fra.s3, bucket, "changed", "new").await;
+
+    ams.start().await;
+    ams.until_succeeds("peer resume fra").await;
+    fra.until_exits("failover late-writes", 0, "COMPLETE  4 late writes").await;
+    until_read(&pair, bucket, [None, Some("new"), Some("old"), Some("old")]).await;
+    ams.until_prints("failover status", &["4 late writes of ams wait"]).await;
+
+    assert!(fra.run(&format!("failover late-writes --accept {bucket}"), 0).await.contains("ACCEPTED  3 keys"));
+    until_read(&pair, bucket, [Some("late"), Some("new"), None, Some("late")]).await;
+    ams.until_prints("failover status", &["1 late write of ams waits"]).await;
+}
+
 /// A bundled store stands in for Ceph or AWS, because it applies bucket policies to every user.
 #[tokio::test]
 #[ignore = "slow"]

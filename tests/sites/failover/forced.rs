@@ -96,8 +96,9 @@ async fn a_removed_member_steps_down_when_it_returns_and_refusals_name_their_cau
     fra.kill().await;
     ams.until_prints("failover switch ams", &["run at ams: isthmus failover force --lost fra"]).await;
     ams.until_succeeds("failover force --lost fra").await;
-    assert!(!ams.run("failover late-writes", 2).await.contains("arrived in time"));
-    waw.until_prints("failover late-writes", &["arrived in time"]).await;
+    for site in [ams, waw] {
+        site.until_prints("failover late-writes", &["INCOMPLETE", "more may come from fra"]).await;
+    }
 
     ams.run("failover allow waw", 0).await;
     waw.run("failover allow ams", 0).await;

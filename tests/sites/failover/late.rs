@@ -32,6 +32,26 @@ async fn until_contents(site: &Site, expected: &str) {
     .await;
 }
 
+async fn until_pending(site: &Site, keys: u64) {
+    until_group(site, |group| group["late_writes"]["pending"] == keys).await;
+}
+
+/// Returns the sorted late writes as `KEY=IS_CHANGED`.
+async fn listed(site: &Site) -> Vec<String> {
+    let late: Json = serde_json::from_str(&site.run("failover late-writes -o json", 0).await).unwrap();
+    let describe = |write: &Json| format!("{}={}", write["key"].as_str().unwrap(), write["is_changed"]);
+    let mut writes = Vec::from_iter(late["writes"].as_array().unwrap().iter().map(describe));
+    writes.sort();
+    writes
+}
+
+/// Returns the arguments of the first printed command that contains `part`, without its site.
+fn printed(output: &str, part: &str) -> String {
+    let mut commands = output.lines().filter_map(|line| Some(line.split_once("isthmus ")?.1));
+    let command = commands.find(|command| command.contains(part)).expect(output);
+    command.split(" --site ").next().unwrap().into()
+}
+
 async fn make_fra_active(sites: &Sites) {
     for site in &sites.all {
         let peers = Vec::from_iter(sites.all.iter().map(|it| it.name).filter(|it| *it != site.name));
@@ -113,9 +133,123 @@ async fn late_writes_become_current_at_no_site_until_they_are_accepted() {
     assert_eq!(keys, ["deleted", "edited", "held", "purged", "undeleted"]);
 
     assert!(ams.run("failover late-writes --accept orders/h", 0).await.contains("ACCEPTED  1 key"));
-    assert!(ams.run("failover late-writes --accept orders", 0).await.contains("ACCEPTED  4 keys"));
+    let accepted = ams.run("failover late-writes --accept orders", 0).await;
+    assert!(accepted.contains("ACCEPTED  3 keys") && accepted.contains("LEFT  1 key"), "{accepted}");
+    assert_eq!(contents(ams).await.unwrap(), "edited=new held= relayed=old undeleted=old");
+    assert!(ams.run("failover late-writes --accept orders --overwrite", 0).await.contains("PLANNED  1 key"));
+    assert!(ams.run("failover late-writes --accept orders --overwrite --yes", 0).await.contains("ACCEPTED  1 key"));
     for site in [fra, ams, waw] {
         until_contents(site, "edited=late held= relayed=old undeleted=old").await;
+        until_pending(site, 0).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn late_writes_outlast_a_failback_and_a_restart_and_accepting_them_undoes_no_client() {
+    let sites = with_windows(2).await;
+    let [fra, ams] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    for key in ["deleted", "rewritten"] {
+        write(fra, key, "old").await;
+    }
+    make_fra_active(&sites).await;
+    until_contents(ams, "deleted=old rewritten=old").await;
+
+    cut(&sites, fra, ams).await;
+    for key in ["absent", "deleted", "dog", "dog.tmp", "rewritten"] {
+        write(fra, key, "late").await;
+    }
+    fra.create_bucket("created").await;
+    fra.put("created", "first").await;
+    fra.kill().await;
+    sites.heal();
+    ams.run("failover force --lost fra", 0).await;
+    write(ams, "rewritten", "old").await;
+    for key in ["absent", "deleted"] {
+        ams.s3.delete_object().bucket(BUCKET).key(key).send().await.unwrap();
+    }
+
+    fra.start().await;
+    until_pending(fra, 6).await;
+    until_group(fra, |group| group["problems"] == json!([]) && group["late_writes"]["is_counted"] == true).await;
+    assert!(fra.run("failover late-writes", 0).await.contains("run at ams: isthmus failover late-writes --accept"));
+    assert!(fra.run("failover late-writes --accept orders", 64).await.contains("repeat the command at ams"));
+    assert!(ams.until_succeeds("failover switch fra").await.contains("6 late writes of fra wait"));
+
+    fra.restart().await;
+    until_role(fra, "active").await;
+    for site in [fra, ams] {
+        site.until_prints("status", &["6 late writes of fra wait for a decision, in created, orders"]).await;
+        site.until_metrics(&[r#"failover_late_writes{"#, r#"group="site"} 6"#]).await;
+        assert_eq!(site.run("rule conflicts -o json", 0).await.trim(), "[]");
+        let changed = ["absent=true", "deleted=true", "dog.tmp=false", "dog=false", "first=false", "rewritten=true"];
+        assert_eq!(listed(site).await, changed, "at {}", site.name);
+    }
+
+    let file = fra.dir.join("downloaded");
+    let download = printed(&fra.run("failover late-writes orders", 0).await, "object download");
+    let words = Vec::from_iter(download.split(' '));
+    fra.run(&format!("object download {} {} {}", words[2], file.display(), words[4..].join(" ")), 0).await;
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "late");
+
+    assert!(fra.run("failover late-writes --accept orders --dry-run", 0).await.contains("PLANNED  2 keys"));
+    assert!(fra.run("failover late-writes --accept orders/dog --exact", 0).await.contains("ACCEPTED  1 key"));
+    assert_eq!(contents(fra).await.unwrap(), "dog=late rewritten=old");
+    assert!(fra.run("failover late-writes --dismiss orders/absent --exact", 0).await.contains("add --yes"));
+    until_pending(ams, 5).await;
+    fra.run("failover late-writes --dismiss orders/absent --exact --yes", 0).await;
+    until_pending(ams, 4).await;
+
+    for remedy in ["--accept created", "--accept orders", "--dismiss orders"] {
+        fra.run(&printed(&fra.run("failover late-writes", 0).await, remedy), 0).await;
+    }
+    for site in [fra, ams] {
+        until_contents(site, "dog=late dog.tmp=late rewritten=old").await;
+        site.until_has("created", "first").await;
+        until_group(site, |group| group["late_writes"]["sites"] == json!([])).await;
+        assert!(!site.run("failover status", 0).await.contains("late write"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "release: three sites, two failovers and a resync"]
+async fn the_late_writes_of_two_losses_in_a_row_are_accepted_at_a_site_that_was_rebuilt() {
+    let sites = with_windows(3).await;
+    let [fra, ams, waw] = sites.first();
+    fra.create_bucket(BUCKET).await;
+    write(fra, "both", "old").await;
+    make_fra_active(&sites).await;
+    until_contents(waw, "both=old").await;
+
+    for (lost, next) in [(fra, ams), (ams, waw)] {
+        sites.isolate(lost);
+        lost.until_status("a partition", |report| report.peers.iter().all(|it| !it.is_up)).await;
+        write(lost, lost.name, "late").await;
+        write(lost, "both", lost.name).await;
+        lost.kill().await;
+        sites.heal();
+        let option = if lost.name == "ams" { " --lost ams" } else { "" };
+        next.run(&format!("failover force --lost fra{option}"), 0).await;
+    }
+    for site in [fra, ams] {
+        site.start().await;
+    }
+    for site in [fra, ams, waw] {
+        until_group(site, |it| it["late_writes"]["pending"] == 4 && it["late_writes"]["is_counted"] == true).await;
+        until_contents(site, "both=old").await;
+    }
+
+    fra.wipe().await;
+    fra.start().await;
+    until_pending(fra, 4).await;
+    waw.until_succeeds("failover switch fra").await;
+    assert_eq!(listed(fra).await, ["ams=false", "both=false", "both=true", "fra=false"]);
+    fra.run("failover late-writes --accept orders", 0).await;
+    fra.run(&printed(&fra.run("failover late-writes", 0).await, "--dismiss"), 0).await;
+    for site in [fra, ams, waw] {
+        until_contents(site, "ams=late both=ams fra=late").await;
+        until_pending(site, 0).await;
     }
 }
 
@@ -165,7 +299,7 @@ async fn a_bucket_that_the_lost_site_removed_stays() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn survivors_collect_from_each_other_although_no_rule_relays_and_the_offered_restore_works() {
+async fn survivors_collect_from_each_other_although_no_rule_relays_and_the_offered_undo_spares_new_writes() {
     let sites = Sites::start(3).await;
     let [fra, ams, waw] = sites.first();
     for site in [fra, ams, waw] {
@@ -197,17 +331,25 @@ async fn survivors_collect_from_each_other_although_no_rule_relays_and_the_offer
 
     cut(&sites, fra, ams).await;
     write(fra, "added", "new").await;
+    write(fra, "reused", "new").await;
     fra.s3.delete_object().bucket(BUCKET).key("deleted").send().await.unwrap();
-    until_contents(waw, "added=new kept=old").await;
+    until_contents(waw, "added=new kept=old reused=new").await;
     fra.kill().await;
     let forced = ams.run("failover force --lost fra", 0).await;
-    assert_eq!(contents(ams).await.unwrap(), "added=new kept=old");
+    assert_eq!(contents(ams).await.unwrap(), "added=new kept=old reused=new");
 
-    let restore = forced.lines().find_map(|line| line.strip_prefix("  isthmus ")).expect(&forced);
-    ams.run(&restore.split_once(" --site ").expect(restore).0.replace("10s", "1s"), 1).await;
-    for site in [ams, waw] {
-        until_contents(site, "deleted=old kept=old").await;
+    for key in ["after", "reused"] {
+        write(ams, key, "ams").await;
     }
+    let undone = ams.run(&printed(&forced, "--undo"), 0).await;
+    assert!(undone.contains("UNDONE  2 keys") && undone.contains("LEFT  1 key"), "{undone}");
+    for site in [ams, waw] {
+        until_contents(site, "after=ams deleted=old kept=old reused=ams").await;
+        until_pending(site, 2).await;
+    }
+
+    ams.run("failover late-writes --accept orders", 0).await;
+    assert_eq!(contents(ams).await.unwrap(), "added=new after=ams kept=old reused=ams");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -116,6 +116,35 @@ async fn an_object_is_hidden_then_deleted_and_at_last_its_marker_goes() {
 }
 
 #[tokio::test]
+async fn a_late_write_does_not_expire_until_its_incident_is_closed() {
+    use crate::site_roles::{Amendment, Consent, Event, Incidents, LATE_WRITES, Patterns, Request};
+
+    let (fra, ams) = (Dated::new("fra", Versioning::Enabled).await, Dated::new("ams", Versioning::Enabled).await);
+    let buckets = Patterns { include: ["*".into()].into(), ..Patterns::default() };
+    let configure =
+        Event::Configure { consent: Consent { peers: ["fra".into()].into(), buckets }, is_new: true, loss: 0 };
+    let force = Event::Force { lost: [("fra".into(), Some(NOON))].into(), is_shared: false, feed_end: None };
+    for event in [configure, force] {
+        ams.objects.failover(Request::Step { group: "site".into(), event }).await.expect("W");
+    }
+    fra.put("late").await;
+    fra.send_all(&ams).await;
+    for key in ["late", "other", "other"] {
+        ams.put(key).await;
+    }
+    ams.set_rules(&format!("<Filter></Filter>{PURGE}")).await;
+
+    let pass = ams.on_day(4).await;
+    assert_eq!((pass.purged, pass.lacking[LATE_WRITES]), (1, 1));
+    assert_eq!(ams.shown().await, named(&[("late", false), ("late", false), ("other", false)]));
+
+    let closed = format!(r#"{{"all": [{{"site": "fra", "forced_at": {NOON}, "is_closed": true}}]}}"#);
+    let incidents: Incidents = serde_json::from_str(&closed).unwrap();
+    ams.objects.site_roles().amend(Amendment::Incidents { group: "site".into(), incidents }).await.expect("W");
+    assert_eq!(ams.on_day(5).await.purged, 1);
+}
+
+#[tokio::test]
 async fn without_versioning_an_object_is_deleted_and_with_suspended_versioning_hidden_by_a_null_marker() {
     let site = Dated::new("ams", Versioning::Unversioned).await;
     site.put("logs/a").await;

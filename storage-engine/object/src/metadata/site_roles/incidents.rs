@@ -360,6 +360,17 @@ mod tests {
     }
 
     #[test]
+    fn the_golden_mark_of_a_cover_is_read() {
+        use storage_model::version::{Order, VersionId, VersionKind};
+
+        let order = Order { hlc: Hlc::from_millis(1), origin: Origin::new("ams"), version_id: VersionId::NULL };
+        let mut birth = Birth::blank(order, VersionKind::DeleteMarker);
+        assert!(!Incidents::default().may_be_cover(&birth));
+        birth.unknown.put(20, &true);
+        assert!(Incidents::default().may_be_cover(&birth));
+    }
+
+    #[test]
     fn decisions_merge_in_any_order() {
         let mut tally = Tally { serial: 1, ..Tally::default() };
         tally.add("logs", 2);
