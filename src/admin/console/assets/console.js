@@ -3,6 +3,8 @@ const REFRESH_MILLIS = 3000;
 const REFRESH_TIMEOUT_MILLIS = 15000;
 const HEALTH_MILLIS = 15000;
 const NAMES_SHOWN = 3;
+/** A time in UTC that stands alone in a message. One that is part of a key, or the value of a command's option, does not match. */
+const TIME_IN_TEXT = /(?<=^|[\s(])(?<!--[\w-]+ )(\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:\.\d+)?Z)(?=[.,;:)]*(?:\s|$))/;
 const ZONE = new Intl.DateTimeFormat(undefined, { timeZoneName: "short" });
 
 export const csrf = document.querySelector("meta[name=csrf]")?.getAttribute("content") ?? "";
@@ -20,23 +22,49 @@ function labelCells(root) {
   }
 }
 
+/** Marks the times within the server's messages. @param {ParentNode} root */
+function markTimes(root) {
+  const holders = root.querySelectorAll(":is(.note, .note *, .why, .message):not(time, code, pre)");
+  for (const node of [...holders].flatMap((holder) => [...holder.childNodes])) {
+    const parts = node instanceof Text ? node.data.split(TIME_IN_TEXT) : [];
+    const time = (/** @type {string} */ text) => Object.assign(document.createElement("time"), { dateTime: text.replace(" ", "T"), textContent: text });
+    if (parts.length > 1) node.replaceWith(...parts.map((text, index) => (index % 2 ? time(text) : text)));
+  }
+}
+
+/** Returns a moment in the browser's zone, in the format of a date picker. @param {Date} date */
+function localTime(date) {
+  return new Date(date.getTime() - date.getTimezoneOffset() * 60000).toISOString().slice(0, 19);
+}
+
 /** Shows times in the browser's zone, and in UTC as their tooltip. @param {ParentNode} root */
 function localizeTimes(root) {
   for (const time of root.querySelectorAll("time")) {
     const date = new Date(time.dateTime);
     if (Number.isNaN(date.getTime())) continue;
-    const local = new Date(date.getTime() - date.getTimezoneOffset() * 60000).toISOString().slice(0, 19).replace("T", " ");
+    const local = localTime(date).replace("T", " ");
     time.textContent = `${local} ${ZONE.formatToParts(date).find((part) => part.type === "timeZoneName")?.value}`;
     time.title = time.dateTime;
   }
 }
 
-// A date picker works in the browser's zone, so it fills its text field with the same moment in UTC.
-document.addEventListener("change", ({ target }) => {
-  if (!(target instanceof HTMLInputElement) || !target.dataset.fills || !target.value) return;
-  const field = target.form?.elements.namedItem(target.dataset.fills);
-  if (field instanceof HTMLInputElement) field.value = new Date(target.value).toISOString();
-});
+/** Returns a moment in the browser's zone, with its offset from UTC. @param {Date} date */
+function timeWithOffset(date) {
+  const minutes = -date.getTimezoneOffset();
+  const offset = (minutes < 0 ? "-" : "+") + new Date(Math.abs(minutes) * 60000).toISOString().slice(11, 16);
+  return localTime(date) + date.toISOString().slice(19, 23).replace(".000", "") + offset;
+}
+
+/** A date picker has no zone, so it keeps the same moment with its offset in the field that is sent. */
+function connectPickers() {
+  for (const picker of document.querySelectorAll("input")) {
+    const field = picker.form?.elements.namedItem(picker.dataset.fills ?? "");
+    if (!(field instanceof HTMLInputElement)) continue;
+    const shown = new Date(/^\d{4}-.*T.*(Z|[+-]\d\d:\d\d)$/.test(field.value) ? field.value : NaN);
+    if (!Number.isNaN(shown.getTime())) [picker.value, field.value] = [localTime(shown), timeWithOffset(shown)];
+    picker.addEventListener("change", () => (field.value = picker.value && timeWithOffset(new Date(picker.value))));
+  }
+}
 
 /** Remembers this page of a listing as the one before the next, and links to the one before itself. @param {ParentNode} root */
 function linkPages(root) {
@@ -50,6 +78,7 @@ function linkPages(root) {
 /** Adds what only the browser knows to HTML from the server. @param {ParentNode} root */
 function prepare(root) {
   labelCells(root);
+  markTimes(root);
   localizeTimes(root);
   linkPages(root);
 }
@@ -260,5 +289,6 @@ if (location.hash.startsWith("#new-")) {
 }
 open(document.querySelector("dialog[data-opened]"));
 prepare(document);
+connectPickers();
 setTimeout(keepFresh, refreshMillis());
 showHealth();

@@ -118,9 +118,9 @@ pub async fn set_tags(visit: &Visit<'_>) -> Result<Reply> {
 pub async fn set_retention(visit: &Visit<'_>) -> Result<Reply> {
     let mut retention = String::new();
     if let Some(mode) = visit.params.typed("mode") {
-        let until = visit.params.text("until").parse::<jiff::civil::DateTime>();
+        let until = visit.params.text("until").parse::<jiff::Timestamp>();
         let until = until.map_err(|_| Error::invalid("Choose the date and time at which the retention ends."))?;
-        retention = element("Mode", mode) + &element("RetainUntilDate", &format!("{until}Z"));
+        retention = element("Mode", mode) + &element("RetainUntilDate", &until.to_string());
     }
     let headers = [("x-amz-bypass-governance-retention", if visit.params.has("bypass") { "true" } else { "" })];
     let document = format!("<Retention>{retention}</Retention>");
