@@ -27,7 +27,8 @@ pub fn outlook(forecast: &CapacityForecast) -> String {
     }
 }
 
-fn roughly(seconds: u64) -> String {
+/// Formats the time until the store is full, no more exactly than it is known.
+pub fn roughly(seconds: u64) -> String {
     let (unit_seconds, unit) = match seconds {
         ..HOUR_SECONDS => return "less than an hour".into(),
         _ if seconds < 2 * DAY_SECONDS => (HOUR_SECONDS, "hour"),

@@ -133,6 +133,12 @@ export class Visitor {
     await Promise.all([this.page.waitForEvent("load"), this.click(name, scope)]);
   }
 
+  /** Opens an entry of the menu, and then one of its tabs. */
+  async open(entry, tab) {
+    await this.follow(entry, this.page.locator("#pages"));
+    if (tab) await this.follow(tab, this.page.locator(".tabs"));
+  }
+
   async confirm(name, scope) {
     await this.click(name, scope);
     await Promise.all([this.page.waitForEvent("load"), this.agree()]);

@@ -48,3 +48,15 @@ fn logins_follow_their_settings_and_other_origins_change_nothing() {
 fn whole_sites_grants_and_events_are_set_up_without_json() {
     run("sites.mjs");
 }
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_overview_shows_space_traffic_and_errors() {
+    run("overview.mjs");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn an_operator_is_led_through_an_outage_and_its_late_writes() {
+    run("outage.mjs");
+}

@@ -87,8 +87,7 @@ await run({
     await admin.follow("History");
     await admin.inspect("history");
     await admin.page.getByLabel("Pick a date and time").fill("2027-01-04T06:37:17");
-    const picked = await admin.page.evaluate(() => new Date(2027, 0, 4, 6, 37, 17).toISOString());
-    assert.equal(await admin.page.getByLabel("Age or time").inputValue(), picked);
+    assert.equal(await admin.page.getByLabel("Age or time").inputValue(), "2027-01-04T06:37:17+09:00");
     await admin.follow("Browse before", admin.page.locator("tbody tr").first());
     await admin.sees("a <b>.txt");
     await admin.inspect("past-folder");
@@ -115,6 +114,7 @@ await run({
     await admin.fill({ Mode: ["GOVERNANCE"], Until: "2099-01-31T12:00" });
     await admin.confirm("Save retention");
     assert.equal(await admin.page.getByLabel("Until").inputValue(), "2099-01-31T12:00");
+    assert.match(await (await admin.page.reload()).text(), /name="until" value="2099-01-31T03:00:00/);
     await admin.click("Delete version");
     await admin.agree();
     await admin.page.locator("#messages .bad").waitFor();
@@ -255,7 +255,7 @@ await run({
     await alice.go("/settings", { bucket });
     await alice.sees("You may not see the settings of this bucket");
     assert.equal(await alice.page.locator("main form").count(), 0);
-    for (const route of ["/attention", "/rules", "/sites", "/failover", "/drills", "/teams", "/users", "/groups", "/policies", "/access", "/storage"]) {
+    for (const route of ["/replication", "/late-writes", "/attention", "/rules", "/sites", "/failover", "/drills", "/teams", "/users", "/groups", "/policies", "/access", "/storage"]) {
       assert.equal((await alice.go(route)).status(), 403, route);
     }
     await alice.inspect("denied");

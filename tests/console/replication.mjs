@@ -26,17 +26,17 @@ await run({
   },
 
   async "two sites join, and a rule brings the file to the peer"() {
-    await fra.follow("Sites");
+    await fra.open("Replication", "Sites");
     await fra.click("Invite a site");
     await fra.fill({ Name: "ams" });
     await fra.click("Create token");
     const token = await fra.copied("Join token");
-    await ams.follow("Sites");
+    await ams.open("Replication", "Sites");
     await ams.click("Join a site");
     await ams.fill({ "Join token": token });
     await ams.follow("Join");
     await fra.follow("Done");
-    await fra.sees(/^Connected$/);
+    await fra.sees(/^Healthy$/);
     await fra.inspect("sites");
     await fra.follow("New rule");
     await fra.click("Show YAML");
@@ -49,14 +49,14 @@ await run({
     await fra.sees("This site sends photos to ams, and receives its writes.");
     await fra.follow("Open the bucket");
     await fra.follow("cat.txt");
-    await fra.sees("ams: has it");
+    await fra.sees("ams: replicated");
     assert.equal(await ams.read(bucket, "cat.txt"), "one");
   },
 
   async "a version that is deleted at one site is shown as kept at the other"() {
     const key = "plan.txt";
     for (const text of ["good", "mistake", "worse"]) await fra.put(bucket, key, text);
-    for (const [visitor, badge] of [[fra, "ams: has it"], [ams, "fra: wrote it"]]) {
+    for (const [visitor, badge] of [[fra, "ams: replicated"], [ams, "fra: wrote it"]]) {
       await visitor.go("/object", { bucket, key });
       await visitor.page.getByText(badge).nth(2).waitFor();
     }
@@ -75,12 +75,12 @@ await run({
   },
 
   async "a drill is refused until the peer allows it, and then has a report"() {
-    await fra.follow("Drills");
+    await fra.open("Failover", "Drills");
     await fra.click("Run a drill");
     await fra.fill({ Duration: "1" });
     await fra.click("Start");
     await fra.sees(/The drill was refused.*choose Allow drills/);
-    await ams.follow("Sites");
+    await ams.open("Replication", "Sites");
     await ams.confirm("Allow drills");
     await ams.sees("Forbid drills");
     const form = { peer: "ams", type: "site-loss", seconds: "1" };
@@ -88,7 +88,7 @@ await run({
     // Whether the objectives are met depends on the machine's load.
     assert.match(await fra.copied("Report"), /^(PASS|FAIL) .*fra -> ams/);
     await fra.inspect("drill");
-    await fra.follow("Drills");
+    await fra.open("Failover", "Drills");
     await fra.sees("site-loss");
     await fra.inspect("drills");
   },
@@ -102,11 +102,9 @@ await run({
     await fra.sees(/^Standby$/);
     await fra.inspect("failover");
     await fra.confirm("Make all sites active");
-    await fra.sees("term 2");
-    await fra.click("Force a failover");
-    await fra.fill({ "Lost sites": "ams" });
-    await fra.click("Make this site active");
-    await fra.sees("still answers");
+    await fra.sees("All sites accept writes.");
+    const forced = await fra.send("POST", "/failover/force", { group: "site", lost: "ams" });
+    assert.match(await forced.text(), /ams still answers/);
   },
 
   async "a site that restarts alone takes writes once it is confirmed"() {
@@ -114,7 +112,8 @@ await run({
     await fra.site.restart();
     await fra.logIn();
     await fra.go("/failover");
-    await fra.sees(/^Unconfirmed$/);
+    await fra.sees("This site has restarted, and takes no clients until all members answer.");
+    await fra.inspect("outage-unconfirmed");
     const takesWrites = async ({ site }) => (await fetch(`${site.s3}/_isthmus/health/write`)).ok;
     assert.equal(await takesWrites(fra), false);
     await fra.confirm("Confirm this site");
@@ -126,7 +125,7 @@ await run({
 
   async "a conflict is resolved by restoring the older version"() {
     for (const visitor of [fra, ams]) {
-      await visitor.go("/");
+      await visitor.open("Replication");
       await visitor.confirm("Suspend", visitor.row(bucket));
       await visitor.sees(/^Suspended$/);
     }
@@ -136,10 +135,10 @@ await run({
     await fra.sees("ams: suspended");
     await fra.inspect("object-versions");
     for (const visitor of [fra, ams]) {
-      await visitor.go("/");
+      await visitor.open("Replication");
       await visitor.follow("Resume");
     }
-    await fra.follow("Needs attention");
+    await fra.open("Replication", "Needs attention");
     await fra.follow("Review older version");
     await fra.confirm("Restore this version");
     await until("the restored version", async () => (await ams.read(bucket, "cat.txt")) === "from fra");
@@ -147,7 +146,7 @@ await run({
 
   async "editing a rule keeps what the form does not show, and another person's change"() {
     const file = resource(fra, /kind: ReplicationRule/);
-    await fra.follow("Rules");
+    await fra.open("Replication", "Rules");
     await fra.click("Edit");
     await fra.fill({ "Replicate delete markers": false });
     await fra.follow("Save rule");
@@ -194,7 +193,7 @@ await run({
     await fra.go("/browse", { bucket, prefix: "old/" });
     await fra.fill({ "Select all": true });
     await fra.confirm("Delete selected");
-    await fra.follow("Needs attention");
+    await fra.open("Replication", "Needs attention");
     await fra.sees("has engaged");
     await fra.sees("secret.txt");
     await fra.inspect("attention");
@@ -203,11 +202,11 @@ await run({
     await fra.sees(/Retrying \d+ version/);
     await fra.confirm("Release deletes");
     await until("the deletes", async () => (await listed()) === 0);
-    const untilOverview = (visitor, text) => until(text, async () => (await (await visitor.go("/")).text()).includes(text));
+    const untilStatus = (visitor, text) => until(text, async () => (await (await visitor.go("/replication")).text()).includes(text));
     fra.site.edit(resource(fra, /kind: ReplicationRule/), (text) => `${text}  ordering: CommitOrder\n`);
-    await untilOverview(fra, "The replica is not consistent");
+    await untilStatus(fra, "The replica is not consistent");
     await fra.put(bucket, "blocker.txt", "ams still has no master key");
-    await untilOverview(fra, "later changes wait for blocker.txt");
+    await untilStatus(fra, "later changes wait for blocker.txt");
     await fra.confirm("Skip");
     await fra.sees("Skipped 1 version");
     await ams.site.enableEncryption();
@@ -216,29 +215,30 @@ await run({
       await fra.send("POST", "/links/retry");
       return (await (await ams.send("GET", "/browse", { bucket })).text()).includes("secret.txt");
     });
-    await untilOverview(ams, "photos from fra: consistent as of");
+    await untilStatus(ams, "photos from fra: consistent as of");
   },
 
   async "the overview follows a peer that fails, and a page that cannot refresh says so"() {
     await fra.createBucket("scratch");
     await fra.follow("Overview");
-    await fra.sees("In sync");
-    await fra.page.locator("#peers td:last-child", { hasText: "In sync" }).waitFor();
+    await fra.page.locator("#peers td:last-child", { hasText: "Current" }).waitFor();
     await fra.sees("No rule replicates scratch (empty).");
     await fra.inspect("overview-sites");
     await ams.site.stop();
     await fra.sees("Unreachable");
     await fra.sees("is degraded");
-    await fra.page.locator("#peers td:last-child", { hasText: "No report" }).waitFor();
+    await fra.page.locator("#peers td:last-child", { hasText: /Its writes until .* GMT\+9/ }).waitFor();
     assert.doesNotMatch(await fra.page.locator("main").innerText(), /isthmus peer|os error/);
     await fra.inspect("overview");
-    await fra.follow("See what needs attention");
-    await fra.sees("has a problem with ams");
+    for (const tab of ["Status", "Needs attention"]) {
+      await fra.open("Replication", tab);
+      assert.equal(await fra.page.getByText("ams is unreachable.").count(), 1);
+    }
     await fra.follow("Buckets");
     for (const text of ["to and from ams: unreachable", "Not replicated", /^degraded$/]) await fra.sees(text);
     await fra.inspect("buckets-degraded");
     await fra.go("/object", { bucket, key: "cat.txt" });
-    await fra.sees("ams cannot be reached.");
+    await fra.sees("ams is unreachable.");
     assert.doesNotMatch(await fra.page.locator("main").innerText(), /os error|isthmus /);
     await ams.sees("cannot be refreshed");
   },
@@ -251,14 +251,17 @@ await run({
       return JSON.stringify({ apiVersion, kind: "ReplicationRule", metadata: { name: spec.bucket }, spec });
     };
     fs.writeFileSync(fra.site.file("rules/teams.yaml"), Array.from({ length: 60 }, rule).join("\n---\n"));
-    await fra.go("/");
+    await fra.go("/replication");
     await fra.row(/BucketNotFound\s*ams\s*60/).waitFor();
-    await fra.inspect("overview-many");
+    await fra.inspect("links-many");
     await fra.follow("Next links");
     await fra.sees(/^26 to 50 of 6\d links$/);
     await fra.fill({ "Bucket, rule or peer": "team-59" });
     await fra.follow("Find");
     await fra.sees("1 to 1 of 1 link");
+    // Earlier releases listed the links on the overview.
+    await fra.go("/", { find: "team-58" });
+    await fra.row("team-58").waitFor();
     await fra.go("/attention");
     await fra.sees("Problems by cause");
     await fra.go("/rules");

@@ -60,7 +60,7 @@ await run({
 
   async "the card changes only the edited options"() {
     await fra.go("/sites");
-    await fra.sees(/^Ready$/);
+    await fra.sees(/^Current$/);
     await fra.click("Edit");
     await fra.fill({ Except: "tmp-*, scratch", "Days to keep": "40" });
     await show(fra, "site-edit");
@@ -169,13 +169,13 @@ await run({
     // A bucket that is still pending would be a second reason.
     await until("both links", async () => {
       const text = await fra.page.locator("#live").innerText();
-      return text.includes("is healthy") && text.match(/In sync/g)?.length === 4 && !text.includes("Lag of");
+      return text.includes("is healthy") && text.match(/Current/g)?.length === 2 && !text.includes("Lag of");
     });
     await show(fra, "overview-healthy");
     await ams.site.stop();
     await until("one reason and one state", async () => {
-      const texts = await fra.page.locator("#live :is(.note.bad li, .badge)").allTextContents();
-      return [...new Set(texts)].join("|") === "ams is unreachable: see the Sites page|Unreachable";
+      const texts = await fra.page.locator("#live :is(.outage h2, .note.bad li), #peers .badge").allTextContents();
+      return texts.join("|") === "ams is unreachable.|Unreachable";
     });
     await show(fra, "overview-lost");
   },

@@ -20,7 +20,8 @@ def enable_console(site: Site, namespaces: list[str]) -> None:
 
 
 def check_pages(browser: Browser, peer: Site, address: str = "") -> None:
-    for path, text in (("/", BUCKET), ("/rules", rule_name(peer)), ("/buckets", BUCKET), ("/storage", "drive")):
+    pages = {"/": peer.name, "/replication": BUCKET, "/rules": rule_name(peer), "/buckets": BUCKET, "/storage": "drive"}
+    for path, text in pages.items():
         browser.page(path, text, address)
 
 

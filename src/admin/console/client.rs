@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 use storage_core::percent::{encode_component, encode_path};
+use storage_object::site_roles::Role;
 use storage_s3::LocalConnector;
 
 /// An IP address, so that the store never takes the host for a bucket.
@@ -47,6 +48,29 @@ pub struct Permissions {
     pub actions: BTreeSet<String>,
     /// What the user may know about the page's bucket, such as its size.
     pub bucket: Option<serde_json::Value>,
+    /// Set if this site refuses writes to the page's bucket or, on other pages, to new buckets.
+    pub standby: Option<Standby>,
+}
+
+/// Why this site accepts no writes.
+#[derive(Deserialize)]
+pub struct Standby {
+    role: Role,
+    active_site: Option<String>,
+    /// The user's actions that would fail.
+    pub refused: BTreeSet<String>,
+}
+
+impl Standby {
+    /// Says that `site`, which is this one, accepts no writes, and where to make them instead.
+    pub fn explain(&self, site: &str) -> String {
+        match &self.active_site {
+            Some(active) if self.role == Role::Standby => {
+                format!("{site} is a standby, and accepts no changes. Upload and delete at {active}, the active site.")
+            }
+            _ => format!("{site} accepts no changes until its role is confirmed."),
+        }
+    }
 }
 
 impl Client<'_> {

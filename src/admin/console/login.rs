@@ -59,6 +59,9 @@ pub async fn permissions(visit: &Visit<'_>) -> Result<Permissions> {
     let permissions = visit.client.permissions(params.text("bucket").trim(), key).await;
     let mut permissions = permissions.map_err(|error| if is_rejected(&error) { Error::logged_out() } else { error })?;
     permissions.actions.retain(|action| visit.console.has_admin_api || !action.starts_with("admin:"));
+    if let Some(standby) = &permissions.standby {
+        permissions.actions.retain(|action| !standby.refused.contains(action));
+    }
     Ok(permissions)
 }
 

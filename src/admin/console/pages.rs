@@ -4,15 +4,17 @@
 mod accounts;
 pub mod archive;
 mod buckets;
+mod chart;
 mod drills;
 mod events;
 mod failover;
 mod history;
 mod keys;
-mod lag;
+mod late_writes;
 mod lifecycle;
 mod listing;
 mod object;
+mod overview;
 mod pager;
 mod public;
 mod replication;
@@ -23,6 +25,7 @@ mod site_replication;
 mod sites;
 mod storage;
 mod tags;
+mod traffic;
 pub mod transfer;
 
 use super::Console;
@@ -47,13 +50,15 @@ const SECTION_TIMEOUT: Duration = Duration::from_secs(6);
 /// Returns the page at a path.
 pub fn show<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Result<Reply>>> {
     Some(match path {
-        "/" if visit.may("admin:ServerInfo") => replication::overview(visit).boxed(),
+        "/" if visit.may("admin:ServerInfo") => overview::show(visit).boxed(),
         "/" | "/buckets" => buckets::list(visit).boxed(),
         "/site-health" => sites::health(visit).boxed(),
+        "/replication" => replication::links(visit).boxed(),
         "/attention" => replication::attention(visit).boxed(),
         "/rules" => rules::list(visit).boxed(),
         "/sites" => rules::sites(visit).boxed(),
         "/failover" => failover::show(visit).boxed(),
+        "/late-writes" => late_writes::list(visit).boxed(),
         "/drills" => drills::list(visit).boxed(),
         "/drill" => drills::report(visit).boxed(),
         "/browse" => listing::browse(visit).boxed(),
@@ -94,6 +99,7 @@ pub fn change<'a>(visit: &'a Visit<'_>, path: &str) -> Option<BoxFuture<'a, Resu
         "/failover/confirm" => failover::confirm(visit).boxed(),
         "/failover/switch" => failover::switch(visit).boxed(),
         "/failover/force" => failover::force(visit).boxed(),
+        "/late-writes/review" => late_writes::review(visit).boxed(),
         "/drills/run" => drills::run(visit).boxed(),
         "/drills/abort" => drills::abort(visit).boxed(),
         "/buckets/create" => buckets::create(visit).boxed(),

@@ -36,7 +36,10 @@ pub async fn answer(
         permissions: Permissions::default(),
         new_cookies: Vec::new(),
     };
-    let reply = handle(&mut visit, body, activity).await;
+    let reply = match handle(&mut visit, body, activity).await {
+        Err(error) if !head.method.is_safe() => Err(Box::pin(explain_refusal(&visit, error)).await),
+        reply => reply,
+    };
     let mut response = respond(&mut visit, reply);
     response.headers_mut().extend(visit.new_cookies.into_iter().map(|cookie| (SET_COOKIE, cookie)));
     browser::protect(response.headers_mut());
@@ -94,6 +97,17 @@ async fn handle(visit: &mut Visit<'_>, mut body: Body, activity: &Arc<Activity>)
     }
 }
 
+/// A standby asks S3 clients to try again, because a balancer will then lead them elsewhere. A person needs the active site.
+async fn explain_refusal(visit: &Visit<'_>, error: Error) -> Error {
+    if error.code != "ServiceUnavailable" {
+        return error;
+    }
+    match login::permissions(visit).await.ok().and_then(|permissions| permissions.standby) {
+        Some(standby) => Error::new(StatusCode::CONFLICT, standby.explain(&visit.console.site)),
+        None => error,
+    }
+}
+
 fn respond(visit: &mut Visit<'_>, reply: Result<Reply>) -> Response {
     match reply {
         Ok(Reply::Raw(response)) => response,
@@ -135,6 +149,7 @@ fn render(visit: &mut Visit<'_>, status: StatusCode, template: &str, mut values:
         "user": session.and_then(|session| session.display_name.as_ref()).unwrap_or(&visit.permissions.user),
         "csrf": session.map_or("", |session| &session.csrf),
         "notice": notice,
+        "standby": visit.permissions.standby.as_ref().map(|standby| standby.explain(&visit.console.site)),
         "has_admin_api": visit.console.has_admin_api,
         "is_scripted": visit.is_scripted(),
     });

@@ -2,6 +2,8 @@
 use super::params;
 use axum::response::{IntoResponse, Response};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
+use isthmus_report::answer::VersionState;
+use isthmus_report::state::State;
 use isthmus_support::rfc2047::decode_words;
 use isthmus_support::words;
 use minijinja::value::{Kwargs, Serde, Value};
@@ -20,7 +22,7 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "failover.html", "history.html", "key_form.html", "keys.html", "restore.html", "site_card.html", "teams.html",
     "error.html", "fragment.html", "groups.html", "layout.html", "login.html", "object.html", "overview.html",
     "policies.html", "result.html", "rules.html", "settings.html", "sites.html", "storage.html", "ui.html", "user.html",
-    "users.html", "versions.html");
+    "users.html", "versions.html", "late_writes.html", "outage.html", "replication.html");
 const ASSETS: &[(&str, &str)] =
     embed!("assets": "console.css", "console.js", "logo.svg", "meter.js", "theme.js", "upload.js");
 
@@ -51,6 +53,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("encoded", encode_component);
     environment.add_filter("pretty", |value: Serde<Json>| format!("{:#}", value.0));
     environment.add_filter("plain", super::wording::for_browser);
+    environment.add_filter("version_state", version_state);
     environment.add_filter("spec", spec_field);
     environment.add_filter("xml", xml_text);
     environment
@@ -93,6 +96,12 @@ fn spec_field(yaml: &str, path: &str) -> Value {
     let manifest: Json = serde_saphyr::from_str(yaml).unwrap_or_default();
     let field = path.split_terminator('.').fold(&manifest["spec"], |parent, name| &parent[name]);
     if field.is_null() { Value::from("") } else { Value::from(Serde(field)) }
+}
+
+/// Returns the tone and the word for the state of a version at a peer.
+fn version_state(word: &str) -> Value {
+    let state = State::of_version(VersionState::parse(word).unwrap_or(VersionState::Unknown));
+    Value::from(Serde(state.badge()))
 }
 
 fn or_unknown(text: Option<String>) -> String {

@@ -110,6 +110,8 @@ async function send(url, body, transfer) {
 
 /** @param {Item} item @param {Transfer} transfer */
 async function upload({ path, file }, transfer) {
+  const refusal = document.getElementById("standby")?.textContent?.trim();
+  if (refusal) throw new Error(refusal);
   const query = new URLSearchParams({ bucket: panel.dataset.bucket ?? "", key: folder + path });
   if (file.size <= PART_BYTES) return void (await send(`/upload?${query}`, file, transfer));
   query.set("upload", await send(`/upload/begin?${query}`, new URLSearchParams({ type: file.type }), transfer));

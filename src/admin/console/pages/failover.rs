@@ -2,11 +2,27 @@
 use super::{Reply, Visit};
 use crate::api::operations as api;
 use crate::console::error::Result;
-use serde_json::json;
+use isthmus_report::failover::GroupReport;
+use serde_json::{Value as Json, json};
 
 pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
     let groups = visit.client.call(api::LIST_FAILOVER_GROUPS, &[]).await?;
-    Ok(Reply::Page("failover.html", json!({ "groups": groups })))
+    Ok(Reply::Page("failover.html", json!({ "groups": Vec::from_iter(groups.iter().map(values)) })))
+}
+
+/// Returns a group's report for `outage.html`, with the problems and notes that its cards and its table do not show.
+pub fn values(group: &GroupReport) -> Json {
+    let has_problem = group.situation.is_problem();
+    let problems = group.problems.iter().skip(usize::from(has_problem));
+    let problems = problems.filter(|problem| !problem.ends_with("may be missing until it returns"));
+    let notes = group.notes.iter().skip(usize::from(group.late_writes.pending > 0));
+    let notes = notes.filter(|note| !note.ends_with(" does not answer"));
+
+    let mut values = json!(group);
+    values["has_problem"] = has_problem.into();
+    values["other_problems"] = json!(Vec::from_iter(problems));
+    values["other_notes"] = json!(Vec::from_iter(notes));
+    values
 }
 
 pub async fn allow(visit: &Visit<'_>) -> Result<Reply> {
@@ -20,17 +36,17 @@ pub async fn confirm(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 pub async fn switch(visit: &Visit<'_>) -> Result<Reply> {
-    let query = [("group", visit.params.required("group")?), ("to", visit.params.required("to")?)];
+    let [without, from_term] = ["without", "from_term"].map(|name| (name, visit.params.text(name)));
+    let query = [("group", visit.params.required("group")?), ("to", visit.params.required("to")?), without, from_term];
     visit.client.call(api::START_SWITCH, &query).await?;
     Ok(Reply::done("/failover", "The switch has started."))
 }
 
 pub async fn force(visit: &Visit<'_>) -> Result<Reply> {
     let query = [("group", visit.params.required("group")?), ("lost", visit.params.required("lost")?)];
-    let message = if visit.client.call(api::FORCE_FAILOVER, &query).await?.restores.is_empty() {
-        "The failover was forced."
-    } else {
-        "The failover was forced. Some buckets were not replicated in order: check their backups and tables, or restore them."
-    };
-    Ok(Reply::done("/failover", message))
+    let restores = visit.client.call(api::FORCE_FAILOVER, &query).await?.restores;
+    if restores.is_empty() {
+        return Ok(Reply::done("/failover", "The failover was forced."));
+    }
+    Ok(Reply::result(json!({ "restores": restores })))
 }

@@ -1,96 +1,81 @@
-//! The overview of replication, the list of what needs attention, and the commands for links.
+//! The state of the links, the list of what needs attention, and the commands for links.
 use super::pager::Pager;
-use super::{Reply, Visit, lag, refresh_seconds, section, sites, storage};
+use super::{Reply, Visit, chart, refresh_seconds, section, sites};
 use crate::api::operations as api;
 use crate::console::error::Result;
-use crate::console::wording::for_browser;
 use isthmus_report::labels::OTHERS;
-use isthmus_report::site_replication::MemberState;
-use isthmus_report::{Code, LinkReport, LinkState, summary, verdict};
+use isthmus_report::state::State;
+use isthmus_report::{LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, summary, verdict};
 use isthmus_support::words::{count, some_of};
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeSet, HashMap};
 
-/// The overview shows this many links on a page, the worst first.
+/// A page shows this many links, the worst first.
 const LINKS_MAX: usize = 25;
 /// The number of failed versions, held deletes and conflicts that are listed.
 const ROWS_MAX: usize = 100;
 /// With more failing links, their causes are listed instead.
 const NOTES_MAX: usize = 10;
 
-pub async fn overview(visit: &Visit<'_>) -> Result<Reply> {
-    let (answer, view) = tokio::join!(visit.client.call(api::GET_SNAPSHOT, &[("fresh", "true")]), sites::read(visit));
-    let snapshot = match answer {
-        // The cause is often a node or a drive, which the store can report by itself.
-        Err(error) if error.status().is_server_error() => return storage::show(visit, Some(error)).await,
-        answer => answer?,
-    };
-    let mut findings = snapshot.findings();
-    // That site replication waits for unreachable peers is no second problem.
-    if snapshot.report.peers.iter().any(|peer| !peer.is_up) {
-        let members = visit.client.call(api::GET_SITE_REPLICATION, &[]).await.unwrap_or_default().members;
-        let lost = members.iter().filter(|member| member.state == MemberState::Unreachable).count();
-        findings.retain(|it| it.code != Code::MemberNotReady || it.count > lost as u64);
-    }
-    let mut report = snapshot.report;
-    let links = std::mem::take(&mut report.links);
+pub async fn links(visit: &Visit<'_>) -> Result<Reply> {
+    let (snapshot, view) = tokio::join!(visit.client.call(api::GET_SNAPSHOT, &[("fresh", "true")]), sites::read(visit));
+    let SiteSnapshot { report, consistency, .. } = snapshot?;
+    let links = &report.links;
     let is_long = links.len() > LINKS_MAX;
     let mut sorted: Vec<&LinkReport> = links.iter().collect();
     if is_long {
         sorted.sort_by(|a, b| summary::worst_first(a, b));
     } else {
         // The rows of a short list do not move while their lag changes.
-        sorted.sort_by_key(|link| std::cmp::Reverse(lag::link_state(link).0));
+        sorted.sort_by_key(|link| std::cmp::Reverse(State::of_link(link).tone()));
     }
-    let (shown, pager) = Pager::select(&visit.params, ("/", "page"), LINKS_MAX, sorted, |link, text| {
+    let (shown, pager) = Pager::select(&visit.params, ("/replication", "page"), LINKS_MAX, sorted, |link, text| {
         link.rule.contains(text) || link.bucket.contains(text) || link.peer.contains(text)
     })?;
-    let history = visit.client.call(api::GET_LAG_HISTORY, &[("rules", OTHERS)]).await?.pop().unwrap_or_default();
-    let replicas: HashMap<_, _> = snapshot.consistency.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
-    let relations = sites::relations(&links, view.as_ref());
-    let unknown = Default::default();
+
+    let replicas: HashMap<_, _> = consistency.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
+    let relations = sites::relations(links, view.as_ref());
     let row = |link: &&LinkReport| {
         let receives = relations[&link.bucket][&link.peer].receives;
-        let (tone, state) = lag::link_state(link);
         let replica = replicas.get(&(&link.rule, &link.peer));
         json!({
-            "link": link, "receives": receives, "tone": tone, "state": state, "why": verdict::why(link),
+            "link": link, "receives": receives, "state": State::of_link(link).badge(), "why": verdict::why(link),
             "replica": replica.map(|it| it.phrase()), "blocker": replica.map(|it| &it.blocker),
         })
     };
+    let senders = view.iter().flat_map(|view| &view.received).flat_map(|received| &received.peers);
+    let history = visit.client.call(api::GET_LAG_HISTORY, &[("rules", OTHERS)]).await?.pop().unwrap_or_default();
     let causes = if is_long { causes(links.iter()) } else { Vec::new() };
     let values = json!({
-        "report": { "site": report.site, "conflicts": report.conflicts, "last_drill": report.last_drill },
-        "buckets": report.store.as_ref().map_or(0, |store| store.buckets.len()),
-        "reasons": Vec::from_iter(findings.iter().map(|finding| for_browser(&finding.message))),
-        "view": view.as_ref().map(sites::values),
-        "outlook": report.store.as_ref().and_then(storage::outlook),
-        "peers": Vec::from_iter(report.peers.iter().map(|peer| sites::row(peer, &links, view.as_ref().unwrap_or(&unknown)))),
-        "links": links.len(),
+        "links": links.len(), "rows": Vec::from_iter(shown.iter().map(row)), "pager": pager, "causes": causes,
+        "chart": chart::draw(history.step_seconds, &[history.lag_seconds]),
+        "received": Vec::from_iter(senders.flat_map(|peer| peer.bucket_lines(visit.now_millis()))),
+        "has_peers": !report.peers.is_empty(), "unreachable": unreachable(&report.peers),
         "refresh_seconds": refresh_seconds(links.len()),
-        "causes": causes,
-        "rows": Vec::from_iter(shown.iter().map(row)),
-        "pager": pager,
-        "chart": lag::chart(&history),
     });
-    Ok(Reply::Page("overview.html", values))
+    Ok(Reply::Page("replication.html", values))
+}
+
+fn unreachable(peers: &[PeerReport]) -> Vec<&PeerReport> {
+    peers.iter().filter(|peer| !peer.is_up).collect()
 }
 
 /// Describes the problems that these links share.
 fn causes<'a>(links: impl Iterator<Item = &'a LinkReport>) -> Vec<Json> {
     let describe = |summary::Cause { reason, links, worst }: summary::Cause<'_>| {
-        let tone = lag::link_state(worst).0;
+        let tone = State::of_link(worst).tone();
         json!({ "reason": reason, "links": links, "worst": worst, "tone": tone, "why": verdict::why(worst) })
     };
     summary::causes(links).into_iter().map(describe).collect()
 }
 
 pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
-    let (links, status_error) = match visit.part("admin:ServerInfo", api::GET_STATUS, &[]).await.transpose() {
-        Ok(report) => (report.map(|report| report.links).unwrap_or_default(), None),
-        Err(error) => (Vec::new(), Some(error)),
+    let (report, status_error) = match visit.part("admin:ServerInfo", api::GET_STATUS, &[]).await.transpose() {
+        Ok(report) => (report.unwrap_or_default(), None),
+        Err(error) => (SiteReport::default(), Some(error)),
     };
+    let links = &report.links;
     // The limits apply to each link, so many links with entries fill the page with one entry each.
     let limit = |entries: fn(&LinkReport) -> u64| {
         let is_many = links.iter().filter(|link| entries(link) > 0).count() >= ROWS_MAX;
@@ -101,9 +86,9 @@ pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
         first_rows(visit, api::LIST_HELD_DELETES, limit(|link| link.braked_versions)),
         first_rows(visit, api::LIST_CONFLICTS, ROWS_MAX),
     );
+    // An unreachable peer is named once, and not for each of its links.
     let is_failing = |link: &&LinkReport| {
-        !link.conditions.is_empty()
-            || matches!(link.state(), LinkState::Blocked | LinkState::Stopped | LinkState::PeerDown)
+        !link.conditions.is_empty() || matches!(link.state(), LinkState::Blocked | LinkState::Stopped)
     };
     let mut failing: Vec<&LinkReport> = links.iter().filter(is_failing).collect();
     let causes = if failing.len() > NOTES_MAX { causes(failing.drain(..)) } else { Vec::new() };
@@ -115,6 +100,7 @@ pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
     let values = json!({
         "failed": failed?, "deletes": section(deletes), "conflicts": section(conflicts), "limit": ROWS_MAX,
         "status_error": status_error, "failing": failing, "causes": causes, "braked": braked,
+        "unreachable": unreachable(&report.peers),
         "left_out": some_of(&Vec::from_iter(left_out), ", "), "refresh_seconds": refresh_seconds(links.len()),
     });
     Ok(Reply::Page("attention.html", values))
@@ -133,13 +119,13 @@ async fn first_rows<T: DeserializeOwned>(
 pub async fn suspend(visit: &Visit<'_>) -> Result<Reply> {
     let rule = visit.params.required("rule")?;
     visit.client.call(api::SUSPEND_REPLICATION, &[("rule", rule)]).await?;
-    Ok(Reply::done("/", format!("Rule {rule} is suspended. Its changes are queued.")))
+    Ok(Reply::done("/replication", format!("Rule {rule} is suspended. Its changes are queued.")))
 }
 
 pub async fn resume(visit: &Visit<'_>) -> Result<Reply> {
     let query = ["rule", "peer"].map(|name| (name, visit.params.text(name)));
     visit.client.call(api::RESUME_REPLICATION, &query).await?;
-    Ok(Reply::done("/", "The suspension was removed."))
+    Ok(Reply::done("/replication", "The suspension was removed."))
 }
 
 pub async fn retry(visit: &Visit<'_>) -> Result<Reply> {
@@ -151,7 +137,7 @@ pub async fn retry(visit: &Visit<'_>) -> Result<Reply> {
 pub async fn skip(visit: &Visit<'_>) -> Result<Reply> {
     let query = ["rule", "peer", "key", "version"].map(|name| (name, visit.params.text(name)));
     let report = visit.client.call(api::SKIP_VERSIONS, &query).await?;
-    Ok(Reply::done("/", format!("Skipped {}.", count(report.versions, "version"))))
+    Ok(Reply::done("/replication", format!("Skipped {}.", count(report.versions, "version"))))
 }
 
 pub async fn release(visit: &Visit<'_>) -> Result<Reply> {

@@ -1,11 +1,13 @@
 //! The pages for replication rules and for peers.
 use super::pager::Pager;
-use super::{Reply, Visit, refresh_seconds};
+use super::{Reply, Visit, refresh_seconds, section};
 use crate::api::operations as api;
 use crate::console::error::Result;
 use crate::console::params::is_edited;
 use crate::joining::group::WindowNote;
 use isthmus_report::resources::{ResourceReport, RuleRequest};
+use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_report::state::State;
 use isthmus_report::{LinkReport, SiteReport};
 use isthmus_rule::site_replication::is_generated;
 use serde_json::{Value as Json, json};
@@ -99,19 +101,34 @@ pub async fn allow_drills(visit: &Visit<'_>) -> Result<Reply> {
 }
 
 pub async fn sites(visit: &Visit<'_>) -> Result<Reply> {
-    let (report, mut all) = resources(visit, &["Peer", "SiteReplication", "ReplicationRule"]).await?;
+    let (listed, view) =
+        tokio::join!(resources(visit, &["Peer", "SiteReplication", "ReplicationRule"]), super::sites::read(visit));
+    let (report, mut all) = listed?;
     all.retain(|resource| resource.kind != "ReplicationRule" || has_window(resource));
-    let sharing = visit.section("admin:ServerInfo", api::GET_SITE_REPLICATION, &[]).await;
+    let sharing = visit.client.call(api::GET_SITE_REPLICATION, &[]).await;
+    let members = sharing.iter().flat_map(|it| &it.members);
+    let member_states = HashMap::<_, _>::from_iter(members.map(|it| (&it.peer, member_state(it, &report).badge())));
+    let peer_states = report.peers.iter().map(|it| (&it.peer, super::sites::state(it, view.as_ref()).badge()));
     let access = visit.client.call(api::GET_PEER_ACCESS, &[]).await?;
     let transports = visit.client.call(api::GET_TRANSPORT, &[]).await;
     let facts = transports.iter().flatten().map(|it| (&it.peer, [it.network_facts(), it.backlog_facts()].concat()));
     let values = json!({
         "report": { "site": report.site, "peers": report.peers }, "proposed_days": proposed_days(&report, &all),
-        "resources": all, "sharing": sharing, "refresh_seconds": refresh_seconds(report.links.len()),
+        "resources": all, "sharing": section(sharing.clone()), "member_states": member_states,
+        "peer_states": HashMap::<_, _>::from_iter(peer_states), "refresh_seconds": refresh_seconds(report.links.len()),
         "drills": Json::from_iter(access.into_iter().map(|it| (it.peer, it.runs_drills))),
         "transports": Vec::from_iter(facts), "transport_error": transports.as_ref().err(),
     });
     Ok(Reply::Page("sites.html", values))
+}
+
+/// Returns the worst state of what is shared with a member, including the objects.
+fn member_state(member: &MemberReport, report: &SiteReport) -> State {
+    if report.peers.iter().any(|peer| peer.peer == member.peer && !peer.is_up) {
+        return State::Unreachable;
+    }
+    let links = report.links.iter().filter(|link| link.peer == member.peer && member.state == MemberState::Ready);
+    links.map(State::of_link).fold(State::of_member(member), State::max)
 }
 
 fn has_window(resource: &ResourceReport) -> bool {
@@ -159,7 +176,7 @@ pub async fn create(visit: &Visit<'_>) -> Result<Reply> {
         let reach = visit.client.call(api::FINISH_REPLICATION_SETUP, &[("bucket", &request.bucket)]).await;
         bucket_notes.extend(reach.ok().and_then(|reach| reach.unprotected).map(|lacks| WindowNote {
             is_warning: true,
-            message: format!("{lacks} To add one, open Sites at both sites, and choose Set the window."),
+            message: format!("{lacks} To add one, open Replication > Sites at both sites, and choose Set the window."),
         }));
     }
     Ok(Reply::result(json!({ "rule": outcome, "request": request, "bucket_notes": bucket_notes })))

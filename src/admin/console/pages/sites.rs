@@ -1,17 +1,16 @@
 //! What the overview, the list of buckets and the menu show of the view of all sites.
-use super::lag::{self, Tone};
 use super::{Reply, Visit};
 use crate::api::operations as api;
 use crate::console::error::Result;
 use axum::response::IntoResponse;
 use isthmus_report::protection::{Unchecked, Unsent};
 use isthmus_report::sites::{Flow, FlowState, SitesReport};
+use isthmus_report::state::{State, Tone};
 use isthmus_report::{Code, LinkReport, PeerReport};
 use isthmus_support::words::some_of;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, HashMap};
-use storage_core::clock::{Clock, SystemClock};
 
 /// The most messages about unsent versions on the overview.
 const MESSAGES_MAX: usize = 10;
@@ -27,16 +26,23 @@ pub async fn health(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::Raw(view.sites.first().map(|site| site.health).unwrap_or_default().name().into_response()))
 }
 
+/// Returns the state of a peer, with its own verdict if the view has one.
+pub fn state(peer: &PeerReport, view: Option<&SitesReport>) -> State {
+    State::of_peer(peer, view.and_then(|view| view.peer(&peer.peer)).map(|site| site.health))
+}
+
 /// Returns a peer's row of the overview: its health, what this site sends to it, and what it sends.
 pub fn row(peer: &PeerReport, links: &[LinkReport], view: &SitesReport) -> Json {
     let site = view.peer(&peer.peer).cloned().unwrap_or_default();
     let reasons = Code::all().filter(|code| site.reasons.iter().any(|word| word == code.word())).map(Code::what);
-    let sent = links.iter().filter(|link| link.peer == peer.peer && !link.is_import).map(lag::link_state).max();
+    let sent = links.iter().filter(|link| link.peer == peer.peer && !link.is_import).map(State::of_link).max();
+    let received = view.received.iter().flat_map(|it| &it.peers).find(|it| it.peer == peer.peer);
     let flows = view.flows.iter().filter(|flow| flow.from == site.site || flow.to == site.site);
-    let flows = flows.map(|flow| (Flow { buckets: Vec::new(), ..flow.clone() }, lag::flow_state(flow.state)));
+    let flows = flows.map(|flow| (Flow { buckets: Vec::new(), ..flow.clone() }, State::of_flow(flow.state).badge()));
     json!({
-        "peer": peer, "site": site, "role": site.role(), "reasons": Vec::from_iter(reasons), "sent": sent,
-        "flows": Vec::from_iter(flows),
+        "peer": peer, "site": site, "role": site.role(), "reasons": Vec::from_iter(reasons),
+        "state": state(peer, Some(view)).badge(), "sent": sent.map(State::badge), "flows": Vec::from_iter(flows),
+        "is_sender": received.is_some(), "received_until": received.and_then(|it| it.until),
     })
 }
 
@@ -44,7 +50,6 @@ pub fn row(peer: &PeerReport, links: &[LinkReport], view: &SitesReport) -> Json 
 pub fn values(view: &SitesReport) -> Json {
     let protection = &view.protection;
     let windows = view.recoverable.buckets.iter().filter(|it| !it.is_deleted).filter_map(|it| it.days);
-    let senders = view.received.iter().flat_map(|received| &received.peers);
     let unsent = protection.lasting().filter(|it| !it.is_fault()).map(Unsent::message);
     let unchecked = protection.unchecked.iter().filter(|it| it.is_likely).map(Unchecked::message);
     let messages = unsent.chain(unchecked.map(|what| format!("It is not known {what}")));
@@ -56,7 +61,6 @@ pub fn values(view: &SitesReport) -> Json {
         "history": some_of(protection.unbounded_history.as_deref().unwrap_or_default(), ", "),
         "mass_deletes": some_of(&protection.mass_deletes, ", "),
         "at_limit": view.recoverable.remark(),
-        "replicas": Vec::from_iter(senders.flat_map(|peer| peer.bucket_lines(SystemClock.now_millis()))),
         "is_unknown": protection.unknown.is_some(),
     })
 }
@@ -67,12 +71,14 @@ pub struct Relation {
     sends: bool,
     pub receives: bool,
     /// The worst problem, if there is one.
-    problem: Option<(Tone, &'static str)>,
+    problem: Option<(Tone, String)>,
 }
 
 impl Relation {
-    fn note(&mut self, state: (Tone, &'static str)) {
-        self.problem = self.problem.max(Some(state).filter(|(tone, _)| *tone > Tone::Good));
+    fn note(&mut self, (tone, word): (Tone, String)) {
+        if tone >= Tone::Warn {
+            self.problem = self.problem.take().max(Some((tone, word)));
+        }
     }
 }
 
@@ -86,7 +92,7 @@ pub fn relations<'a>(
         let relation = all.entry(&link.bucket).or_default().entry(&link.peer).or_default();
         relation.sends |= !link.is_import;
         relation.receives |= link.is_import;
-        relation.note(lag::link_state(link));
+        relation.note(State::of_link(link).badge());
     }
     let Some(view) = view else { return all };
     for peer in view.sites.iter().filter_map(|site| site.peer.as_ref()) {
@@ -96,13 +102,13 @@ pub fn relations<'a>(
             relation.receives = true;
             // The state of a flow is that of its worst bucket, which may be another one.
             if flow.state == FlowState::Unknown || flow.buckets.len() == 1 {
-                relation.note(lag::flow_state(flow.state));
+                relation.note(State::of_flow(flow.state).badge());
             }
         }
     }
     for unsent in view.protection.lasting() {
         let tone = if unsent.is_fault() { Tone::Bad } else { Tone::Warn };
-        all.entry(&unsent.bucket).or_default().entry(&unsent.peer).or_default().note((tone, "Incomplete"));
+        all.entry(&unsent.bucket).or_default().entry(&unsent.peer).or_default().note((tone, "Incomplete".into()));
     }
     all
 }

@@ -52,8 +52,11 @@ pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result
     Ok(Reply::Page("storage.html", values))
 }
 
-/// Says when the store will be full, and whether that is soon.
+/// Says how full the store is, when it will be full, and whether that is soon.
 pub(super) fn outlook(store: &StoreReport) -> Option<Json> {
     let capacity = store.forecast.as_ref()?;
-    Some(json!({ "text": forecast::outlook(capacity), "is_urgent": forecast::is_urgent(capacity) }))
+    Some(json!({
+        "text": forecast::outlook(capacity), "is_urgent": forecast::is_urgent(capacity), "forecast": capacity,
+        "time_left": capacity.seconds_until_full.map(forecast::roughly),
+    }))
 }
