@@ -462,6 +462,7 @@ mod tests {
 
     #[test]
     fn a_state_of_a_later_release_is_unknown() {
-        assert_eq!(serde_json::from_str::<GroupState>(r#""melting""#).unwrap(), Unknown);
+        let word = serde::de::value::StrDeserializer::<serde::de::value::Error>::new("melting");
+        assert_eq!(GroupState::deserialize(word), Ok(Unknown));
     }
 }
