@@ -227,7 +227,7 @@ impl FailoverRoles {
     pub(crate) async fn incidents(&self, bucket: &str) -> Result<Vec<Incidents>, Error> {
         self.refresh().await?;
         let mut all = Vec::new();
-        for name in self.names_where(|group| group.is_in_use() && group.buckets().contains(bucket)) {
+        for name in self.names_where(|it| it.group.is_in_use() && it.group.buckets().contains(bucket)) {
             let mut incidents = self.local(&name).incidents;
             incidents.observe(&self.group(&name).unwrap_or_default());
             all.push(incidents);
