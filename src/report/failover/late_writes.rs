@@ -139,21 +139,26 @@ impl LateSummary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{Value, json};
+    use storage_core::build;
+    use storage_object::site_roles::Tally;
 
-    fn note(incident: Value) -> Option<String> {
-        LateSummary::note("shop", &serde_json::from_value(json!({"all": [incident]})).unwrap())
+    fn note(incident: Incident) -> Option<String> {
+        LateSummary::note("shop", &build!(Incidents { all: vec![incident] }))
     }
 
     #[test]
     fn the_reminder_lasts_from_the_return_until_the_last_decision() {
-        let tally = json!({"is_complete": true, "buckets": {"photos": 2}});
-        assert_eq!(note(json!({"site": "fra"})), None);
-        assert!(note(json!({"site": "fra", "returned_at": 2})).unwrap().contains("have not been counted yet"));
+        let away = build!(Incident { site: "fra".into() });
+        let returned = build!(Incident { returned_at: Some(2), ..away.clone() });
+        assert_eq!(note(away), None);
+        assert!(note(returned.clone()).unwrap().contains("have not been counted yet"));
+
+        let mut tally = build!(Tally { is_complete: true });
+        tally.add("photos", 2);
         assert_eq!(
-            note(json!({"site": "fra", "returned_at": 2, "tally": tally})).unwrap(),
+            note(build!(Incident { tally: Some(tally), ..returned.clone() })).unwrap(),
             "2 late writes of fra wait for a decision, in photos; run `isthmus failover late-writes --group shop`"
         );
-        assert_eq!(note(json!({"site": "fra", "returned_at": 2, "is_closed": true})), None);
+        assert_eq!(note(build!(Incident { is_closed: true, ..returned })), None);
     }
 }
