@@ -5,7 +5,7 @@ use crate::console::error::{Error, Result};
 use crate::console::params::url;
 use axum::response::IntoResponse;
 use hyper::StatusCode;
-use isthmus_report::failover::{GroupReport, LateState, LateWrite, LateWrites};
+use isthmus_report::failover::{LateState, LateWrite, LateWrites};
 use isthmus_support::words::{count, object};
 use serde_json::json;
 use std::collections::HashSet;
@@ -24,18 +24,14 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
         None => groups.iter().find(|group| group.late_writes.pending > 0).or(groups.first()),
     };
     let page = match group {
-        Some(group) if has_forced_failover(group) => section(read_page(visit, &group.group).await),
-        _ => section(Ok(LateWrites::default())),
+        Some(group) => read_page(visit, &group.group).await,
+        None => Ok(LateWrites::default()),
     };
     let values = json!({
-        "groups": Vec::from_iter(groups.iter().map(|group| &group.group)), "group": group, "page": page,
+        "groups": Vec::from_iter(groups.iter().map(|group| &group.group)), "group": group, "page": section(page),
         "target": visit.params.text("target"), "is_first_page": !visit.params.has("after"),
     });
     Ok(Reply::Page("late_writes.html", values))
-}
-
-fn has_forced_failover(group: &GroupReport) -> bool {
-    !group.outages.is_empty() || !group.late_writes.sites.is_empty()
 }
 
 async fn read_page(visit: &Visit<'_>, group: &str) -> Result<LateWrites> {
@@ -45,7 +41,11 @@ async fn read_page(visit: &Visit<'_>, group: &str) -> Result<LateWrites> {
     while began.elapsed() < READ_TIME_MAX {
         let Some(after) = all.next.as_deref().filter(|_| all.writes.len() < ROWS_MIN) else { break };
         let query = [("group", group), ("target", visit.params.text("target")), ("after", after)];
-        let page = visit.client.call(api::LIST_LATE_WRITES, &query).await?;
+        let page = match visit.client.call(api::LIST_LATE_WRITES, &query).await {
+            // No failover has been forced in the group.
+            Err(error) if error.status() == StatusCode::NOT_FOUND => LateWrites::default(),
+            answer => answer?,
+        };
         let is_new = |it: &LateWrite| seen.insert((it.site.clone(), it.bucket.clone(), it.key.clone()));
         all.writes.extend(page.writes.into_iter().filter(is_new));
         all.next = page.next;
