@@ -380,6 +380,8 @@ async fn a_view_says_what_it_lacks_and_the_status_how_far_the_history_reaches() 
     let get = async || refusal(view.get_object().bucket(BUCKET).key("unsent").send().await);
     wait::until("the view has the version without its data", async || get().await.contains("InvalidObjectState")).await;
 
-    fra.processes[1].kill().await;
-    assert_contains(&fra.run("key add --bucket data --at 0s", 0).await, &["WARNING  cannot tell whether"]);
+    // The store creates the key without its replicator.
+    fra.processes[0].kill().await;
+    let said = run_as(fra, &[fra.access_key.clone(), fra.secret_key.clone()], "key add --bucket data --at 0s").await;
+    assert_contains(&said, &["WARNING  cannot tell whether", "DONE  created a read-only key"]);
 }
