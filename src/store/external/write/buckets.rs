@@ -2,7 +2,7 @@
 use super::failed;
 use crate::external::ExternalStore;
 use crate::external::xml::Element;
-use crate::s3::rest::Request;
+use crate::s3::rest::{Request, Response};
 use crate::{Error, ProvisionAnswer, ProvisionRequest, Provisioning, s3};
 use async_trait::async_trait;
 use base64::Engine;
@@ -12,8 +12,13 @@ use quick_xml::escape::escape;
 use storage_core::shared_buckets;
 use storage_s3::provision::settings::{BucketChange, BucketSettings, EncryptionSetting, RetentionSetting};
 
-/// Enough for a list of 10,000 buckets.
+/// Enough for a list of 10,000 buckets, from a store that has no pages.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
+/// The buckets in one page of their list, and the pages of the largest account that AWS allows.
+const PAGE_BUCKETS: &str = "1000";
+const PAGES_MAX: usize = 1_000;
+/// The header with which AWS says from which size on the transitions of a bucket apply.
+const TRANSITION_MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
 
 #[async_trait]
 impl Provisioning for ExternalStore {
@@ -21,10 +26,7 @@ impl Provisioning for ExternalStore {
         let mut answer = ProvisionAnswer::default();
         match request {
             ProvisionRequest::Describe { bucket } => answer.settings = describe(self, &bucket).await?,
-            ProvisionRequest::List => {
-                let list = read(self.rest().path(Method::GET, "/")).await.map_err(|error| failed("", error))?;
-                answer.buckets = list.texts("Name");
-            }
+            ProvisionRequest::List => answer.buckets = list(self).await.map_err(|error| failed("", error))?,
             ProvisionRequest::Change(wanted) => {
                 change(self, &wanted).await?;
                 if !wanted.is_dry_run {
@@ -43,6 +45,39 @@ impl Provisioning for ExternalStore {
     async fn share_buckets(&self, request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error> {
         super::sharing::ask(self, request).await
     }
+}
+
+/// Lists the buckets that the store's endpoint serves.
+async fn list(store: &ExternalStore) -> Result<Vec<String>, s3::Error> {
+    let rest = store.rest();
+    let mut names = Vec::new();
+    let mut token = String::new();
+    for _ in 0..PAGES_MAX {
+        let mut request = rest.path(Method::GET, "/").query("max-buckets", PAGE_BUCKETS);
+        if !token.is_empty() {
+            request = request.query("continuation-token", &token);
+        }
+        let response = request.send().await?;
+
+        // AWS lists the buckets of all regions. Other stores serve every bucket, whichever region they name.
+        let is_aws = response.header("server") == Some("AmazonS3");
+        let page = parse(response).await?;
+        names.extend(names_in(&page, is_aws.then_some(rest.endpoint().region.as_str())));
+
+        token = page.text("ContinuationToken").to_owned();
+        if token.is_empty() {
+            return Ok(names);
+        }
+    }
+    Err(s3::Error::Unreadable(format!("the list of buckets has more than {PAGES_MAX} pages")))
+}
+
+/// Returns the names in a page of buckets, except those that are known to be outside a region. Pure.
+fn names_in(page: &Element, region: Option<&str>) -> Vec<String> {
+    let is_elsewhere =
+        |bucket: &Element| region.zip(bucket.get("BucketRegion")).is_some_and(|(wanted, found)| wanted != found);
+    let buckets = page.all("Buckets").flat_map(|list| &list.children);
+    buckets.filter(|bucket| !is_elsewhere(bucket)).flat_map(|bucket| bucket.texts("Name")).collect()
 }
 
 /// Returns the settings that protect a bucket's objects. It names no owner, which tells the caller that the rest is unknown.
@@ -154,9 +189,21 @@ pub(super) async fn enable_versioning(store: &ExternalStore, bucket: &str) -> Re
 
 /// Reads a bucket configuration. The element is empty if the bucket has none, or the store lacks the feature.
 pub(super) async fn setting(store: &ExternalStore, bucket: &str, name: &str) -> Result<Element, Error> {
-    match read(store.rest().object(Method::GET, bucket, "").query(name, "")).await {
-        Err(error) if error == s3::Error::NotFound || error.is_refused_with(501) => Ok(Element::default()),
-        document => document.map_err(|error| failed(bucket, error)),
+    let Some(response) = fetch(store, bucket, name).await? else { return Ok(Element::default()) };
+    parse(response).await.map_err(|error| failed(bucket, error))
+}
+
+/// Reads the lifecycle rules, and the minimum size for their transitions if the store has one.
+pub(super) async fn lifecycle(store: &ExternalStore, bucket: &str) -> Result<(Element, Option<String>), Error> {
+    let Some(response) = fetch(store, bucket, "lifecycle").await? else { return Ok(Default::default()) };
+    let minimum = response.header(TRANSITION_MINIMUM).map(str::to_owned);
+    Ok((parse(response).await.map_err(|error| failed(bucket, error))?, minimum))
+}
+
+async fn fetch(store: &ExternalStore, bucket: &str, name: &str) -> Result<Option<Response>, Error> {
+    match store.rest().object(Method::GET, bucket, "").query(name, "").send().await {
+        Err(error) if error == s3::Error::NotFound || error.is_refused_with(501) => Ok(None),
+        response => response.map(Some).map_err(|error| failed(bucket, error)),
     }
 }
 
@@ -167,18 +214,36 @@ async fn set(store: &ExternalStore, bucket: &str, name: &str, root: &str, conten
 
 /// Writes a whole bucket configuration, or deletes it.
 pub(super) async fn replace(store: &ExternalStore, bucket: &str, name: &str, xml: Option<String>) -> Result<(), Error> {
+    replacing(store, bucket, name, xml).send().await.map(drop).map_err(|error| failed(bucket, error))
+}
+
+/// Writes the lifecycle rules with the `minimum` that [`lifecycle`] has returned, or deletes them.
+pub(super) async fn replace_lifecycle(
+    store: &ExternalStore,
+    bucket: &str,
+    xml: Option<String>,
+    minimum: Option<String>,
+) -> Result<(), Error> {
+    let has_rules = xml.is_some();
+    let mut request = replacing(store, bucket, "lifecycle", xml);
+    if has_rules && let Some(minimum) = minimum {
+        request = request.header(TRANSITION_MINIMUM, minimum);
+    }
+    request.send().await.map(drop).map_err(|error| failed(bucket, error))
+}
+
+fn replacing(store: &ExternalStore, bucket: &str, name: &str, xml: Option<String>) -> Request {
     let request = store.rest().object(if xml.is_some() { Method::PUT } else { Method::DELETE }, bucket, "");
     let request = with_body(request.query(name, ""), xml.unwrap_or_default().into());
     let kind = if name == "policy" { "application/json" } else { "application/xml" };
-    request.header("content-type", kind).send().await.map(drop).map_err(|error| failed(bucket, error))
+    request.header("content-type", kind)
 }
 
 pub(super) async fn remove(store: &ExternalStore, bucket: &str) -> Result<(), Error> {
     store.rest().object(Method::DELETE, bucket, "").send().await.map(drop).map_err(|error| failed(bucket, error))
 }
 
-async fn read(request: Request) -> Result<Element, s3::Error> {
-    let response = request.send().await?;
+async fn parse(response: Response) -> Result<Element, s3::Error> {
     if response.header("content-type").is_some_and(|kind| kind.starts_with("text/html")) {
         return Err(s3::Error::Unreadable("it is HTML; check that the URL is that of the S3 API".into()));
     }
@@ -194,4 +259,20 @@ pub(super) fn with_document(request: Request, root: &str, content: &str) -> Requ
 /// Sets a body and its Content-MD5 header, which S3 requires for configurations and with Object Lock.
 pub(super) fn with_body(request: Request, body: bytes::Bytes) -> Request {
     request.header("content-md5", STANDARD.encode(fast_md5::digest(&body))).bytes(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_buckets_that_are_known_to_be_in_another_region_are_left_out() {
+        let page = b"<ListAllMyBucketsResult><Owner><Name>me</Name></Owner><Buckets>\
+            <Bucket><Name>here</Name><BucketRegion>us-east-1</BucketRegion></Bucket>\
+            <Bucket><Name>there</Name><BucketRegion>eu-west-1</BucketRegion></Bucket>\
+            <Bucket><Name>unknown</Name></Bucket></Buckets></ListAllMyBucketsResult>";
+        let page = Element::parse_any(page).unwrap();
+        assert_eq!(names_in(&page, Some("us-east-1")), ["here", "unknown"]);
+        assert_eq!(names_in(&page, None), ["here", "there", "unknown"]);
+    }
 }

@@ -1,9 +1,12 @@
 //! Site replication for an external store. `storage_core::shared_buckets` decides, as it does for the bundled store.
 //!
 //! No event reports buckets or their settings, so one task polls for them and makes the changes. `entry` follows one bucket
-//! name, and `settings` translates its settings. The exchanges with the peers are in memory, so only the `leader` runs them.
+//! name, `settings` translates its settings, and `settling` recognises stale reads of them. The exchanges with the peers are in
+//! memory, so only the `leader` runs them.
 pub(crate) mod entry;
 mod settings;
+mod settling;
+mod transitions;
 
 use crate::external::{ENTRIES_CATALOG, ExternalStore, leader};
 use crate::{Error, ProvisionRequest, Provisioning};

@@ -1,5 +1,6 @@
 //! The identity, settings and tombstones of one bucket name. S3 cannot hold them, so they are saved in the journal.
 use super::super::buckets;
+use super::settling::{LAG_MAX_MILLIS, Read, Reading, Settling};
 use super::{INTERVAL, settings};
 use crate::Error;
 use crate::external::{ENTRIES_CATALOG, ExternalStore, feed, schedule::probe_interval};
@@ -26,7 +27,7 @@ pub(super) struct View {
 }
 
 /// A bucket name in a store.
-type At<'a> = (&'a ExternalStore, &'a str);
+pub(super) type At<'a> = (&'a ExternalStore, &'a str);
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,6 +36,9 @@ pub(crate) struct Entry {
     pub bindings: BTreeMap<String, Binding>,
     /// The settings as the store last showed them. It rewrites what it is given, so the registers cannot reveal a change.
     seen: settings::Values,
+    /// The settings that have changed so recently that the store may still show earlier values.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    settling: BTreeMap<Setting, Settling>,
     /// The timestamps of the peers' writes that the store has rejected, and without which objects can still travel.
     rejected: BTreeMap<Setting, u64>,
     changed_millis: u64,
@@ -116,18 +120,47 @@ impl Entry {
         if bucket.is_none() {
             // The first bucket of a name keeps the ID under which written rules have saved their positions.
             *local_id = if local_id.is_empty() { feed::bucket_id(&store.name, name) } else { new_id() };
-            (self.seen, self.changed_millis) = (BTreeMap::new(), now);
+            (self.seen, self.settling, self.changed_millis) = (BTreeMap::new(), BTreeMap::new(), now);
         }
-        let own = bucket.get_or_insert_with(|| SharedBucket { ids: [(new_id(), 0)].into(), ..Default::default() });
-        for setting in values.keys().chain(self.seen.keys()).filter(|it| values.get(*it) != self.seen.get(*it)) {
-            let hlc = own.settings.get(setting).map_or(0, |last| last.hlc + 1).max(Hlc::from_millis(now).bits());
-            let (origin, text) = (store.origin.as_str().to_owned(), values.get(setting).cloned());
-            let digest = digest_of(*setting, text.as_deref());
-            own.settings.insert(*setting, Register { hlc, origin, digest, text, ..Register::default() });
-            self.changed_millis = now;
+        bucket.get_or_insert_with(|| SharedBucket { ids: [(new_id(), 0)].into(), ..Default::default() });
+        for setting in settings::SHARED {
+            self.take_read(store, setting, values.get(&setting).cloned(), now);
         }
-        self.seen = values;
         Ok(())
+    }
+
+    /// Records the value that the store has shown for one setting, unless that may be outdated.
+    fn take_read(&mut self, store: &ExternalStore, setting: Setting, text: Option<String>, now: u64) {
+        let Some(own) = &mut self.notice.bucket else { return };
+        let digest = digest_of(setting, text.as_deref());
+        let is_new = text.as_ref() != self.seen.get(&setting);
+        let is_shared = settings::has_effect_of(setting, text.as_deref(), own.settings.get(&setting));
+        let settling = self.settling.get(&setting).cloned().unwrap_or_default();
+        let reading = settling.judge(&Read { shown: &digest, is_new, is_shared }, now);
+        if reading == Reading::Stale {
+            return;
+        }
+
+        if settling.is_over(now) {
+            self.settling.remove(&setting);
+        }
+        let before = self.seen.remove(&setting);
+        self.seen.extend(text.clone().map(|text| (setting, text)));
+        if reading == Reading::Shared {
+            return;
+        }
+
+        // An edit of unknown age must not win over one that a peer has made since.
+        let after_last = own.settings.get(&setting).map_or(0, |last| last.hlc + 1);
+        let hlc = if reading == Reading::Edit { after_last.max(Hlc::from_millis(now).bits()) } else { after_last };
+        let origin = store.origin.as_str().to_owned();
+        own.settings.insert(setting, Register { hlc, origin, digest, text, ..Register::default() });
+        self.changed_millis = now;
+
+        if may_lag(store) {
+            let before = digest_of(setting, before.as_deref());
+            self.settling.entry(setting).or_default().note_edit(before, now + LAG_MAX_MILLIS);
+        }
     }
 
     async fn create(&mut self, (store, name): At<'_>, wanted: SharedBucket) -> Result<(), Error> {
@@ -148,15 +181,26 @@ impl Entry {
         for (setting, value) in wanted.settings {
             check_register(setting, &value, store.clock.now_millis()).map_err(settings::invalid)?;
             if settings::is_shared(setting) && own.digest(setting) != value.digest.as_deref() {
-                let written = settings::write(store, name, setting, &value).await;
+                let was_just_removed = own.digest(setting).is_none() && self.settling.contains_key(&setting);
+                let written = settings::write((store, name), setting, &value, was_just_removed).await;
                 if matches!(written, Err(Error::Invalid(_))) && !setting.is_initial() {
                     self.rejected.insert(setting, value.hlc);
                     continue;
                 }
                 written?;
-                let shown = settings::read(store, name).await?.unwrap_or_default().remove_entry(&setting);
-                self.seen.remove(&setting);
-                self.seen.extend(shown);
+
+                // The store rewrites what it is given, so later reads are compared with its own form of the value.
+                let shown = settings::read(store, name).await?.unwrap_or_default().remove(&setting);
+                let is_current = !may_lag(store) || {
+                    let before = digest_of(setting, self.seen.get(&setting).map(String::as_str));
+                    let is_shown = settings::has_effect_of(setting, shown.as_deref(), Some(&value));
+                    let until_millis = store.clock.now_millis() + LAG_MAX_MILLIS;
+                    self.settling.entry(setting).or_default().note_write(before, is_shown, until_millis)
+                };
+                if is_current {
+                    self.seen.remove(&setting);
+                    self.seen.extend(shown.map(|text| (setting, text)));
+                }
             }
             // The owner and the team have no effect here, but a site that gets the bucket from this one needs them.
             own.settings.extend((settings::is_shared(setting) || setting.is_initial()).then_some((setting, value)));
@@ -199,6 +243,11 @@ pub(super) async fn note_loss(store: &ExternalStore, listed: &[String]) -> Resul
     Ok(())
 }
 
+/// Whether a store may show an earlier value of a setting. MinIO, RustFS and Ceph do not.
+fn may_lag(store: &ExternalStore) -> bool {
+    store.rest().vendor().is_none()
+}
+
 fn new_id() -> String {
     storage_drive::entropy::id().as_simple().to_string()
 }
@@ -210,6 +259,7 @@ mod tests {
     #[test]
     fn the_golden_entry_is_read() {
         let golden = r#"{"seen":{"tags":"shown"},"rejected":{"cors":8},"changed_millis":9,
+            "settling":{"tags":{"until_millis":20,"replaced":[null,"cd"],"has_unseen_write":false}},
             "notice":{"local_id":"here","tombstones":{"old":1},
             "bucket":{"ids":{"new":0},"settings":{"tags":{"hlc":7,"origin":"fra","digest":"ab","text":"sent"}}}},
             "bindings":{"ams":{"local_id":"here","peer_id":"there","sends":true,"receives":true,"shares_settings":true,
@@ -220,6 +270,9 @@ mod tests {
             ("shown", 8, 9)
         );
         assert_eq!((entry.notice.local_id.as_str(), entry.notice.tombstones["old"]), ("here", 1));
+        let replaced = Read { shown: &Some("cd".into()), is_new: true, is_shared: false };
+        let readings = [19, 20].map(|now| entry.settling[&Setting::Tags].judge(&replaced, now));
+        assert_eq!(readings, [Reading::Stale, Reading::Edit]);
         assert_eq!(entry.bindings["ams"].peer_id, "there");
         assert_eq!(entry.notice.bucket.unwrap().digest(Setting::Tags), Some("ab"));
         assert_eq!(ENTRIES_CATALOG, "*");

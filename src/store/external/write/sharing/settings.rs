@@ -1,5 +1,7 @@
 //! Reads and writes the settings of an external bucket, in the form in which the bundled store shares them.
 use super::super::buckets::{self, setting as document};
+use super::entry::At;
+use super::transitions;
 use crate::Error;
 use crate::external::{ExternalStore, lifecycle, xml::Element};
 use quick_xml::escape::escape;
@@ -16,9 +18,31 @@ const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectL
 /// The settings that do not have their default.
 pub(super) type Values = BTreeMap<Setting, String>;
 
-/// Whether S3 can express a setting without naming users.
+/// The settings that S3 can express without naming users.
+pub(super) const SHARED: [Setting; 6] = [Lock, Retention, Encryption, Expiry, Tags, Cors];
+
 pub(super) fn is_shared(setting: Setting) -> bool {
-    [Lock, Retention, Encryption, Expiry, Tags, Cors].contains(&setting)
+    SHARED.contains(&setting)
+}
+
+/// Whether the value that a store has `shown` is the shared one, perhaps in another form.
+pub(super) fn has_effect_of(setting: Setting, shown: Option<&str>, shared: Option<&Register>) -> bool {
+    if shared_settings::digest_of(setting, shown).as_ref() == shared.and_then(|it| it.digest.as_ref()) {
+        return true;
+    }
+    let Some((shown, shared)) = shown.zip(shared.and_then(|it| it.text.as_deref())) else { return false };
+    match setting {
+        // Each store encrypts with its own key.
+        Encryption => true,
+        Cors => cors_rules(shown) == cors_rules(shared),
+        _ => false,
+    }
+}
+
+/// Lists the elements of each CORS rule, whose order does not matter.
+fn cors_rules(text: &str) -> Vec<BTreeSet<String>> {
+    let document = Element::parse_any(text.as_bytes()).unwrap_or_default();
+    document.all("CORSRule").map(|rule| rule.children.iter().map(Element::to_string).collect()).collect()
 }
 
 pub(super) fn invalid(why: impl ToString) -> Error {
@@ -33,10 +57,9 @@ fn xml(document: &Element) -> Option<String> {
 pub(super) async fn read(store: &ExternalStore, bucket: &str) -> Result<Option<Values>, Error> {
     store.forget_settings(bucket);
     let Some(found) = Box::pin(buckets::describe(store, bucket)).await? else { return Ok(None) };
-    let text = xml(&lifecycle::convert(&document(store, bucket, "lifecycle").await?).0);
+    let text = xml(&lifecycle::convert(&transitions::remove(&document(store, bucket, "lifecycle").await?)).0);
     let (cors, tags) = (document(store, bucket, "cors").await?, document(store, bucket, "tagging").await?);
-    // Clients cannot set the tags that AWS adds.
-    let tags = tags.texts("Key").into_iter().zip(tags.texts("Value")).filter(|(key, _)| !key.starts_with("aws:"));
+    let tags = tags_of(&tags).filter(|(key, _)| !is_of_store(key));
     let tags = BTreeSet::from_iter(tags.map(|(k, v)| encode_component(&k) + "=" + &encode_component(&v)));
     let retention = |it: RetentionSetting| json!([it.mode, it.period, if it.is_in_years { "years" } else { "days" }]);
     let expiry = shared_settings::document(bucket, Lifecycle, &Register { text, ..Register::default() }, None);
@@ -52,7 +75,10 @@ pub(super) async fn read(store: &ExternalStore, bucket: &str) -> Result<Option<V
 }
 
 /// Writes a peer's value. [`Error::Invalid`] means that the store cannot have it.
-pub(super) async fn write(store: &ExternalStore, bucket: &str, kind: Setting, value: &Register) -> Result<(), Error> {
+///
+/// If the setting `was_just_removed`, the store may still show it.
+pub(super) async fn write(at: At<'_>, kind: Setting, value: &Register, was_just_removed: bool) -> Result<(), Error> {
+    let (store, bucket) = at;
     let mut wanted = BucketSettings::default();
     match (kind, value.text.as_deref()) {
         (Retention, Some(text)) => {
@@ -64,24 +90,64 @@ pub(super) async fn write(store: &ExternalStore, bucket: &str, kind: Setting, va
         (Encryption, Some(_)) => {
             // Each store has its own keys, so a key that the bucket already uses stays.
             let held = buckets::describe(store, bucket).await?.and_then(|it| it.default_encryption);
-            wanted.default_encryption = held.is_none().then(Default::default);
+            wanted.default_encryption = (held.is_none() || was_just_removed).then(Default::default);
             buckets::protect(store, bucket, &wanted).await
         }
         (Encryption, None) => buckets::replace(store, bucket, "encryption", None).await,
-        (Expiry, _) => {
-            let (held, losses) = lifecycle::convert(&document(store, bucket, "lifecycle").await?);
-            losses.first().map_or(Ok(()), |loss| Err(invalid(loss)))?;
-            let rules = shared_settings::document(bucket, Lifecycle, value, xml(&held).as_deref()).map_err(invalid)?;
-            buckets::replace(store, bucket, "lifecycle", rules).await
+        (Expiry, _) => write_expiry(at, value).await,
+        (Tags, text) => {
+            let held = document(store, bucket, "tagging").await?;
+            buckets::replace(store, bucket, "tagging", tagging(text.unwrap_or_default(), &held)).await
         }
-        (Tags, text) => buckets::replace(store, bucket, "tagging", text.map(tagging)).await,
         _ => buckets::replace(store, bucket, "cors", value.text.clone()).await,
     }
 }
 
-fn tagging(query: &str) -> String {
-    let text = |part: &str| escape(decode_query(part).unwrap_or_default()).into_owned();
-    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    let tags = pairs.map(|(key, value)| format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", text(key), text(value)));
-    format!("<Tagging><TagSet>{}</TagSet></Tagging>", String::from_iter(tags))
+/// Replaces the expiry rules. The transitions stay, and so does the minimum size of the objects that they move.
+async fn write_expiry((store, bucket): At<'_>, value: &Register) -> Result<(), Error> {
+    let (held, minimum) = buckets::lifecycle(store, bucket).await?;
+    if let Some(loss) = lifecycle::convert(&transitions::remove(&held)).1.first() {
+        return Err(invalid(loss));
+    }
+
+    let shared = shared_settings::document(bucket, Lifecycle, value, None).map_err(invalid)?;
+    let shared = Element::parse_any(shared.unwrap_or_default().as_bytes()).map_err(invalid)?;
+    buckets::replace_lifecycle(store, bucket, xml(&transitions::add(&shared, &held)), minimum).await
+}
+
+fn tags_of(document: &Element) -> impl Iterator<Item = (String, String)> {
+    document.texts("Key").into_iter().zip(document.texts("Value"))
+}
+
+/// Whether AWS has added a tag. Clients can neither set nor remove such a tag.
+fn is_of_store(key: &str) -> bool {
+    key.starts_with("aws:")
+}
+
+/// Returns the document with the shared tags in `query` and the store's own ones in `held`, or `None` if there are none.
+fn tagging(query: &str, held: &Element) -> Option<String> {
+    let text = |part: &str| decode_query(part).unwrap_or_default();
+    let shared = query.split('&').filter_map(|pair| pair.split_once('=')).map(|(key, value)| (text(key), text(value)));
+    let all = shared.filter(|(key, _)| !is_of_store(key)).chain(tags_of(held).filter(|(key, _)| is_of_store(key)));
+
+    let tags = all.map(|(key, value)| format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escape(key), escape(value)));
+    let tags = String::from_iter(tags);
+    (!tags.is_empty()).then(|| format!("<Tagging><TagSet>{tags}</TagSet></Tagging>"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_tags_replace_all_but_those_of_aws() {
+        let parse = |text: Option<String>| Element::parse_any(text.unwrap_or_default().as_bytes()).unwrap();
+        let held = "<Tagging><TagSet><Tag><Key>old</Key><Value>1</Value></Tag>\
+            <Tag><Key>aws:cloudformation:stack-name</Key><Value>logs</Value></Tag></TagSet></Tagging>";
+        let held = parse(Some(held.into()));
+
+        assert_eq!(parse(tagging("a%26b=c", &held)).texts("Key"), ["a&b", "aws:cloudformation:stack-name"]);
+        assert_eq!(parse(tagging("", &held)).texts("Value"), ["logs"]);
+        assert_eq!(tagging("", &Element::default()), None);
+    }
 }
