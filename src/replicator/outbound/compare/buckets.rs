@@ -186,10 +186,8 @@ impl BucketWatcher {
                 schedule.note_resync(there.stores.is_refilled);
                 // The peer's resync ends only after each link has said that it has compared all keys.
                 let compared = self.refill.compared(&consumer_name(&route.id));
-                let losses = Losses {
-                    here: route.losses.last_here(),
-                    there: there.stores.own.as_ref().map_or(0, |own| own.loss),
-                };
+                let losses =
+                    Losses { here: route.losses.last_here(), there: self.last_loss_of_peer(link, &there.stores) };
                 *settled = Some(connection)
                     .filter(|_| are_compatible && compared.includes(losses) && reported == Some(compared.there));
             }
@@ -206,6 +204,13 @@ impl BucketWatcher {
         StoreNews { compared_after, ..self.refill.updates_for(link.settings.peer_origin.as_str(), &link.bucket).await }
     }
 
+    /// Returns the time of the peer's last data loss. A copy of its site may have reported one that the peer does not know, and
+    /// the link waits for a comparison after that too.
+    fn last_loss_of_peer(&self, link: &Comparison, news: &StoreNews) -> u64 {
+        let remembered = self.refill.losses(link.settings.peer_origin.as_str()).there;
+        news.own.as_ref().map_or(0, |own| own.loss).max(remembered)
+    }
+
     /// Takes in what the peer tells of the stores. Returns the condition that is shown until a peer that has lost data
     /// has everything back.
     async fn follow_losses(&self, link: &Comparison, route: &Route, news: &StoreNews) -> Option<ConditionReport> {
@@ -213,7 +218,7 @@ impl BucketWatcher {
             return None;
         }
         self.refill.hear(link.settings.peer_origin.as_str(), &link.bucket, news).await;
-        let there = news.own.as_ref().map_or(0, |own| own.loss);
+        let there = self.last_loss_of_peer(link, news);
         // A member that lost its buckets gets new links, and its resync must not end before they have sent everything.
         if news.is_refilled && is_derived(&route.id.rule) {
             route.losses.take_is_new();
