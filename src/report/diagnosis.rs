@@ -173,7 +173,7 @@ pub fn first_line(site: Option<&str>, causes: &[Finding]) -> String {
 mod tests {
     use super::*;
     use crate::SiteReport;
-    use crate::failover::{GroupReport, Role};
+    use crate::failover::{GroupMember, GroupReport, Line, Role};
     use crate::site_replication::{BucketNote, MemberReport, MemberState};
 
     /// The site ams, some minutes after it has lost its peer fra.
@@ -197,9 +197,15 @@ mod tests {
 
     #[test]
     fn the_loss_of_the_active_site_leads_to_the_forced_failover() {
-        let (active_site, silent) = (Some("fra".into()), vec!["fra".into()]);
-        let mut group =
-            GroupReport { group: "site".into(), role: Role::Standby, active_site, silent, ..GroupReport::default() };
+        let member = |site: &str, line| GroupMember { site: site.into(), line, ..GroupMember::default() };
+        let mut group = GroupReport {
+            group: "site".into(),
+            site: "ams".into(),
+            role: Role::Standby,
+            active_site: Some("fra".into()),
+            members: vec![member("ams", Line::Connected), member("fra", Line::Lost)],
+            ..GroupReport::default()
+        };
         group.advise();
         let mut site = without_fra();
         site.conditions.extend(group.conditions());

@@ -36,15 +36,14 @@ async fn paste(site: &Site, action: &Json) {
 async fn while_the_active_site_resyncs_both_sites_offer_the_switch() {
     let sites = with_active_fra().await;
     let [fra, ams] = sites.first();
-    let data = Vec::from_iter((0..1 << 18).flat_map(|_| storage_engine::entropy::id().into_bytes()));
-    fra.s3.put_object().bucket(BUCKET).key("large").body(data.into()).send().await.unwrap();
-    ams.until_has(BUCKET, "large").await;
-    ams.share(&["fra"], json!({"template": {"bandwidthLimit": "16Ki"}}));
-    sites.delay(std::time::Duration::from_millis(50));
-
+    // The resync waits for this link.
+    ams.run("rule suspend site:orders:fra", 0).await;
     fra.wipe().await;
     fra.start().await;
     until_health(fra, "write", "Resyncing").await;
+    for site in [fra, ams] {
+        until_group(site, |group| group["situation"]["action"]["kind"] == "switch").await;
+    }
     assert_eq!(until_situation(fra, "resyncing", false).await["command"], "isthmus failover switch ams");
     let action = until_situation(ams, "resyncing", false).await;
     assert_eq!(health(&ams.endpoint, "write").await, "Standby");
@@ -99,9 +98,16 @@ async fn an_active_site_that_returns_empty_with_other_buckets_is_told_to_match_t
     let sites = with_active_fra().await;
     let [fra, ams] = sites.first();
     fra.wipe().await;
-    let spec =
-        json!({"siteRef": {"name": "fra"}, "peers": ["ams"], "buckets": {"include": ["*"], "exclude": ["logs"]}});
-    fra.write_resource("FailoverGroup", "site", spec);
+    fra.remove_resource("failovergroup", "site");
+    let declare = |excluded: &[&str]| {
+        let buckets = json!({"include": ["*"], "exclude": excluded});
+        fra.write_resource(
+            "FailoverGroup",
+            "site",
+            json!({"siteRef": {"name": "fra"}, "peers": ["ams"], "buckets": buckets}),
+        );
+    };
+    declare(&["logs"]);
     fra.start().await;
     for site in [fra, ams] {
         until_situation(site, "members_differ", false).await;
@@ -109,6 +115,6 @@ async fn an_active_site_that_returns_empty_with_other_buckets_is_told_to_match_t
         assert!(status.contains("fra has other buckets in the group; to match ams"), "{status}");
     }
 
-    fra.run("failover allow ams --include *", 0).await;
+    declare(&[]);
     until_health(fra, "write", "OK").await;
 }

@@ -8,6 +8,7 @@ use crate::sharing::members::{Members, Sharing};
 use anyhow::{Context, anyhow, ensure};
 use isthmus_drill::is_canary;
 use isthmus_report::LinkReport;
+use isthmus_report::site_replication::MemberState;
 use isthmus_routes::error::AdminError;
 use isthmus_store::ProvisionRequest;
 use std::collections::BTreeSet;
@@ -132,7 +133,14 @@ impl Votes {
 
     async fn check_settings(&self, buckets: &Patterns, peers: &[String]) -> anyhow::Result<()> {
         for peer in peers {
-            unless(self.members.compare(peer).await.and_then(|member| obstacles::settings(&member, buckets)))?;
+            let began = self.groups.clock.now_millis();
+            let Some(mut member) = self.members.compare(peer).await else { continue };
+
+            // A peer that cannot connect to this site counts as unreachable, but it has just received everything.
+            if member.state == MemberState::Unreachable && member.compared_at >= Some(began) {
+                member.state = MemberState::Ready;
+            }
+            unless(obstacles::settings(&member, buckets))?;
         }
         Ok(())
     }
