@@ -94,7 +94,7 @@ fn report(request: &RequestArgs, bucket: &str, subject: Subject<'_>, history: &D
         let has_unknown = history.deletes.iter().any(|it| it.record.by == DeleteAuthor::Unknown);
         if has_unknown || history.deletes.is_empty() {
             eprintln!(
-                "NOTE  a site keeps its own deletes for {KEPT_DAYS} days, and about 150,000 for each bucket. It has none \
+                "NOTE  a site keeps its own deletes for {KEPT_DAYS} days, and up to 150,000 for each bucket. It has none \
                  from earlier releases, and a crash can lose the last moment."
             );
         }
@@ -159,6 +159,7 @@ fn author(by: &DeleteAuthor) -> String {
         DeleteAuthor::Lifecycle { rule: Some(rule) } => format!("lifecycle rule {rule}"),
         DeleteAuthor::Lifecycle { rule: None } => "a lifecycle rule".into(),
         DeleteAuthor::Restore => "a restore".into(),
+        DeleteAuthor::Failover => "a forced failover".into(),
         DeleteAuthor::Erase => "`object erase`".into(),
         DeleteAuthor::Free => "`bucket free`".into(),
         DeleteAuthor::Peer { name } => format!("replication from {name}"),

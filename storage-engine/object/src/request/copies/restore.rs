@@ -130,9 +130,10 @@ impl Copies {
             let latest = operations.sets.read_latest(bucket.id, key).await?;
             conditions = conditions_for(check_expected(latest.as_deref(), expected.as_ref())?);
         }
+        let by = if *is_cover { DeleteAuthor::Failover } else { DeleteAuthor::Restore };
         if is_purge {
             let delete = Box::pin(operations.delete(&bucket.name, key, None, conditions, false));
-            return DeleteAuthor::Restore.scope(delete).await.map(drop);
+            return by.scope(delete).await.map(drop);
         }
         let repeat = |hlc, version_id, base| {
             let stamp = operations.writer.stamp(hlc);
@@ -166,7 +167,7 @@ impl Copies {
         let written = operations.create_version(bucket, new, quota).await?;
         if model.is_none() {
             let id = Some(written.id.to_string());
-            operations.writer.deletes.record(&bucket.name, key, id, DeleteEffect::MarkerAdded, DeleteAuthor::Restore);
+            operations.writer.deletes.record(&bucket.name, key, id, DeleteEffect::MarkerAdded, by);
         }
         Ok(())
     }

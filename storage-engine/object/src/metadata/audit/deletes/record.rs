@@ -52,6 +52,8 @@ pub enum DeleteAuthor {
     Lifecycle { rule: Option<String> },
     /// `isthmus bucket restore`, or the acceptance of late writes.
     Restore,
+    /// A forced failover, which hides the late write of a lost site.
+    Failover,
     /// `isthmus object erase`.
     Erase,
     /// `isthmus bucket free`.
@@ -88,7 +90,7 @@ impl DeleteAuthor {
     }
 
     pub(super) fn is_background(&self) -> bool {
-        matches!(self, Self::Lifecycle { .. }) || self.command().is_some()
+        matches!(self, Self::Lifecycle { .. } | Self::Failover) || self.command().is_some()
     }
 }
 
