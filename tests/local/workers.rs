@@ -44,8 +44,9 @@ async fn a_site_lists_its_workers_and_shows_one_that_fails_and_recovers() {
     // A worker whose task is spawned outside the registry's scope would be missing here.
     assert_eq!(
         names(&report.store.expect("the store is in this process")),
-        "accounts accounts-reload cleanup damage-review drain drive-check/0 drive-deadlines events forecast gc/0 heal inventory \
-         lifecycle pool-configuration pool-map publication quotas read-repair scrub/0 tier-check tier-restore tier-sweep tombstones"
+        "accounts accounts-reload cleanup damage-review delete-log drain drive-check/0 drive-deadlines events forecast gc/0 \
+         heal inventory lifecycle pool-configuration pool-map publication quotas read-repair scrub/0 tier-check tier-restore \
+         tier-sweep tombstones"
     );
     assert_eq!(
         names(&report.replicator),

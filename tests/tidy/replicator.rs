@@ -25,6 +25,7 @@ fn files_form_no_cycle_except_a_parent_with_its_descendants() {
 fn only_the_admin_handlers_know_the_replicator() {
     let handlers = [
         "admin/contents",
+        "admin/deletes",
         "admin/drills",
         "admin/failover",
         "admin/history",

@@ -116,6 +116,30 @@ async fn an_object_is_hidden_then_deleted_and_at_last_its_marker_goes() {
 }
 
 #[tokio::test]
+async fn the_delete_log_names_the_rule_for_each_step_of_an_expiry() {
+    use crate::audit::deletes::DeleteEffect::{MarkerAdded, MarkerDeleted, VersionDeleted};
+    use crate::audit::deletes::{DeleteAuthor, DeleteQuery};
+
+    let steps = vec![MarkerAdded, VersionDeleted, MarkerDeleted];
+    for (versioning, effects) in [(Versioning::Enabled, steps), (Versioning::Unversioned, vec![VersionDeleted])] {
+        let site = Dated::new("ams", versioning).await;
+        let id = site.put("logs/a").await.id.to_string();
+        site.set_rules(&format!("{LOGS}{EXPIRE}{PURGE}")).await;
+        for day in [4, 7, 8] {
+            site.on_day(day).await;
+        }
+
+        let query = DeleteQuery { bucket: "bucket".into(), ..DeleteQuery::default() };
+        let records = site.objects.delete_log().search(&query).await.expect("R");
+        assert_eq!(Vec::from_iter(records.iter().map(|it| it.effect)), effects);
+        for record in records {
+            assert_eq!(record.by, DeleteAuthor::Lifecycle { rule: Some("rule".into()) });
+            assert_eq!(record.version_id.as_ref() == Some(&id), record.effect == VersionDeleted);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_late_write_does_not_expire_until_its_incident_is_closed() {
     use crate::site_roles::{Amendment, Consent, Event, Incidents, LATE_WRITES, Patterns, Request};
 
