@@ -41,40 +41,38 @@ S3 = boto3.client(
 EMPTY = {"Content-Length": "0"}
 
 
-def example(language: str) -> str:
-    """Return the manual's configuration in this language, for the store under test."""
-    [text] = re.findall(rf"^```{language}\n(.*?)^```", Path(os.environ["MANUAL_PAGE"]).read_text(), re.M | re.S)
-    return str(text).replace("127.0.0.1:9000", urlsplit(ENDPOINT).netloc)
+def examples(language: str) -> list[str]:
+    """Return the manual's configurations in this language, for the store under test."""
+    texts = re.findall(rf"^```{language}\n(.*?)^```", Path(os.environ["MANUAL_PAGE"]).read_text(), re.M | re.S)
+    return [text.replace("127.0.0.1:9000", urlsplit(ENDPOINT).netloc) for text in texts]
 
 
 def nginx(directory: Path, address: str) -> list[str]:
     paths = "".join(f"{kind}_temp_path {kind}; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     (directory / "nginx.conf").write_text(
-        "daemon off; master_process off; pid nginx.pid; events {}\n"
-        f"http {{ access_log off; {paths} server {{ listen {address};\n{example('nginx')} }} }}"
+        "daemon off; master_process off; user root root; pid nginx.pid; events {}\n"
+        f"http {{ access_log off; {paths} server {{ listen {address};\n{examples('nginx')[0]} }} }}"
     )
     return [str(PROGRAMS / "nginx"), "-p", str(directory), "-e", "stderr", "-c", "nginx.conf"]
 
 
 def haproxy(directory: Path, address: str) -> list[str]:
-    (directory / "haproxy.cfg").write_text(re.sub("bind .*", f"bind {address}", example("haproxy")))
+    (directory / "haproxy.cfg").write_text(re.sub("bind .*", f"bind {address}", examples("haproxy")[0]))
     return ["haproxy", "-db", "-f", "haproxy.cfg"]
 
 
 def caddy(directory: Path, address: str) -> list[str]:
     options = "{\nadmin off\nauto_https off\npersist_config off\ndefault_bind 127.0.0.1\n}\n"
-    (directory / "Caddyfile").write_text(options + example("caddy").replace("s3.example.org", f"http://{address}"))
+    (directory / "Caddyfile").write_text(options + examples("caddy")[0].replace("s3.example.org", f"http://{address}"))
     return [str(PROGRAMS / "caddy"), "run", "--config", "Caddyfile"]
 
 
 def traefik(directory: Path, address: str) -> list[str]:
-    (directory / "routes.toml").write_text(
-        '[http.routers.s3]\nrule = "PathPrefix(`/`)"\nservice = "s3"\n'
-        f'[[http.services.s3.loadBalancer.servers]]\nurl = "{ENDPOINT}"\n'
-    )
+    static, dynamic = examples("toml")
+    (directory / "routes.toml").write_text(dynamic.replace("s3.example.org", "127.0.0.1"))
     (directory / "traefik.toml").write_text(
         "[global]\ncheckNewVersion = false\nsendAnonymousUsage = false\n"
-        '[providers.file]\nfilename = "routes.toml"\n' + example("toml").replace(":443", address)
+        '[providers.file]\nfilename = "routes.toml"\n' + static.replace(":443", address)
     )
     return [str(PROGRAMS / "traefik"), "--configFile=traefik.toml"]
 
@@ -84,7 +82,10 @@ class Client:
 
     class Signer(S3SigV4Auth):
         def headers_to_sign(self, request: AWSRequest) -> http.client.HTTPMessage:
-            return request.headers  # type: ignore[no-any-return]
+            headers = http.client.HTTPMessage()
+            for name, value in request.headers.items():
+                headers[name.lower()] = value
+            return headers
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -131,7 +132,7 @@ def wait_for_store(client: Client, proxy: "subprocess.Popen[bytes]") -> None:
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline and proxy.poll() is None:
         with contextlib.suppress(ConnectionError):
-            if b"NoSuchKey" in client.call("GET", "absent", {})[1]:
+            if b"<RequestId>" in client.call("GET", "absent", {})[1]:
                 return
         time.sleep(0.1)
     raise AssertionError(f"{proxy.args!r} does not pass requests to the store")
