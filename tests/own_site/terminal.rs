@@ -125,24 +125,29 @@ async fn no_command_waits_for_a_suspended_rule_and_each_prints_the_remedy() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_restore_does_not_wait_for_a_bucket_in_conflict() {
+async fn neither_a_restore_nor_a_switch_waits_for_a_bucket_in_conflict() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path();
     let _sites = tokio::join!(start(root, "fra"), start(root, "ams"));
     fs::write(root.join("cat"), "meow").unwrap();
-    said(root, "bucket add photos --site fra", 0);
-    said(root, "bucket add photos --object-lock --site ams", 0);
+    for site in ["fra", "ams"] {
+        said(root, &format!("bucket add photos --site {site}"), 0);
+        said(root, &format!("bucket set photos --tags at={site} --site {site}"), 0);
+    }
     let invitation = said(root, "peer invite ams --all --recovery-window 30d --site fra", 0);
     said(root, last_command(&invitation), 1);
     until_prints(root, "status --site fra", "in conflict with ams").await;
     until_prints(root, "bucket restore photos --site fra", "can be restored").await;
 
     said(root, "object upload cat photos/cat --site fra", 0);
-    said(root, "status --site fra", 1);
+    assert_contains(&said(root, "status --site fra", 1), &["NEXT      exclude or remove one of them"]);
     let good = jiff::Timestamp::now();
     said(root, "object remove photos/cat --site fra", 0);
     let waiting = promptly(root, &format!("bucket restore photos --to {good} --yes --site fra"), 1);
     assert_contains(&waiting, &["WAITING", "1 undeleted", "photos is in conflict with ams", "isthmus bucket resolve"]);
+
+    said(root, "failover allow --site ams", 0);
+    assert_contains(&promptly(root, "failover switch ams --site fra", 1), &["UNDONE", "add --skip photos"]);
 }
 
 #[tokio::test]

@@ -33,6 +33,8 @@ pub(crate) enum Sharing {
     Selected,
     /// It sends other buckets, but an administrator at one of the two sites has left this one out.
     Excluded,
+    /// It would send the bucket, but an administrator must first resolve a conflict.
+    InConflict,
     /// It does not send the bucket for another reason.
     Unrelated,
 }
@@ -273,6 +275,7 @@ impl Members {
             match status.map(|status| &status.state) {
                 Some(BucketState::Declined) if member.sends && is_excluded_there => Sharing::Excluded,
                 Some(BucketState::Declined | BucketState::Skipped) => Sharing::Unrelated,
+                Some(BucketState::Conflict) => Sharing::InConflict,
                 // A class can share a bucket that the SiteReplication does not select.
                 state if !member.classes.is_empty() && (state.is_some() || !member.sends) => Sharing::Selected,
                 _ if !member.sends => Sharing::Unrelated,

@@ -270,6 +270,10 @@ pub(super) fn unreplicated(
     if lacking.is_empty() {
         return None;
     }
+    if let Some(bucket) = lacking.iter().find(|bucket| without_rule(bucket) == Some(Sharing::InConflict)) {
+        let advice = or_skip(bucket);
+        return Some(lasting(format!("{bucket} is in conflict with {peer}; to see why, run: isthmus status{advice}")));
+    }
 
     let (names, advice) = (some_of(&lacking, ", "), or_skip(&lacking[..lacking.len().min(SKIPS_MAX)].join(",")));
     let obstacle = format!("these buckets are not replicated to {peer} in full: {names}; replicate them{advice}");

@@ -9,6 +9,7 @@ use super::site::Site;
 use super::verdict::Obstacle;
 use super::write::{BYTES_AT_ONCE, Writer};
 use crate::operations::jobs::Jobs;
+use crate::sharing::members::Sharing;
 use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use isthmus_peer::channel::CallError;
 use isthmus_report::restore::{RestoreComparison, RestoreReport, RestoreRequest, RestoreState};
@@ -163,7 +164,10 @@ impl Run {
             // The pause also dates every write of the restore after `began_at`.
             sleep(POLL).await;
             self.report.unheard = site.unheard(&self.report).await;
-            if began.elapsed() > PEERS_TIMEOUT || !self.report.unheard.iter().any(|it| site.channel.is_connected(it)) {
+            let may_report = |peer: &String| {
+                site.channel.is_connected(peer) && site.members.sharing(peer, &request.bucket) != Sharing::InConflict
+            };
+            if began.elapsed() > PEERS_TIMEOUT || !self.report.unheard.iter().any(may_report) {
                 break;
             }
         }
