@@ -125,7 +125,7 @@ mod tests {
         check("upgrade it if it is older, and run at ams: isthmus replicate --all --recovery-window 30d%");
         check("Run this at ams first:\n\nisthmus replicate photos --from fra%");
         check("isthmus failover switch ams@; if this site is lost, at ams: isthmus failover force --lost fra%");
-        check("run `isthmus status%` at ams, or `isthmus status` there");
+        check("run `isthmus peer explain fra%` at ams, or `isthmus status` there");
         check("to match fra, run there: isthmus failover allow fra");
         check("once, at each site: isthmus failover allow --confirm-start");
         check("drills are not allowed; at the remote site, run: isthmus peer allow fra drills");

@@ -117,9 +117,13 @@ fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
         format!("Compared {versions} in {time}.")
     } else {
         // The count leaves out what the peer wrote, which only the comparison of the current objects covers.
-        let sent = if link.versions == 0 { "no version".into() } else { versions };
+        let sent = if link.versions == 0 {
+            "This site had no version of its own to send.".into()
+        } else {
+            format!("The rule covers {versions} of this site.")
+        };
         let (requests, size) = (output::count(link.questions, "request"), output::bytes(link.wire_bytes));
-        format!("The rule sends {sent} of this site. Comparing took {requests} and {time}, and transferred {size}.")
+        format!("{sent} Comparing took {requests} and {time}, and transferred {size}.")
     };
     let has_compared_objects = !link.is_import && link.reasons(DifferenceKind::Unchecked).next().is_none();
     let equal = if has_compared_objects {

@@ -1,4 +1,4 @@
-//! Reports the status of one version on a link, for `isthmus bucket explain` and `isthmus rule backlog`.
+//! Reports the status of one version on a link, for `isthmus object locate` and `isthmus rule backlog`.
 //!
 //! If the link has no record of a version, the version is either already replicated or not yet read from the change
 //! feed. Only the peer and the store can tell which.

@@ -13,7 +13,7 @@ const COLUMNS: usize = 80;
 /// What separates the clauses of a message.
 const SEPARATORS: [&str; 3] = [": ", "; ", ". "];
 /// The words with which the remedy in a message begins.
-const REMEDY_WORDS: [&str; 18] = [
+const REMEDY_WORDS: [&str; 20] = [
     "isthmus",
     "run",
     "see",
@@ -28,6 +28,8 @@ const REMEDY_WORDS: [&str; 18] = [
     "add",
     "set",
     "undo",
+    "exclude",
+    "empty",
     "to",
     "To",
     "if",

@@ -23,7 +23,7 @@ codes! {
     VersionsLost: "lost versions", "isthmus storage lost";
     RedundancyReduced: "drives short of full redundancy", "isthmus storage status";
     RedundancyUnknown: "stores with unknown redundancy", "isthmus storage status";
-    DriveOffline: "drives offline", "isthmus status";
+    DriveOffline: "drives offline", "isthmus storage status";
     DriveHealing: "drives rebuilding or catching up", "isthmus storage status";
     DriveFull: "drives full", "isthmus status";
     AccountsBroken: "invalid user, group or policy configurations", "isthmus status";
@@ -41,7 +41,7 @@ codes! {
     ClockOff: "peers whose clock differs from this site's", "isthmus status -o wide";
     Crashed: "processes that have crashed within the last hour", "isthmus status";
     DuplicateSite: "sites with two running instances", "isthmus status";
-    FailoverProblem: "problems of failover groups", "isthmus status";
+    FailoverProblem: "problems of failover groups", "isthmus failover status";
     NotRelayed: "buckets of which a peer will never get a third site's versions", "isthmus status";
     NotRecovered: "recoveries from a peer that are not complete", "isthmus status";
     MemberNotReady: "peers with which site replication is not ready", "isthmus status";

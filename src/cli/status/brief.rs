@@ -4,6 +4,7 @@ use super::problems::Tables;
 use super::{Status, consumers_line, members, passes_line, sites, verdict};
 use crate::output::{self, Format, count};
 use crate::{client, suspend, teams};
+use isthmus_report::failover::GroupReport;
 use isthmus_report::locations::{shared_disks, zones};
 use isthmus_report::sites::{Flow, SitesReport};
 use isthmus_report::space::BucketSpace;
@@ -78,8 +79,13 @@ fn peer_line(report: &PeerReport, snapshot: &SiteSnapshot, view: &SitesReport, i
 /// Returns the lines of the full status that can matter for the problems of a degraded site.
 fn context(status: &Status<'_>, view: &SitesReport) -> String {
     let blocked = Vec::from_iter(status.snapshot.consistency.iter().filter(|it| it.blocker.is_some()).cloned());
+    let role = |group: &GroupReport| {
+        // Late writes wait for a decision whatever else is wrong, and their note comes first.
+        let late = group.notes.first().filter(|_| group.late_writes.pending > 0);
+        line("ROLE", [Some(group.summary())]) + &line("ROLE", [late.cloned()])
+    };
     [
-        view.groups.iter().map(|group| line("ROLE", [Some(group.summary())])).collect(),
+        view.groups.iter().map(role).collect(),
         sites::replicas(&blocked, Format::Table),
         sites::deletes(view, Format::Table),
         suspend::detour_lines(&status.detours, Format::Table),

@@ -57,7 +57,7 @@ fn details(report: &SiteReport, code: Code) -> Vec<String> {
     match code {
         Code::PeerDown => {
             let unreachable = report.peers.iter().filter(|peer| !peer.is_up);
-            unreachable.filter_map(|it| Some(format!("{}: {}", it.endpoint, it.last_error.as_ref()?))).collect()
+            unreachable.filter_map(|it| Some(format!("{}: {}", it.peer, it.last_error.as_ref()?))).collect()
         }
         Code::DriveOffline => {
             let drives = report.store.iter().flat_map(|store| &store.drives).filter(|drive| !drive.is_rebuilding());

@@ -144,7 +144,7 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
     assert!(trusted.contains("<td>connection &lt;refused&gt;</td>"), "{trusted}");
     assert!(trusted.contains("<td>the peer refused orders/secret-key</td>"), "{trusted}");
     report.peers[0].last_seen = None;
-    assert!(shown(&report, &History::default()).contains("down since before this process started"));
+    assert!(shown(&report, &History::default()).contains("unreachable since before this process started"));
 }
 
 #[test]
