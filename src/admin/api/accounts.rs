@@ -172,7 +172,10 @@ pub async fn change(call: &AdminCall, request: AccountRequest) -> Result<Account
 pub async fn revoke(call: &AdminCall, leaked: &str) -> Result<Vec<String>, ApiError> {
     let revoked = call.accounts.transact::<_, object::Error>(|steps| Ok(steps.revoke_leaked(leaked))).await?;
     if call.accounts.now().secret_of_key(leaked, call.objects.now_millis()).is_some() {
-        let why = format!("{leaked} still works: replace it where `isthmus user list` says that its user is declared");
+        let why = format!(
+            "{leaked} still works: replace it where `isthmus user list` says that its user is declared, or on one machine \
+             with `isthmus serve DIR --replace-secret-key`"
+        );
         return Err(ApiError::new(ErrorCode::Conflict, format!("{why}. Keys disabled: [{}]", revoked.join(", "))));
     }
     let unknown = ApiError::new(ErrorCode::NotFound, format!("found neither {leaked:?} nor a key created with it"));

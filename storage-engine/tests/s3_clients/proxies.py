@@ -1,7 +1,7 @@
 """Sends requests through real reverse proxies that are configured as in the manual, and loads a page in Chromium.
 
-The environment has ENDPOINT, ACCESS_KEY and SECRET_KEY, the manual's page in MANUAL_PAGE, and the directory of nginx, Caddy and
-Traefik in PROXIES. Every program stays on loopback.
+The environment has ENDPOINT, ACCESS_KEY and SECRET_KEY, the manual's page in MANUAL_PAGE, and the directory of nginx,
+Caddy and Traefik in PROXIES. Every program stays on loopback.
 """
 
 import contextlib
@@ -93,12 +93,12 @@ class Client:
     def call(self, method: str, key: str, headers: dict[str, str], body: bytes = b"") -> tuple[int, bytes]:
         request = AWSRequest(method, self.url(key), {"Host": self.address, **headers}, body)
         self.Signer(KEYS, "s3", "us-east-1").add_auth(request)
-        return self.send(method, request.url, dict(request.headers), body)
+        return self.send(method, str(request.url), dict(request.headers), body)
 
     def call_presigned(self, method: str, key: str, headers: dict[str, str]) -> tuple[int, bytes]:
         request = AWSRequest(method, self.url(key), headers)
         S3SigV4QueryAuth(KEYS, "s3", "us-east-1").add_auth(request)
-        return self.send(method, request.url, {"Host": self.address, **headers}, b"")
+        return self.send(method, str(request.url), {"Host": self.address, **headers}, b"")
 
     def url(self, key: str) -> str:
         return f"http://{self.address}/proxied/{quote(key)}"
@@ -203,8 +203,9 @@ class Browser(unittest.TestCase):
         S3.put_object(Bucket="public", Key="a.svg", Body=image, ContentType="image/svg+xml", CacheControl="max-age=600")
         statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::public/*"}
         S3.put_bucket_policy(Bucket="public", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-        rule = {"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}
-        S3.put_bucket_cors(Bucket="public", CORSConfiguration={"CORSRules": [rule]})
+        S3.put_bucket_cors(
+            Bucket="public", CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]}
+        )
 
         shown = render(PAGE.replace("URL", f"{ENDPOINT}/public/a.svg"))
         self.assertIn(f"<body>length {len(image)}</body>", shown)
