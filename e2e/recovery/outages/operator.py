@@ -157,8 +157,9 @@ class Operator:
 
     def _paste_strictly(self, remedy: Remedy) -> None:
         result = self._paste(remedy)
-        if _is_refusal(result):
-            raise Violation(f"a printed command is refused: {result}")
+        # The restore of an earlier release ends with WAITING and exit code 1.
+        if _is_refusal(result) or result.code > 1 or ("switch" in remedy.command and result.code != 0):
+            raise Violation(f"a printed command has failed: {result}")
 
     def _paste(self, remedy: Remedy) -> Answer:
         log(f"  {remedy.site}$ isthmus {remedy.command}   # pasted")
