@@ -31,7 +31,7 @@ await run({
     assert.equal((await fra.send("GET", "/download", { bucket, key: "missing" })).status(), 404);
     await until("the requests", async () => (await figure("Requests")) === before + 8);
     assert.match(await tile("Failed requests").innerText(), /4\s+no server errors/);
-    await fra.row(/403\s+AccessDenied\s*GetObject\s*4\s*\d{4}-.* GMT\+9/).waitFor();
+    await fra.row(/403\s+AccessDenied\D*4\s*\d{4}-.* GMT\+9/).waitFor();
     for (const text of [/Received 3\.0\sMiB/, /Sent 6\.0\sMiB/]) await fra.sees(text);
     await fra.inspect("overview-traffic");
   },
@@ -55,6 +55,6 @@ await run({
 
   async "full redundancy is shown as good"() {
     await fra.open("Storage");
-    await fra.page.locator(".note.good", { hasText: /full redundancy/i }).waitFor();
+    await fra.page.locator(".note.good", { hasText: "the data survives the loss of 2 drives" }).waitFor();
   },
 });

@@ -36,7 +36,7 @@ await run({
     await ams.fill({ "Join token": token });
     await ams.follow("Join");
     await fra.follow("Done");
-    await fra.sees(/^Healthy$/);
+    await fra.sees(/^Reachable$/);
     await fra.inspect("sites");
     await fra.follow("New rule");
     await fra.click("Show YAML");

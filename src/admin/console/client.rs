@@ -65,9 +65,10 @@ impl Standby {
     /// Says that `site`, which is this one, accepts no writes, and where to make them instead.
     pub fn explain(&self, site: &str) -> String {
         match &self.active_site {
-            Some(active) if self.role == Role::Standby => {
-                format!("{site} is a standby, and accepts no changes. Upload and delete at {active}, the active site.")
-            }
+            Some(active) if self.role == Role::Standby => format!(
+                "{site} is a standby, and accepts no changes. Upload and delete at {active}, the active site. If that is \
+                 unreachable, an administrator can force a failover."
+            ),
             _ => format!("{site} accepts no changes until its role is confirmed."),
         }
     }
