@@ -123,6 +123,7 @@ impl Finding {
             Code::JournalUnavailable => return "the journal cannot be used",
             Code::StoreUnreachable => return "the store is unreachable",
             Code::DataLost => return "this site lost data, and is resyncing",
+            Code::WritesRefused => return "the store refuses writes",
             Code::NoPrimary => return "the store has no primary",
             Code::NodeProblem => return "a node has a problem",
             Code::KeyMissing => return "a master key is missing or unusable",

@@ -329,6 +329,6 @@ impl Reader {
 }
 
 fn printed_address(site: &Process) -> Result<String> {
-    let endpoint = Regex::new(r"--endpoint-url[ =]http://(127\.0\.0\.1:\d+)\s").expect("a valid pattern");
+    let endpoint = Regex::new(r"\n +S3 +http://(127\.0\.0\.1:\d+)\s").expect("a valid pattern");
     endpoint.captures(&site.log()).map(|it| it[1].to_owned()).context("no endpoint")
 }
