@@ -127,7 +127,7 @@ async fn a_site_on_minio_hides_late_writes_until_they_are_accepted() {
     fra.until_exits("failover force --lost ams", 0, "FORCED").await;
     put(&fra.s3, bucket, "changed", "new").await;
 
-    ams.start().await;
+    ams.start_with("site ams").await;
     ams.until_succeeds("peer resume fra").await;
     fra.until_exits("failover late-writes", 0, "COMPLETE  4 late writes").await;
     until_read(&pair, bucket, [None, Some("new"), Some("old"), Some("old")]).await;

@@ -52,7 +52,7 @@ async fn a_forced_failover_lists_late_writes_and_no_old_manifest_reverses_it() {
     assert_ne!(ams.try_run("failover switch ams").await.0, 0, "a switch never turns into a forced failover");
     let forced = ams.run("failover force --lost fra", 0).await;
     assert!(forced.contains("what fra wrote since 2"), "{forced}");
-    ams.put(BUCKET, "rewritten").await;
+    ams.s3.put_object().bucket(BUCKET).key("rewritten").body(b"other".to_vec().into()).send().await.unwrap();
     assert!(ams.run("failover late-writes", 2).await.contains("INCOMPLETE"));
 
     sites.heal();
