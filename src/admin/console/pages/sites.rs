@@ -4,7 +4,7 @@ use crate::api::operations as api;
 use crate::console::error::Result;
 use axum::response::IntoResponse;
 use isthmus_report::protection::{Unchecked, Unsent};
-use isthmus_report::sites::{Flow, FlowState, SitesReport};
+use isthmus_report::sites::{Flow, FlowState, Health, SitesReport};
 use isthmus_report::state::{State, Tone};
 use isthmus_report::{Code, LinkReport, PeerReport};
 use isthmus_support::words::some_of;
@@ -28,7 +28,13 @@ pub async fn health(visit: &Visit<'_>) -> Result<Reply> {
 
 /// Returns the state of a peer, with its own verdict if the view has one.
 pub fn state(peer: &PeerReport, view: Option<&SitesReport>) -> State {
-    State::of_peer(peer, view.and_then(|view| view.peer(&peer.peer)).map(|site| site.health))
+    let health = view.and_then(|view| view.peer(&peer.peer)).map(|site| site.health);
+    // A site that hangs keeps its connection for some seconds, but no longer reports on what it sends.
+    let is_sender = view.is_some_and(|view| view.incoming(&peer.peer).is_some());
+    if peer.is_up && is_sender && health == Some(Health::Unknown) {
+        return State::Unknown;
+    }
+    State::of_peer(peer, health)
 }
 
 /// Returns a peer's row of the overview: its health, what this site sends to it, and what it sends.
