@@ -8,6 +8,7 @@ mod batch;
 mod begin;
 mod count;
 mod dates;
+mod delete_search;
 pub mod existing;
 pub mod feed;
 mod full_peer;

@@ -4,6 +4,7 @@
 //! sends them again when it gets there, which changes nothing.
 use super::RunningLink;
 use super::batch::{BATCH, changes};
+use super::delete_search::{Input, Search};
 use super::ordered::{Mark, OrderInput, send_mark};
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::push::{Pushed, Route};
@@ -19,22 +20,6 @@ const READ_MAX: Duration = Duration::from_secs(10);
 /// The pause before a page is read again.
 const PAUSE: Duration = Duration::from_secs(2);
 const DELETES_AT_ONCE: usize = 16;
-
-/// How far the feed has been searched for deletes.
-#[derive(Default)]
-pub(super) struct Search {
-    /// `None` stands for the position of the link.
-    cursor: Option<Cursor>,
-    is_busy: bool,
-    pause: Duration,
-}
-
-pub(super) enum Input {
-    /// `None` if the feed had nothing new.
-    Read(Option<Result<FeedBatch, store::Error>>),
-    /// `next` is absent if the page must be sent again.
-    Sent { applied: Vec<Change>, next: Option<Cursor> },
-}
 
 /// Sends the deletes of the page that ends at `end`.
 async fn send(route: &Route, settings: &Settings, peer: &FarEnd, deletes: Vec<Change>, end: Cursor) -> Input {

@@ -3,7 +3,7 @@
 //! The store saves the time from which a link's order is exact. The link moves that time whenever it sends out of order, and
 //! calls the replica consistent once it has delivered everything before it. A restart therefore forgets no inconsistency.
 use super::batch::PAUSE;
-use super::{RunningLink, full_peer};
+use super::{RunningLink, delete_search};
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::order::Skip;
 use crate::outbound::send::push::{Route, consumer_name, link_name};
@@ -46,7 +46,7 @@ pub(super) enum OrderInput {
     Polled { run: u64, result: Result<Progress, CallError> },
     Skip(Skip),
     Looked { deleted: Vec<(String, VersionId)> },
-    Search(full_peer::Input),
+    Search(delete_search::Input),
     ReceiptSent,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct Order {
     marking: Option<Mark>,
     /// Whether the store is being asked about the versions that block the link.
     pub is_looking: bool,
-    pub search: full_peer::Search,
+    pub search: delete_search::Search,
     pub requests: FuturesUnordered<BoxFuture<'static, OrderInput>>,
     pub polls: FuturesUnordered<BoxFuture<'static, OrderInput>>,
     skips: Option<mpsc::Receiver<Skip>>,

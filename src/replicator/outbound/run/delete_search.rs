@@ -1,0 +1,21 @@
+//! The state and the inputs of a link's search for the deletes that a full peer needs. `full_peer.rs` runs it.
+use isthmus_link::Change;
+use isthmus_store::{self as store, Cursor, FeedBatch};
+use std::time::Duration;
+
+/// How far the feed has been searched for deletes.
+#[derive(Default)]
+pub(super) struct Search {
+    /// `None` stands for the position of the link.
+    pub cursor: Option<Cursor>,
+    pub is_busy: bool,
+    /// The pause before the next read.
+    pub pause: Duration,
+}
+
+pub(super) enum Input {
+    /// `None` if the feed had nothing new.
+    Read(Option<Result<FeedBatch, store::Error>>),
+    /// `next` is absent if the page must be sent again.
+    Sent { applied: Vec<Change>, next: Option<Cursor> },
+}
