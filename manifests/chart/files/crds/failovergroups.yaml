@@ -197,6 +197,12 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              lateWrites:
+                description: >-
+                  The number of keys whose late writes after a forced failover have been neither
+                  accepted nor dismissed.
+                format: int64
+                type: integer
               observedGeneration:
                 description: The metadata.generation that this status describes.
                 format: int64
