@@ -157,8 +157,9 @@ class Operator:
 
     def _paste_strictly(self, remedy: Remedy) -> None:
         result = self._paste(remedy)
-        # The restore of an earlier release ends with WAITING and exit code 1.
-        if _is_refusal(result) or result.code > 1 or ("switch" in remedy.command and result.code != 0):
+        # The restore that earlier releases print ends with WAITING, and exits with 1.
+        may_wait = remedy.command.startswith("bucket restore") and not _is_refusal(result)
+        if result.code != 0 and not may_wait:
             raise Violation(f"a printed command has failed: {result}")
 
     def _paste(self, remedy: Remedy) -> Answer:
