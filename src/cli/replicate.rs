@@ -232,7 +232,7 @@ async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket:
     for peer in peers {
         match set_up(args, peer).await {
             Ok(done) => started.push((peer, done)),
-            Err(socket::Error::Refused(why)) => code = report_refusal(&why, args),
+            Err(socket::Error::Refused(why)) => code = report_refusal(&why, args, &peer.name),
             Err(error) => code = code.max(error.report()),
         }
     }
@@ -398,11 +398,10 @@ async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
 }
 
 /// Prints a refusal and returns the exit code. A command to run at the peer stays on a line of its own.
-fn report_refusal(why: &str, args: &Args) -> u8 {
+fn report_refusal(why: &str, args: &Args, peer: &str) -> u8 {
     match split_off_command(why, args.bucket()) {
         Some((reason, command)) => {
-            let refusal = format_escaped!("REFUSED  {reason}\n\n{}", args.with_window(command));
-            output::error(format_args!("{}", target::hinted(&refusal)));
+            eprintln!("REFUSED  {reason}\n\n{}{}", args.with_window(command), target::option_for_peer(peer));
         }
         None => eprintln!("REFUSED  {}", target::hinted(why)),
     }

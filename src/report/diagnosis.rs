@@ -51,7 +51,7 @@ impl SiteSnapshot {
             match finding.code {
                 Code::RedundancyReduced | Code::RedundancyUnknown if lacks_store || lacks_drives => {}
                 Code::DriveOffline if self.are_offline_drives_on_lost_nodes() => {}
-                Code::LagUnknown if lacks_store => {}
+                Code::LagUnknown | Code::MemberNotReady if lacks_store => {}
                 Code::Late if lacks_store || self.report.links.iter().filter(|it| it.is_late()).all(has_cause) => {}
                 Code::PeerDown => {
                     // The problem of a failover group names its lost active site, and has the more urgent remedy.

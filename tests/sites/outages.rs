@@ -70,7 +70,7 @@ async fn a_separate_store_is_refilled_and_its_absence_costs_no_link_its_position
     assert_eq!(fra.until_status("the store is gone", |it| it.store_error.is_some()).await.links.len(), 4);
     fra.kill().await;
     fra.spawn();
-    fra.until_prints("status", &["DEGRADED", "local store"]).await;
+    fra.until_prints("status", &["DEGRADED", "the store is unreachable"]).await;
     fra.start().await;
     fra.until_status("only the last write waits", |report| {
         report.links.iter().filter(|link| link.bucket == "team-fra" && link.backlog_versions == Some(1)).count() == 2

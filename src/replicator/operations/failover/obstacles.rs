@@ -271,8 +271,8 @@ pub(super) fn unreplicated(
         return None;
     }
     if let Some(bucket) = lacking.iter().find(|bucket| without_rule(bucket) == Some(Sharing::InConflict)) {
-        let advice = or_skip(bucket);
-        return Some(lasting(format!("{bucket} is in conflict with {peer}; to see why, run: isthmus status{advice}")));
+        let conflict = format!("{bucket} is in conflict with {peer}; to see why, run: isthmus status");
+        return Some(lasting(conflict + &or_skip(bucket)));
     }
 
     let (names, advice) = (some_of(&lacking, ", "), or_skip(&lacking[..lacking.len().min(SKIPS_MAX)].join(",")));
