@@ -6,7 +6,7 @@ use isthmus_report::failover::{GroupMember, GroupState, Line};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_object::site_roles::SILENCE_MIN;
+use storage_object::site_roles::{Plan, SILENCE_MIN};
 use tokio::time::Instant;
 
 /// What a member says about itself, besides its saved state.
@@ -21,6 +21,13 @@ pub(super) struct Status {
     pub unreachable: BTreeSet<String>,
     /// The members that it hears from, and that have no obstacle.
     pub usable: BTreeSet<String>,
+}
+
+/// A standby's request for a switch. It travels in a reply, because the standby cannot connect to the active site.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct SwitchWish {
+    pub plan: Plan,
+    pub skipped: BTreeSet<String>,
 }
 
 /// The outcome of this site's last request to a member.

@@ -1,7 +1,8 @@
 //! The background work of failover groups. Every step starts from the store's state, so it can be repeated after a kill, or by
 //! two replicators at once.
+use super::contacts::SwitchWish;
 use super::fencing::Roles;
-use super::peers::{Ask, SwitchWish};
+use super::peers::Ask;
 use super::{Failover, check_timeout, membership, obstacles};
 use futures::StreamExt;
 use futures::future::join_all;

@@ -1,8 +1,7 @@
 //! Applies the FailoverGroup resources to the store, and remembers what the store and the peers have said last.
-use super::contacts::{Contacts, Status};
+use super::contacts::{Contacts, Status, SwitchWish};
 use super::fencing::{Fencing, Roles};
 use super::obstacles::Options;
-use super::peers::SwitchWish;
 use super::{membership, obstacles};
 use crate::monitoring::link_status::LinkStatus;
 use crate::monitoring::received::Receipts;

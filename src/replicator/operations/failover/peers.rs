@@ -1,5 +1,5 @@
 //! The messages between the members of a group. Each request and each reply carries its sender's saved state.
-use super::contacts::Status;
+use super::contacts::{Status, SwitchWish};
 use super::groups::{Groups, not_found};
 use super::obstacles;
 use futures::future::join_all;
@@ -37,13 +37,6 @@ pub(super) struct Message {
     pub status: Option<Status>,
     #[serde(default)]
     pub incidents: Incidents,
-}
-
-/// A standby's request for a switch. It travels in a reply, because the standby cannot connect to the active site.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct SwitchWish {
-    pub plan: Plan,
-    pub skipped: BTreeSet<String>,
 }
 
 /// What the sender wants besides the receiver's state.
