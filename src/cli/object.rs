@@ -18,6 +18,7 @@ use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use aws_sdk_s3::types::{ObjectLockLegalHold, ObjectLockRetention, Tag, Tagging};
 use isthmus_support::exit;
+use isthmus_support::words::shell_word;
 use std::time::Duration;
 use storage_core::percent::{encode_component, encode_path};
 
@@ -60,8 +61,14 @@ pub(super) enum ObjectCommand {
     /// Make a copy of an older version the current one.
     #[command(mut_arg("version_id", |id| id.required(true)))]
     Restore(OneVersion),
-    /// Delete an object, or one of its versions permanently.
-    Remove(OneVersion),
+    /// Delete an object, a folder, or one version permanently.
+    Remove {
+        #[command(flatten)]
+        object: OneVersion,
+        /// Delete every object in the folder, whose name must end in a slash.
+        #[arg(long, conflicts_with = "version_id")]
+        yes: bool,
+    },
     /// Show who deleted an object, a version or the objects in a folder, when, and from where.
     WhoDeleted(deletes::Args),
     /// Remove every version of a key or prefix from the drives of all sites, beyond recovery.
@@ -164,7 +171,8 @@ impl ObjectCommand {
             Self::Share { object, expires } => Box::pin(object.share(expires)),
             Self::Set { object, settings } => Box::pin(object.set(settings)),
             Self::Restore(object) => Box::pin(object.restore()),
-            Self::Remove(object) => Box::pin(object.remove()),
+            Self::Remove { object, yes: true } if object.path.1.ends_with('/') => Box::pin(object.remove_folder()),
+            Self::Remove { object, .. } => Box::pin(object.remove()),
             Self::WhoDeleted(args) => Box::pin(deletes::of_objects(args)),
         };
         command.await
@@ -219,12 +227,33 @@ impl OneVersion {
         Ok(self.done("restored"))
     }
 
+    async fn remove_folder(self) -> Result<u8, Error> {
+        let (s3, (bucket, prefix)) = (connect(&self.request).await?, &self.path);
+        if !folder::exists(&s3, bucket, prefix).await {
+            return Err(Error::Refused(format!("no objects were found in {bucket}/{prefix}")));
+        }
+        Ok(folder::remove(&folder::transfers(&s3, bucket), prefix, self.request.output).await)
+    }
+
+    /// Returns the refusal for a key that is no object, if it is a folder.
+    async fn folder_advice(&self, s3: &Client) -> Option<Error> {
+        let (bucket, key) = &self.path;
+        if self.version_id.is_some() || !folder::exists(s3, bucket, key).await {
+            return None;
+        }
+        let folder = format!("{bucket}/{}/", key.strip_suffix('/').unwrap_or(key));
+        let command = format!("isthmus object remove {} --yes", shell_word(&folder));
+        Some(Error::Refused(format!("that is a folder; to delete every object in it, run: {command}")))
+    }
+
     async fn remove(self) -> Result<u8, Error> {
         let s3 = connect(&self.request).await?;
         // S3 also confirms the deletion of a mistyped key.
         let has_existed = match about!(self, s3.head_object()).send().await {
             Ok(_) => true,
-            Err(error) if status_of(&error) == Some(404) => return Err(failed(error)),
+            Err(error) if status_of(&error) == Some(404) => {
+                return Err(self.folder_advice(&s3).await.unwrap_or(failed(error)));
+            }
             Err(error) => status_of(&error) == Some(405),
         };
         // A permanent delete may not replicate, so it must be possible at a standby too.

@@ -70,6 +70,21 @@ async fn a_folder_comes_back_as_it_was_and_a_second_download_replaces_nothing() 
 }
 
 #[tokio::test]
+async fn a_folder_is_removed_only_with_yes_and_its_neighbors_stay() {
+    let site = Site::with_photos("").await;
+    for key in ["junk/a", "junk/b/ü +%.txt", "junk/empty/", "junk.txt", "junkyard/a"] {
+        put(&site, key, "").await;
+    }
+
+    for folder in ["photos/junk", "photos/junk/"] {
+        assert_contains(&site.run(&format!("object remove {folder}"), 64).await, &["object remove photos/junk/ --yes"]);
+    }
+    assert_contains(&site.run("object remove photos/junk/ --yes", 0).await, &["DONE  2 files", "1 folder marker"]);
+    assert_eq!(site.keys("photos").await, ["junk.txt", "junkyard/a"]);
+    assert_contains(&site.run("object remove photos/junk/ --yes", 64).await, &["no objects were found"]);
+}
+
+#[tokio::test]
 async fn an_upload_follows_no_link_and_names_what_it_leaves_out() {
     let site = Site::with_photos("").await;
     let source = site.root().join("source");

@@ -1,10 +1,12 @@
-//! Transfers the files of a folder, several at a time, and reports on all of them. Memory does not grow with their number.
+//! Transfers or removes the files of a folder, several at a time, and reports on all of them. Memory does not grow with their number.
 mod download;
 mod keys;
+mod remove;
 mod upload;
 
 pub(super) use download::{download, exists};
 pub(super) use keys::file_name;
+pub(super) use remove::remove;
 pub(super) use upload::upload;
 
 use super::transfer::{Fault, Transfers};
