@@ -74,6 +74,11 @@ impl LateArgs {
             // A plan shows every key, and a result only those that still need attention.
             let is_shown = |write: &&LateWrite| self.is_plan(action) || write.state != new_state(action);
             print_table(writes.iter().filter(is_shown));
+
+            // As in a list, the commands apply to the whole bucket.
+            if action == LateAction::Accept && !self.dry_run && !target.contains('/') {
+                advice(report, &writes, &target::option_for(&request.socket)).iter().for_each(|line| say!("{line}"));
+            }
         });
         Ok(if writes.iter().any(|write| write.error.is_some()) { exit::DEGRADED } else { exit::OK })
     }
