@@ -131,5 +131,5 @@ fn line(request: &WatchedRequest) -> String {
         (None, Some(code)) => format!("  {code} for {}", output::count(request.failed_keys.len(), "key")),
         (None, None) => String::new(),
     };
-    format!("{time}  {status}  {operation:13}  {who}  {client}  {duration:>7}  {size:>8}  {target}{failure}")
+    format!("{time}  {status}  {operation:13}  {who:9}  {client}  {duration:>7}  {size:>8}  {target}{failure}")
 }
