@@ -1,11 +1,19 @@
 //! Completes the commands that a message suggests with `--site`, because a site cannot know how the user reaches it.
 use clap::Command;
+use std::sync::OnceLock;
 
 const PROGRAM: &str = "isthmus ";
 /// What ends a command within a sentence, apart from a final full stop.
 const ENDINGS: [&str; 11] = ["\n", "`", ";", ")", ", ", ". ", ".\n", ": ", "  ", " (", " or "];
 /// How many words before a command can name its site, as in "run this at ams first".
 const LEAD_WORDS_MAX: usize = 5;
+
+/// Describes the whole command line. `parse` supplies it, because it depends on every command that prints a hint.
+static GRAMMAR: OnceLock<fn() -> Command> = OnceLock::new();
+
+pub(super) fn use_grammar(describe: fn() -> Command) {
+    GRAMMAR.get_or_init(|| describe);
+}
 
 /// Where a message tells the user to run a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +27,7 @@ pub(super) enum Place<'a> {
 
 /// Appends `option_for` its place to each command in `text` that takes `--site` and lacks it.
 pub(super) fn complete(text: &str, option_for: impl Fn(Place<'_>) -> String) -> String {
+    let Some(&describe) = GRAMMAR.get() else { return text.into() };
     let mut parser = None;
     let (mut completed, mut copied, mut searched) = (String::new(), 0, 0);
     while let Some(start) = text[searched..].find(PROGRAM).map(|offset| searched + offset) {
@@ -27,7 +36,7 @@ pub(super) fn complete(text: &str, option_for: impl Fn(Place<'_>) -> String) -> 
         let option = option_for(place(&text[..start], &text[end..]));
 
         // Prose can follow the program's name too, so the parser decides what a command is.
-        if !option.is_empty() && lacks_site(parser.get_or_insert_with(crate::parse::command), words) {
+        if !option.is_empty() && lacks_site(parser.get_or_insert_with(describe), words) {
             completed += &text[copied..end];
             completed += &option;
             (copied, searched) = (end, end);
@@ -103,6 +112,7 @@ mod tests {
     /// Completes a text in which `@` and `%` mark where the options for this site and for ams belong.
     #[track_caller]
     fn check(marked: &str) {
+        use_grammar(crate::command);
         let completed = complete(&marked.replace(['@', '%'], ""), |place| match place {
             Place::Here => "@".into(),
             Place::Named("ams") => "%".into(),

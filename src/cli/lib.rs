@@ -32,7 +32,7 @@ macro_rules! say {
         ))
     };
     ($template:literal $($values:tt)*) => {
-        $crate::output::print_line($template, &format_escaped!($template $($values)*))
+        $crate::target::print_line($template, &format_escaped!($template $($values)*))
     };
 }
 

@@ -85,16 +85,6 @@ pub fn print(what: Arguments<'_>) {
     }
 }
 
-/// Prints a line that was formatted from `template`. Only a template with a command can get `--site`, so that values such as
-/// object keys stay as they are.
-pub(super) fn print_line(template: &str, line: &str) {
-    if template.contains("isthmus ") {
-        print(format_args!("{}\n", crate::target::hinted(line)));
-    } else {
-        print(format_args!("{line}\n"));
-    }
-}
-
 /// Prints an error as one escaped line to standard error.
 pub fn error(what: Arguments<'_>) {
     progress("");

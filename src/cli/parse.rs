@@ -1,5 +1,5 @@
 //! Parses the command line: the tree of commands, its global options and synonyms, and the hidden spellings of earlier releases.
-use super::{Cli, RequestArgs, Verb, failover, help, released, tree};
+use super::{Cli, RequestArgs, Verb, failover, help, hints, released, tree};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Args as _, Command, CommandFactory, FromArgMatches};
 use std::ffi::OsString;
@@ -69,6 +69,7 @@ fn with_synonyms(mut command: Command) -> Command {
 /// # Errors
 /// The arguments are invalid, or ask for help or the version.
 pub fn parse(words: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Invocation, clap::Error> {
+    hints::use_grammar(command);
     let mut root = command();
     let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
     if let Some(first) = words.get_mut(1).filter(|word| *word == "version") {

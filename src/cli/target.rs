@@ -193,6 +193,13 @@ pub(super) fn hinted(message: &str) -> String {
     NAMED.get().map_or_else(|| message.into(), |named| addressed(message, &named.site))
 }
 
+/// Prints a line that was formatted from `template`. Only a template with a command can get `--site`, so that values such as
+/// object keys stay as they are.
+pub(super) fn print_line(template: &str, line: &str) {
+    let line = if template.contains("isthmus ") { hinted(line) } else { line.to_owned() };
+    say_all!(line + "\n");
+}
+
 /// Whether a site is reached over the network.
 pub(super) fn is_remote(site: &Path) -> bool {
     [PROFILE_PREFIX, "http://", "https://"].iter().any(|prefix| site.to_string_lossy().starts_with(prefix))
