@@ -38,8 +38,8 @@ pub(crate) enum RoleCommand {
         /// Leave out these buckets or patterns.
         #[arg(long, value_name = "PATTERN")]
         exclude: Vec<String>,
-        /// Take no clients after a start until all members answer, or `failover confirm` is run. A site that was replaced then
-        /// cannot become active again, but a lone survivor needs that command after each restart.
+        /// Resume the active role after a start only once all members answer, or `failover confirm` is run. A site that was
+        /// replaced then cannot become active again, but a lone survivor needs that command after each restart.
         #[arg(long)]
         confirm_start: bool,
         /// Resume the saved role 4 s after a start, even if no member answers.
