@@ -19,7 +19,7 @@ const REWRITES: &[(&str, &str)] = &[
     (r"run isthmus rule release [\w.-]+", "release the deletes under Needs attention"),
     (r"run isthmus rule suspend [\w.-]+", "suspend the rule"),
     (r"^isthmus (rule|peer) suspend .*", "An administrator has suspended the $1."),
-    ("(see|run) `isthmus failover late-writes[^`]*`", "see Failover > Late writes"),
+    ("(see|run) `isthmus failover late-writes ?[^`]*`", "see Failover > Late writes"),
     ("run `isthmus failover active-active`", "make all sites active"),
     (r"run: isthmus peer allow (\S+) drills", "open Replication > Sites and choose Allow drills for $1"),
     ("with --scope site --through URL", "with a drill of the whole site, from the command line"),

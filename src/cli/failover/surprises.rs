@@ -49,7 +49,7 @@ pub(super) async fn check(request: &RequestArgs, group: &str, to: &str, is_stric
             if is_strict {
                 return Err(Error::refused(format!("nothing was changed, because {text}")));
             }
-            eprintln!("WARNING  {}", printable(&text));
+            eprintln!("WARNING  {}", printable(&crate::target::hinted(&text)));
         }
     }
     Ok(())

@@ -214,6 +214,8 @@ impl Failover {
             (Some(voted), None) => Ok(voted),
             (Some(_), Some(why)) => match obstacles::as_lasting(&why) {
                 Some(why) => Err(LastingObstacle(format!("at {site}, where {}", at_site(why, site))).into()),
+                // Without the site's name after it, the command would be completed for the site that shows the message.
+                None if site != own.site && why.ends_with('`') => anyhow::bail!("at {site}, {why} at {site}"),
                 None => anyhow::bail!("at {site}, {why}"),
             },
             (None, _) => anyhow::bail!("{site} has not joined the switch"),
