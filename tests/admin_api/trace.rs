@@ -37,7 +37,8 @@ async fn requests_are_shown_by_their_filters_without_secrets_or_control_characte
     site.has("photos", "in/last").await;
 
     let text = all.until("in/last").await;
-    let rows = ["200  PutObject      admin      127.0.0.1", "200  GetObject      readonly", "photos/out/absent  NoSuchKey"];
+    let rows =
+        ["200  PutObject      admin      127.0.0.1", "200  GetObject      readonly", "photos/out/absent  NoSuchKey"];
     assert_contains(&text, &rows);
     assert_contains(&text, &["(the-...)", "AccessDenied for 1 key", "> authorization: *REDACTED*"]);
     let json = errors.until("in/last").await;
