@@ -35,9 +35,14 @@ impl DeclaredGroup {
         format!("buckets {} with {}", self.spec.buckets.summary(), self.spec.peers.join(", "))
     }
 
-    /// Returns the conflicts with the rule set. A site that an operator has `removed` may stay listed, so that its
-    /// replacement is a member again.
-    pub fn objections(&self, rules: &RuleSet, removed: &[String]) -> Vec<Objection> {
+    /// Returns the conflicts with the rule set.
+    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
+        self.objections_except(rules, &[])
+    }
+
+    /// Like [`Self::objections`], but a site that an operator has `removed` may stay listed, so that its replacement is a
+    /// member again.
+    pub(crate) fn objections_except(&self, rules: &RuleSet, removed: &[String]) -> Vec<Objection> {
         let is_external = rules.sites.get(&self.spec.site_ref.name).is_some_and(|site| site.external.is_some());
         if is_external != self.spec.fence.is_some() {
             let message = if is_external {

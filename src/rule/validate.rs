@@ -315,7 +315,7 @@ impl<'a> Checker<'a, '_> {
                     earlier.push((**group).clone());
                     objections
                 }
-                Doc::FailoverGroup(group) => group.objections(&self.set, &removed),
+                Doc::FailoverGroup(group) => group.objections_except(&self.set, &removed),
                 Doc::Class(class) => class.objections(&self.set),
                 _ => continue,
             };

@@ -104,7 +104,7 @@ async fn write(joining: &Joining<'_>, query: &GroupQuery) -> Result<String, Erro
     let value = judge_manifest(&manifest(KIND, name, &spec)).map_err(|error| Error::Invalid(format!("{error:#}")))?;
     let Doc::FailoverGroup(group) = value else { unreachable!("it is a {KIND}") };
     group.spec.peers.iter().try_for_each(|peer| joining.peer(peer).map(drop))?;
-    let objection = group.objections(&joining.rules.borrow().rules, &[]).pop();
+    let objection = group.objections(&joining.rules.borrow().rules).pop();
     if let Some(objection) = objection {
         return Err(Error::Unsupported(objection.message));
     }
