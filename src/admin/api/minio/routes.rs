@@ -1,7 +1,6 @@
 //! The supported operations, each with its admin action and its handler.
 use super::request::{Answer, Request};
 use super::{buckets, groups, keys, policies, replication, server, sites, trace, users};
-use crate::api::trace::SERVER_TRACE;
 use Needs::{ByRemoval, ByStatus, One, OrOwn};
 use futures::future::BoxFuture;
 use hyper::{Method, Uri};
@@ -66,7 +65,7 @@ static ROUTES: &[Route] = &[
     route!("GET info", "MinioServerInfo", One("admin:ServerInfo"), server::info),
     route!("POST service", "MinioService", One("admin:ServerInfo"), server::service),
     route!("POST background-heal/status", "MinioHealStatus", One("admin:Heal"), server::heal_status),
-    route!("GET trace", "MinioTrace", One(SERVER_TRACE), trace::start),
+    route!("GET trace", "MinioTrace", One("admin:ServerTrace"), trace::start),
     route!("GET datausageinfo", "MinioDataUsage", One("admin:DataUsageInfo"), buckets::usage),
     route!("GET get-bucket-quota", "MinioGetQuota", One("admin:GetBucketQuota"), buckets::get_quota),
     route!("PUT set-bucket-quota", "MinioSetQuota", One("admin:SetBucketQuota"), buckets::set_quota),
