@@ -48,7 +48,9 @@ async fn every_site_names_the_author_of_a_delete_or_says_why_it_cannot() {
     ann.delete_objects().bucket("photos").delete(delete).send().await.unwrap();
     ann.delete_bucket().bucket("scratch").send().await.unwrap();
     fra.until_bucket("scratch", false).await;
-    ams.restart().await;
+    // A kill could lose the records of the last moment.
+    assert!(ams.stop().await.success());
+    ams.start().await;
     join_all([fra, ams].map(Site::until_in_sync)).await;
 
     for site in [fra, ams] {
