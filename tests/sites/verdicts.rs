@@ -87,7 +87,7 @@ async fn versions_that_a_third_site_will_never_get_are_reported_until_the_mesh_i
 
     // The versions of a former peer are found too.
     ams.kill().await;
-    until_view(fra, &["ams is unknown", "ams unknown unknown", "ams fra 1 unknown unknown"]).await;
+    until_view(fra, &["ams is unreachable", "ams unreachable unknown", "ams fra 1 unknown unknown"]).await;
     for site in [fra, waw] {
         std::fs::remove_file(site.dir.join("rules/peer-ams.yaml")).unwrap();
     }
