@@ -1,7 +1,8 @@
 """Compares what the sites hold and say with what the clients were told."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
+from typing import Any
 
 from harness.expect import expect
 from recovery.s3 import S3, etag
@@ -42,8 +43,8 @@ def check_promise(deployment: Deployment, operator: Operator) -> int:
 
     operator.wait("all sites hold the same objects", sites_agree)
     rows = late_writes(active)
-    late = operator.dismissed | {row["version_id"]: row["site"] for row in rows}
     writes = deployment.clients.writes()
+    late = _late_versions(deployment, [*operator.dismissed, *rows], writes)
     if violations := list(promise.violations(writes, found, late, deployment.losses)):
         raise Violation("\n  ".join([f"{len(violations)} keys break the promise:", *violations[:8]]))
 
@@ -52,11 +53,32 @@ def check_promise(deployment: Deployment, operator: Operator) -> int:
         expect(deployment.front.read(bucket, key) == expected, f"{bucket}/{key} differs from its listing")
     for row in rows:
         if not row["is_delete"]:
-            bucket, key = row["bucket"], row["key"]
-            body = deployment.front.writer.get_object(Bucket=bucket, Key=key, VersionId=row["version_id"])["Body"]
-            written = {write.etag for write in writes.get((bucket, key), ())}
-            expect(etag(body.read()) in written, f"no client has sent the late write {row}")
+            written = {write.etag for write in writes.get((row["bucket"], row["key"]), ())}
+            expect(_content(deployment, row) in written, f"no client has sent the late write {row}")
     return len(rows)
+
+
+def _late_versions(
+    deployment: Deployment, rows: Iterable[Any], writes: Mapping[Place, Sequence[promise.Write]]
+) -> dict[str, str]:
+    """Returns the site of each listed version, and of those that a client replaced with a listed one."""
+    late = {}
+    for row in rows:
+        late[row["version_id"]] = row["site"]
+
+        # A site can be killed between a commit and its answer. The list then has that write instead of the earlier one.
+        history = writes.get((row["bucket"], row["key"]), ())
+        if all(write.version_id != row["version_id"] for write in history):
+            late |= dict.fromkeys(promise.replaced_by_unanswered(history, _content(deployment, row)), row["site"])
+    return late
+
+
+def _content(deployment: Deployment, row: Any) -> str | None:
+    """Returns the ETag of the bytes of a late write, or None for a delete."""
+    if row["is_delete"]:
+        return None
+    version = deployment.front.writer.get_object(Bucket=row["bucket"], Key=row["key"], VersionId=row["version_id"])
+    return etag(version["Body"].read())
 
 
 def _objects(s3: S3, buckets: Iterable[str]) -> dict[Place, str]:

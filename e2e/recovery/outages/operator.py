@@ -28,8 +28,8 @@ UNDOS = re.compile(r"failover late-writes .*--undo|bucket restore")
 
 class Operator:
     def __init__(self, deployment: Deployment, timeout_seconds: float) -> None:
-        # The site of each late version that was listed when the operator dismissed it.
-        self.dismissed: dict[str, str] = {}
+        # The late writes that were listed when the operator dismissed them.
+        self.dismissed: list[Any] = []
         self.pasted: Counter[str] = Counter()
         self._deployment = deployment
         self._sites = {site.name: site for site in deployment.sites}
@@ -100,9 +100,7 @@ class Operator:
                 return
             remedy = min(advised, key=lambda it: "--dismiss" in it.command)
             if target := re.search(r"--dismiss (\S+)", remedy.command):
-                self.dismissed |= {
-                    it["version_id"]: it["site"] for it in late_writes(site) if it["bucket"] == target[1]
-                }
+                self.dismissed += [it for it in late_writes(site) if it["bucket"] == target[1]]
             self._paste_strictly(remedy)
             done.add(remedy)
             # A standby's list follows the decision a moment later.

@@ -44,6 +44,12 @@ class Loss:
         return self.since <= write.ended <= self.until
 
 
+def replaced_by_unanswered(history: Sequence[Write], etag: str | None) -> list[str]:
+    """Returns the acknowledged versions before the last request for this content that got no answer."""
+    unanswered = [at for at, write in enumerate(history) if write.etag == etag and not write.version_id]
+    return [write.version_id for write in history[: max(unanswered, default=0)] if write.version_id]
+
+
 def violations(
     writes: Mapping[Place, Sequence[Write]],
     found: Mapping[Place, str],

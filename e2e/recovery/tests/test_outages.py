@@ -2,7 +2,7 @@
 
 import unittest
 
-from outages.promise import Loss, Write, violations
+from outages.promise import Loss, Write, replaced_by_unanswered, violations
 
 PLACE = ("data", "key")
 # fra was replaced at 20, and had sent everything until 10.
@@ -33,6 +33,12 @@ class PromiseTest(unittest.TestCase):
         self.assertFalse(is_kept([OLD, LATE, NEW], "late", {}))
         self.assertFalse(is_kept([OLD, LATE, NEW._replace(etag=None)], "late", {}))
         self.assertFalse(is_kept([NEW], None, {"v3": "fra"}))
+
+    def test_only_a_later_request_without_an_answer_replaces_a_write(self) -> None:
+        unanswered = Write("cut off", 16, None)
+        self.assertEqual(replaced_by_unanswered([OLD, LATE, unanswered, NEW], "cut off"), ["v1", "v2"])
+        self.assertEqual(replaced_by_unanswered([unanswered, LATE], "cut off"), [])
+        self.assertEqual(replaced_by_unanswered([OLD, LATE, unanswered], "late"), [])
 
     def test_a_request_without_an_answer_may_have_taken_effect(self) -> None:
         unanswered = NEW._replace(version_id=None)
