@@ -235,7 +235,7 @@ impl OneVersion {
         Ok(folder::remove(&folder::transfers(&s3, bucket), prefix, self.request.output).await)
     }
 
-    /// Returns the refusal for a key that is no object, if it is a folder.
+    /// Returns the error for a key that names a folder instead of an object.
     async fn folder_advice(&self, s3: &Client) -> Option<Error> {
         let (bucket, key) = &self.path;
         if self.version_id.is_some() || !folder::exists(s3, bucket, key).await {

@@ -41,7 +41,7 @@ def commands(answer: Answer, sites: Collection[str]) -> Iterator[Remedy]:
 
 def printed(answer: Answer, sites: Collection[str]) -> Iterator[Remedy]:
     """Yields the commands that change something, except those that would give up a site which still exists."""
-    needless = {f"peer remove {site}" for site in sites} if "lost for good" in answer.text else set()
+    needless = {f"peer remove {site}" for site in sites} if "permanently lost" in answer.text else set()
     for remedy in commands(answer, sites):
         if CHANGES.match(remedy.command) and remedy.command.split(" --site ")[0] not in needless:
             yield remedy

@@ -15,7 +15,7 @@ MESSAGES = {
     "1 of 2 links suspended: isthmus rule resume RULE": [],
     "see: isthmus status": [],
     "ams differs; to match fra, run there: isthmus replicate --all": [("ams", "replicate --all")],
-    "if that site is lost for good, run `isthmus peer remove ams`": [],
+    "if that site is permanently lost, run `isthmus peer remove ams`": [],
 }
 
 

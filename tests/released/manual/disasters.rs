@@ -182,7 +182,7 @@ async fn a_site_with_its_configuration_is_restored_from_the_archive() {
 
     reader.open(PAGE, "Only the archive is left");
     reader.run_blocks(1).await;
-    let remedy = "if that site is lost for good, run `isthmus peer remove ams";
+    let remedy = "if that site is permanently lost, run `isthmus peer remove ams";
     let status = format!("isthmus status --site fra | grep -o '{remedy}'");
     reader.until(&status, remedy).await;
     reader.run_blocks(1).await;

@@ -76,7 +76,7 @@ impl Resync {
         }));
         if self.refill.open_loss().is_some() {
             all.extend(self.unreachable_senders().iter().map(|peer| {
-                let remedy = format!("if that site is lost for good, run `isthmus peer remove {peer}`");
+                let remedy = format!("if that site is permanently lost, run `isthmus peer remove {peer}`");
                 condition(peer, format!("the resync cannot end until {peer} returns; {remedy}"))
             }));
         }

@@ -243,7 +243,7 @@ pub(super) fn as_lasting(obstacle: &str) -> Option<&str> {
 }
 
 /// Names the buckets of which the Site's rules do not send every write to the bucket of the same name at `peer`.
-/// A bucket without any rule is no obstacle if site replication leaves it out, and only a passing one if that will add a rule.
+/// A bucket without any rule is no obstacle if site replication leaves it out, and only a temporary one if that will add a rule.
 pub(super) fn unreplicated(
     set: &RuleSet,
     site: &str,
