@@ -13,7 +13,7 @@ from harness.site import STORE_POD, Options, Site
 
 from .nodes import LARGE_BYTES, primary
 
-MANUAL = REPOSITORY / "docs/operations/kubernetes.md"
+MANUAL = REPOSITORY / "manifests/README.md"
 
 
 def move_volume(site: Site, claim: str, source: str, target: str) -> None:

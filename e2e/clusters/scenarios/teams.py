@@ -1,4 +1,4 @@
-"""Runs the MLflow example of docs/guides/clients.md, with one site from Helm and one from `isthmus install`."""
+"""Runs the MLflow example of manifests/examples, with one site from Helm and one from `isthmus install`."""
 
 import yaml
 
