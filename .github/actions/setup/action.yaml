@@ -4,6 +4,7 @@ description: Installs Rust, micromamba and the programs that tests and linters n
 runs:
   using: composite
   steps:
+    - uses: ./.github/actions/free-disk
     - name: Install Rust
       shell: bash
       run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
