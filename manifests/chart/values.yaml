@@ -12,7 +12,7 @@ recoveryWindow: ""
 ordering: ""
 
 image:
-  # Required, such as registry.example.org/isthmus.
+  # Required, such as registry.example.org/isthmus. The chart of a release has the release's image here.
   repository: ""
   # Default: the chart's appVersion.
   tag: ""

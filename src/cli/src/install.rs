@@ -30,7 +30,7 @@ pub struct Args {
     /// LoadBalancer Service, or a NodePort Service for ports 30000 to 32767 [default: not exposed].
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
-    /// Use this container image [default: isthmus, tagged with this binary's version].
+    /// Use this container image [default: the image of this release, or isthmus:VERSION if built from source].
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
     /// Create these buckets, with versioning enabled.
@@ -107,7 +107,7 @@ fn documents(args: &Args) -> anyhow::Result<String> {
         site: args.site.clone(),
         trust_domain: String::new(),
         address: address.clone(),
-        image: args.image.clone().unwrap_or_else(|| format!("isthmus:{}", env!("CARGO_PKG_VERSION"))),
+        image: args.image.clone().unwrap_or_else(default_image),
         buckets: args.bucket.clone(),
         components,
         drive_size: args.drive_size.clone(),
@@ -160,6 +160,12 @@ fn write(tree: &Path, site: &ClusterSite, further: &[&str]) -> anyhow::Result<()
     };
     eprintln!("{} {what}. Apply it with Argo CD, Flux or: kubectl apply --server-side -k {0}", own.display());
     Ok(())
+}
+
+/// Returns the image of this version, in the repository that `bin/release` has named while it built the binary.
+fn default_image() -> String {
+    let repository = option_env!("ISTHMUS_IMAGE_REPOSITORY").unwrap_or("isthmus");
+    format!("{repository}:{}", env!("CARGO_PKG_VERSION"))
 }
 
 /// Prints the endpoint, credentials and prerequisites to standard error.
