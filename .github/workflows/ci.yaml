@@ -1,5 +1,5 @@
 # Runs the steps of .ci/run for every change, spread over several jobs. Every night, for a version tag and on request, it leaves
-# nothing out. For a tag, it also builds the release files and attaches them to a draft release.
+# nothing out. For a tag, it also publishes a release, as docs/design/releasing.md describes.
 name: CI
 
 on:
@@ -127,6 +127,7 @@ jobs:
     needs: [lint, test]
     strategy:
       matrix:
+        # The build needs 12 GiB of memory, which the standard runners have only in a public repository.
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
@@ -139,37 +140,73 @@ jobs:
       - name: Check that the tag names the version
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: ./.github/actions/free-disk
       - uses: mamba-org/setup-micromamba@v2
       - run: bin/release "" target/release-files
+        env:
+          ISTHMUS_IMAGE_REPOSITORY: ghcr.io/${{ github.repository }}
       - run: bin/check-archive target/release-files/*.tar.gz
       - uses: actions/upload-artifact@v4
         with:
           name: release-${{ matrix.runner }}
           path: target/release-files
           if-no-files-found: error
+          overwrite: true
 
-  # A separate job, so that no build script runs with permission to write to the repository.
-  draft:
+  # The jobs that may write compile nothing, so no build script runs with their permissions.
+  publish:
     if: github.ref_type == 'tag'
     needs: release
     runs-on: ubuntu-24.04
-    timeout-minutes: 15
+    timeout-minutes: 30
+    concurrency: publish-${{ github.ref }}
     permissions:
-      contents: write
+      contents: read
+      packages: write
+      # Sigstore issues the signing certificate for the workflow's identity.
+      id-token: write
     steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/install publishing
       - uses: actions/download-artifact@v5
         with:
           pattern: release-*
-      - name: Join the files of both architectures
-        run: |
-          sort -u -- release-*/SHA256SUMS > SHA256SUMS
-          rm release-*/SHA256SUMS
-          for directory in release-*; do mv "$directory"/* . && rmdir "$directory"; done
-          sha256sum --check SHA256SUMS
-      - name: Create a draft release
+          path: target/built
+      - name: Log in to the registry
+        env:
+          TOKEN: ${{ github.token }}
+        run: target/publishing/bin/crane auth login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+      - run: bin/release-publish "$GITHUB_REF_NAME" target/signed target/built/*
+      - run: bin/release-verify target/signed
+        env:
+          COSIGN_CERTIFICATE_IDENTITY: ${{ github.server_url }}/${{ github.workflow_ref }}
+          COSIGN_CERTIFICATE_OIDC_ISSUER: https://token.actions.githubusercontent.com
+      - uses: actions/upload-artifact@v4
+        with:
+          name: signed
+          path: target/signed
+          if-no-files-found: error
+          overwrite: true
+
+  announce:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    concurrency: announce-${{ github.ref }}
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: signed
+          path: target/signed
+      - run: bin/release-announce "$GITHUB_REF_NAME" target/signed
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: |
-          changelog=$GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "Read the [changelog]($changelog) before you upgrade." ./*
