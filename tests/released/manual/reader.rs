@@ -25,6 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Where `.ci/run` installs the AWS CLI and `mc`.
 const CLIENTS: &str = "target/everyday/bin";
 const TOKEN_PLACEHOLDER: &str = "isthmus1-...";
+/// The chart of a release. It differs from `manifests/chart` only in its default image.
+const PUBLISHED_CHART: &str = "oci://ghcr.io/OWNER/REPO/charts/isthmus";
 const APPLY: &str = "| kubectl apply --server-side -f -";
 
 /// The state of a reader who follows the pages.
@@ -223,7 +225,11 @@ impl Reader {
 
     /// Renders the manifests that Helm would apply with these arguments.
     fn render_chart(&mut self, args: &[&str]) {
-        let args: Vec<&str> = args.iter().map(|arg| arg.trim_matches('\'')).collect();
+        let mut args: Vec<&str> = args.iter().map(|arg| arg.trim_matches('\'')).collect();
+        if let Some(at) = args.iter().position(|arg| *arg == PUBLISHED_CHART) {
+            args[at] = "manifests/chart";
+            args.extend(["--set", "image.repository=isthmus"]);
+        }
         self.chart_values = args.windows(2).filter(|pair| pair[0] == "--set").map(|pair| pair[1].into()).collect();
         let output = tool("helm").arg("template").args(&args).current_dir(root()).output().expect("run helm");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
