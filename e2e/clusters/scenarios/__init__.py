@@ -56,7 +56,7 @@ ALL = [
     Scenario(external.migration),
     Scenario(teams.team_buckets),
     Scenario(team_guides.team_guides, installs=True, uninstalls=True),
-    Scenario(site_replication.site_replication, uninstalls=True),
+    Scenario(site_replication.site_replication, installs=True, uninstalls=True),
     Scenario(external.external_store, installs=True),
     Scenario(endpoint.one_endpoint, installs=True),
     Scenario(pools.pools, installs=True),

@@ -12,8 +12,9 @@ from harness.s3 import BUCKET, Credentials
 from harness.site import REPLICATOR_POD, Site
 
 GROUP = "sitereplication/sites"
+WINDOW = "30d"
 # The bucket of the other scenarios has a quota at only one site.
-OPTIONS = ("--all", "--exclude", BUCKET, "--recovery-window", "30d")
+OPTIONS = ("--all", "--exclude", BUCKET, "--recovery-window", WINDOW)
 
 
 def has_ready_peers(site: Site, count: int) -> bool:
@@ -45,8 +46,10 @@ def create_bucket(site: Site, user: Credentials, key: str) -> str:
 def site_replication(mesh: Mesh) -> None:
     """Replicate two whole sites, add the third with one token, partition them, and leave."""
     expect(len(mesh.sites) == 3, "this scenario needs three clusters")
-    first, second, third = mesh.sites
+    # Other scenarios leave buckets and edited Peers, which site replication would have to take over.
+    mesh.install()
     mesh.discard()
+    first, second, third = mesh.sites
     for site in (first, second):
         third.isthmus("peer", "remove", site.name)
 
@@ -71,7 +74,9 @@ def site_replication(mesh: Mesh) -> None:
     wait_ready(mesh.sites)
 
     third.isthmus("replicate", "--all", "--stop")
-    expect(not third.kube.names(GROUP), f"site {third.name} still has its SiteReplication")
+    # The resource stays, because it has the site's recovery window.
+    left = third.kube.get(GROUP)["spec"]
+    expect(not left.get("peers") and left["recoveryWindow"] == WINDOW, f"site {third.name} has kept {left}")
     wait_ready([first, second])
     third.bucket(third.admin, bucket).delete("before")
     first.bucket(user, bucket).put("after", b"after")
