@@ -14,6 +14,8 @@ from harness.site import STORE_POD, Options, Site
 from .nodes import LARGE_BYTES, primary
 
 MANUAL = REPOSITORY / "manifests/README.md"
+# The steps that the scenario runs, each with a command that identifies it.
+STEPS = {2: "delete statefulset", 3: "patch pv"}
 
 
 def move_volume(site: Site, claim: str, source: str, target: str) -> None:
@@ -36,12 +38,17 @@ def move_volume(site: Site, claim: str, source: str, target: str) -> None:
     wait(f"{claim} is bound", lambda: site.kube.get("pvc", claim)["status"]["phase"] == "Bound")
 
 
+def commands_of(step: int) -> str:
+    """Returns the commands of a numbered step of the manual's conversion."""
+    section = MANUAL.read_text().partition("## Convert a store from one node")[2]
+    commands = section.partition(f"\n{step}. ")[2].partition(f"\n{step + 1}. ")[0].partition("```sh")[2]
+    expect(STEPS[step] in commands, f"step {step} of the conversion in {MANUAL} lacks `{STEPS[step]}`")
+    return commands.partition("```")[0]
+
+
 def follow_manual(site: Site, step: int) -> None:
-    """Runs the commands of a numbered step of the manual's conversion."""
-    section = MANUAL.read_text().split("## Convert a store from one node")[1]
-    commands = section.split(f"\n{step}. ")[1].split("```")[1].removeprefix("sh")
     kubectl = f'kubectl() {{ command kubectl --context {site.kube.context} "$@"; }}'
-    run("sh", "-c", kubectl + commands.replace("-n isthmus ", f"-n {site.kube.name} "))
+    run("sh", "-c", kubectl + commands_of(step).replace("-n isthmus ", f"-n {site.kube.name} "))
 
 
 def expect_no_start_without_the_drives(site: Site) -> None:

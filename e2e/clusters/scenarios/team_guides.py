@@ -6,6 +6,7 @@ import re
 import shutil
 import time
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from harness import installer, mlflow
 from harness.cluster import node_address
@@ -19,12 +20,40 @@ from harness.site import Site
 
 from .teams import BUCKET, SECRET, check_service_account, client, team
 
-S3_NODE_PORT = 30901
+# MinIO has 30901, and its Service outlasts a scenario.
+S3_NODE_PORT = 30902
 PAUSE_GOAL_SECONDS = 10
+PAGE = REPOSITORY / "docs/guides/team-buckets.md"
+PEER_ENDPOINT = "s3.ams.example.org:9000"
+PEER_NETWORK = "10.0.0.0/8"
+RESTORE_TO = "2027-01-31T09:00:00Z"
+RESTORE_UNTIL = "2027-01-31T09:30:00Z"
+REVOKED_KEY = "ISTBEXAMPLE"
 
 
-def blocks(page: str) -> list[str]:
-    return re.findall(r"```yaml\n(.*?)```", (REPOSITORY / page).read_text(), re.DOTALL)
+class Guide(NamedTuple):
+    """The guide's YAML blocks, in their order on the page."""
+
+    values: str
+    resources: list[str]
+    pod: str
+    restore: str
+    revocation: str
+
+
+def read_guide() -> Guide:
+    """Checks that the blocks have the examples that the scenario replaces or waits for."""
+    values, *resources, pod, restore, revocation = re.findall(r"```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    for block, examples in (
+        (values, (PEER_ENDPOINT, "LoadBalancer", PEER_NETWORK)),
+        ("".join(resources), ("name: replicated", "name: team-ml", "name: artifacts", f"secretName: {SECRET}")),
+        (pod, ("kind: Pod", "name: writer")),
+        (restore, (RESTORE_TO, RESTORE_UNTIL)),
+        (revocation, (REVOKED_KEY,)),
+    ):
+        missing = [example for example in examples if example not in block]
+        expect(not missing, f"this block of {PAGE} lacks {missing}:\n{block}")
+    return Guide(values, resources, pod, restore, revocation)
 
 
 def renamed(text: str, site: Site, peer: Site) -> str:
@@ -41,9 +70,9 @@ def install(site: Site, peer: Site, values: str, token: str) -> None:
     site.save_options()
     file = site.directory / "values.yaml"
     other = node_address(peer.cluster.control_plane)
-    values = values.replace("s3.ams.example.org:9000", f"{other}:{S3_NODE_PORT}")
+    values = values.replace(PEER_ENDPOINT, f"{other}:{S3_NODE_PORT}")
     values = values.replace("LoadBalancer", f"NodePort, nodePort: {S3_NODE_PORT}")
-    file.write_text(renamed(values.replace("10.0.0.0/8", f"{other.rsplit('.', 2)[0]}.0.0/16"), site, peer))
+    file.write_text(renamed(values.replace(PEER_NETWORK, f"{other.rsplit('.', 2)[0]}.0.0/16"), site, peer))
     local = {key: installer.helm_values(site, token)[key] for key in ("image", "peers", "join")}
     command = ("install", installer.RELEASE, str(REPOSITORY / "manifests/chart"), "--create-namespace")
     installer.helm(site, *command, "--wait", TIMEOUT, "-f", str(file), "-f", "-", stdin=json.dumps(local))
@@ -91,9 +120,9 @@ def moment() -> str:
 def check_restore(first: Site, second: Site, block: str) -> None:
     here, there = (client(site, team(first).secret(SECRET)) for site in (first, second))
     here.put("models/good", b"good")
-    block = block.replace("2027-01-31T09:00:00Z", moment())
+    block = block.replace(RESTORE_TO, moment())
     here.put("models/junk", b"junk")
-    apply(first, block.replace("2027-01-31T09:30:00Z", moment()))
+    apply(first, block.replace(RESTORE_UNTIL, moment()))
     team(first).wait_condition(BUCKET, "Restored")
     for bucket in here, there:
         expect([bucket.get_status(f"models/{key}") for key in ("good", "junk")] == [200, 404], "it is not restored")
@@ -107,14 +136,14 @@ def check_revocation(first: Site, second: Site, block: str) -> None:
     with cluster_lost(second, [first]):
         expect(key in team(first).get(BUCKET)["status"]["keys"], "the peer's key is not listed")
         expect(bucket.get_status("models/good") == 200, "the peer's key does not work")
-        apply(first, block.replace("ISTBEXAMPLE", key))
+        apply(first, block.replace(REVOKED_KEY, key))
         wait("the key has ended", lambda: bucket.get_status("models/good") == 403)
     wait("the issuer has replaced the key", lambda: team(second).secret(SECRET)["AWS_ACCESS_KEY_ID"] != key)
 
 
 def team_guides(mesh: Mesh) -> None:
     """Follow the team guide with one `helm install` per cluster. A pod must keep writing through two switches."""
-    values, *resources, pod, restore, revocation = blocks("docs/guides/team-buckets.md")
+    values, resources, pod, restore, revocation = read_guide()
     shutil.rmtree(SITES, ignore_errors=True)
     parallel(installer.purge, mesh.sites)
     first, second = (Site(site.name) for site in mesh.sites[:2])
