@@ -3,6 +3,7 @@
 import http.client
 import json
 import time
+from collections.abc import Callable
 from contextlib import closing
 from urllib.parse import urlencode
 
@@ -43,24 +44,11 @@ def configuration() -> Json:
 
 
 class Prometheus:
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self._kube = cluster.namespace("monitoring")
+    """Sends queries over the connections that `connect` returns."""
+
+    def __init__(self, connect: Callable[[], http.client.HTTPConnection]) -> None:
+        self._connect = connect
         self._started = time.time()
-
-    def __enter__(self) -> "Prometheus":
-        alerts = yaml.safe_load((MONITORING / "alerts.yaml").read_text())["spec"]
-        files = {"prometheus.json": json.dumps(configuration()), "alerts.json": json.dumps(alerts)}
-        self._kube.create()
-        self._kube.delete("pod/prometheus")
-        self._kube.apply_core("ConfigMap", "prometheus", data=files)
-        self._cluster.start_workload(self._kube, "prometheus", workload_image("prometheus"))
-        return self
-
-    def __exit__(self, error_type: object, *_: object) -> None:
-        # After a failure, the pod stays for the diagnostics.
-        if error_type is None:
-            self._kube.delete("pod/prometheus")
 
     def query(self, expression: str) -> list[Json]:
         return list(self._request("query", query=expression)["result"])
@@ -77,11 +65,36 @@ class Prometheus:
 
     def _request(self, path: str, **parameters: object) -> Json:
         try:
-            with closing(http.client.HTTPConnection(self._cluster.proxy, timeout=60)) as connection:
-                connection.set_tunnel("prometheus.monitoring.svc", 9090)
+            with closing(self._connect()) as connection:
                 connection.request("GET", f"/api/v1/{path}?{urlencode(parameters)}")
                 response = json.load(connection.getresponse())
         except (OSError, http.client.HTTPException) as error:
             raise Failure(f"cannot reach Prometheus: {error}") from error
         expect(response["status"] == "success", f"Prometheus rejected {parameters}: {response}")
         return dict(response["data"])
+
+
+class PrometheusPod(Prometheus):
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(self._tunnel)
+        self._cluster = cluster
+        self._kube = cluster.namespace("monitoring")
+
+    def __enter__(self) -> "PrometheusPod":
+        alerts = yaml.safe_load((MONITORING / "alerts.yaml").read_text())["spec"]
+        files = {"prometheus.json": json.dumps(configuration()), "alerts.json": json.dumps(alerts)}
+        self._kube.create()
+        self._kube.delete("pod/prometheus")
+        self._kube.apply_core("ConfigMap", "prometheus", data=files)
+        self._cluster.start_workload(self._kube, "prometheus", workload_image("prometheus"))
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        # After a failure, the pod stays for the diagnostics.
+        if error_type is None:
+            self._kube.delete("pod/prometheus")
+
+    def _tunnel(self) -> http.client.HTTPConnection:
+        connection = http.client.HTTPConnection(self._cluster.proxy, timeout=60)
+        connection.set_tunnel("prometheus.monitoring.svc", 9090)
+        return connection

@@ -3,14 +3,15 @@
 import json
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-from harness.expect import expect, wait
+from harness import installer
+from harness.expect import TIMEOUT_SECONDS, expect, wait
 from harness.faults import partitioned
 from harness.kube import condition
 from harness.mesh import Mesh, rule_name, rule_to
 from harness.process import run
-from harness.prometheus import MONITORING, Prometheus
+from harness.prometheus import MONITORING, Prometheus, PrometheusPod
 from harness.report import Report
 from harness.s3 import Credentials
 from harness.site import Site
@@ -23,6 +24,10 @@ LAG_ALERT = 'ALERTS{alertname="IsthmusLagAboveObjective", alertstate="firing"}'
 ALERT_TIMEOUT_SECONDS = 480
 VARIABLES = {"$bucket": ".*", "$peer": ".*", "$__rate_interval": "1m"}
 REBUILD_PROGRESS = "isthmus_store_drive_healed_ratio"
+# At this rate, the rebuild of a drive with an object of this size spans several scrapes.
+REBUILD_LIMITS = {"rebuild_bytes_per_second": "2Mi"}
+REBUILT_BYTES = 12 << 20
+LIMITED_BUCKET = "limited"
 PARTITION = {"duration": "20s", "direction": "Both"}
 # The panels that show this text instead of data need a store on several nodes.
 NO_NODES = "No data: nothing is scraped, or no store has several nodes"
@@ -47,7 +52,8 @@ def has_data(prometheus: Prometheus, query: str) -> bool:
     return any(math.isfinite(float(value)) for series in prometheus.history(query) for _, value in series["values"])
 
 
-def check_dashboards(prometheus: Prometheus, report: Report, of_nodes: bool) -> None:
+def wait_for_data(prometheus: Prometheus, of_nodes: bool, timeout: float = TIMEOUT_SECONDS) -> int:
+    """Waits until the queries return data, and returns their number."""
     queries = list(dashboard_queries(of_nodes))
     expect(queries, "the dashboards have no queries")
 
@@ -57,8 +63,12 @@ def check_dashboards(prometheus: Prometheus, report: Report, of_nodes: bool) -> 
         return True
 
     # Rates and subqueries need several scrapes.
-    wait("every dashboard query returns data", all_have_data)
-    report.add("NOTE", f"{len(queries)} dashboard queries returned data.")
+    wait("every dashboard query returns data", all_have_data, timeout)
+    return len(queries)
+
+
+def check_dashboards(prometheus: Prometheus, report: Report, of_nodes: bool) -> None:
+    report.add("NOTE", f"{wait_for_data(prometheus, of_nodes)} dashboard queries returned data.")
     failing = prometheus.failing_rules()
     expect(not failing, f"Prometheus cannot evaluate these rules: {failing}")
 
@@ -98,12 +108,24 @@ def leave_unrelayed(mesh: Mesh, prometheus: Prometheus) -> None:
     third.kube.apply_custom("ReplicationRule", rule_name(peer), spec)
 
 
+def limit_recoverable_data(isthmus: Callable[..., str]) -> None:
+    """Creates a bucket with a quota and a recovery window. A window would change how the shared bucket replicates."""
+    isthmus("bucket", "add", LIMITED_BUCKET)
+    isthmus("bucket", "quota", LIMITED_BUCKET, "--size", "1GiB")
+    isthmus("replicate", LIMITED_BUCKET, "--recovery-window", "7d")
+
+
 def monitoring(mesh: Mesh) -> None:
     """Run the dashboard queries that need no nodes, and see the lag alert fire in a partition and clear afterwards."""
     expect(len(mesh.sites) == 3, "this scenario needs three clusters")
     site, peer = mesh.sites[:2]
+    site.options.helm_values |= {"store": {"config": {"limits": REBUILD_LIMITS}}}
+    installer.apply(site)
+    site.wait_healthy()
+    wait("the store answers", lambda: mesh.write(site, REBUILT_BYTES))
     site.kube.patch(rule_to(peer), {"recoveryPointObjective": "10s"})
-    with Prometheus(site.cluster) as prometheus:
+    limit_recoverable_data(site.isthmus)
+    with PrometheusPod(site.cluster) as prometheus:
         wait_scraped(site, prometheus)
         with mesh.load():
             # Some panels show failed logins, drills, refused requests of peers and rebuilds.
@@ -123,12 +145,16 @@ def monitoring(mesh: Mesh) -> None:
         wait("the lag alert clears", lambda: not prometheus.query(LAG_ALERT))
         check_dashboards(prometheus, mesh.report, of_nodes=False)
     site.kube.patch(rule_to(peer), {"recoveryPointObjective": None})
+    site.isthmus("replicate", LIMITED_BUCKET, "--recovery-window", "auto")
+    site.isthmus("bucket", "remove", LIMITED_BUCKET)
+    del site.options.helm_values["store"]
+    installer.apply(site)
 
 
 def nodes_monitoring(mesh: Mesh) -> None:
     """Run the queries of the dashboards' node panels against a four-node store."""
     site = mesh.sites[0]
-    with Prometheus(site.cluster) as prometheus:
+    with PrometheusPod(site.cluster) as prometheus:
         wait_scraped(site, prometheus)
         with mesh.load():
             check_dashboards(prometheus, mesh.report, of_nodes=True)
