@@ -13,7 +13,7 @@ REAL = (".ci/run", ".ci/common.sh", ".ci/slow_tests.py", ".ci/ignored_tests.py",
 RECORDERS = (
     *(".ci/install", ".ci/lint", ".ci/fixtures", "bin/api-check", "target/linters/bin/cargo-deny"),
     *("e2e/recovery/run.sh", "e2e/recovery/external.sh", "e2e/recovery/applications.sh", "target/instructions-1"),
-    "e2e/recovery/outages.sh",
+    *("e2e/recovery/outages.sh", "target/python/bin/python"),
 )
 RECORDER = '#!/bin/sh\necho "${0##*/} $*" >>target/calls\n[ "${0##*/}" != "$FAILING" ]'
 CARGO = """#!/bin/sh

@@ -80,7 +80,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - instructions fixtures
+          - instructions fixtures preflight
           - recovery outages external applications
           - slow --shard=1/3
           - slow --shard=2/3

@@ -79,6 +79,10 @@ case ${1:-} in
     install_python_packages
     lint
     ;;
+  preflight)
+    install_python_packages
+    PATH=$CLUSTERS/../../target/kubernetes/bin:$PATH "$VENV/bin/python" -m preflight "${@:2}"
+    ;;
   list | -h | --help)
     install_python_packages
     "$VENV/bin/python" -m harness build --help

@@ -19,7 +19,8 @@ from .runner import run_all
 def parse(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="just e2e",
-        description="Run scenarios in kind clusters. Other commands: up, down, list, exec COMMAND, api-tests, lint.",
+        description="Run scenarios in kind clusters. "
+        "Other commands: up, down, list, exec COMMAND, api-tests, lint, preflight BINARY.",
         epilog="scenarios:\n" + "\n".join(f"  {scenario.name:23}{scenario.function.__doc__}" for scenario in ALL),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )

@@ -86,7 +86,7 @@ def service_account(mesh: Mesh) -> None:
     """Log in from a pod with its projected service account token."""
     site = mesh.sites[0]
     subject = {"subject": "system:serviceaccount:apps:client", "policies": ["readwrite"]}
-    site.options.helm_values["webIdentity"] = {"subjects": [subject]}
+    site.options.helm_values |= {"webIdentity": {"subjects": [subject]}}
     installer.apply(site)
     site.wait_rollout()
     wait("the store answers", lambda: mesh.write(site))

@@ -13,8 +13,8 @@ from harness.site import STORE_POD, Site, selector
 from .access import connect
 
 
-def enable_console(site: Site, namespaces: list[str]) -> None:
-    site.options.helm_values |= {"console": {"enabled": True}, "networkPolicy": {"consoleNamespaces": namespaces}}
+def enable_console(site: Site, *namespaces: str) -> None:
+    site.options.helm_values |= {"console": {"enabled": True}, "networkPolicy": {"consoleNamespaces": [*namespaces]}}
     installer.apply(site)
     site.wait_healthy()
 
@@ -28,10 +28,10 @@ def check_pages(browser: Browser, peer: Site, address: str = "") -> None:
 def console(mesh: Mesh) -> None:
     """Enable the console with Helm, log in, and stay logged in across a restart."""
     site, peer = mesh.sites[:2]
-    enable_console(site, [])
+    enable_console(site)
     result = connect(site.cluster.apps, site.kube.get(STORE_POD)["status"]["podIP"], CONSOLE_PORT)
     expect(result == "blocked", f"the console is {result} from a namespace that may only use S3")
-    enable_console(site, [site.cluster.apps.name])
+    enable_console(site, site.cluster.apps.name)
 
     browser = Browser(site)
     browser.page("/login", "csrf")
@@ -98,7 +98,7 @@ def admin_api(mesh: Mesh) -> None:
 def nodes_console(mesh: Mesh) -> None:
     """Use one console login and the admin API at each of the four nodes."""
     site, peer = mesh.sites
-    enable_console(site, [site.cluster.apps.name])
+    enable_console(site, site.cluster.apps.name)
     browser = Browser(site)
     browser.log_in(site.admin)
     for pod in site.kube.names("pods", selector("store")):

@@ -18,8 +18,8 @@ ORDERED_RELEASE = "d49f36a"
 WRONG_ENDPOINT = {"externalStore": minio.SETTINGS | {"endpoint": "http://minio.minio.svc:9009"}}
 
 
-def upgrade(site: Site, chart: Path, values: Json) -> None:
-    all_values = installer.helm_values(site, "") | {"peers": {}, "crds": {"install": False}} | values
+def upgrade(site: Site, chart: Path, helm_values: Json) -> None:
+    all_values = installer.helm_values(site, "") | {"peers": {}, "crds": {"install": False}} | helm_values
     del all_values["teams"]
     command = ("upgrade", "--install", installer.RELEASE, str(chart), "--values", "-")
     installer.helm(site, *command, stdin=json.dumps(all_values))
@@ -52,11 +52,11 @@ def corrected_upgrade(mesh: Mesh) -> None:
         log("  The corrected endpoint reached the replicator of an OrderedReady StatefulSet.")
 
         replacing = {"replicator": {"replaceUnready": True}}
-        expect_refusal(lambda: upgrade(site, chart, replacing), "--cascade=orphan")
+        expect_refusal(lambda: upgrade(site, chart, helm_values=replacing), "--cascade=orphan")
         site.kube.delete(REPLICATOR, "--cascade=orphan")
-        upgrade(site, chart, replacing)
+        upgrade(site, chart, helm_values=replacing)
         absent = {"name": "ABSENT", "valueFrom": {"secretKeyRef": {"name": "absent", "key": "absent"}}}
-        upgrade(site, chart, {"replicator": {"extraEnv": [absent]}})
+        upgrade(site, chart, helm_values={"replicator": {"extraEnv": [absent]}})
         wait("the replicator cannot start", lambda: "CreateContainerConfigError" in str(site.kube.get(REPLICATOR_POD)))
         upgrade(site, chart, {})
         expect_policy(site, "Parallel")

@@ -31,7 +31,7 @@ def migration(mesh: Mesh) -> None:
                 return
 
     write(minio.start(site.cluster, OLD_BUCKET), 100, 0)
-    site.options.helm_values["networkPolicy"] = {"storeExtraEgress": [{"ports": [{"port": 9000}]}]}
+    site.options.helm_values |= {"networkPolicy": {"storeExtraEgress": [{"ports": [{"port": 9000}]}]}}
     installer.apply(site)
     minio.give_keys(site.kube)
     spec = {"siteRef": {"name": "local"}, "from": minio.SETTINGS, "buckets": [{"name": OLD_BUCKET}], "phase": "Copy"}

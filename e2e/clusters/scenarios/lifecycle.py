@@ -39,7 +39,8 @@ def helm_upgrade(mesh: Mesh) -> None:
     site = mesh.sites[0]
     before = keys(site)
     revision = str(uuid.uuid4())
-    site.options.helm_values |= {part: {"podLabels": {"revision": revision}} for part in ("store", "replicator")}
+    labelled = {"podLabels": {"revision": revision}}
+    site.options.helm_values |= {"store": labelled, "replicator": labelled}
     with mesh.load():
         installer.apply(site)
         site.wait_rollout()

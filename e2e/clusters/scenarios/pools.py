@@ -35,10 +35,10 @@ class LocalBucket:
             expect(self._bucket.get(*version) == content, f"{version} has the wrong content")
 
 
-def upgrade(site: Site, values: str) -> None:
-    log(f"  Upgrading site {site.name} with {values}.")
+def upgrade(site: Site, option: str) -> None:
+    log(f"  Upgrading site {site.name} with {option}.")
     chart = str(REPOSITORY / "manifests/chart")
-    installer.helm(site, "upgrade", installer.RELEASE, chart, "--reset-then-reuse-values", f"--set={values}")
+    installer.helm(site, "upgrade", installer.RELEASE, chart, "--reset-then-reuse-values", option)
     site.wait_rollout()
 
 
@@ -58,11 +58,11 @@ def wait_state(site: Site, number: int, state: str) -> None:
 
 def add_pool(mesh: Mesh, site: Site) -> None:
     with mesh.load() as clients:
-        upgrade(site, "pools.2.drives.size=40Gi")
+        upgrade(site, "--set=pools.2.drives.size=40Gi")
         wait_state(site, 2, "active")
         clients[site].wait_for_writes(20)
     note(mesh, "Adding a pool", clients[site])
-    expect_refusal(lambda: upgrade(site, "pools.2.drives.count=3"), "pools.2.drives.count cannot change")
+    expect_refusal(lambda: upgrade(site, "--set=pools.2.drives.count=3"), "pools.2.drives.count cannot change")
     # These are the values of the installation, which lack the new pool.
     expect_refusal(lambda: installer.apply(site), "pools.2 is missing")
     budgets = [budget["status"]["expectedPods"] for budget in site.kube.items("pdb")]
@@ -91,7 +91,7 @@ def retire_pool(mesh: Mesh, site: Site) -> None:
         site.isthmus("store", "pool", "remove", "1")
         if site.options.nodes > 1:
             wait("the nodes of pool 1 have left", lambda: removed_nodes(site) == site.options.nodes)
-        upgrade(site, "pools.1.retired=true")
+        upgrade(site, "--set=pools.1.retired=true")
         wait("the old pods are gone", lambda: all(pod.startswith("isthmus-pool") for pod in placement(site, "store")))
     note(mesh, "Retiring a pool", clients[site])
     claims = site.kube.names("pvc", OF_POOL_1)
@@ -111,7 +111,7 @@ def replace_pool(mesh: Mesh, nodes: int, drives: int) -> None:
     site = mesh.sites[0]
     local = LocalBucket(site)
     mesh.write(site, LARGE_BYTES)
-    expect_refusal(lambda: upgrade(site, "drives.size=40Gi"), "drives.size cannot change")
+    expect_refusal(lambda: upgrade(site, "--set=drives.size=40Gi"), "drives.size cannot change")
     earlier = resyncs(mesh)
     for step in (add_pool, drain_with_crash, retire_pool):
         step(mesh, site)

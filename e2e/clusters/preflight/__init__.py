@@ -1,0 +1,1 @@
+"""Finds what would break a scenario, without a cluster."""
