@@ -16,6 +16,7 @@ CHECKS = {
     "installers": inputs.check_installers,
     "pages": inputs.check_pages,
     "panels": panels.check_panels,
+    "node-panels": panels.check_node_panels,
 }
 
 

@@ -1,13 +1,17 @@
 """Runs the CLI, sites and Prometheus as local processes on the loopback interface."""
 
 import json
+import os
 import re
+import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
+
+import yaml
 
 from harness.expect import expect, wait
 from harness.kube import Json
@@ -15,7 +19,7 @@ from harness.process import run
 from harness.prometheus import Prometheus
 from harness.s3 import BUCKET, Bucket, Credentials
 
-START_SECONDS = 60
+START_SECONDS = 120
 
 
 @dataclass(frozen=True)
@@ -25,13 +29,14 @@ class Binary:
     directory: Path
 
     def command(self, site: str) -> tuple[str, ...]:
-        return ("env", "-i", f"HOME={self.directory}", f"ISTHMUS_SITE={self.directory / site}", str(self.path))
+        home = (f"HOME={self.directory}", f"TMPDIR={self.directory}")
+        return ("env", "-i", "-C", str(self.directory), *home, f"ISTHMUS_SITE={self.directory / site}", str(self.path))
 
 
 @contextmanager
 def started(log: Path, pattern: str, *command: str | Path) -> Iterator[str]:
-    """Runs a server, and yields what the pattern's group matches in its log."""
-    with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
+    """Runs a server in its own process group, and yields what the pattern's group matches in its log."""
+    with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file, start_new_session=True) as process:
 
         def find() -> str:
             found = re.findall(pattern, log.read_text())
@@ -41,7 +46,8 @@ def started(log: Path, pattern: str, *command: str | Path) -> Iterator[str]:
         try:
             yield wait(f"{log.stem} listens", find, START_SECONDS, interval=0.1)
         finally:
-            process.kill()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
 
 
 @dataclass(frozen=True)
@@ -74,6 +80,14 @@ def site(binary: Binary, name: str) -> Iterator[LocalSite]:
         yield LocalSite(binary, name, json.loads(json.loads(line)["fields"]["addresses"]))
 
 
+@contextmanager
+def nodes(binary: Binary) -> Iterator[list[str]]:
+    """Runs the demo's store on three nodes, and yields their admin addresses."""
+    command = (*binary.command("demo"), "demo", "--nodes", "3", "--keep")
+    with started(binary.directory / "demo.log", r"stop the nodes and remove (.+)\n", *command) as root:
+        yield [yaml.safe_load(file.read_text())["admin_listen"] for file in sorted(Path(root).glob("node*/store.yaml"))]
+
+
 class HastyPrometheus(Prometheus):
     """Evaluates subqueries every second, because their steps would otherwise take minutes."""
 
@@ -82,12 +96,11 @@ class HastyPrometheus(Prometheus):
 
 
 @contextmanager
-def prometheus(scraped: LocalSite) -> Iterator[Prometheus]:
-    directory = scraped.binary.directory
+def prometheus(directory: Path, targets: list[str]) -> Iterator[Prometheus]:
     job = {
         "job_name": "isthmus",
         "scrape_interval": "1s",
-        "static_configs": [{"targets": [scraped.addresses["admin"]]}],
+        "static_configs": [{"targets": targets}],
     }
     (directory / "prometheus.json").write_text(json.dumps({"scrape_configs": [job]}))
     files = (f"--config.file={directory}/prometheus.json", f"--storage.tsdb.path={directory}/samples")

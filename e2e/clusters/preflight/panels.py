@@ -1,4 +1,4 @@
-"""Repeats the events of the scenario `monitoring` at local sites, and runs the same dashboard queries."""
+"""Repeats the events of the scenario `monitoring` at local sites, and runs the scenarios' dashboard queries."""
 
 import random
 import re
@@ -53,7 +53,7 @@ def rebuild_drive(site: LocalSite, prometheus: Prometheus) -> bool:
 def check_panels(binary: Binary) -> str:
     with ExitStack() as running:
         site, peer, third = (running.enter_context(local.site(binary, name)) for name in "abc")
-        prometheus = running.enter_context(local.prometheus(site))
+        prometheus = running.enter_context(local.prometheus(binary.directory, [site.addresses["admin"]]))
         limit_rebuilds(site)
         connect(site, peer, third)
         site.isthmus("bucket", "quota", BUCKET, "--size", "10GiB")
@@ -71,4 +71,10 @@ def check_panels(binary: Binary) -> str:
         for each in (site, peer):
             write(each, 4096)
         count = metrics.wait_for_data(prometheus, of_nodes=False, timeout=TIMEOUT_SECONDS)
+    return f"{count} dashboard queries returned data"
+
+
+def check_node_panels(binary: Binary) -> str:
+    with local.nodes(binary) as nodes, local.prometheus(binary.directory, nodes) as prometheus:
+        count = metrics.wait_for_data(prometheus, of_nodes=True, timeout=TIMEOUT_SECONDS)
     return f"{count} dashboard queries returned data"
