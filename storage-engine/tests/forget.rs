@@ -17,6 +17,7 @@ use storage_engine::object::{
 };
 use storage_engine::record::BucketId;
 use storage_engine::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
+use storage_object::ObjectServices;
 use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -349,11 +350,11 @@ async fn a_locked_bucket_of_a_team_frees_deleted_bytes_after_its_recovery_window
         let objects = &store.objects;
         objects.create_locked_bucket("vault").await.unwrap();
         objects.register("vault", "ams", true).await.unwrap();
-        let held = objects.stored_bucket("vault").await.unwrap();
+        let held = objects.bucket_service().stored_bucket("vault").await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
         sharing.team = team;
-        sharing.set_recovery(Some(10), objects.clock_reading());
-        Box::pin(objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        sharing.set_recovery(Some(10), objects.hlc_clock().present());
+        Box::pin(objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
         let written = objects.put("vault", "key", NewObject::default(), body(3_000_000)).await.unwrap();
         store.purge("vault", "key", written.version.id).await;
         store.pass("vault").await;
@@ -376,12 +377,12 @@ async fn the_expired_history_of_a_locked_bucket_counts_against_its_team() {
         let objects = &store.objects;
         objects.create_locked_bucket("vault").await.unwrap();
         objects.register("vault", "ams", true).await.unwrap();
-        let held = objects.stored_bucket("vault").await.unwrap();
+        let held = objects.bucket_service().stored_bucket("vault").await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
         sharing.team = team;
-        sharing.set_recovery(Some(10), objects.clock_reading());
-        sharing.set_window(Some(10), objects.clock_reading());
-        Box::pin(objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        sharing.set_recovery(Some(10), objects.hlc_clock().present());
+        sharing.set_window(Some(10), objects.hlc_clock().present());
+        Box::pin(objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
         for len in [200, 1] {
             objects.put("vault", "key", NewObject::default(), body(len)).await.unwrap();
         }

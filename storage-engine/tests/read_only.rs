@@ -23,6 +23,7 @@ use storage_engine::object::{Body, Conditions, Error, Healer, ListQuery, NewObje
 use storage_engine::quorum::Quorum;
 use storage_engine::s3::serving::{self, Obstacle};
 use storage_engine::version::{Origin, Version, VersionId};
+use storage_object::ObjectServices;
 use storage_test_support::Dice;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
@@ -172,7 +173,7 @@ impl Store {
 async fn a_full_or_read_only_store_fails_its_write_probe_and_obeys_a_greater_term() {
     for (fault, obstacle) in [(Fault::Full, Obstacle::Full), (Fault::LostRequests, Obstacle::Unavailable)] {
         let store = Store::start((0..4).map(Remote::new).collect(), 2);
-        let step = |event| store.objects.failover(Request::Step { group: "site".into(), event });
+        let step = |event| store.objects.failover_roles().execute(Request::Step { group: "site".into(), event });
         let buckets = Patterns { include: ["*".to_owned()].into(), ..Patterns::default() };
         let consent = Consent { peers: ["ams".to_owned()].into(), buckets: buckets.clone() };
         step(Event::Configure { consent, is_new: true, loss: 0 }).await.unwrap();
@@ -183,7 +184,7 @@ async fn a_full_or_read_only_store_fails_its_write_probe_and_obeys_a_greater_ter
         let term = Term { number: 1, active: Some("ams".into()), buckets, ..Term::default() };
         let heard = step(Event::Hear(Box::new(Group { site: "ams".into(), term, ..Group::default() }))).await;
         assert_eq!(heard.is_ok(), fault == Fault::Full, "only full drives can still save the term");
-        assert_eq!(store.objects.site_role(Some(FLAT)).await.unwrap(), Role::Standby);
+        assert_eq!(store.objects.failover_roles().role(Some(FLAT)).await.unwrap(), Role::Standby);
     }
 }
 

@@ -17,7 +17,7 @@ use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_model::version::guard::Guards;
 use storage_model::version::{Hlc, Origin, Stamp, Version};
 use storage_object::recovery_window::*;
-use storage_object::{DocumentKind, Error, Expirer, NewObject, TierKeeper, Versioning};
+use storage_object::{DocumentKind, Error, Expirer, NewObject, ObjectServices, TierKeeper, Versioning};
 
 const DAYS: u32 = 10;
 /// A value whose shards are in the log, and whose bytes occur nowhere else.
@@ -27,7 +27,7 @@ const IN_FILES: u64 = INLINE | LARGE;
 
 macro_rules! ask {
     ($rig:expr, $name:ident $($arguments:tt)?) => {
-        match $rig.objects.recovery(Request::$name $($arguments)?).await.unwrap() {
+        match storage_object::execute_recovery(&$rig.objects, Request::$name $($arguments)?).await.unwrap() {
             Response::$name(response) => response,
             other => panic!("{other:?}"),
         }
@@ -46,10 +46,12 @@ impl Rig {
     }
 
     async fn set_window(&self, bucket: &str, days: Option<u32>) {
-        let held = self.objects.stored_bucket(bucket).await.unwrap();
+        let held = self.objects.bucket_service().stored_bucket(bucket).await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
-        sharing.set_recovery(days, self.objects.clock_reading());
-        Box::pin(self.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        sharing.set_recovery(days, self.objects.hlc_clock().present());
+        Box::pin(self.objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)))
+            .await
+            .unwrap();
     }
 
     async fn set_rules(&self, bucket: &str, rules: &str) {

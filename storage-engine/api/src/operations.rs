@@ -21,7 +21,7 @@ use storage_object::holds::{self, Holds};
 use storage_object::locations::{self, Locations};
 use storage_object::migration::{FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest};
 use storage_object::passes::{self, PassStatus};
-use storage_object::{Applied, Error, Objects, publication, recovery_window, site_roles};
+use storage_object::{Applied, Error, ObjectServices, Objects, publication, recovery_window, site_roles};
 use storage_s3::provision::Provisioner;
 use storage_s3::provision::endpoint::{self, EndpointSettings};
 use storage_s3::remote_upload;
@@ -154,7 +154,7 @@ operations! {
             name: passes::OPERATION,
             connect_within: BRIEF,
             if_unknown: Vec::new(),
-            run: Ok(objects.0.system.passes.list()),
+            run: Ok(objects.system().passes.list()),
         }
 
         /// Returns the state of the health URLs for load balancers, after applying `verdict`.
@@ -186,7 +186,7 @@ operations! {
             name: recovery_window::OPERATION,
             connect_within: BRIEF,
             if_unknown: None,
-            run: objects.recovery(request).await.map(Some),
+            run: storage_object::execute_recovery(objects, request).await.map(Some),
         }
 
         /// Executes a request about the roles in failover groups.
@@ -194,7 +194,7 @@ operations! {
             name: site_roles::OPERATION,
             connect_within: BRIEF,
             if_unknown: None,
-            run: objects.failover(request).await.map(Some),
+            run: Box::pin(objects.failover_roles().execute(request)).await.map(Some),
         }
 
         /// Changes what only this site knows about its failover groups.
@@ -202,7 +202,7 @@ operations! {
             name: site_roles::AMEND_OPERATION,
             connect_within: BRIEF,
             if_unknown: None,
-            run: objects.site_roles().amend(amendment).await.map(Some),
+            run: objects.failover_roles().amend(amendment).await.map(Some),
         }
 
         /// Stores a replica, or one of its chunks, from the local versions that it refers to.
@@ -210,7 +210,7 @@ operations! {
             name: copies::REPLICA_OPERATION,
             connect_within: CONNECT_TIMEOUT,
             if_unknown: Applied::NeedsBody,
-            run: objects.0.copies.copy_replica(copy).await,
+            run: objects.copies().copy_replica(copy).await,
         }
 
         /// Waits briefly for the publication of staged replicas.
@@ -218,7 +218,7 @@ operations! {
             name: publication::POLL_OPERATION,
             connect_within: CONNECT_TIMEOUT,
             if_unknown: None,
-            run: objects.0.publisher.poll(poll).await.map(Some),
+            run: objects.publisher().poll(poll).await.map(Some),
         }
     }
 }

@@ -33,7 +33,7 @@ use storage_core::listen::{
 };
 use storage_core::metrics::Metrics;
 use storage_core::worker::{Worker, Workers};
-use storage_object::{Applied, Body, Error, Objects, coordination};
+use storage_object::{Applied, Body, Error, ObjectServices, Objects, coordination};
 use storage_s3::admin::relay::{REPLY_BYTES_MAX, Relay, Reply};
 use storage_s3::provision::Provisioner;
 use storage_services::account::Accounts;
@@ -254,9 +254,9 @@ impl ApiServer {
                 ApiAnswer::Health(StoreHealth { certificates: self.certificates(), ..objects.health().await })
             }
             ApiCall::Completeness { result } => {
-                Box::pin(objects.load_completeness()).await?;
+                Box::pin(objects.completeness_state().load_completeness()).await?;
                 if let Some((state, checked_end)) = result {
-                    Box::pin(objects.set_completeness(state, &checked_end)).await?;
+                    Box::pin(objects.completeness_state().set_completeness(state, &checked_end)).await?;
                 }
                 ApiAnswer::Completeness(objects.completeness().map(|state| (state, objects.end())))
             }

@@ -21,6 +21,7 @@ use storage_engine::object::Completeness;
 use storage_engine::object::cluster::ClusterView;
 use storage_engine::object::pools::{PoolId, PoolState};
 use storage_engine::sync::Mutex;
+use storage_object::ObjectServices;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -388,7 +389,7 @@ impl Leader {
 
 /// Lets the next primary keep the site's roles in its failover groups, although a member may be unreachable.
 async fn pass_on_confirmation(primary: &Primary) {
-    let saved = timeout(DRAIN_MAX, primary.store.objects().site_roles().hand_over()).await;
+    let saved = timeout(DRAIN_MAX, primary.store.objects().failover_roles().hand_over()).await;
     if !matches!(saved, Ok(Ok(()))) {
         tracing::warn!("Cannot pass on the confirmation of the site's role; the next primary will ask the members.");
     }

@@ -4,7 +4,7 @@ use super::{StartError, StoreNode};
 use futures::future::join_all;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use storage_object::{self as object, BucketLock, Quota, Versioning};
+use storage_object::{self as object, BucketLock, ObjectServices, Quota, Versioning};
 use storage_services::account::ReadAgain;
 use storage_services::config::{self, Settings};
 use tokio_util::sync::CancellationToken;
@@ -103,7 +103,7 @@ impl StoreNode {
     }
 
     fn lacks_drives(&self) -> bool {
-        self.objects.store_drives().iter().any(|drive| drive.health().offline.is_some())
+        self.objects.sets().store_drives().iter().any(|drive| drive.health().offline.is_some())
     }
 
     /// Creates a bucket and sets its quota. On an existing one it else only turns object lock on, and versioning if it was
@@ -111,13 +111,13 @@ impl StoreNode {
     async fn make_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         self.ensure_bucket(bucket).await?;
         let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
-        self.objects.configure_quota(&bucket.name, quota).await.map(drop)
+        self.objects.quotas().configure_quota(&bucket.name, quota).await.map(drop)
     }
 
     async fn ensure_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         let config::BucketSettings { name, versioning, object_lock, .. } = bucket;
         let state = if *versioning { Versioning::Enabled } else { Versioning::Unversioned };
-        let exists = self.objects.has_bucket(name).await;
+        let exists = self.objects.bucket_service().has_bucket(name).await;
         let made = match object_lock {
             _ if exists => Err(object::Error::BucketExists),
             true => self.objects.create_locked_bucket(name).await,
@@ -165,14 +165,14 @@ impl StoreNode {
 
     fn declare_quotas(&self, settings: &Settings) {
         let limited = settings.buckets.iter().filter(|bucket| bucket.quota_bytes.or(bucket.quota_objects).is_some());
-        self.objects.declare_quotas(limited.map(|bucket| bucket.name.clone()).collect());
+        self.objects.quotas().declare_quotas(limited.map(|bucket| bucket.name.clone()).collect());
     }
 
     async fn set_quotas(&self, settings: &Settings) {
         self.declare_quotas(settings);
         for bucket in &settings.buckets {
             let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
-            match self.objects.configure_quota(&bucket.name, quota).await {
+            match self.objects.quotas().configure_quota(&bucket.name, quota).await {
                 Ok(false) | Err(object::Error::NoSuchBucket(_)) => {}
                 Ok(true) => storage_core::info!(bucket = bucket.name, ?quota, "Bucket quota changed."),
                 Err(error) => worker::fail(

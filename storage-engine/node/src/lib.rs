@@ -33,7 +33,7 @@ use storage_core::worker::{self, Worker};
 use storage_drive::{self as drive, Drive};
 use storage_model::version::Origin;
 use storage_object::pools::PoolKeeper;
-use storage_object::{self as object, Collector, Expirer, Objects, TierKeeper};
+use storage_object::{self as object, Collector, Expirer, ObjectServices, Objects, TierKeeper};
 use storage_s3::{self as s3, AuditKeeper, AuditLog, AuditReceiver, AuditSender, InventoryWriter};
 use storage_services::account::{Accounts, Declaration, ReadAgain, SecretError};
 use storage_services::config::{self, Settings};
@@ -390,7 +390,7 @@ impl StoreNode {
             if let Some(listener) = listener {
                 let (gate, certificate, metrics) = (self.gate.clone(), self.certificate.clone(), self.metrics());
                 let s3 = Arc::new(s3::S3Listener { gate, certificate, metrics });
-                let limits = limits::for_this_process(&self.limits, self.objects.store_drives().len());
+                let limits = limits::for_this_process(&self.limits, self.objects.sets().store_drives().len());
                 tokio::join!(self.reload_certificate(&stop), s3.run(listener, &limits, &stop));
             }
         };
@@ -423,11 +423,11 @@ impl StoreNode {
         let chores = async {
             tokio::join!(
                 supervisor,
-                stop.run_until_cancelled(self.objects.site_roles().watch_for_pauses()),
+                stop.run_until_cancelled(self.objects.failover_roles().watch_for_pauses()),
                 collector.run(stop),
-                self.objects.0.publisher.run(stop),
+                self.objects.publisher().run(stop),
                 expirer.run(stop),
-                self.objects.delete_log().run(stop),
+                self.objects.auditor().delete_log().run(stop),
                 tiers.run(stop),
                 inventories.run(stop),
                 OptionFuture::from(attach),
@@ -435,7 +435,7 @@ impl StoreNode {
             )
         };
         let loading = stop.run_until_cancelled(volumes::finish_loading(&self.objects));
-        let forecast = stop.run_until_cancelled(self.objects.sample_growth());
+        let forecast = stop.run_until_cancelled(self.objects.forecaster().sample_growth());
         tokio::join!(loading, forecast, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);
     }
 
@@ -480,7 +480,8 @@ impl StoreNode {
             }
             loop {
                 // A takeover may have started without waiting for the keys.
-                let is_unchecked = !self.objects.store_drives().is_empty() && self.objects.keys().check().is_err();
+                let is_unchecked =
+                    !self.objects.sets().store_drives().is_empty() && self.objects.keys().check().is_err();
                 let is_troubled = is_unchecked || !self.objects.keys().held().troubles.is_empty();
                 tokio::time::sleep(if is_troubled { KEYS_RETRY } else { KEYS_INTERVAL }).await;
                 worker.pass(self.read_master_keys()).await;
@@ -498,9 +499,9 @@ impl StoreNode {
 
     async fn close(&self) {
         // Requests can end after the workers.
-        self.objects.delete_log().finish().await;
+        self.objects.auditor().delete_log().finish().await;
         self.objects.settle().await;
-        join_all(self.objects.store_drives().iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
+        join_all(self.objects.sets().store_drives().iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
     }
 }
 

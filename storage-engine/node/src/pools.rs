@@ -15,8 +15,8 @@ use storage_core::clock::Clock;
 use storage_core::worker::{self, Worker};
 use storage_drive::{OpenError, OpenedStore, descriptors, permissions};
 use storage_model::version::Origin;
-use storage_object::Objects;
 use storage_object::pools::{Pool, PoolId, PoolState, PoolStatus, SetStatus};
+use storage_object::{ObjectServices, Objects};
 use storage_services::account::ReadAgain;
 use storage_services::config::{PoolSettings, Settings};
 use tokio_util::sync::CancellationToken;
@@ -94,7 +94,7 @@ impl ConfiguredPools {
     /// Attaches the remaining pools at startup, and fails if the store lacks one. If too few drives answer to read the map,
     /// [`ConfiguredPools::run`] does that later.
     pub(super) async fn complete(&self, objects: &Objects) -> Result<(), StartError> {
-        self.at_start.iter().for_each(|pool| objects.set_directories(pool.id, pool.drives.clone()));
+        self.at_start.iter().for_each(|pool| objects.cluster_state().set_directories(pool.id, pool.drives.clone()));
         let Ok(states) = objects.load_pools().await else {
             // Without its first pool, another one might later take itself for the whole store.
             let first = &self.at_start[0];
@@ -169,8 +169,8 @@ impl ConfiguredPools {
             // Open drives do no harm, and the next pass tries again.
             Need::Close => drop(objects.remove_pool(id).await),
             Need::Open | Need::OpenOrFormat => {
-                descriptors::share_among(objects.store_drives().len() + pool.drives.len());
-                objects.set_directories(id, pool.drives.clone());
+                descriptors::share_among(objects.sets().store_drives().len() + pool.drives.len());
+                objects.cluster_state().set_directories(id, pool.drives.clone());
                 let pool = pool.clone();
                 let opened = blocking(move || directories::open_pool(&pool, store, need == Need::OpenOrFormat)).await;
                 let failed = |why: String| StartError::Pools(format!("cannot use pool {id}: {why}"));
@@ -233,7 +233,7 @@ pub async fn abandon_pools(settings: &Settings, clock: Arc<dyn Clock>, lost: &[P
     let objects = open_stopped(settings, clock, lost).await?;
     let objects =
         objects.ok_or_else(|| StartError::Pools("no other pool holds data, so nothing would be left".into()))?;
-    let abandoned = Box::pin(objects.abandon_pools(lost)).await;
+    let abandoned = Box::pin(objects.pool_admin().abandon_pools(lost)).await;
     close(&objects).await;
     abandoned.map_err(|error| StartError::Pools(error.to_string()))
 }

@@ -17,7 +17,7 @@ use storage_core::listen::{Activity, Stream};
 use storage_core::worker::Worker;
 use storage_model::version::Origin;
 use storage_object::pools::Pool;
-use storage_object::{self as object, Objects, Term};
+use storage_object::{self as object, ObjectServices, Objects, Term};
 use storage_s3::direct::{Allowance, AllowanceRequest};
 use storage_s3::{AuditArchive, AuditKeeper, BucketArchive, Connection, RoutedConnections, S3Listener};
 use storage_services::account::Accounts;
@@ -173,7 +173,7 @@ impl Standby {
         let standby = &self.node;
         let objects = standby.objects.for_pools(pools);
         if !self.options.wait_for_replicator {
-            objects.trust_empty_drives();
+            objects.completeness_state().trust_empty_drives();
         }
         standby.gate.serve_drills_of(&objects);
         let accounts = standby.accounts.for_term(objects.clone());
@@ -201,7 +201,7 @@ impl Standby {
             let current = reloaded.as_ref().unwrap_or(&self.settings);
             let mut node = self.store_for(pools).with_healing(&self.settings);
             drop(node.objects.load_pools().await);
-            if let Err(error) = node.objects.abandon_pools_of_nodes().await {
+            if let Err(error) = node.objects.pool_admin().abandon_pools_of_nodes().await {
                 storage_core::warn!(%error, "Cannot abandon a pool yet.");
             }
             node.send_events_to(&self.settings, &self.node.event_connections);
@@ -229,7 +229,7 @@ impl Standby {
     /// Too few drives answer.
     pub fn load_for_reading<'a>(&'a self, store: &'a TermStore) -> BoxFuture<'a, Result<(), object::Error>> {
         Box::pin(async move {
-            store.node.objects.track_completeness().await?;
+            store.node.objects.completeness_state().track_completeness().await?;
             store.node.accounts.load().await
         })
     }

@@ -10,7 +10,8 @@
 //! 3. `metadata` has the system objects, buckets, change feed consumers, master keys, storage tiers and quotas.
 //! 4. `request` executes the reads and writes of clients, and stores the replicas from other sites.
 //! 5. `background` heals drives, collects garbage, applies lifecycle rules and drains pools.
-//! 6. `objects` creates the services of these layers, and forwards calls to them.
+//! 6. `objects` creates the services of these layers. It forwards the supported calls to them, and gives the product's other
+//!    crates the services themselves, as [`ObjectServices`].
 //! 7. `admin` adds the reports and operations of the private API.
 //!
 //! Public paths and log targets (`LOG_TARGET`) leave out the layer, so that they stay the same when a module moves.
@@ -68,6 +69,8 @@ pub use metadata::tier::{ColdCopy, Restore, Tier};
 pub use metadata::upload::{PartRef, Upload, UploadChecksum};
 pub use metadata::{audit, bucket, cluster, freshness, holds, journal, locations, passes, system};
 pub use objects::Objects;
+pub use objects::recovery_window::execute_recovery;
+pub use objects::services::{ObjectServices, refuses_reads};
 pub use objects::term::Term;
 pub use request::operation::delete::Deleted;
 pub use request::operation::multipart::UploadedPart;

@@ -33,9 +33,10 @@ macro_rules! forward {
 }
 
 mod buckets;
-mod recovery_window;
+mod compat;
+pub(super) mod recovery_window;
 mod replication;
-mod site_roles;
+pub(super) mod services;
 mod store;
 mod tasks;
 pub(super) mod term;
@@ -318,17 +319,5 @@ impl Objects {
     /// Returns one error message for each notification target that is not accepting events.
     pub fn event_troubles(&self) -> Vec<String> {
         self.0.problems.events()
-    }
-
-    /// Records why a notification target rejects a bucket's events, or with `None` that it accepts them.
-    #[doc(hidden)]
-    pub fn note_event_trouble(&self, receiver: &str, bucket: &str, why: Option<&str>) {
-        self.0.problems.note_events(receiver, bucket, why);
-    }
-
-    /// Returns a reading of the hybrid logical clock that timestamps this store's writes.
-    #[doc(hidden)]
-    pub fn clock_reading(&self) -> Hlc {
-        self.0.clock.present()
     }
 }

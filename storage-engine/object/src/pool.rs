@@ -221,7 +221,7 @@ impl Sets {
     }
 
     /// Returns the drives of all attached erasure sets.
-    pub(crate) fn store_drives(&self) -> Vec<Arc<dyn StoreDrive>> {
+    pub fn store_drives(&self) -> Vec<Arc<dyn StoreDrive>> {
         self.view().attached.iter().flat_map(|pool| &pool.sets).flat_map(|set| set.drives.clone()).collect()
     }
 }

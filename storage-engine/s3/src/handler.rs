@@ -20,7 +20,7 @@ use storage_core::metrics::Metrics;
 use storage_core::trace::TracedRequest;
 use storage_model::version::{Version, VersionId};
 use storage_object::audit::deletes::{DeleteAuthor, DeleteEffect};
-use storage_object::{Bucket, DocumentKind, Error, Objects, OpenedVersion, Upload};
+use storage_object::{Bucket, DocumentKind, Error, ObjectServices, Objects, OpenedVersion, Upload};
 use storage_services::account::Accounts;
 use storage_services::event::EventRegistry;
 
@@ -79,7 +79,7 @@ impl S3Handler {
 
     /// Records who has deleted a bucket, and drops its request metrics.
     pub fn note_deleted_bucket(&self, bucket: &str, by: DeleteAuthor) {
-        self.objects.delete_log().record(bucket, "", None, DeleteEffect::BucketDeleted, by);
+        self.objects.auditor().delete_log().record(bucket, "", None, DeleteEffect::BucketDeleted, by);
         self.metrics.filters.forget(bucket, None);
     }
 

@@ -66,7 +66,7 @@ use security::{auth, failures, sts};
 use server::host::Domains;
 use server::proxy;
 use std::sync::Arc;
-use storage_object::Objects;
+use storage_object::{ObjectServices, Objects};
 use storage_services::account::Accounts;
 use storage_services::config::Settings;
 use storage_services::event::EventRegistry;
@@ -95,7 +95,7 @@ pub fn limited_gate(
     rates: Arc<RateLimiter>,
 ) -> RequestGate {
     if let Some(log) = &audit {
-        objects.set_audit_log(log.clone());
+        objects.auditor().set_audit_log(log.clone());
     }
     let metrics = objects.metrics().clone();
     let region: Arc<str> = settings.region.as_str().into();

@@ -14,7 +14,7 @@ use storage_object::bucket::name;
 pub use storage_object::freshness::{Freshness, Verdict};
 use storage_object::pools::{PoolState, SetStatus};
 use storage_object::site_roles::Role;
-use storage_object::{Completeness, Error, Objects};
+use storage_object::{Completeness, Error, ObjectServices, Objects};
 
 /// The name of the operation in the private API.
 pub const OPERATION: &str = "Serving";
@@ -67,12 +67,12 @@ pub struct Serving {
 
 /// Applies a replicator's verdict, if there is one, and returns the state afterwards.
 pub async fn exchange(objects: &Objects, verdict: Option<Verdict>) -> Serving {
-    let verdict = objects.update_freshness(verdict);
+    let verdict = objects.last_verdict().update_freshness(verdict);
     let reads = Probe { is_write: false, query: None }.obstacle(objects, None).await;
     let writes = Probe { is_write: true, query: None }.obstacle(objects, None).await;
-    let is_standby = matches!(Box::pin(objects.site_role(None)).await, Ok(Role::Standby));
-    let owing = objects.site_roles().owing();
-    let torn_buckets = objects.0.publisher.torn_buckets();
+    let is_standby = matches!(Box::pin(objects.failover_roles().role(None)).await, Ok(Role::Standby));
+    let owing = objects.failover_roles().owing();
+    let torn_buckets = objects.publisher().torn_buckets();
     Serving { verdict, reads, writes, end: objects.end().0.to_vec(), is_standby, owing, torn_buckets }
 }
 
@@ -113,8 +113,8 @@ impl<'a> Probe<'a> {
         if problem(objects, &Availability::of_sets(objects), check).is_some() {
             return Ok(Some(Obstacle::Unavailable));
         }
-        let role = objects.site_role(bucket).await?;
-        let verdict = objects.update_freshness(None);
+        let role = objects.failover_roles().role(bucket).await?;
+        let verdict = objects.last_verdict().update_freshness(None);
         let stands_in =
             role == Role::Standby && verdict.stands_in && !self.is_write && !may_lack(objects, bucket.unwrap_or("*"));
         if !role.takes_clients() && !stands_in {
@@ -130,9 +130,8 @@ impl<'a> Probe<'a> {
             _ if objects.completeness() == Some(Completeness::Resyncing) => Some(Obstacle::Resyncing),
             Freshness::Resyncing => Some(Obstacle::Resyncing),
             Freshness::CatchingUp => Some(Obstacle::CatchingUp),
-            Freshness::Current => {
-                (self.is_write && objects.lacks_synchronous_peers(bucket).await?).then_some(Obstacle::NoSynchronousPeer)
-            }
+            Freshness::Current => (self.is_write && objects.coordinator().lacks_synchronous_peers(bucket).await?)
+                .then_some(Obstacle::NoSynchronousPeer),
             _ => Some(Obstacle::Starting),
         })
     }
@@ -149,7 +148,7 @@ fn is_full(objects: &Objects) -> bool {
 }
 
 fn may_lack(objects: &Objects, bucket: &str) -> bool {
-    objects.site_roles().may_lack(bucket, || objects.is_incomplete())
+    objects.failover_roles().may_lack(bucket, || objects.is_incomplete())
 }
 
 fn behind() -> S3Error {
@@ -169,7 +168,7 @@ pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, code: &str) -> Opti
     let is_doubtful = match code {
         "NoSuchBucket" => may_lack(objects, bucket),
         // During a resync, the peers have already been asked for the key.
-        "NoSuchKey" | "NoSuchVersion" => objects.site_roles().may_lack(bucket, || false),
+        "NoSuchKey" | "NoSuchVersion" => objects.failover_roles().may_lack(bucket, || false),
         _ => false,
     };
     is_doubtful.then(behind)

@@ -82,7 +82,7 @@ use std::sync::{Arc, OnceLock};
 use storage_drive::entropy;
 use storage_drive::sync::{Mutex, RwLock};
 use storage_model::version::Hlc;
-use storage_object::{Error, Objects};
+use storage_object::{Error, ObjectServices, Objects};
 use stored::Stored;
 use table::{Draft, Table};
 
@@ -228,7 +228,7 @@ impl Accounts {
     }
 
     fn moment(&self) -> Moment {
-        Moment { millis: self.objects.now_millis(), hlc: self.objects.clock_reading().bits() }
+        Moment { millis: self.objects.now_millis(), hlc: self.objects.hlc_clock().present().bits() }
     }
 
     /// Runs an account management request. A change is active when this returns.

@@ -2,6 +2,7 @@
 //! the drives have forgotten them, an old copy of a drive returns, and so does a peer that has seen none of the deletes.
 use super::*;
 use storage_engine::object::ListQuery;
+use storage_object::ObjectServices;
 use storage_test_support::Dice;
 
 const BUCKET: &str = "box";
@@ -76,10 +77,12 @@ async fn run(seed: u64, loses_packs: bool) -> Vec<String> {
     let bucket = Box::pin(store.once_replicated(BUCKET)).await;
     Box::pin(store.objects.set_bucket_document(BUCKET, DocumentKind::Lifecycle, Some(RULES.into()))).await.unwrap();
     if seed % 2 == 1 {
-        let held = store.objects.stored_bucket(BUCKET).await.unwrap();
+        let held = store.objects.bucket_service().stored_bucket(BUCKET).await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
-        sharing.set_recovery(Some(10), store.objects.clock_reading());
-        Box::pin(store.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        sharing.set_recovery(Some(10), store.objects.hlc_clock().present());
+        Box::pin(store.objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)))
+            .await
+            .unwrap();
     }
     let (mut at_peer, mut copies) = (Vec::new(), Vec::new());
     for (number, kind) in KINDS.iter().cycle().take(2 * KINDS.len()).enumerate() {
@@ -106,8 +109,8 @@ async fn run(seed: u64, loses_packs: bool) -> Vec<String> {
     }
     Box::pin(store.is_forgotten(bucket, "gone/")).await;
     if loses_packs {
-        for pack in store.objects.0.system.documents("packed/").await.unwrap() {
-            Box::pin(store.objects.0.system.delete_document(&pack)).await.unwrap();
+        for pack in store.objects.system().documents("packed/").await.unwrap() {
+            Box::pin(store.objects.system().delete_document(&pack)).await.unwrap();
         }
     }
     let (slot, disk) = copies.swap_remove(dice.roll(copies.len()));

@@ -1,5 +1,6 @@
 //! Tests that the cost of collecting tombstones does not grow with those that were collected before.
 use super::*;
+use storage_object::ObjectServices;
 
 impl Store {
     async fn put_and_purge(&self, keys: impl Iterator<Item = String>) {
@@ -47,7 +48,7 @@ async fn a_restart_keeps_the_place_of_a_bucket_that_waits_for_its_peer() {
     store.put_and_purge((0..100).map(|number| format!("k{number}"))).await;
     let collect = async |store: &Store| {
         store.follow_changes().await;
-        store.objects.0.system.documents("pass/collection/").await.unwrap().is_empty()
+        store.objects.system().documents("pass/collection/").await.unwrap().is_empty()
     };
     timeout(DEADLINE, async { while collect(&store).await {} }).await.expect("the place is saved");
     assert_eq!(store.left(bucket, "k").await, 100);

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use storage_engine::drive::memory::Loss;
 use storage_engine::object::{DocumentKind, Expirer};
 use storage_engine::version::VersionId;
+use storage_object::ObjectServices;
 use storage_object::copies::{Restore, RestoreSource, Restored};
 
 /// Restores a version of the key `k`, and returns the new version's ID.
@@ -15,7 +16,7 @@ async fn restore(rig: &Rig, id: VersionId) -> VersionId {
     let expected = latest().await.birth.map(|birth| birth.order);
     let source = RestoreSource::Stored { bucket: VERSIONED.into(), id };
     let restore = Restore { bucket: VERSIONED.into(), key: "k".into(), expected, source, tags: None, is_cover: false };
-    assert_eq!(rig.objects.0.copies.restore_version(restore, None).await.unwrap(), Restored::Written);
+    assert_eq!(rig.objects.copies().restore_version(restore, None).await.unwrap(), Restored::Written);
     latest().await.id
 }
 

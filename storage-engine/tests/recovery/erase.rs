@@ -1,7 +1,7 @@
 //! Erasure, judged by searching the files of all drives.
 use super::*;
 use storage_object::publication::{Slot, Stage, Ticket};
-use storage_object::{PartRef, PieceLayout, Protection};
+use storage_object::{ObjectServices, PartRef, PieceLayout, Protection};
 
 async fn erase(rig: &Rig, bucket: &str, key: &str, dry_run: bool) -> (u64, u64, Vec<String>) {
     let is_prefix = key.ends_with('/');
@@ -127,7 +127,7 @@ fn unfinished_transfers_and_staged_versions_are_erased() {
         let version = Box::new(source.put(VERSIONED, "dir/k", IN_FILES).await);
         let ticket = Ticket { link: "link".into(), epoch: 1, slot: Slot::default() };
         let stage = Stage { ticket, bucket: VERSIONED.into(), version, piece_bytes: None, traceparent: None };
-        rig.objects.0.publisher.stage(stage, Some(body(bytes_of(IN_FILES)))).await.unwrap();
+        rig.objects.publisher().stage(stage, Some(body(bytes_of(IN_FILES)))).await.unwrap();
         for dry_run in [true, false] {
             assert_eq!(erase(&rig, VERSIONED, "dir/k", dry_run).await, (1, 0, vec![]));
             assert_eq!([INLINE, IN_FILES].map(|value| rig.has_bytes(value)), [dry_run; 2]);

@@ -3,7 +3,8 @@ use super::*;
 use base64::Engine as _;
 use futures::future::join_all;
 use storage_model::version::Encryption;
-use storage_object::{Conditions, Quota};
+use storage_object::execute_recovery;
+use storage_object::{Conditions, ObjectServices, Quota};
 
 #[test]
 fn removed_data_stays_for_the_window_that_it_was_removed_under() {
@@ -82,9 +83,11 @@ fn a_peer_cannot_backdate_the_window_and_its_unsent_versions_show_as_gaps() {
         let (rig, peer) = (Rig::with_windows(1).await, Rig::new(format(1, 4)).await);
         let (old, unsent) = (rig.put(VERSIONED, "a", 1).await, peer.put(VERSIONED, "b", 2).await);
         let (null, long_ago) = (rig.put(PLAIN, "c", 5).await, Hlc::from_millis(1));
-        for (bucket, version, hlc) in
-            [(VERSIONED, old, long_ago), (PLAIN, null, long_ago), (VERSIONED, unsent, rig.objects.clock_reading())]
-        {
+        for (bucket, version, hlc) in [
+            (VERSIONED, old, long_ago),
+            (PLAIN, null, long_ago),
+            (VERSIONED, unsent, rig.objects.hlc_clock().present()),
+        ] {
             let purged = Version { purges: Stamp::new(hlc, Origin::new("peer")).into(), ..version };
             rig.objects.apply(bucket, purged, None, None).await.unwrap();
         }
@@ -113,13 +116,13 @@ fn a_deleted_bucket_frees_its_name_and_returns_with_its_settings_and_encrypted_d
         assert_eq!(Vec::from_iter(all.iter().map(|it| it.deleted_millis.is_some())), [true, false]);
         let revive =
             Request::Revive { bucket: VERSIONED.into(), incarnation: all[0].id.clone(), as_of_millis: u64::MAX };
-        assert!(matches!(rig.objects.recovery(revive.clone()).await, Err(Error::BucketExists)));
+        assert!(matches!(execute_recovery(&rig.objects, revive.clone()).await, Err(Error::BucketExists)));
 
         rig.objects.delete_bucket(VERSIONED).await.unwrap();
         rig.pass_days(DAYS - 1).await;
         rig.collect().await;
         assert!(rig.recoverable(VERSIONED).await.unwrap().is_deleted);
-        rig.objects.recovery(revive).await.unwrap();
+        execute_recovery(&rig.objects, revive).await.unwrap();
         assert_eq!(rig.objects.bucket_document(VERSIONED, DocumentKind::Policy).await.unwrap().as_deref(), Some("{}"));
         assert_eq!(rig.kept(VERSIONED).await, [3]);
 
@@ -231,7 +234,7 @@ fn a_late_legal_hold_brings_back_a_freed_version_which_can_be_kept_again() {
                 rig.free_all(VERSIONED, false).await;
                 rig.collect().await;
             }
-            let stamp = Stamp::new(rig.objects.clock_reading(), Origin::new(&format!("peer-{is_freed}")));
+            let stamp = Stamp::new(rig.objects.hlc_clock().present(), Origin::new(&format!("peer-{is_freed}")));
             let mut later_guards = Guards::default().hold(true, &stamp);
             later_guards.join(&later_guards.hold(false, &stamp));
             rig.objects.apply(VERSIONED, Version { later_guards, ..version.clone() }, None, None).await.unwrap();

@@ -5,7 +5,7 @@ use storage_engine::account::{AccountRequest, Accounts};
 use storage_model::version::guard::RetentionMode;
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::copies::{Restore, RestoreSource, Restored};
-use storage_object::{BucketLock, ListQuery, Quota};
+use storage_object::{BucketLock, ListQuery, ObjectServices, Quota};
 
 impl Rig {
     /// Returns a time that no change has, and lets a day pass.
@@ -138,7 +138,7 @@ fn a_deleted_bucket_returns_with_the_settings_of_that_time() {
         }
 
         rig.pass_days(DAYS + 1).await;
-        assert!(rig.objects.0.system.documents("earlier-setting/").await.unwrap().is_empty());
+        assert!(rig.objects.system().documents("earlier-setting/").await.unwrap().is_empty());
     });
 }
 
@@ -190,7 +190,7 @@ fn a_full_store_takes_a_restore_and_account_changes_until_their_share_of_the_res
                 tags: None,
                 is_cover: false,
             };
-            rig.objects.0.copies.restore_version(restore, None).await
+            rig.objects.copies().restore_version(restore, None).await
         };
 
         // The reserve of these drives is 512 MiB.
@@ -227,7 +227,7 @@ fn a_listing_of_the_past_that_runs_out_of_time_continues_behind_the_later_keys()
             rig.put(VERSIONED, &format!("later-{number}"), 1).await;
         }
 
-        let past = rig.objects.past_bucket(VERSIONED, then).await.unwrap();
+        let past = rig.objects.reader().past_bucket(VERSIONED, then).await.unwrap();
         let (mut pages, mut after) = (Vec::new(), None);
         while pages.is_empty() || after.is_some() {
             let query = ListQuery { limit: 2, after, ..ListQuery::default() };
@@ -256,15 +256,15 @@ fn a_bucket_that_a_peer_has_created_again_gets_back_the_transitions_and_inventor
             Box::pin(rig.objects.set_bucket_document(VERSIONED, kind, Some(text.into()))).await.unwrap();
         }
         let then = rig.moment().await;
-        let old = rig.objects.stored_name(VERSIONED).await.unwrap();
+        let old = rig.objects.bucket_service().stored_name(VERSIONED).await.unwrap();
         rig.objects.delete_bucket(VERSIONED).await.unwrap();
 
         // The peer sends only the expiry, under the stamp that the whole configuration had.
-        rig.objects.make_bucket(VERSIONED, Versioning::Enabled, None, None, None).await.unwrap();
+        rig.objects.bucket_service().make_bucket(VERSIONED, Versioning::Enabled, None, None, None).await.unwrap();
         let mut shared = old.documents[&DocumentKind::Lifecycle].document.clone();
         shared.text = Some(rules(""));
         let new = rig.objects.bucket(VERSIONED).await.unwrap();
-        Box::pin(rig.objects.swap_bucket_document(&new, &shared, None, None)).await.unwrap();
+        Box::pin(rig.objects.bucket_service().swap_bucket_document(&new, &shared, None, None)).await.unwrap();
 
         ask!(rig, ReviveOwnSettings { bucket: VERSIONED.into(), as_of_millis: then });
         for (kind, text) in own {

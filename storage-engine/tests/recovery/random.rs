@@ -1,5 +1,6 @@
 //! A seeded simulation: after any writes, deletes, faults and drains, the history gives every listing within the window.
 use super::*;
+use storage_object::ObjectServices;
 use storage_test_support::SplitMix;
 
 const STEPS: u64 = 70;
@@ -56,8 +57,10 @@ async fn change(rig: &mut Rig, dice: &mut SplitMix, bucket: &str, value: u64) {
 
 /// Waits until the clock has passed the dates of all these versions, and returns a time at which nothing happens.
 async fn quiet_moment(rig: &Rig, versions: &[Version]) -> u64 {
-    let millis =
-        versions.iter().map(|version| version.max_hlc().millis()).fold(rig.objects.clock_reading().millis(), u64::max);
+    let millis = versions
+        .iter()
+        .map(|version| version.max_hlc().millis())
+        .fold(rig.objects.hlc_clock().present().millis(), u64::max);
     while rig.objects.now_millis() <= millis {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -1,6 +1,6 @@
 //! Freeing the noncurrent versions that only a recovery window holds.
 use super::*;
-use storage_object::Protection;
+use storage_object::{ObjectServices, Protection};
 
 async fn free_old(rig: &Rig, before_millis: u64, dry_run: bool) -> (u64, u64, u64) {
     let freed = ask!(rig, FreeOld(FreeOld { bucket: VERSIONED.into(), before_millis, dry_run, place: None }));
@@ -17,11 +17,13 @@ fn only_what_the_window_alone_holds_is_freed_and_nothing_of_it_is_kept() {
         for value in [1, 2] {
             rig.put(VERSIONED, "k", value).await;
         }
-        let held = rig.objects.stored_bucket(VERSIONED).await.unwrap();
+        let held = rig.objects.bucket_service().stored_bucket(VERSIONED).await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
-        sharing.set_recovery(Some(DAYS), rig.objects.clock_reading());
-        sharing.set_window(None, rig.objects.clock_reading());
-        Box::pin(rig.objects.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        sharing.set_recovery(Some(DAYS), rig.objects.hlc_clock().present());
+        sharing.set_window(None, rig.objects.hlc_clock().present());
+        Box::pin(rig.objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)))
+            .await
+            .unwrap();
 
         let protection = Protection { legal_hold: true, ..Default::default() };
         rig.put_with(VERSIONED, "k", 3, NewObject { protection, ..Default::default() }).await.unwrap();

@@ -4,6 +4,7 @@ use serde_json::{Value as Json, json};
 use std::time::Duration;
 use storage_engine::object::{DocumentKind, Expirer, NewObject, Versioning};
 use storage_engine::shared_buckets::Request;
+use storage_object::ObjectServices;
 use test_support::pair::body;
 
 const DAY_MILLIS: u64 = 86_400_000;
@@ -161,7 +162,7 @@ async fn a_new_copy_continues_the_window_of_its_source_but_keeps_all_of_an_unpro
         protect(&ams, 30, None).await;
         exchange(&fra, &ams).await;
 
-        let limit = ams.objects.stored_bucket(BUCKET).await.unwrap().history_limit().unwrap();
+        let limit = ams.objects.bucket_service().stored_bucket(BUCKET).await.unwrap().history_limit().unwrap();
         let expected = if is_source_protected { began } else { ams.objects.now_millis() };
         assert_eq!(limit.spares_until.unwrap().millis(), expected);
     }

@@ -5,6 +5,7 @@ use storage_engine::account::{AccountRequest, members, sharing};
 use storage_engine::object::DocumentKind::Policy;
 use storage_engine::object::Error;
 use storage_engine::object::site_roles::{Consent, Event, Group, Patterns, Plan, Request, Role};
+use storage_object::ObjectServices;
 
 async fn stores() -> [Store; 3] {
     [Store::simulated("fra").await, Store::simulated("ams").await, Store::simulated("waw").await]
@@ -80,9 +81,10 @@ async fn a_revocation_outlasts_the_cut_and_an_outdated_peer() {
 
 /// Applies an event, cuts the power, and checks that the store still has the state with which it answered.
 async fn step(store: &mut Store, event: Event) -> Group {
-    let answered = store.objects.failover(Request::Step { group: "site".into(), event }).await.unwrap();
+    let answered = store.objects.failover_roles().execute(Request::Step { group: "site".into(), event }).await.unwrap();
     store.cut_power().await;
-    let (kept, _) = store.objects.failover(Request::List).await.unwrap().remove("site").expect("the group");
+    let (kept, _) =
+        store.objects.failover_roles().execute(Request::List).await.unwrap().remove("site").expect("the group");
     assert_eq!(kept, answered["site"].0, "at {}", store.name);
     kept
 }
@@ -101,7 +103,7 @@ async fn a_switch_ends_although_the_power_is_cut_after_each_step() {
         let theirs = step(&mut ams, Event::Hear(Box::new(own.clone()))).await;
         let ready = [own, theirs].map(|group| (group.site, group.switch.expect("the switch"))).into();
         own = step(&mut fra, Event::Votes { ready, waits_for: None }).await;
-        assert_eq!(fra.objects.site_role(Some(BUCKET)).await.unwrap(), role);
+        assert_eq!(fra.objects.failover_roles().role(Some(BUCKET)).await.unwrap(), role);
     }
     assert_eq!(step(&mut ams, Event::Hear(Box::new(own))).await.term.active.as_deref(), Some("ams"));
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use std::sync::Arc;
 use storage_core::access::{BUCKET_ARN, NamedPolicy, action};
 use storage_core::shared_buckets::{Request, Response as StoreResponse};
-use storage_object::site_roles;
+use storage_object::{ObjectServices, site_roles};
 use storage_s3::admin::{AccessQuestion, AdminCall, Caller};
 
 /// The most folders that are offered to a user.
@@ -81,11 +81,12 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
     }
     let mut body = json!({ "user": caller.user.name, "actions": actions });
     if !bucket.is_empty()
-        && let Ok(held) = call.objects.stored_bucket(&bucket).await
+        && let Ok(held) = call.objects.bucket_service().stored_bucket(&bucket).await
     {
         let facts = &mut body["bucket"];
         if key.is_empty() && actions.contains(&"s3:ListBucket") {
-            let (bytes, sharing) = (call.objects.used_bytes(&held.bucket).await.ok(), held.sharing.unwrap_or_default());
+            let (bytes, sharing) =
+                (call.objects.quotas().used_bytes(&held.bucket).await.ok(), held.sharing.unwrap_or_default());
             *facts = json!({ "bytes": bytes, "quota": held.bucket.quota.bytes, "history": sharing.window });
             // A store that no replicator has configured yet does not know where its windows come from.
             let request = Request::Settings { bucket: bucket.clone() };
@@ -117,11 +118,11 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
 /// A switch only delays writes, so it does not count.
 async fn standby(call: &AdminCall, bucket: &str, actions: &[&str]) -> Option<serde_json::Value> {
     let name = if bucket.is_empty() { "*" } else { bucket };
-    let role = call.objects.site_role((!bucket.is_empty()).then_some(bucket)).await.ok()?;
+    let role = call.objects.failover_roles().role((!bucket.is_empty()).then_some(bucket)).await.ok()?;
     if role.takes_clients() {
         return None;
     }
-    let groups = call.objects.failover(site_roles::Request::List).await.unwrap_or_default();
+    let groups = Box::pin(call.objects.failover_roles().execute(site_roles::Request::List)).await.unwrap_or_default();
     let group = groups.into_values().find(|(group, own)| *own == role && group.buckets().contains(name));
     let active_site = group.and_then(|(group, _)| group.term.active);
 
@@ -174,7 +175,9 @@ async fn allows_free_name(call: &AdminCall, policies: &[Arc<NamedPolicy>]) -> bo
     let patterns = Vec::from_iter(policies.iter().flat_map(|named| named.policy.allowed_resources(CREATE_BUCKET)));
     for pattern in patterns {
         let name = pattern.trim_start_matches(BUCKET_ARN);
-        if !name.contains('/') && (name.contains(['*', '?', '$']) || !call.objects.has_bucket(name).await) {
+        if !name.contains('/')
+            && (name.contains(['*', '?', '$']) || !call.objects.bucket_service().has_bucket(name).await)
+        {
             return true;
         }
     }

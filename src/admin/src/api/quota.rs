@@ -1,6 +1,6 @@
 //! Reads and changes bucket quotas at run time. The routes authorize the caller.
 use isthmus_routes::BucketQuota;
-use storage_object::{Error, Quota};
+use storage_object::{Error, ObjectServices, Quota};
 use storage_s3::admin::AdminCall;
 
 /// Returns the quota of a bucket.
@@ -14,7 +14,7 @@ pub async fn get(call: &AdminCall, bucket: &str) -> Result<BucketQuota, Error> {
     } else if held.is_migrating() {
         Some("the store that the bucket is migrating from".to_owned())
     } else {
-        call.objects.quota_resource(bucket).await?
+        call.objects.bucket_service().quota_resource(bucket).await?
     };
     Ok(BucketQuota { bytes: held.quota.bytes, objects: held.quota.objects, declared_in })
 }

@@ -7,7 +7,7 @@ use crate::operations::{account_server, bucket_server, decode, encode, object_se
 use hyper::body::Incoming;
 use std::time::Duration;
 use storage_core::feed::activity;
-use storage_object::{Error, copies, journal, locations, publication, recovery_window};
+use storage_object::{Error, ObjectServices, copies, journal, locations, publication, recovery_window};
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio_util::sync::CancellationToken;
 
@@ -43,11 +43,11 @@ pub(super) async fn answer(
         }
         copies::RESTORE_OPERATION => {
             let restore = decode(name, &request)?;
-            encode(name, &objects.0.copies.restore_version(restore, Some(reader.rest())).await?)?
+            encode(name, &objects.copies().restore_version(restore, Some(reader.rest())).await?)?
         }
         publication::STAGE_OPERATION => {
             let (stage, has_body): (_, bool) = decode(name, &request)?;
-            encode(name, &objects.0.publisher.stage(stage, has_body.then(|| reader.rest())).await?)?
+            encode(name, &objects.publisher().stage(stage, has_body.then(|| reader.rest())).await?)?
         }
         journal::OPERATION => encode(name, &objects.journal(decode(name, &request)?).await?)?,
         SEND_OPERATION => {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use storage_engine::drive::memory::Loss;
 use storage_engine::object::{Error, NewObject, Versioning};
+use storage_object::ObjectServices;
 
 /// The changes of one key are applied one after another, which leaves the time to interrupt them.
 const CHANGES: usize = 30;
@@ -28,7 +29,7 @@ fn the_next_primary_finishes_a_batch_and_no_node_shows_a_part_of_it() -> Verdict
                 "bucket": VERSIONED,
                 "version": STANDARD.encode(written.version.to_bytes()),
             });
-            objects.0.publisher.stage(serde_json::from_value(stage).unwrap(), Some(body())).await.unwrap();
+            objects.publisher().stage(serde_json::from_value(stage).unwrap(), Some(body())).await.unwrap();
         }
         let has_begun = async {
             while !objects.versions(VERSIONED, "key").await.is_ok_and(|it| !it.is_empty()) {
@@ -40,7 +41,7 @@ fn the_next_primary_finishes_a_batch_and_no_node_shows_a_part_of_it() -> Verdict
 
         let (reader, next) = (cluster.serve(2, 2, None).await.unwrap(), cluster.take_over(1).await);
         assert!(matches!(reader.objects.open(VERSIONED, "key", None).await, Err(Error::Unavailable(_))));
-        assert!(within(DEADLINE, async || next.objects.0.publisher.maintain().await.is_ok()).await);
+        assert!(within(DEADLINE, async || next.objects.publisher().maintain().await.is_ok()).await);
         assert_eq!(next.objects.versions(VERSIONED, "key").await.unwrap().len(), CHANGES);
         let latest = next.objects.open(VERSIONED, "key", None).await.unwrap();
         assert_eq!(latest.read(0..1).try_collect::<Vec<_>>().await.unwrap().concat(), [CHANGES as u8 - 1]);

@@ -84,7 +84,7 @@ impl Auditor {
         Auditor { clock, sink: Default::default(), deletes }
     }
 
-    pub(crate) fn delete_log(&self) -> &DeleteLog {
+    pub fn delete_log(&self) -> &DeleteLog {
         &self.deletes
     }
 
@@ -115,7 +115,7 @@ impl Auditor {
     }
 
     /// Sets the audit log. Only the first call has an effect.
-    pub(crate) fn set_audit_log(&self, log: Arc<dyn AuditSink>) {
+    pub fn set_audit_log(&self, log: Arc<dyn AuditSink>) {
         _ = self.sink.set(log);
     }
 }

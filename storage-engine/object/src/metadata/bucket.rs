@@ -87,7 +87,7 @@ impl Buckets {
     }
 
     /// Creates a bucket with all of these settings in one write. The caller has validated them.
-    pub(crate) async fn make_bucket(
+    pub async fn make_bucket(
         &self,
         name: &str,
         versioning: Versioning,
@@ -103,7 +103,7 @@ impl Buckets {
         }
     }
 
-    pub(crate) fn new_bucket(&self, name: &str, versioning: Versioning) -> Bucket {
+    pub fn new_bucket(&self, name: &str, versioning: Versioning) -> Bucket {
         Bucket {
             created_millis: self.system.sets.clock.now_millis(),
             id: BucketId(entropy::id()),
@@ -122,13 +122,13 @@ impl Buckets {
     }
 
     /// Whether the bucket is certain to exist.
-    pub(crate) async fn has_bucket(&self, name: &str) -> bool {
+    pub async fn has_bucket(&self, name: &str) -> bool {
         self.bucket_by_name(name).await.is_ok()
     }
 
     /// Lists the buckets for a client. Unlike `Objects::buckets`, it does not fail if a change to one is in doubt, and
     /// includes a bucket that exists in either outcome.
-    pub(crate) async fn listed_buckets(&self) -> Result<Vec<Bucket>, Error> {
+    pub async fn listed_buckets(&self) -> Result<Vec<Bucket>, Error> {
         let documents = self.system.documents_with(PREFIX, InDoubt::ListObjects).await?;
         documents.iter().map(|d| from_document(d).map(|held| held.bucket)).collect()
     }
@@ -276,7 +276,7 @@ impl Buckets {
         self.change_bucket(&bucket.name, write).await
     }
 
-    pub(crate) async fn stored_bucket(&self, name: &str) -> Result<StoredBucket, Error> {
+    pub async fn stored_bucket(&self, name: &str) -> Result<StoredBucket, Error> {
         match self.cache.get(name) {
             Ok(held) => Ok(held),
             Err(generation) => Box::pin(self.read_bucket(name, generation)).await,

@@ -101,7 +101,7 @@ impl Cluster {
         Cluster { sets, view: Default::default(), directories: Mutex::new(BTreeMap::new()) }
     }
 
-    pub(crate) fn set_directories(&self, pool: u8, directories: Vec<PathBuf>) {
+    pub fn set_directories(&self, pool: u8, directories: Vec<PathBuf>) {
         self.directories.lock().insert(pool, directories);
     }
 

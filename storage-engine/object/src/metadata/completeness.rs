@@ -64,13 +64,13 @@ impl CompletenessState {
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]: the store counts as unchecked until [`Self::load_completeness`] succeeds.
-    pub(crate) async fn track_completeness(&self) -> Result<(), Error> {
+    pub async fn track_completeness(&self) -> Result<(), Error> {
         self.show_completeness(Completeness::Unchecked);
         self.load_completeness().await
     }
 
     /// Makes an empty store count as complete. Tracking then only keeps a resync known to the store's other nodes.
-    pub(crate) fn trust_empty_drives(&self) {
+    pub fn trust_empty_drives(&self) {
         self.trusts_empty_drives.store(true, Ordering::Relaxed);
     }
 
@@ -78,7 +78,7 @@ impl CompletenessState {
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]: call again.
-    pub(crate) async fn load_completeness(&self) -> Result<(), Error> {
+    pub async fn load_completeness(&self) -> Result<(), Error> {
         let mut is_loaded = self.is_loaded.lock().await;
         if *is_loaded || self.completeness().is_none() {
             return Ok(());
@@ -104,7 +104,7 @@ impl CompletenessState {
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]: the state is unchanged; call again.
-    pub(crate) async fn set_completeness(&self, state: Completeness, checked_end: &Cursor) -> Result<(), Error> {
+    pub async fn set_completeness(&self, state: Completeness, checked_end: &Cursor) -> Result<(), Error> {
         let _saving = self.is_loaded.lock().await;
         if self.completeness().is_none_or(|current| current == state) || self.feed.end().has_lost(checked_end) {
             return Ok(());
@@ -144,7 +144,7 @@ mod tests {
     /// Returns the state that a process finds when it starts on the drives of `store`.
     async fn after_restart(store: &Objects) -> Option<Completeness> {
         let restarted = Objects::new(store.drives().to_vec(), 0, Arc::new(SystemClock), Origin::new("fra"));
-        restarted.track_completeness().await.unwrap();
+        restarted.0.completeness.track_completeness().await.unwrap();
         restarted.completeness()
     }
 
@@ -152,11 +152,11 @@ mod tests {
     async fn an_empty_store_is_unchecked_until_a_result_for_its_own_drives_arrives() {
         let dir = tempfile::tempdir().unwrap();
         let (store, former) = (empty_store(&dir, "new"), empty_store(&dir, "former"));
-        store.track_completeness().await.unwrap();
-        store.set_completeness(Complete, &former.end()).await.unwrap();
+        store.0.completeness.track_completeness().await.unwrap();
+        store.0.completeness.set_completeness(Complete, &former.end()).await.unwrap();
         assert_eq!([store.completeness(), after_restart(&store).await], [Some(Unchecked); 2]);
         for state in [Resyncing, Complete] {
-            store.set_completeness(state, &store.end()).await.unwrap();
+            store.0.completeness.set_completeness(state, &store.end()).await.unwrap();
             assert_eq!([store.completeness(), after_restart(&store).await], [Some(state); 2]);
         }
     }
@@ -165,10 +165,10 @@ mod tests {
     async fn a_store_that_trusts_empty_drives_still_remembers_a_resync() {
         let dir = tempfile::tempdir().unwrap();
         let store = empty_store(&dir, "new");
-        store.trust_empty_drives();
-        store.track_completeness().await.unwrap();
+        store.0.completeness.trust_empty_drives();
+        store.0.completeness.track_completeness().await.unwrap();
         assert_eq!(store.completeness(), Some(Complete));
-        store.set_completeness(Resyncing, &store.end()).await.unwrap();
+        store.0.completeness.set_completeness(Resyncing, &store.end()).await.unwrap();
         assert_eq!(after_restart(&store).await, Some(Resyncing));
     }
 
@@ -177,7 +177,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = empty_store(&dir, "old");
         store.0.system.put_document("any", &DocumentContent::default()).await.unwrap();
-        store.set_completeness(Resyncing, &store.end()).await.unwrap();
+        store.0.completeness.set_completeness(Resyncing, &store.end()).await.unwrap();
         assert_eq!((store.completeness(), after_restart(&store).await), (None, Some(Complete)));
     }
 }

@@ -34,7 +34,7 @@ pub struct LastVerdict(Mutex<Option<Verdict>>);
 
 impl LastVerdict {
     /// Applies `new` unless it concerns an earlier run, and returns the verdict that holds afterwards.
-    pub(crate) fn update_freshness(&self, new: Option<Verdict>) -> Verdict {
+    pub fn update_freshness(&self, new: Option<Verdict>) -> Verdict {
         let first =
             || Verdict { session: entropy::id().as_u64_pair().1, freshness: Freshness::Unchecked, stands_in: false };
         let mut last = self.0.lock();

@@ -203,7 +203,7 @@ impl Packs {
     }
 
     /// Looks up the permanent deletes and locks of a version, also in a deleted bucket. A null version has its derived ID.
-    pub(crate) async fn tombstone(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
+    pub async fn tombstone(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
         let mut found = None;
         let is_meant = |it: &Version| it.displaced_id().unwrap_or(it.id) == id && !it.purges.is_empty();
         for stored_id in [id, VersionId::NULL] {

@@ -43,7 +43,7 @@ impl Problems {
 
     /// Records whether a notification target rejects a bucket's events (`why`), and logs when the target fails or
     /// recovers.
-    pub(crate) fn note_events(&self, receiver: &str, bucket: &str, why: Option<&str>) {
+    pub fn note_events(&self, receiver: &str, bucket: &str, why: Option<&str>) {
         let mut held = self.events.lock();
         let refuses = |held: &BTreeMap<(String, String), String>| held.keys().any(|(name, _)| name == receiver);
         let name = (receiver.to_owned(), bucket.to_owned());

@@ -113,7 +113,7 @@ impl Quotas {
     }
 
     /// Discards a bucket's quota accounting state, which becomes stale while the bucket has no quota.
-    pub(crate) fn forget(&self, bucket: BucketId) {
+    pub fn forget(&self, bucket: BucketId) {
         self.ledgers.lock().remove(&bucket);
     }
 

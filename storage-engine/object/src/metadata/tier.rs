@@ -103,7 +103,7 @@ impl Tiers {
     ///
     /// # Errors
     /// [`Error::Invalid`], which lists the configured tiers.
-    pub(crate) fn check_tiers(&self, rules: &Lifecycle) -> Result<(), Error> {
+    pub fn check_tiers(&self, rules: &Lifecycle) -> Result<(), Error> {
         let Some(class) = rules.classes().find(|class| !self.has(class)) else { return Ok(()) };
         let remedy = match self.classes().collect::<Vec<_>>().join(", ") {
             none if none.is_empty() => "Declare it under store.tiers in the configuration".to_owned(),

@@ -1,26 +1,15 @@
 //! The methods of [`Objects`] for buckets, their configurations and their migrations.
 use crate::lifecycle::{Forecast, LifecycleState, Place};
-use crate::metadata::bucket::document::{EditText, StoredDocument};
-use crate::metadata::bucket::sharing::StoredName;
-use crate::metadata::bucket::state::{DefaultEncryption, Sharing, StoredBucket};
-use crate::migration::{
-    ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus, OldConnector, Upstream,
-};
-use crate::request::migration::compatibility::Compatibility;
+use crate::metadata::bucket::state::DefaultEncryption;
+use crate::migration::{ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus, OldConnector};
 use crate::{
     Bucket, BucketDocument, BucketLock, BucketUsage, DocumentKind, Error, LifecycleAnswer, LifecycleQuestion, Objects,
     Quota, Versioning,
 };
 use futures::future::BoxFuture;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::lifecycle::Lifecycle;
-use storage_core::shared_buckets::entry::{Generations, Register};
-use storage_core::shared_buckets::preview::OldVersions;
-use storage_core::team_buckets::{Team, TeamBucket};
-use storage_model::record::BucketId;
-use storage_model::version::{Order, Version};
-use tokio::time::Instant;
+use storage_model::version::Version;
 
 impl Objects {
     forward! { buckets:
@@ -78,46 +67,7 @@ impl Objects {
         /// # Errors
         /// As [`Objects::set_bucket_document`].
         pub async fn join_bucket_document(bucket: &str, document: BucketDocument) -> Result<bool, Error>;
-        #[doc(hidden)]
-        pub async fn make_bucket(name: &str, versioning: Versioning, lock: Option<BucketLock>,
-            owner: Option<String>, encryption: Option<DefaultEncryption>) -> Result<Bucket, Error>;
-        #[doc(hidden)]
-        pub fn new_bucket(name: &str, versioning: Versioning) -> Bucket;
-        #[doc(hidden)]
-        pub async fn names_to_share(only_selected: bool) -> Result<BTreeSet<String>, Error>;
-        #[doc(hidden)]
-        pub async fn stored_name(name: &str) -> Result<StoredName, Error>;
-        #[doc(hidden)]
-        pub async fn set_tombstones(name: &str, tombstones: &Generations) -> Result<(), Error>;
-        #[doc(hidden)]
-        pub async fn swap_shared_bucket(bucket: &Bucket, sharing: &Sharing, seen: Option<&Order>)
-            -> Result<(), Error>;
-        #[doc(hidden)]
-        pub async fn swap_bucket_document(bucket: &Bucket, document: &BucketDocument, as_sent: Option<&Register>,
-            seen: Option<&Order>) -> Result<(), Error>;
-        /// Names the Bucket resource that declares a bucket's quota, if any does.
-        ///
-        /// # Errors
-        /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-        #[doc(hidden)]
-        pub async fn quota_resource(name: &str) -> Result<Option<String>, Error>;
-        #[doc(hidden)]
-        pub async fn team_of(name: &str) -> Result<Option<Team>, Error>;
-        #[doc(hidden)]
-        pub async fn stored_bucket(name: &str) -> Result<StoredBucket, Error>;
-        #[doc(hidden)]
-        pub async fn has_bucket(name: &str) -> bool;
-        #[doc(hidden)]
-        pub async fn listed_buckets() -> Result<Vec<Bucket>, Error>;
-        #[doc(hidden)]
-        pub async fn buckets_that_may_have(kind: DocumentKind) -> Result<Vec<Bucket>, Error>;
-        #[doc(hidden)]
-        pub async fn stored_documents(bucket: BucketId) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error>;
-        #[doc(hidden)]
-        pub async fn stamped_document(bucket: &str, kind: DocumentKind) -> Result<Option<BucketDocument>, Error>;
-        #[doc(hidden)]
-        pub async fn edit_bucket_document(bucket: &str, kind: DocumentKind, edit: EditText<'_>)
-            -> Result<(), Error>;
+
     }
 
     forward! { bucket_admin:
@@ -128,10 +78,6 @@ impl Objects {
         /// - [`Error::BucketNotEmpty`] if any version or delete marker exists.
         /// - [`Error::Conflict`] if the bucket was written to or modified concurrently; retry.
         pub async fn delete_bucket(name: &str) -> Result<(), Error>;
-        #[doc(hidden)]
-        pub async fn delete_stored_bucket(held: &StoredBucket) -> Result<(), Error>;
-        #[doc(hidden)]
-        pub async fn check_suspension(bucket: &Bucket) -> Result<(), Error>;
         /// Enables or suspends versioning.
         ///
         /// # Errors
@@ -164,17 +110,8 @@ impl Objects {
         pub async fn manage_quota(bucket: &str, change: impl Fn(Quota) -> Quota + Sync) -> Result<(), Error>;
         /// Whether the configuration declares a quota for the bucket, and would therefore undo any other.
         pub fn is_quota_declared(bucket: &str) -> bool;
-        #[doc(hidden)]
-        pub async fn used_bytes(bucket: &Bucket) -> Result<u64, Error>;
-        #[doc(hidden)]
-        pub async fn kept_by_teams() -> Result<Vec<TeamBucket>, Error>;
         pub(crate) async fn last_usage() -> Result<Vec<BucketUsage>, Error>;
-        #[doc(hidden)]
-        pub async fn configure_quota(bucket: &str, quota: Quota) -> Result<bool, Error>;
-        #[doc(hidden)]
-        pub fn forget_usage(bucket: BucketId) = forget;
-        #[doc(hidden)]
-        pub fn declare_quotas(buckets: Vec<String>);
+
     }
 
     forward! { lifecycles:
@@ -197,11 +134,7 @@ impl Objects {
         /// Returns when the latest version of a key expires, in Unix milliseconds, and the ID of the rule. Returns `None`
         /// if it never expires or the rules are unavailable.
         pub async fn expiry(bucket: &str, version: &Version) -> Option<(u64, String)>;
-        #[doc(hidden)]
-        pub async fn unbounded_histories() -> Result<Vec<String>, Error>;
-        /// Counts what the windows of `proposed` would do with the bucket's noncurrent versions, until `deadline`.
-        #[doc(hidden)]
-        pub async fn old_versions(proposed: &StoredBucket, deadline: Instant) -> Result<Option<OldVersions>, Error>;
+
     }
 
     forward! { migrations:
@@ -219,10 +152,7 @@ impl Objects {
         /// # Errors
         /// [`Error::Unavailable`].
         pub fn forwarding(request: ForwardingRequest) -> BoxFuture<'_, Result<ForwardingAnswer, Error>>;
-        #[doc(hidden)]
-        pub async fn minio_compatibility() -> Result<Compatibility, Error>;
-        #[doc(hidden)]
-        pub fn upstream(bucket: &Bucket) -> Option<Upstream>;
+
     }
 
     /// Executes a request about a bucket's migration, and returns the state after it. Returns `None` if the bucket does

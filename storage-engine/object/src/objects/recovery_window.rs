@@ -1,82 +1,57 @@
-//! The methods of [`Objects`] for recoverable data.
+//! Passes each request about recoverable data to the service that answers it.
 use super::Store;
 use crate::background::erase::Eraser;
 use crate::background::recovery_window::{Request, Response};
 use crate::metadata::audit::deletes::DeleteAuthor;
-use crate::metadata::bucket::state::StoredBucket;
-use crate::{Error, Objects, PastBucket};
+use crate::{Error, Objects};
 use futures::future::BoxFuture;
 use storage_core::with_clones;
 use storage_model::version::VersionId;
 
-impl Objects {
-    /// Executes a request about recoverable data or the ordered change feed.
-    #[doc(hidden)]
-    pub fn recovery(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
-        let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*self.0;
-        Box::pin(async move {
-            Ok(match request {
-                Request::History(query) => Response::History(reader.history(&query).await?),
-                Request::Entry { bucket, key, id } => {
-                    Response::Entry(reader.history_entry(&bucket, &key, VersionId::from_bytes(id)).await?)
-                }
-                Request::Incarnations { bucket } => Response::Incarnations(windows.incarnations(&bucket).await?),
-                Request::SettingChanges { bucket, incarnation, since_millis } => {
-                    Response::SettingChanges(windows.setting_changes(&bucket, &incarnation, since_millis).await?)
-                }
-                Request::Usage => Response::Usage(windows.usage().await?),
-                Request::Revive { bucket, incarnation, as_of_millis } => {
-                    windows.revive(&bucket, &incarnation, as_of_millis).await.map(Response::Revive)?
-                }
-                Request::ReviveOwnSettings { bucket, as_of_millis } => {
-                    windows.revive_own_settings(&bucket, as_of_millis).await.map(Response::ReviveOwnSettings)?
-                }
-                Request::SetOrder { bucket, consumer, setting } => {
-                    Response::SetOrder(feed.set_order(&bucket, &consumer, setting).await?.bits())
-                }
-                Request::Changes { bucket, consumer, cursor, limit } => {
-                    Response::Changes(feed.ordered_changes(&bucket, &consumer, cursor.as_ref(), limit).await?)
-                }
-                Request::Free(request) => Response::Free(windows.free(request).await?),
-                Request::Space => Response::Space(self.0.space.report().await?),
-                Request::FreeOld(request) => {
-                    Response::FreeOld(Box::pin(self.0.lifecycles.free_old(writer, request)).await?)
-                }
-                Request::FreeWritten(request) => {
-                    Response::FreeWritten(DeleteAuthor::Free.scope(Box::pin(windows.free_written(request))).await?)
-                }
-                Request::Deletes(query) => Response::Deletes(writer.deletes.search(&query).await?),
-                Request::Removal { bucket, key, id } => {
-                    Response::Removal(windows.removal(&bucket, &key, VersionId::from_bytes(id)).await?)
-                }
-                Request::Erase(request) => {
-                    let publisher = &self.0.publisher;
-                    let eraser =
-                        with_clones!(Eraser { sets, system, cluster, buckets, tiers, writer, operations, publisher });
-                    Response::Erase(DeleteAuthor::Erase.scope(Box::pin(eraser.erase(request))).await?)
-                }
-            })
+/// Executes a request about recoverable data or the ordered change feed.
+pub fn execute_recovery(objects: &Objects, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
+    let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*objects.0;
+    Box::pin(async move {
+        Ok(match request {
+            Request::History(query) => Response::History(reader.history(&query).await?),
+            Request::Entry { bucket, key, id } => {
+                Response::Entry(reader.history_entry(&bucket, &key, VersionId::from_bytes(id)).await?)
+            }
+            Request::Incarnations { bucket } => Response::Incarnations(windows.incarnations(&bucket).await?),
+            Request::SettingChanges { bucket, incarnation, since_millis } => {
+                Response::SettingChanges(windows.setting_changes(&bucket, &incarnation, since_millis).await?)
+            }
+            Request::Usage => Response::Usage(windows.usage().await?),
+            Request::Revive { bucket, incarnation, as_of_millis } => {
+                windows.revive(&bucket, &incarnation, as_of_millis).await.map(Response::Revive)?
+            }
+            Request::ReviveOwnSettings { bucket, as_of_millis } => {
+                windows.revive_own_settings(&bucket, as_of_millis).await.map(Response::ReviveOwnSettings)?
+            }
+            Request::SetOrder { bucket, consumer, setting } => {
+                Response::SetOrder(feed.set_order(&bucket, &consumer, setting).await?.bits())
+            }
+            Request::Changes { bucket, consumer, cursor, limit } => {
+                Response::Changes(feed.ordered_changes(&bucket, &consumer, cursor.as_ref(), limit).await?)
+            }
+            Request::Free(request) => Response::Free(windows.free(request).await?),
+            Request::Space => Response::Space(objects.0.space.report().await?),
+            Request::FreeOld(request) => {
+                Response::FreeOld(Box::pin(objects.0.lifecycles.free_old(writer, request)).await?)
+            }
+            Request::FreeWritten(request) => {
+                Response::FreeWritten(DeleteAuthor::Free.scope(Box::pin(windows.free_written(request))).await?)
+            }
+            Request::Deletes(query) => Response::Deletes(writer.deletes.search(&query).await?),
+            Request::Removal { bucket, key, id } => {
+                Response::Removal(windows.removal(&bucket, &key, VersionId::from_bytes(id)).await?)
+            }
+            Request::Erase(request) => {
+                let publisher = &objects.0.publisher;
+                let eraser =
+                    with_clones!(Eraser { sets, system, cluster, buckets, tiers, writer, operations, publisher });
+                Response::Erase(DeleteAuthor::Erase.scope(Box::pin(eraser.erase(request))).await?)
+            }
         })
-    }
-
-    /// Returns a bucket as it was at a time, in Unix milliseconds.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchBucket`] if there was none. [`Error::Conflict`] if its recovery window does not cover that time.
-    #[doc(hidden)]
-    pub fn past_bucket<'a>(&'a self, name: &'a str, at_millis: u64) -> BoxFuture<'a, Result<PastBucket, Error>> {
-        Box::pin(self.0.reader.past_bucket(name, at_millis))
-    }
-
-    /// Returns a receiver that is notified when a deleted bucket was created again, with configurations that no client has set.
-    #[doc(hidden)]
-    pub fn revivals(&self) -> tokio::sync::watch::Receiver<()> {
-        self.0.buckets.revivals.subscribe()
-    }
-
-    /// Lists the deleted buckets of a name that are still recoverable, oldest first.
-    #[doc(hidden)]
-    pub async fn deleted_buckets(&self, name: &str) -> Result<Vec<StoredBucket>, Error> {
-        Ok(self.0.buckets.deleted(Some(name)).await?.into_iter().map(|deleted| deleted.held).collect())
-    }
+    })
 }

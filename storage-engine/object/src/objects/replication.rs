@@ -1,16 +1,14 @@
 //! The methods of [`Objects`] for the change feed, replicas and coordination with other sites.
 use crate::coordination::{Reply, Request};
-use crate::metadata::freshness::Verdict;
 use crate::metadata::holds::{self, Holds};
 use crate::metadata::journal::JournalRequest;
-use crate::{Applied, Body, Completeness, Consumer, ConsumerUsage, Destination, Error, Objects, PieceLayout, Stretch};
+use crate::{Applied, Body, Completeness, ConsumerUsage, Destination, Error, Objects, PieceLayout, Stretch};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::feed::activity::Activity;
 use storage_core::feed::delivery::{Destinations, Progress};
 use storage_core::feed::{Backlog, Cursor, FeedBatch, Interest};
-use storage_model::record::BucketId;
 use storage_model::version::{Version, VersionId};
 
 impl Objects {
@@ -151,8 +149,7 @@ impl Objects {
         /// # Errors
         /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial range is never returned.
         pub async fn stretch(bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
-        #[doc(hidden)]
-        pub async fn tombstone(bucket: &crate::Bucket, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
+
     }
 
     forward! { coordinator:
@@ -163,8 +160,6 @@ impl Objects {
         /// [`Error::Conflict`] refuses a [`Request::Move`] and says why. After [`Error::Unavailable`], a request may still take
         /// effect.
         pub async fn coordinate(request: Request, body: Option<Body>) -> Result<(Reply, Option<Body>), Error>;
-        #[doc(hidden)]
-        pub async fn lacks_synchronous_peers(bucket: Option<&str>) -> Result<bool, Error>;
         /// Replaces the replication destinations of all buckets. Only the lists that have changed are written.
         ///
         /// # Errors
@@ -183,28 +178,5 @@ impl Objects {
         /// # Errors
         /// After [`Error::Unavailable`], a change may still take effect.
         pub fn journal(request: JournalRequest) -> BoxFuture<'_, Result<Vec<String>, Error>>;
-    }
-}
-
-#[doc(hidden)]
-impl Objects {
-    forward! { feed:
-        pub async fn register_at_head(bucket: &str, consumer: &str, note: &str) -> Result<(), Error>;
-        pub async fn consumer(bucket: &str, consumer: &str) -> Result<Option<Consumer>, Error>;
-        pub async fn needs_versioning(bucket: BucketId) -> Result<bool, Error>;
-        pub async fn consumer_names(bucket: &str) -> Result<Vec<String>, Error>;
-        pub async fn commit_with_note(bucket: &str, consumer: &str, cursor: &Cursor, note: &str)
-            -> Result<(), Error>;
-    }
-
-    forward! { freshness:
-        pub fn update_freshness(new: Option<Verdict>) -> Verdict;
-    }
-
-    forward! { completeness:
-        pub async fn track_completeness() -> Result<(), Error>;
-        pub fn trust_empty_drives();
-        pub async fn load_completeness() -> Result<(), Error>;
-        pub async fn set_completeness(state: Completeness, checked_end: &Cursor) -> Result<(), Error>;
     }
 }

@@ -1,7 +1,6 @@
 //! The methods of [`Objects`] for the whole store: pools, nodes, redundancy, master keys and the audit log.
 use crate::background::pools::report::PoolStatus;
-use crate::metadata::audit::deletes::DeleteLog;
-use crate::metadata::audit::{AuditEntry, AuditSink};
+use crate::metadata::audit::AuditEntry;
 use crate::metadata::cluster::{ClusterReport, ClusterView};
 use crate::metadata::locations::Locations;
 use crate::pool::{Pool, PoolId, PoolState};
@@ -10,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::OpenedStore;
-use storage_drive::interface::StoreDrive;
 
 impl Objects {
     forward! { sets:
@@ -38,8 +36,7 @@ impl Objects {
         /// # Errors
         /// [`Error::Conflict`] if it is not drained, or a client still transfers its data. [`Error::Invalid`] for an unknown pool.
         pub async fn remove_pool(id: PoolId) -> Result<(), Error>;
-        #[doc(hidden)]
-        pub fn store_drives() -> Vec<Arc<dyn StoreDrive>>;
+
     }
 
     forward! { pools:
@@ -50,10 +47,7 @@ impl Objects {
         /// # Errors
         /// [`Error::Conflict`] if the other pools cannot take its data. [`Error::Invalid`] for an unknown pool.
         pub async fn drain_pool(id: PoolId) -> Result<(), Error>;
-        #[doc(hidden)]
-        pub async fn abandon_pools(lost: &[PoolId]) -> Result<(), Error>;
-        #[doc(hidden)]
-        pub async fn abandon_pools_of_nodes() -> Result<(), Error>;
+
     }
 
     forward! { cluster:
@@ -61,9 +55,6 @@ impl Objects {
         pub fn set_cluster(cluster: Arc<dyn ClusterView>);
         /// Returns the state of the store's nodes, or `None` if it runs on one machine.
         pub fn cluster_report() -> Option<ClusterReport>;
-        /// Records the directories of a pool on one machine, for reports.
-        #[doc(hidden)]
-        pub fn set_directories(pool: u8, directories: Vec<std::path::PathBuf>);
         /// Returns where the drives are, without accessing one.
         pub fn locations() -> Locations;
     }
@@ -92,8 +83,7 @@ impl Objects {
         /// Returns the time since the store started or, on several nodes, since the last takeover.
         pub fn uptime() -> std::time::Duration;
         pub(crate) fn capacity_forecast(pools: &[PoolStatus]) -> Option<CapacityForecast>;
-        #[doc(hidden)]
-        pub async fn sample_growth() -> ();
+
     }
 
     forward! { encryptor:
@@ -112,9 +102,6 @@ impl Objects {
         pub fn audit_changes(source: &str, changes: Vec<String>);
         /// Writes a line to the audit log, if the store has one.
         pub fn audit(entry: &AuditEntry);
-        #[doc(hidden)]
-        pub fn set_audit_log(log: Arc<dyn AuditSink>);
-        #[doc(hidden)]
-        pub fn delete_log() -> &DeleteLog;
+
     }
 }

@@ -1,17 +1,15 @@
 //! The methods of [`Objects`] for reading and writing object versions.
-use crate::direct::{FaultReport, ReadOrder, WriteOrder, WrittenBody};
+use crate::direct::{FaultReport, WriteOrder, WrittenBody};
 use crate::metadata::upload::{PartRef, Upload, UploadChecksum};
-use crate::request::operation::delete::DeleteOptions;
 use crate::{
     Body, BodyClaims, ColdCopy, Conditions, Deleted, Error, ListPage, ListQuery, Neighbour, NewObject, Objects,
     OpenedVersion, Tier, UploadedPart, WrittenVersion,
 };
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::sync::Arc;
 use storage_core::feed::delivery::ReplicationStatus;
-use storage_core::lifecycle::Lifecycle;
 use storage_model::version::guard::Retention;
 use storage_model::version::{Hlc, Version, VersionId};
 
@@ -86,10 +84,7 @@ impl Objects {
         /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial list is never returned.
         pub async fn versions_after(bucket: &str, after: Option<(String, VersionId)>, limit: usize)
             -> Result<Vec<Version>, Error>;
-        #[doc(hidden)]
-        pub async fn list_within(bucket: &str, list: ListQuery, time: std::time::Duration) -> Result<ListPage, Error>;
-        #[doc(hidden)]
-        pub async fn list_exactly(bucket: &str, list: ListQuery) -> Result<ListPage, Error>;
+
     }
 
     forward! { operations:
@@ -187,18 +182,13 @@ impl Objects {
         /// # Errors
         /// [`Error::Unavailable`] or [`Error::Full`]. The request may still take effect.
         pub async fn restore(cold: &ColdCopy, days: u32) -> Result<(), Error>;
-        #[doc(hidden)]
-        pub fn check_tiers(rules: &Lifecycle) -> Result<(), Error>;
+
     }
 
     forward! { direct:
         /// Removes and returns the damage that reads have met, for the primary's healer.
         pub fn take_faults() -> Vec<FaultReport>;
-        #[doc(hidden)]
-        pub fn open_ordered(order: &ReadOrder) -> Option<OpenedVersion>;
-        #[doc(hidden)]
-        pub async fn store_ordered(order: WriteOrder, trailer: BodyClaims, body: Body)
-            -> Option<Result<WrittenBody, Error>>;
+
     }
 
     /// Writes the shard files of `order` from those that `source` has written for an `earlier` order of the same request. The
@@ -213,27 +203,5 @@ impl Objects {
         earlier: &'a (WriteOrder, WrittenBody),
     ) -> BoxFuture<'a, Result<WrittenBody, Error>> {
         self.0.direct.store_again(order, &source.0.sets, earlier)
-    }
-}
-
-#[doc(hidden)]
-impl Objects {
-    forward! { operations:
-        pub async fn delete_for(bucket: &str, key: &str, version: Option<VersionId>, options: DeleteOptions)
-            -> Result<Deleted, Error>;
-        pub async fn set_retention_for(bucket: &str, key: &str, version: Option<VersionId>,
-            retention: Option<Retention>, bypass: bool, traceparent: Option<String>) -> Result<VersionId, Error>;
-        pub async fn set_hold_for(bucket: &str, key: &str, version: Option<VersionId>, on: bool,
-            traceparent: Option<String>) -> Result<VersionId, Error>;
-        pub async fn upload_options(bucket: &str, key: &str, upload: &str)
-            -> Result<Option<BTreeMap<String, String>>, Error>;
-        pub async fn create_upload_with(bucket: &str, key: &str, put: NewObject,
-            checksum: Option<UploadChecksum>, options: Option<BTreeMap<String, String>>) -> Result<Upload, Error>;
-        pub async fn visit_uploads(bucket: &str, prefix: &str, from_key: &str,
-            visit: impl FnMut(Upload) -> ControlFlow<()>) -> Result<(), Error>;
-        pub async fn set_tags_for(bucket: &str, key: &str, version: Option<VersionId>,
-            tags: BTreeMap<String, String>, traceparent: Option<String>) -> Result<VersionId, Error>;
-        pub async fn set_access(bucket: &str, seen: &Version, text: String, traceparent: Option<String>)
-            -> Result<VersionId, Error>;
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use storage_model::record::BucketId;
 
 /// Checks a change to a bucket against the rest of the store, and applies it.
-pub(crate) struct BucketAdmin {
+pub struct BucketAdmin {
     pub(crate) sets: Arc<Sets>,
     pub(crate) system: Arc<SystemObjects>,
     pub(crate) buckets: Arc<Buckets>,
@@ -90,7 +90,7 @@ impl BucketAdmin {
     }
 
     /// Deletes an empty bucket. It fails as a lost race if the bucket has changed since it was read.
-    pub(crate) async fn delete_stored_bucket(&self, held: &StoredBucket) -> Result<(), Error> {
+    pub async fn delete_stored_bucket(&self, held: &StoredBucket) -> Result<(), Error> {
         let name = &held.bucket.name;
         let mark = self.buckets.swap_bucket(name, Some(&held.order), Some(&held.content(true))).await?;
         let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
@@ -130,7 +130,7 @@ impl BucketAdmin {
     }
 
     /// Checks that a bucket's versioning may be suspended.
-    pub(crate) async fn check_suspension(&self, bucket: &Bucket) -> Result<(), Error> {
+    pub async fn check_suspension(&self, bucket: &Bucket) -> Result<(), Error> {
         check_unlocked(bucket)?;
         self.check_unreplicated(bucket).await
     }

@@ -54,7 +54,7 @@ pub async fn exempt<T>(writes: impl Future<Output = T>) -> T {
 }
 
 /// The state that a store keeps in memory to coordinate writes with other sites.
-pub(crate) struct Coordinator {
+pub struct Coordinator {
     sets: Arc<Sets>,
     system: Arc<SystemObjects>,
     buckets: Arc<Buckets>,

@@ -27,7 +27,7 @@ impl OpenedVersion {
 }
 
 /// Executes the primary's read and write orders on this node.
-pub(crate) struct DirectTransfers {
+pub struct DirectTransfers {
     pub(crate) sets: Arc<Sets>,
     pub(crate) encryptor: Arc<Encryptor>,
     pub(crate) reader: Arc<Reader>,
@@ -35,7 +35,7 @@ pub(crate) struct DirectTransfers {
 
 impl DirectTransfers {
     /// Opens the version of an order. Returns `None` if this node lacks its erasure set or one of its master keys.
-    pub(crate) fn open_ordered(&self, order: &ReadOrder) -> Option<OpenedVersion> {
+    pub fn open_ordered(&self, order: &ReadOrder) -> Option<OpenedVersion> {
         let record = EncodedRecord::from_bytes(&hex::decode(&order.record).ok()?).ok()?;
         // The primary's link also carries all small objects and the replication.
         self.sets.of_data(&record)?.spare_slots(order.primary_slots.clone());
@@ -54,7 +54,7 @@ impl DirectTransfers {
 
     /// Writes the shard files of an order. `trailer` has the request's trailer. Returns `None`, without reading the body, if
     /// this node reaches too few drives.
-    pub(crate) async fn store_ordered(
+    pub async fn store_ordered(
         &self,
         order: WriteOrder,
         trailer: BodyClaims,

@@ -42,7 +42,7 @@ use tokio::time::Instant;
 use traffic::Traffic;
 
 /// The in-memory state of a store's migrations.
-pub(crate) struct Migrations {
+pub struct Migrations {
     sets: Arc<Sets>,
     system: Arc<SystemObjects>,
     cluster: Arc<Cluster>,

@@ -123,7 +123,9 @@ async fn internal_scans_fail_rather_than_miss_a_version_in_doubt() {
     assert!(is_unavailable(objects.versions_after("bucket", None, 9).await));
     assert!(is_unavailable(objects.stretch("bucket", "", None, 9).await));
     assert!(is_unavailable(objects.stat("bucket", "k", ID).await));
-    assert!(is_unavailable(objects.list_exactly("bucket", ListQuery { limit: 9, ..ListQuery::default() }).await));
+    assert!(is_unavailable(
+        objects.0.reader.list_exactly("bucket", ListQuery { limit: 9, ..ListQuery::default() }).await
+    ));
     assert!(is_unavailable(objects.0.sets.scan(record.bucket, "", None, 9, Depth::Few).await));
     assert!(is_unavailable(objects.0.sets.older_versions(record.bucket, "k", None, 9).await));
 }
@@ -168,7 +170,7 @@ async fn a_bucket_or_upload_in_doubt_blocks_no_read_and_no_listing() {
     let objects = set.start();
     assert_eq!(get(&objects, None).await.expect("only its bucket is in doubt"), b"bytes");
     assert_eq!(listed(&objects, false).await, entries(&[("k", 5)]));
-    assert_eq!(objects.listed_buckets().await.expect("a read quorum").len(), 1);
+    assert_eq!(objects.0.buckets.listed_buckets().await.expect("a read quorum").len(), 1);
     assert_eq!(objects.uploads("bucket", "").await.expect("a read quorum").len(), 1);
     assert!(is_unavailable(objects.buckets().await), "garbage collection must not rely on it");
     assert!(is_unavailable(objects.0.buckets.bucket_by_name("bucket").await), "nor must a write");

@@ -130,7 +130,7 @@ async fn the_delete_log_names_the_rule_for_each_step_of_an_expiry() {
         }
 
         let query = DeleteQuery { bucket: "bucket".into(), ..DeleteQuery::default() };
-        let records = site.objects.delete_log().search(&query).await.expect("R");
+        let records = site.objects.0.audit.delete_log().search(&query).await.expect("R");
         assert_eq!(Vec::from_iter(records.iter().map(|it| it.effect)), effects);
         for record in records {
             assert_eq!(record.by, DeleteAuthor::Lifecycle { rule: Some("rule".into()) });
@@ -149,7 +149,7 @@ async fn a_late_write_does_not_expire_until_its_incident_is_closed() {
         Event::Configure { consent: Consent { peers: ["fra".into()].into(), buckets }, is_new: true, loss: 0 };
     let force = Event::Force { lost: [("fra".into(), Some(NOON))].into(), is_shared: false, feed_end: None };
     for event in [configure, force] {
-        ams.objects.failover(Request::Step { group: "site".into(), event }).await.expect("W");
+        ams.objects.0.coordinator.site_roles.execute(Request::Step { group: "site".into(), event }).await.expect("W");
     }
     fra.put("late").await;
     fra.send_all(&ams).await;
@@ -164,7 +164,13 @@ async fn a_late_write_does_not_expire_until_its_incident_is_closed() {
 
     let closed = format!(r#"{{"all": [{{"site": "fra", "forced_at": {NOON}, "is_closed": true}}]}}"#);
     let incidents: Incidents = serde_json::from_str(&closed).unwrap();
-    ams.objects.site_roles().amend(Amendment::Incidents { group: "site".into(), incidents }).await.expect("W");
+    ams.objects
+        .0
+        .coordinator
+        .site_roles
+        .amend(Amendment::Incidents { group: "site".into(), incidents })
+        .await
+        .expect("W");
     assert_eq!(ams.on_day(5).await.purged, 1);
 }
 

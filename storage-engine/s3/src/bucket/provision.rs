@@ -19,7 +19,7 @@ use settings::{BucketChange, BucketOwner, BucketSettings, Fingerprint, Provision
 use std::collections::BTreeMap;
 use storage_core::lifecycle::TransitionMinimum;
 use storage_core::{shared_buckets, team_buckets};
-use storage_object::{Bucket, DocumentKind, Error, Quota, Versioning};
+use storage_object::{Bucket, DocumentKind, Error, ObjectServices, Quota, Versioning};
 use storage_services::account::AccountRequest;
 
 /// The number of buckets whose inventory configurations are read concurrently.
@@ -124,7 +124,7 @@ impl Provisioner {
         let values = values.iter().filter(|(_, value)| !value.is_null());
         settings.digests = values.map(|(name, value)| ((*name).to_owned(), digest::of(value))).collect();
         let recreated = self.handler.accounts.now().recreated.clone();
-        for (kind, stored) in objects.stored_documents(bucket.id).await? {
+        for (kind, stored) in objects.bucket_service().stored_documents(bucket.id).await? {
             let Some(text) = recreated.text_of(stored.document) else { continue };
             settings.digests.extend(digest::of_configuration(kind, &text).map(|(name, digest)| (name.into(), digest)));
             if kind == DocumentKind::Lifecycle {
@@ -168,7 +168,7 @@ impl Provisioner {
             }
         }
         for name in buckets {
-            if self.handler.objects.stored_bucket(name).await.is_ok_and(|held| held.stays_here()) {
+            if self.handler.objects.bucket_service().stored_bucket(name).await.is_ok_and(|held| held.stays_here()) {
                 reserved.insert(name.clone(), LOCAL_CLASS_PURPOSE.to_owned());
             }
         }

@@ -14,7 +14,7 @@ use storage_model::version::guard::RetentionMode;
 use storage_model::version::{Encryption, EncryptionMethod};
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::bucket::state::DefaultEncryption;
-use storage_object::{Bucket, BucketLock, DocumentKind, Error, Quota, Versioning};
+use storage_object::{Bucket, BucketLock, DocumentKind, Error, ObjectServices, Quota, Versioning};
 
 /// Follows the name of a user who is absent or somebody else here. No user's name has parentheses.
 pub const ELSEWHERE: &str = "(elsewhere)";
@@ -156,7 +156,7 @@ pub fn new_bucket(handler: &S3Handler, name: &str, source: &BucketSettings) -> R
     let default_retention = source.default_retention.as_ref().map(parse).transpose()?;
     let lock = source.object_lock.then_some(BucketLock { default_retention });
     let encryption = source.default_encryption.as_ref().map(parse_encryption);
-    let bucket = Bucket { lock, encryption, ..handler.objects.new_bucket(name, Versioning::Enabled) };
+    let bucket = Bucket { lock, encryption, ..handler.objects.bucket_service().new_bucket(name, Versioning::Enabled) };
     let invalid = |why| Error::Invalid(format!("cannot set the default encryption of bucket {name}: {why}"));
     check_keys(handler, &bucket).map(|()| bucket).map_err(invalid)
 }
@@ -172,7 +172,7 @@ pub async fn write(
     let Bucket { name, versioning, lock, owner, encryption, quota, .. } = wanted;
     let held = match held {
         Some(held) => held,
-        None => objects.make_bucket(&name, versioning, lock, owner, encryption.clone()).await?,
+        None => objects.bucket_service().make_bucket(&name, versioning, lock, owner, encryption.clone()).await?,
     };
     if held.versioning != versioning {
         objects.set_versioning(&name, versioning).await?;

@@ -12,7 +12,7 @@ use s3s::dto::{CopyObjectInput, CreateMultipartUploadInput, DeleteObjectsInput, 
 use std::any::Any;
 use std::collections::BTreeMap;
 use storage_core::percent;
-use storage_object::{Error, Objects};
+use storage_object::{Error, ObjectServices, Objects};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 const METADATA: &str = "x-amz-meta-";
@@ -41,12 +41,16 @@ impl Renamed {
 
 /// Whether the setting is on, for what concerns no single bucket.
 pub async fn is_on(objects: &Objects) -> S3Result<bool> {
-    Ok(Box::pin(objects.minio_compatibility()).await.map_err(|error| from_object(error, false))?.is_on())
+    Ok(Box::pin(objects.migration_service().minio_compatibility())
+        .await
+        .map_err(|error| from_object(error, false))?
+        .is_on())
 }
 
 /// Whether the setting applies to a bucket, or would if the bucket were created now.
 async fn covers(objects: &Objects, bucket: &str) -> S3Result<bool> {
-    let compatibility = objects.minio_compatibility().await.map_err(|error| from_object(error, false))?;
+    let compatibility =
+        objects.migration_service().minio_compatibility().await.map_err(|error| from_object(error, false))?;
     if !compatibility.is_on() {
         return Ok(false);
     }

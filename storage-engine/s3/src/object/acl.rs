@@ -22,7 +22,7 @@ use std::borrow::Cow;
 use storage_core::access::acl::{GRANTS_MAX, Grant, Grantee, PRIVATE, Permission};
 use storage_core::access::{Acl, Ownership, Users};
 use storage_model::version::Version;
-use storage_object::DocumentKind;
+use storage_object::{DocumentKind, ObjectServices};
 
 /// Headers that grant something, each with a list of grantees.
 const GRANT_HEADERS: [(&str, Permission); 5] = [
@@ -325,7 +325,7 @@ pub async fn set_object(handler: &S3Handler, request: S3Request<PutObjectAclInpu
     let list = Acl { owner: rules.acl_of(opened.version()).owner.clone(), ..list };
     let text = handler.accounts.object_acl_text(&list, opened.version().access.as_ref());
     let by_id = version_id(input.version_id.as_deref())?.is_some();
-    let setting = handler.objects.set_access(&input.bucket, opened.version(), text, traced.traceparent());
+    let setting = handler.objects.operations().set_access(&input.bucket, opened.version(), text, traced.traceparent());
     traced.follow(setting, |id| Some(*id)).await.map_err(|e| handler.fail_by_id(e, by_id))?;
     Ok(())
 }

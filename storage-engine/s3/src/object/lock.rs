@@ -14,7 +14,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Result, s3_error};
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_object::bucket::lock::{DefaultRetention, Period};
-use storage_object::{BucketLock, Error, OpenedVersion, Protection};
+use storage_object::{BucketLock, Error, ObjectServices, OpenedVersion, Protection};
 
 /// The protection that the headers of a write request.
 macro_rules! asked {
@@ -165,7 +165,8 @@ pub async fn set_retention(handler: &S3Handler, request: S3Request<PutObjectRete
     let id = version_id(input.version_id.as_deref())?;
     let (bucket, key) = (&input.bucket, &input.key);
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, bucket, key);
-    let retaining = handler.objects.set_retention_for(bucket, key, id, asked, bypass, traced.traceparent());
+    let retaining =
+        handler.objects.operations().set_retention_for(bucket, key, id, asked, bypass, traced.traceparent());
     let retained = traced.follow(retaining, |version| Some(*version)).await;
     retained.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok(())
@@ -192,7 +193,7 @@ pub async fn set_hold(handler: &S3Handler, request: S3Request<PutObjectLegalHold
         _ => return Err(s3_error!(MalformedXML, "The legal hold status must be ON or OFF.")),
     };
     let id = version_id(input.version_id.as_deref())?;
-    let holding = handler.objects.set_hold_for(&input.bucket, &input.key, id, on, traced.traceparent());
+    let holding = handler.objects.operations().set_hold_for(&input.bucket, &input.key, id, on, traced.traceparent());
     let held = traced.follow(holding, |version| Some(*version)).await;
     held.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok(())

@@ -23,7 +23,8 @@ use s3s::{S3Request, S3Result, s3_error};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use storage_object::copies::References;
-use storage_object::{Body, BodyClaims, NewObject, PartRef, Upload, UploadChecksum, UploadedPart};
+use storage_object::site_roles::FailoverRoles;
+use storage_object::{Body, BodyClaims, NewObject, ObjectServices, PartRef, Upload, UploadChecksum, UploadedPart};
 
 /// Highest part number, as in S3.
 const PARTS_MAX: u16 = 10_000;
@@ -52,8 +53,13 @@ pub async fn create(
         traceparent: traced.traceparent(),
         ..NewObject::default()
     };
-    let upload =
-        handler.objects.create_upload_with(&input.bucket, &input.key, put, checksum, Some(write_options(&headers)));
+    let upload = handler.objects.operations().create_upload_with(
+        &input.bucket,
+        &input.key,
+        put,
+        checksum,
+        Some(write_options(&headers)),
+    );
     let upload = upload.await.map_err(|e| handler.fail(e))?;
     let mut output = CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
@@ -150,7 +156,7 @@ pub async fn upload_part_copy(
     }
     let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
     let expect = with_key(expect, own_key.as_ref());
-    let copied = handler.objects.0.copies.references(bucket, &opened, range.clone(), &input.bucket).await;
+    let copied = handler.objects.copies().references(bucket, &opened, range.clone(), &input.bucket).await;
     let body = (bytes_of(&opened, range), copied);
     let part =
         store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
@@ -179,11 +185,11 @@ async fn store_part(
 ) -> S3Result<UploadedPart> {
     match extensions.get::<RemoteUpload>() {
         Some(remote) => {
-            handler.objects.begin_transfer();
+            FailoverRoles::begin_transfer();
             remote.upload_part(number, expect, body).await
         }
         None => {
-            let storing = handler.objects.0.operations.copy_part(bucket, key, id, number, expect, (body, copied));
+            let storing = handler.objects.operations().copy_part(bucket, key, id, number, expect, (body, copied));
             storing.await.map_err(|e| handler.fail(e))
         }
     }
@@ -396,7 +402,12 @@ pub async fn uploads(handler: &S3Handler, input: ListMultipartUploadsInput) -> S
         }
         ControlFlow::Continue(())
     };
-    handler.objects.visit_uploads(&input.bucket, &prefix, &after.0, add_row).await.map_err(|e| handler.unread(e))?;
+    handler
+        .objects
+        .operations()
+        .visit_uploads(&input.bucket, &prefix, &after.0, add_row)
+        .await
+        .map_err(|e| handler.unread(e))?;
     let is_truncated = rows.len() > most_rows && most > 0;
     let shown: Vec<_> = rows.into_iter().take(most_rows).collect();
     let last = shown.last().map(|(row, _)| row.clone()).filter(|_| is_truncated);

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use storage_model::version::MadeBy;
 use storage_object::operation::delete::DeleteOptions;
-use storage_object::{self as object, BodyClaims, Error, NewObject};
+use storage_object::{self as object, BodyClaims, Error, NewObject, ObjectServices};
 
 /// Most bytes of user metadata, names and values together, as in S3.
 const METADATA_BYTES_MAX: usize = 2048;
@@ -169,8 +169,8 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
         None => from.checksums.keys().map(|name| (name.clone(), None)).collect(),
     };
     let body = bytes_of(&opened, 0..from.size_bytes);
-    let copied = handler.objects.0.copies.references(bucket, &opened, 0..from.size_bytes, &input.bucket).await;
-    let writing = handler.objects.0.operations.put_copy(&input.bucket, &input.key, put, (body, copied));
+    let copied = handler.objects.copies().references(bucket, &opened, 0..from.size_bytes, &input.bucket).await;
+    let writing = handler.objects.operations().put_copy(&input.bucket, &input.key, put, (body, copied));
     let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| handler.fail(e))?;
     let made = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut result = CopyObjectResult {
@@ -204,7 +204,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteObjectInput>) 
     };
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
     let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
-    let deleting = absent_is_deleted(handler.objects.delete_for(&input.bucket, &input.key, id, how));
+    let deleting = absent_is_deleted(handler.objects.operations().delete_for(&input.bucket, &input.key, id, how));
     let deleting = delete_author(&extensions).scope(Box::pin(deleting));
     let deleted = traced.follow(deleting, |deleted| deleted.version_id.or(id)).await.map_err(|e| handler.fail(e))?;
     Ok(DeleteObjectOutput {
@@ -307,7 +307,7 @@ async fn delete_named(
         ..conditions(if_match, None)
     };
     let how = DeleteOptions { conditions, bypass, traceparent: traceparent.clone() };
-    let deleting = absent_is_deleted(handler.objects.delete_for(bucket, &named.key, id, how));
+    let deleting = absent_is_deleted(handler.objects.operations().delete_for(bucket, &named.key, id, how));
     let deleted = deleting.await.map_err(|error| {
         has_timed_out.fetch_or(matches!(error, Error::Replication(_)), Ordering::Relaxed);
         handler.fail(error)

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::sync::Mutex;
-use storage_object::{Error, Objects};
+use storage_object::{Error, ObjectServices, Objects};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -60,7 +60,7 @@ impl RemoteUploads {
             return Ok(Some(RemoteUpload { uploads: self.clone(), location }));
         }
         // The operation reports any other error itself.
-        if !matches!(self.objects.upload_options(bucket, key, upload).await, Err(Error::NoSuchUpload)) {
+        if !matches!(self.objects.operations().upload_options(bucket, key, upload).await, Err(Error::NoSuchUpload)) {
             return Ok(None);
         }
         let search =

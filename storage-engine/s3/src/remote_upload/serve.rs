@@ -11,7 +11,8 @@ use base64::prelude::BASE64_STANDARD;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
 use s3s::S3Result;
-use storage_object::{Destination, Error};
+use storage_object::site_roles::Role;
+use storage_object::{Destination, Error, ObjectServices};
 
 impl Provisioner {
     /// Answers a request of a site that shares accounts and the bucket with this one.
@@ -25,7 +26,7 @@ async fn execute(handler: &S3Handler, request: Request) -> S3Result<Outcome> {
     let Request { bucket, key, upload, step, .. } = request;
     let S3Handler { objects, transfers, .. } = handler;
     match step {
-        Step::Find => match objects.upload_options(&bucket, &key, &upload).await {
+        Step::Find => match objects.operations().upload_options(&bucket, &key, &upload).await {
             Ok(options) => Ok(Outcome::Found { options }),
             Err(Error::NoSuchUpload | Error::NoSuchBucket(_)) => Ok(Outcome::Absent),
             Err(error) => Err(handler.unread(error)),
@@ -63,7 +64,8 @@ async fn execute(handler: &S3Handler, request: Request) -> S3Result<Outcome> {
 }
 
 async fn is_standby(handler: &S3Handler, bucket: &str) -> S3Result<bool> {
-    handler.objects.is_standby(bucket).await.map_err(|e| handler.unread(e))
+    let role = handler.objects.failover_roles().role(Some(bucket)).await.map_err(|e| handler.unread(e))?;
+    Ok(role != Role::Active)
 }
 
 /// Refuses a write while a drill has fenced the bucket, or while the clock is in doubt.

@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use storage_core::access::{self, AccessRequest, ListKind, Policy, Terms, User, Verdict, action};
 use storage_model::version::VersionId;
-use storage_object::{Bucket, Error, Fences, Objects, OpenedVersion};
+use storage_object::{Bucket, Error, Fences, ObjectServices, Objects, OpenedVersion};
 use storage_services::account::Accounts;
 use view::Viewed;
 
@@ -538,7 +538,7 @@ impl Authorizer {
             let stored = match (rules.and_then(|rules| rules.upstream.as_ref()), remote) {
                 (Some(upstream), _) => upstream.upload_options(key, id).await,
                 (None, Some(options)) => Ok(options),
-                (None, None) => Box::pin(self.objects.upload_options(bucket, key, id)).await,
+                (None, None) => Box::pin(self.objects.operations().upload_options(bucket, key, id)).await,
             };
             match stored {
                 Ok(Some(options)) => return Ok(options),

@@ -15,7 +15,7 @@ use storage_model::record::BucketId;
 use storage_object::bucket::CACHED_BUCKETS_MAX;
 use storage_object::bucket::document::EditText;
 use storage_object::migration::Upstream;
-use storage_object::{DocumentKind, Error, Objects};
+use storage_object::{DocumentKind, Error, ObjectServices, Objects};
 use storage_services::account::{Accounts, RecreatedUsers};
 use tokio::sync::watch;
 
@@ -120,7 +120,16 @@ struct Known {
 impl KnownRules {
     pub fn new(objects: &Objects, accounts: Arc<Accounts>) -> KnownRules {
         let (generation, rules, doubtful, warned) = Default::default();
-        KnownRules(Mutex::new(Known { revivals: objects.revivals(), generation, rules, doubtful, warned }), accounts)
+        KnownRules(
+            Mutex::new(Known {
+                revivals: objects.bucket_service().watch_revivals(),
+                generation,
+                rules,
+                doubtful,
+                warned,
+            }),
+            accounts,
+        )
     }
 
     /// Returns the access settings for the history of a deleted bucket. Only user policies give access to that.
@@ -179,10 +188,10 @@ impl KnownRules {
             name: name.to_owned(),
             policy,
             owner,
-            team: Box::pin(objects.team_of(name)).await?,
+            team: Box::pin(objects.bucket_service().team_of(name)).await?,
             recreated: roster.recreated.clone(),
             accounts: self.1.clone(),
-            upstream: objects.upstream(&bucket),
+            upstream: objects.migration_service().upstream(&bucket),
             ownership: text(DocumentKind::Ownership).await?.map_or(Ownership::Enforced, |name| {
                 // Removed controls leave an empty text.
                 Ownership::named(&name).unwrap_or(Ownership::Unsaid)
@@ -214,7 +223,7 @@ impl KnownRules {
         edit: EditText<'_>,
     ) -> Result<(), Error> {
         let id = objects.bucket(name).await?.id;
-        self.changing(id, objects.edit_bucket_document(name, kind, edit)).await
+        self.changing(id, objects.bucket_service().edit_bucket_document(name, kind, edit)).await
     }
 
     /// Runs a write to a bucket's access settings, and invalidates the cached copy.

@@ -44,7 +44,7 @@ use storage_core::percent;
 use storage_drive::entropy;
 use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::name;
-use storage_object::{Completeness, Objects};
+use storage_object::{Completeness, ObjectServices, Objects};
 use tokio::time::{Instant, sleep};
 
 /// The S3 API as a service that answers HTTP requests.
@@ -90,7 +90,7 @@ impl RequestGate {
     #[doc(hidden)]
     pub fn serve_drills_of(&self, objects: &Objects) {
         let listener = self.local.clone();
-        _ = objects.0.s3_client.set(Box::new(move |method, target, body| {
+        _ = objects.s3_client().set(Box::new(move |method, target, body| {
             drill_client::send(listener.clone(), method, target, body).boxed()
         }));
     }
@@ -260,7 +260,7 @@ impl RequestGate {
     fn record_command(&self, labels: &RequestLabels, access_key: &str, from: Connection, start: Instant) {
         let Some((operation, target)) = labels.name.get().zip(labels.target.get()) else { return };
         let began_millis = self.objects.now_millis().saturating_sub(start.elapsed().as_millis() as u64 + 1);
-        self.objects.delete_log().record_command(operation, target, began_millis, || DeleteAuthor::Client {
+        self.objects.auditor().delete_log().record_command(operation, target, began_millis, || DeleteAuthor::Client {
             user: labels.user.get().cloned(),
             access_key: Some(access_key.into()),
             address: from.client.to_canonical().to_string(),
@@ -335,10 +335,10 @@ impl RequestGate {
         {
             return Err(error::try_later(&why));
         }
-        if !self.objects.site_roles().serves_reads() && !is_write(&parts.method) {
+        if !self.objects.failover_roles().serves_reads() && !is_write(&parts.method) {
             let bucket = bucket_of(path);
-            Box::pin(self.objects.site_roles().hold_read(&bucket)).await;
-            if Box::pin(self.objects.refuses_reads(&bucket)).await {
+            Box::pin(self.objects.failover_roles().hold_read(&bucket)).await;
+            if Box::pin(storage_object::refuses_reads(&self.objects, &bucket)).await {
                 return Err(error::try_later("this site may not show the outcome of a forced failover yet"));
             }
         }

@@ -6,6 +6,7 @@ use super::*;
 use crate::config::{Group, User};
 use serde_json::{Value, json};
 use storage_core::access;
+use storage_object::ObjectServices;
 use storage_object::fixture::Set;
 
 fn document(action: &str) -> Value {
@@ -246,7 +247,7 @@ async fn where_the_store_has_master_keys_the_secrets_are_sealed() {
     // Base64 has no hyphen, so the ciphertext cannot contain this name by chance.
     let name = "bob-smith";
     let key = first.carry_out(add_user(name, &[])).await.unwrap().key.unwrap();
-    let held = first.objects.0.system.document("accounts").await.unwrap().unwrap().content.fields;
+    let held = first.objects.system().document("accounts").await.unwrap().unwrap().content.fields;
     assert!(held.values().all(|text| !text.contains(name) && !text.contains(&key.secret_key.0)), "{held:?}");
     assert!(accounts(&with_keys().await).await.now().secret(&key.access_key, 0).is_some());
     let without = Accounts::new(set.start(), Declaration::default()).read_made().await;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use storage_core::feed::Cursor;
 use storage_model::record::BucketId;
 use storage_model::version::{Hlc, Version};
-use storage_object::{Bucket, Error, Objects, Versioning};
+use storage_object::{Bucket, Error, ObjectServices, Objects, Versioning};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Changes read at a time.
@@ -219,7 +219,7 @@ struct StoreScan {
 impl StoreScan {
     /// Adds a feed for each bucket that has none yet and that the client may receive.
     async fn run(&mut self, shared: &Arc<Shared>, feeds: &mut SelectAll<Feed>) -> Result<(), Error> {
-        let began = shared.objects.clock_reading();
+        let began = shared.objects.hlc_clock().present();
         let buckets = shared.objects.buckets().await?;
         let present: BTreeSet<BucketId> = buckets.iter().map(|bucket| bucket.id).collect();
         self.followed.retain(|id| present.contains(id));
@@ -251,7 +251,7 @@ impl Shared {
     async fn follow(self: &Arc<Self>, bucket: Bucket, created_after: Option<Hlc>) -> Result<Feed, Error> {
         let (since, cursor) = match created_after {
             Some(since) => (since, None),
-            None => (self.objects.clock_reading(), Some(self.objects.head(&bucket.name).await?)),
+            None => (self.objects.hlc_clock().present(), Some(self.objects.head(&bucket.name).await?)),
         };
         let told = DeliveryCursor::nothing_since(since);
         let reader = FeedReader { shared: self.clone(), bucket, since, cursor, told, lines: VecDeque::new() };

@@ -9,7 +9,7 @@ use super::{Notifications, consumer_of};
 use crate::config::EventReceiverSettings;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_drive::sync::Mutex;
-use storage_object::{DocumentKind, Error, Objects};
+use storage_object::{DocumentKind, Error, ObjectServices, Objects};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -98,8 +98,8 @@ impl EventRegistry {
     /// Registers a target as a consumer of the bucket's change feed, so that later events are kept until they are delivered.
     /// A target that is already registered keeps its position.
     pub(super) async fn register(&self, objects: &Objects, bucket: &str, receiver: &str) -> Result<(), Error> {
-        let told = DeliveryCursor::nothing_since(objects.clock_reading());
-        objects.register_at_head(bucket, &consumer_of(receiver), &told.to_note()).await
+        let told = DeliveryCursor::nothing_since(objects.hlc_clock().present());
+        objects.feed().register_at_head(bucket, &consumer_of(receiver), &told.to_note()).await
     }
 
     /// Asks the event senders to reload the notification configuration of these buckets.

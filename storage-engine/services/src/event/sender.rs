@@ -17,7 +17,7 @@ use storage_core::feed::{Cursor, FeedEvent};
 use storage_core::worker::{self, Worker};
 use storage_drive::sync::Mutex;
 use storage_model::version::Version;
-use storage_object::{Bucket, Error, Objects, Versioning};
+use storage_object::{Bucket, Error, ObjectServices, Objects, Versioning};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -84,7 +84,7 @@ impl Sender {
     pub async fn run(self, stop: CancellationToken) {
         let worker = Worker::start_temporary(format!("events/{}/{}", self.bucket.name, self.receiver.name));
         self.follow(&worker, &stop).await;
-        self.objects.note_event_trouble(&self.receiver.name, &self.bucket.name, None);
+        self.objects.problems().note_events(&self.receiver.name, &self.bucket.name, None);
     }
 
     async fn follow(&self, worker: &Worker, stop: &CancellationToken) {
@@ -143,7 +143,7 @@ impl Sender {
     /// Reads the target's saved position. Returns `None` if the bucket is gone or the target is not registered.
     async fn begin(&self, worker: &Worker) -> Option<Place> {
         loop {
-            match self.objects.consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
+            match self.objects.feed().consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
                 Ok(held) => {
                     let held = held?;
                     let told = DeliveryCursor::from_note(held.note.as_deref().unwrap_or_default());
@@ -164,7 +164,7 @@ impl Sender {
         let (Some(cursor), false) = (&place.cursor, place.is_kept) else { return };
         let (bucket, consumer) = (&self.bucket.name, consumer_of(&self.receiver.name));
         let note = place.told.to_note();
-        let save = self.objects.commit_with_note(bucket, &consumer, cursor, &note);
+        let save = self.objects.feed().commit_with_note(bucket, &consumer, cursor, &note);
         place.is_kept = worker.try_pass("Cannot save the position of event delivery; retrying.", save).await.is_some();
     }
 
@@ -214,7 +214,7 @@ impl Sender {
             let Some(left) = stop.run_until_cancelled(worker.pass(asked)).await else { return false };
             waiting = left;
             let refused = refused.into_inner();
-            self.objects.note_event_trouble(&self.receiver.name, &self.bucket.name, refused.as_deref());
+            self.objects.problems().note_events(&self.receiver.name, &self.bucket.name, refused.as_deref());
             if refused.is_some() {
                 pause = if count(&waiting) < before { PAUSE.0 } else { (2 * pause).min(PAUSE.1) };
                 let mut rules = self.rules.clone();

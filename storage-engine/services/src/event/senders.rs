@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
 use storage_model::record::BucketId;
-use storage_object::{Bucket, Error, Objects};
+use storage_object::{Bucket, Error, ObjectServices, Objects};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -68,7 +68,7 @@ impl EventSenders {
         let mut allowed = self.book.allowed.subscribe();
         let look = async {
             let worker = Worker::start("events");
-            let mut revivals = self.objects.revivals();
+            let mut revivals = self.objects.bucket_service().watch_revivals();
             self.look_at_all(&worker).await;
             loop {
                 let changed = tokio::select! {
@@ -145,7 +145,7 @@ impl EventSenders {
                 "The bucket is not in allowed_buckets of a notification target that it uses. Its events for that target are discarded."
             );
         }
-        for consumer in self.objects.consumer_names(name).await? {
+        for consumer in self.objects.feed().consumer_names(name).await? {
             let Some(receiver) = consumer.strip_prefix(CONSUMERS).filter(|name| !wanted.contains(name)) else {
                 continue;
             };
@@ -216,7 +216,7 @@ mod tests {
         let slow_save = async {
             stop.cancelled().await;
             _ = timeout(Duration::from_millis(300), added_again.cancelled()).await;
-            _ = objects.commit_with_note("logs", &consumer_of("one"), &old_position, "").await;
+            _ = objects.feed().commit_with_note("logs", &consumer_of("one"), &old_position, "").await;
             drop(held_by_sender);
         };
         let remove_and_add = async {
@@ -227,7 +227,7 @@ mod tests {
         };
         tokio::join!(slow_save, remove_and_add);
 
-        let consumer = objects.consumer("logs", &consumer_of("one")).await.unwrap().unwrap();
+        let consumer = objects.feed().consumer("logs", &consumer_of("one")).await.unwrap().unwrap();
         assert_ne!(consumer.cursor, Some(old_position), "the new target would get an event from before it was added");
     }
 }

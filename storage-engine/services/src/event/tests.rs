@@ -12,7 +12,7 @@ use std::time::Duration;
 use storage_drive::sync::Mutex;
 use storage_model::version::{Birth, Hlc, MadeBy, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_object::fixture::{Set, body};
-use storage_object::{Conditions, NewObject, Objects, Versioning};
+use storage_object::{Conditions, NewObject, ObjectServices, Objects, Versioning};
 use tokio_util::sync::CancellationToken;
 
 fn rule(id: &str, arn: &str, events: &[&str], (prefix, suffix): (&str, &str)) -> SendRule {
@@ -321,7 +321,7 @@ async fn a_receiver_that_nobody_names_any_more_holds_nothing_back() {
     objects.create_bucket("logs", Versioning::Unversioned).await.unwrap();
     book.set_rules(&objects, "logs", &all_to(&["one"])).await.unwrap();
     put(&objects, "logs", "a").await;
-    let consumers = async || objects.consumer_names("logs").await.unwrap();
+    let consumers = async || objects.feed().consumer_names("logs").await.unwrap();
     assert_eq!(consumers().await, ["events/one"]);
     assert!(objects.bucket("logs").await.unwrap().is_only_here, "what is deleted may be forgotten");
     run_until(&objects, &book, &[("one", &listener)], false, async || {

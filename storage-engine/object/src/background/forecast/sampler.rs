@@ -53,7 +53,7 @@ impl Sample {
 }
 
 /// Samples the used space, and estimates when the store will be full.
-pub(crate) struct Forecaster {
+pub struct Forecaster {
     pools: Arc<PoolAdmin>,
     started: tokio::time::Instant,
     history: Mutex<History>,
@@ -71,7 +71,7 @@ impl Forecaster {
     }
 
     /// Records the store's growth until the future is dropped.
-    pub(crate) async fn sample_growth(&self) {
+    pub async fn sample_growth(&self) {
         let worker = Worker::start("forecast");
         loop {
             worker.sync_pass(|| match Sample::of(&self.pools.pools(), self.uptime()) {

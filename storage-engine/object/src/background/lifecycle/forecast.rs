@@ -92,7 +92,7 @@ pub struct LifecycleAnswer {
 }
 
 /// Predicts what the lifecycle rules of a bucket will do.
-pub(crate) struct Lifecycles {
+pub struct Lifecycles {
     pub(crate) sets: Arc<Sets>,
     pub(crate) system: Arc<SystemObjects>,
     pub(crate) buckets: Arc<Buckets>,
@@ -182,7 +182,7 @@ impl Lifecycles {
     }
 
     /// Lists the versioned buckets in which some noncurrent versions never expire.
-    pub(crate) async fn unbounded_histories(&self) -> Result<Vec<String>, Error> {
+    pub async fn unbounded_histories(&self) -> Result<Vec<String>, Error> {
         let mut names = Vec::new();
         for bucket in self.buckets.list().await? {
             if bucket.versioning == Versioning::Enabled {

@@ -9,11 +9,7 @@ use tokio::time::Instant;
 impl Lifecycles {
     /// Counts until `deadline`, with the windows that `proposed` has. Returns `None` if the bucket's own rules expire all of
     /// its noncurrent versions.
-    pub(crate) async fn old_versions(
-        &self,
-        proposed: &StoredBucket,
-        deadline: Instant,
-    ) -> Result<Option<OldVersions>, Error> {
+    pub async fn old_versions(&self, proposed: &StoredBucket, deadline: Instant) -> Result<Option<OldVersions>, Error> {
         let bucket = &proposed.bucket;
         let set = SetRules::with_window(&self.buckets, &self.tiers, bucket, proposed.history_limit()).await?;
         let Some(SetRules { rules, .. }) = set else { return Ok(None) };

@@ -31,7 +31,7 @@ impl PoolAdmin {
     /// Removes pools without moving their data. They must not be attached, and nothing else may use the store meanwhile.
     ///
     /// The end of the change feed then shows a loss of data, which makes the replicator resync the site.
-    pub(crate) async fn abandon_pools(&self, lost: &[PoolId]) -> Result<(), Error> {
+    pub async fn abandon_pools(&self, lost: &[PoolId]) -> Result<(), Error> {
         let sets = &self.sets;
         let before = sets.load().await?.map.clone();
         let Some(map) = before.clone().unwrap_or_default().without(lost)? else { return Ok(()) };
@@ -47,7 +47,7 @@ impl PoolAdmin {
     }
 
     /// Abandons the pools that the store's nodes have given up.
-    pub(crate) async fn abandon_pools_of_nodes(&self) -> Result<(), Error> {
+    pub async fn abandon_pools_of_nodes(&self) -> Result<(), Error> {
         let lost = self.cluster.view.get().map(|cluster| cluster.abandoned_pools()).unwrap_or_default();
         if lost.is_empty() { Ok(()) } else { Box::pin(self.abandon_pools(&lost)).await }
     }

@@ -43,7 +43,7 @@ impl Buckets {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the buckets cannot be listed.
-    pub(crate) async fn buckets_that_may_have(&self, kind: DocumentKind) -> Result<Vec<Bucket>, Error> {
+    pub async fn buckets_that_may_have(&self, kind: DocumentKind) -> Result<Vec<Bucket>, Error> {
         let mut buckets = self.list().await?;
         // One unreadable configuration fails the scan, but must not hold up the other buckets.
         if buckets.len() > FEW_BUCKETS
@@ -93,9 +93,9 @@ mod tests {
             objects.create_bucket(&name, Versioning::Enabled).await.expect("a write quorum");
             objects.set_bucket_document(&name, kind, Some("text".into())).await.expect("a write quorum");
         }
-        let with_cors = objects.buckets_that_may_have(DocumentKind::Cors).await.expect("a read quorum");
+        let with_cors = objects.0.buckets.buckets_that_may_have(DocumentKind::Cors).await.expect("a read quorum");
         assert_eq!(with_cors.iter().map(|bucket| bucket.name.as_str()).collect::<Vec<_>>(), ["bucket-7"]);
-        let with_tags = objects.buckets_that_may_have(DocumentKind::Tags).await.expect("a read quorum");
+        let with_tags = objects.0.buckets.buckets_that_may_have(DocumentKind::Tags).await.expect("a read quorum");
         assert_eq!(with_tags.len(), FEW_BUCKETS);
     }
 }

@@ -105,11 +105,7 @@ impl Buckets {
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-    pub(crate) async fn stamped_document(
-        &self,
-        bucket: &str,
-        kind: DocumentKind,
-    ) -> Result<Option<BucketDocument>, Error> {
+    pub async fn stamped_document(&self, bucket: &str, kind: DocumentKind) -> Result<Option<BucketDocument>, Error> {
         self.bucket_document_of(&self.bucket_to_read(bucket).await?, kind).await
     }
 
@@ -141,7 +137,7 @@ impl Buckets {
     ///
     /// # Errors
     /// As [`Self::set_bucket_document`].
-    pub(crate) async fn edit_bucket_document(
+    pub async fn edit_bucket_document(
         &self,
         bucket: &str,
         kind: DocumentKind,
@@ -207,10 +203,7 @@ impl Buckets {
     }
 
     /// Reads all configurations of a bucket in one scan.
-    pub(crate) async fn stored_documents(
-        &self,
-        bucket: BucketId,
-    ) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error> {
+    pub async fn stored_documents(&self, bucket: BucketId) -> Result<BTreeMap<DocumentKind, StoredDocument>, Error> {
         let prefix = format!("{PREFIX}{}/", bucket.0.as_simple());
         let mut all = BTreeMap::new();
         for held in self.system.documents(&prefix).await? {
@@ -221,7 +214,7 @@ impl Buckets {
     }
 
     /// Writes a configuration, if the stored one is still in the state `seen`. The bucket need not exist yet.
-    pub(crate) async fn swap_bucket_document(
+    pub async fn swap_bucket_document(
         &self,
         bucket: &Bucket,
         document: &BucketDocument,

@@ -92,6 +92,16 @@ impl Buckets {
         Ok(names.map(|name| self.shadow(name)).collect())
     }
 
+    /// Returns a receiver that is notified when a deleted bucket was created again, with configurations that no client has set.
+    pub fn watch_revivals(&self) -> tokio::sync::watch::Receiver<()> {
+        self.revivals.subscribe()
+    }
+
+    /// Lists the deleted buckets of a name that are still recoverable, oldest first.
+    pub async fn deleted_buckets(&self, name: &str) -> Result<Vec<StoredBucket>, Error> {
+        Ok(self.deleted(Some(name)).await?.into_iter().map(|deleted| deleted.held).collect())
+    }
+
     /// Lists the deleted buckets of one name or of all, oldest first.
     pub(crate) async fn deleted(&self, name: Option<&str>) -> Result<Vec<DeletedBucket>, Error> {
         let prefix = name.map_or_else(String::new, |name| format!("{name}/"));

@@ -44,7 +44,7 @@ pub struct StoredName {
 
 impl Buckets {
     /// Lists the names that have a bucket or a tombstone. With `only_selected`, lists the buckets that were selected last.
-    pub(crate) async fn names_to_share(&self, only_selected: bool) -> Result<BTreeSet<String>, Error> {
+    pub async fn names_to_share(&self, only_selected: bool) -> Result<BTreeSet<String>, Error> {
         let mut names = BTreeSet::new();
         for bucket in self.list().await? {
             if !only_selected || self.is_selected(&bucket.name).await? {
@@ -58,7 +58,7 @@ impl Buckets {
     }
 
     /// Reads a bucket with its configurations, and the tombstones of its name.
-    pub(crate) async fn stored_name(&self, name: &str) -> Result<StoredName, Error> {
+    pub async fn stored_name(&self, name: &str) -> Result<StoredName, Error> {
         let held = self.current(name).await?;
         let id = held.as_ref().map(|held| held.bucket.id);
         let documents = match id {
@@ -69,7 +69,7 @@ impl Buckets {
     }
 
     /// Writes a shared bucket's system object, if its state is still `seen`.
-    pub(crate) async fn swap_shared_bucket(
+    pub async fn swap_shared_bucket(
         &self,
         bucket: &Bucket,
         sharing: &Sharing,
@@ -145,7 +145,7 @@ impl Buckets {
     }
 
     /// Replaces the tombstones of a name with a list that includes those of a peer.
-    pub(crate) async fn set_tombstones(&self, name: &str, tombstones: &Generations) -> Result<(), Error> {
+    pub async fn set_tombstones(&self, name: &str, tombstones: &Generations) -> Result<(), Error> {
         self.change_deletions(name, &|deletions| deletions.confirmed = tombstones.clone()).await
     }
 

@@ -106,12 +106,12 @@ impl StoredBucket {
 
 impl Buckets {
     /// Returns the team to which a bucket belongs.
-    pub(crate) async fn team_of(&self, name: &str) -> Result<Option<Team>, Error> {
+    pub async fn team_of(&self, name: &str) -> Result<Option<Team>, Error> {
         Ok(self.stored_to_read(name).await?.team().cloned())
     }
 
     /// Names the resource that declares a bucket's quota, if any does.
-    pub(crate) async fn quota_resource(&self, name: &str) -> Result<Option<String>, Error> {
+    pub async fn quota_resource(&self, name: &str) -> Result<Option<String>, Error> {
         Ok(self.stored_to_read(name).await?.declared_in(Setting::Quota))
     }
 }

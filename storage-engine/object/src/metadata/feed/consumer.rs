@@ -168,7 +168,7 @@ impl Feed {
     ///
     /// # Errors
     /// As [`Self::register`].
-    pub(crate) async fn register_at_head(&self, bucket: &str, consumer: &str, note: &str) -> Result<(), Error> {
+    pub async fn register_at_head(&self, bucket: &str, consumer: &str, note: &str) -> Result<(), Error> {
         let (id, head) = (self.buckets.bucket_to_read(bucket).await?.id, self.head(bucket).await?);
         let change = |held: Option<Consumer>| {
             let (cursor, floor) = (Some(head.clone()), Some(head.clone()));
@@ -183,7 +183,7 @@ impl Feed {
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-    pub(crate) async fn consumer(&self, bucket: &str, consumer: &str) -> Result<Option<Consumer>, Error> {
+    pub async fn consumer(&self, bucket: &str, consumer: &str) -> Result<Option<Consumer>, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?.id;
         let held = self.system.document(&format!("{}{consumer}", prefix(bucket))).await?;
         Ok(held.map(|document| from_document(bucket, &document)))
@@ -193,7 +193,7 @@ impl Feed {
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-    pub(crate) async fn consumer_names(&self, bucket: &str) -> Result<Vec<String>, Error> {
+    pub async fn consumer_names(&self, bucket: &str) -> Result<Vec<String>, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?.id;
         Ok(self.consumers(bucket).await?.into_iter().map(|consumer| consumer.name).collect())
     }
@@ -202,7 +202,7 @@ impl Feed {
     ///
     /// # Errors
     /// As [`Self::commit`].
-    pub(crate) async fn commit_with_note(
+    pub async fn commit_with_note(
         &self,
         bucket: &str,
         consumer: &str,
@@ -243,7 +243,7 @@ impl Feed {
     }
 
     /// Whether any change feed consumer requires the bucket's versioning to stay enabled.
-    pub(crate) async fn needs_versioning(&self, bucket: BucketId) -> Result<bool, Error> {
+    pub async fn needs_versioning(&self, bucket: BucketId) -> Result<bool, Error> {
         Ok(self.consumers(bucket).await?.iter().any(|c| c.keeps_versioning))
     }
 

@@ -22,7 +22,7 @@ impl Quotas {
     }
 
     /// Returns the bytes that one bucket uses, as [`Self::usage`] counts them.
-    pub(crate) async fn used_bytes(&self, bucket: &Bucket) -> Result<u64, Error> {
+    pub async fn used_bytes(&self, bucket: &Bucket) -> Result<u64, Error> {
         let parts = match bucket.quota.bytes {
             Some(_) => self.of(bucket.id).uploads.bytes(&self.system, bucket.id).await?,
             None => 0,
@@ -31,7 +31,7 @@ impl Quotas {
     }
 
     /// Lists the buckets of teams that have recoverable data, also deleted ones, with the size of that data.
-    pub(crate) async fn kept_by_teams(&self) -> Result<Vec<TeamBucket>, Error> {
+    pub async fn kept_by_teams(&self) -> Result<Vec<TeamBucket>, Error> {
         let mut all = Vec::new();
         for shadow in self.buckets.list_shadows().await? {
             let used_bytes = Usage::from(self.sets.count(shadow.id)).bytes;
@@ -94,7 +94,7 @@ impl Quotas {
 
     /// Applies a bucket's quota from the configuration, and returns whether it changed. A configuration without limits
     /// leaves a managed quota alone.
-    pub(crate) async fn configure_quota(&self, bucket: &str, quota: Quota) -> Result<bool, Error> {
+    pub async fn configure_quota(&self, bucket: &str, quota: Quota) -> Result<bool, Error> {
         let differs =
             |held: &Bucket| if held.is_quota_managed { quota != Quota::default() } else { held.quota != quota };
         if !differs(&self.buckets.bucket_to_read(bucket).await?) {
@@ -109,7 +109,7 @@ impl Quotas {
     }
 
     /// Records the names of the buckets that have a quota in the configuration.
-    pub(crate) fn declare_quotas(&self, buckets: Vec<String>) {
+    pub fn declare_quotas(&self, buckets: Vec<String>) {
         *self.declared.lock() = buckets;
     }
 

@@ -95,7 +95,7 @@ impl FailoverRoles {
     }
 
     /// Gives back the current request's ticket. Returns whether it had one, and so must be admitted again before it commits.
-    pub(crate) fn begin_transfer() -> bool {
+    pub fn begin_transfer() -> bool {
         TICKET.try_with(|ticket| ticket.take().is_some()).unwrap_or(false)
     }
 

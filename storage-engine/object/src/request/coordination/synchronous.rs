@@ -167,7 +167,7 @@ impl Coordinator {
     }
 
     /// Whether a synchronous rule of `bucket`, or of any bucket, would refuse a write now.
-    pub(crate) async fn lacks_synchronous_peers(&self, bucket: Option<&str>) -> Result<bool, Error> {
+    pub async fn lacks_synchronous_peers(&self, bucket: Option<&str>) -> Result<bool, Error> {
         let buckets = match bucket {
             Some(bucket) => vec![bucket.to_owned()],
             None => self.feed.buckets_with_guarantees().await?,

@@ -47,7 +47,7 @@ impl Migrations {
         _ = self.is_like_minio.set(is_on);
     }
 
-    pub(crate) async fn minio_compatibility(&self) -> Result<Compatibility, Error> {
+    pub async fn minio_compatibility(&self) -> Result<Compatibility, Error> {
         if let Some(is_on) = self.is_like_minio.get() {
             return Ok(Compatibility::Configured(*is_on));
         }

@@ -69,7 +69,7 @@ impl Migrations {
     }
 
     /// Returns the old store of a bucket, or `None` if this store serves the bucket.
-    pub(crate) fn upstream(self: &Arc<Self>, bucket: &Bucket) -> Option<Upstream> {
+    pub fn upstream(self: &Arc<Self>, bucket: &Bucket) -> Option<Upstream> {
         if bucket.is_migrating() { Upstream::in_any_phase(self, bucket) } else { None }
     }
 }

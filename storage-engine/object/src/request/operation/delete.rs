@@ -57,7 +57,7 @@ impl Operations {
 
     /// Deletes a key, or permanently deletes one version of it, with the given [`DeleteOptions`]. See
     /// [`Self::delete`] for the behaviour and errors.
-    pub(crate) async fn delete_for(
+    pub async fn delete_for(
         &self,
         bucket: &str,
         key: &str,

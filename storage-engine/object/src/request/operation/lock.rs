@@ -15,7 +15,7 @@ const RACES_MAX: usize = 16;
 impl Operations {
     /// Sets or removes the retention of a version, and records the request's W3C traceparent. See
     /// [`crate::Objects::set_retention`] for the arguments and errors.
-    pub(crate) async fn set_retention_for(
+    pub async fn set_retention_for(
         &self,
         bucket: &str,
         key: &str,
@@ -30,7 +30,7 @@ impl Operations {
 
     /// Sets or removes the legal hold of a version, and records the request's W3C traceparent. See
     /// [`crate::Objects::set_hold`] for the arguments and errors.
-    pub(crate) async fn set_hold_for(
+    pub async fn set_hold_for(
         &self,
         bucket: &str,
         key: &str,

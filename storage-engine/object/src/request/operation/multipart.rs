@@ -65,7 +65,7 @@ pub struct UploadedPart {
 
 impl Operations {
     /// Returns the request options that [`Self::create_upload_with`] stored with an upload, also after the upload has ended.
-    pub(crate) async fn upload_options(
+    pub async fn upload_options(
         &self,
         bucket: &str,
         key: &str,
@@ -77,7 +77,7 @@ impl Operations {
 
     /// Starts a multipart upload, and stores the request's `options` so that later requests can be authorized with
     /// them. See [`crate::Objects::create_upload`] for the other arguments and the errors.
-    pub(crate) async fn create_upload_with(
+    pub async fn create_upload_with(
         &self,
         bucket: &str,
         key: &str,
@@ -331,7 +331,7 @@ impl Operations {
 
     /// Passes the uploads in progress whose key begins with `prefix` to `visit`, until it breaks. Keys before `from_key` may be
     /// skipped. Uploads are sorted by the part of their key before the first NUL character.
-    pub(crate) async fn visit_uploads(
+    pub async fn visit_uploads(
         &self,
         bucket: &str,
         prefix: &str,

@@ -11,7 +11,7 @@ const RACES_MAX: usize = 16;
 impl Operations {
     /// Replaces the tags of a version, and records the request's W3C traceparent. See [`crate::Objects::set_tags`] for the
     /// arguments and errors.
-    pub(crate) async fn set_tags_for(
+    pub async fn set_tags_for(
         &self,
         bucket: &str,
         key: &str,
@@ -28,7 +28,7 @@ impl Operations {
     /// # Errors
     /// As [`crate::Objects::set_tags`], and [`Error::Conflict`] if it is a null version that has been overwritten since it was
     /// opened.
-    pub(crate) async fn set_access(
+    pub async fn set_access(
         &self,
         bucket: &str,
         seen: &Version,

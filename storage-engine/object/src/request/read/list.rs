@@ -97,12 +97,12 @@ impl Reader {
 
     /// Returns one page like [`Self::list`], but ends it early if it is still passing deleted keys after `time`. The page may
     /// then be empty although `next` is set. The same query gets further the next time.
-    pub(crate) async fn list_within(&self, bucket: &str, list: ListQuery, time: Duration) -> Result<ListPage, Error> {
+    pub async fn list_within(&self, bucket: &str, list: ListQuery, time: Duration) -> Result<ListPage, Error> {
         self.list_with(&self.buckets.bucket_to_read(bucket).await?, list, Some(time)).await
     }
 
     /// Returns one page like [`Self::list`], but fails if a write in its range is in doubt.
-    pub(crate) async fn list_exactly(&self, bucket: &str, list: ListQuery) -> Result<ListPage, Error> {
+    pub async fn list_exactly(&self, bucket: &str, list: ListQuery) -> Result<ListPage, Error> {
         self.list_with(&self.buckets.bucket_by_name(bucket).await?, list, None).await
     }
 
@@ -461,7 +461,12 @@ mod tests {
         }
         objects.settle().await;
         let list = async |time| {
-            let page = objects.list_within("bucket", ListQuery { limit: 9, ..Default::default() }, time).await.unwrap();
+            let page = objects
+                .0
+                .reader
+                .list_within("bucket", ListQuery { limit: 9, ..Default::default() }, time)
+                .await
+                .unwrap();
             let keys: Vec<_> = page.entries.into_iter().map(|entry| entry.version.key).collect();
             (keys.join(" "), page.next.map(|next| next.key))
         };

@@ -72,7 +72,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`] if there was none. [`Error::Conflict`] if the history does not cover that time.
-    pub(crate) async fn past_bucket(self: &Arc<Self>, name: &str, at_millis: u64) -> Result<PastBucket, Error> {
+    pub async fn past_bucket(self: &Arc<Self>, name: &str, at_millis: u64) -> Result<PastBucket, Error> {
         let now = self.sets.clock.present().millis();
         if at_millis > now {
             return Err(Error::Unavailable(format!("{} is still in the future at this site", exact_time(at_millis))));

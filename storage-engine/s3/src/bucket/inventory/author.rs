@@ -6,7 +6,7 @@ use crate::security::access::ongoing::{self, RequestContext};
 use s3s::{S3Request, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use storage_model::version::Hlc;
-use storage_object::Error;
+use storage_object::{Error, ObjectServices};
 use storage_services::account::Principal;
 
 /// The contexts of all inventories of a bucket must fit into one bucket configuration.
@@ -36,7 +36,7 @@ impl Author {
             let principal = handler.accounts.now().principal(&credentials, handler.objects.now_millis());
             principal.ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))
         });
-        Ok(Author { principal: principal.transpose()?, hlc: handler.objects.clock_reading().bits(), context })
+        Ok(Author { principal: principal.transpose()?, hlc: handler.objects.hlc_clock().present().bits(), context })
     }
 
     /// Checks that the author still has the permissions that setting the inventory required.

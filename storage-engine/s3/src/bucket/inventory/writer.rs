@@ -17,7 +17,7 @@ use storage_core::worker::{self, Worker};
 use storage_drive::entropy;
 use storage_model::version::Encryption;
 use storage_object::list::PAGE_MAX;
-use storage_object::{Error, ListMarker, ListQuery, NewObject, Objects};
+use storage_object::{Error, ListMarker, ListQuery, NewObject, ObjectServices, Objects};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -66,8 +66,8 @@ impl InventoryWriter {
         if self.objects.is_incomplete() {
             return Err(Error::Incomplete);
         }
-        let (troubles, mut tried) = (&self.objects.0.problems.inventories, BTreeSet::new());
-        for bucket in self.objects.buckets_that_may_have(KIND).await? {
+        let (troubles, mut tried) = (&self.objects.problems().inventories, BTreeSet::new());
+        for bucket in self.objects.bucket_service().buckets_that_may_have(KIND).await? {
             // The local copy is incomplete until the cutover.
             if bucket.is_migrating() {
                 continue;
@@ -129,7 +129,7 @@ impl InventoryWriter {
             }
             Some(json!(all).to_string())
         };
-        self.objects.edit_bucket_document(bucket, KIND, &note).await
+        self.objects.bucket_service().edit_bucket_document(bucket, KIND, &note).await
     }
 
     async fn authorize(&self, bucket: &str, id: &str, inventory: &Inventory) -> Result<(), Error> {
@@ -152,7 +152,7 @@ impl InventoryWriter {
             let begun = Instant::now();
             let (prefix, versions) = (inventory.prefix.clone().unwrap_or_default(), inventory.has_all_versions);
             let query = ListQuery { prefix, delimiter: None, after: after.take(), limit: PAGE_MAX, versions };
-            let page = self.objects.list_exactly(bucket, query).await?;
+            let page = self.objects.reader().list_exactly(bucket, query).await?;
             let lines: String = page.entries.iter().filter_map(|entry| row::line(bucket, columns, entry)).collect();
             file.write_all(lines.as_bytes()).map_err(Error::Body)?;
             *after = page.next;

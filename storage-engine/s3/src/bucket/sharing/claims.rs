@@ -10,7 +10,7 @@ use std::sync::Arc;
 use storage_core::team_buckets::admission::{Admission, Inventory, charge_kept};
 use storage_core::team_buckets::{Claim, ClaimId, Outcome, Reason, Request, Response, Team, TeamBucket};
 use storage_object::bucket::name;
-use storage_object::{Bucket, Error};
+use storage_object::{Bucket, Error, ObjectServices};
 
 pub struct Claims {
     rounds: Arc<Rounds>,
@@ -38,7 +38,7 @@ impl Claims {
                 Request::SetClasses(all) => return self.rounds.set_classes(all).await.map(|()| Response::default()),
                 Request::Apply { claims, kept, private } => {
                     let mut inventory = self.unbind_others(&site, &claims, &kept).await?;
-                    charge_kept(&mut inventory, Box::pin(self.rounds.handler.objects.kept_by_teams()).await?);
+                    charge_kept(&mut inventory, Box::pin(self.rounds.handler.objects.quotas().kept_by_teams()).await?);
                     outcomes = self.bind(Admission::new(&site, inventory), &claims).await;
                     maybe_public = self.make_private(private).await;
                 }
@@ -61,7 +61,7 @@ impl Claims {
             let is_selected = match request {
                 _ if held.is_none() => false,
                 Request::ListPublic => Box::pin(book.of(objects, &name)).await?.is_public(),
-                _ => Box::pin(objects.0.operations.is_out_of_entries(&name)).await?,
+                _ => Box::pin(objects.operations().is_out_of_entries(&name)).await?,
             };
             buckets.extend(held.filter(|_| is_selected));
         }
@@ -85,9 +85,9 @@ impl Claims {
 
     async fn describe(&self, bucket: &Bucket) -> Result<Option<TeamBucket>, Error> {
         let objects = &self.rounds.handler.objects;
-        let held = objects.stored_bucket(&bucket.name).await?;
+        let held = objects.bucket_service().stored_bucket(&bucket.name).await?;
         let Some(team) = held.team().cloned() else { return Ok(None) };
-        let used_bytes = Box::pin(objects.used_bytes(&held.bucket)).await?;
+        let used_bytes = Box::pin(objects.quotas().used_bytes(&held.bucket)).await?;
         let claim = held.claim().map(|claim| claim.name.clone());
         let quota_bytes = held.bucket.quota.bytes;
         Ok(Some(TeamBucket { bucket: bucket.name.clone(), team, claim, quota_bytes, used_bytes }))
@@ -175,7 +175,7 @@ impl Claims {
     /// Forgets the buckets that have changed. That includes the changes of `bind`, so a client's write that raced with one is
     /// found by the next request.
     fn forget_changed(&mut self) {
-        let activity = &self.rounds.handler.objects.0.sets.activity;
+        let activity = &self.rounds.handler.objects.sets().activity;
         match activity.settings_after(std::mem::replace(&mut self.cursor, activity.last())) {
             Some(changes) => {
                 for (_, name) in &changes {

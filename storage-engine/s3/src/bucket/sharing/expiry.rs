@@ -7,7 +7,7 @@ use s3s::S3Result;
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule};
 use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum, history_document};
 use storage_core::shared_buckets::Response;
-use storage_object::{DocumentKind, Error};
+use storage_object::{DocumentKind, Error, ObjectServices};
 
 fn rules(text: Option<&str>) -> S3Result<Vec<LifecycleRule>> {
     Ok(text.map(from_xml::<BucketLifecycleConfiguration>).transpose()?.unwrap_or_default().rules)
@@ -72,7 +72,7 @@ pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -
     })?;
     if wanted != held {
         let edit = |now: Option<&str>| if now == held.as_deref() { wanted.clone() } else { now.map(str::to_owned) };
-        handler.objects.edit_bucket_document(bucket, DocumentKind::Lifecycle, &edit).await?;
+        handler.objects.bucket_service().edit_bucket_document(bucket, DocumentKind::Lifecycle, &edit).await?;
         if handler.objects.bucket_document(bucket, DocumentKind::Lifecycle).await? != wanted {
             return Err(Error::Unavailable(format!("the lifecycle rules of bucket {bucket} changed meanwhile; retry")));
         }

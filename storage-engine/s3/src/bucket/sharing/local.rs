@@ -8,7 +8,7 @@ use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::notice::Notice;
 use storage_object::bucket::sharing::StoredName;
 use storage_object::bucket::state::{Sharing, StoredBucket};
-use storage_object::{DocumentKind, Error};
+use storage_object::{DocumentKind, Error, ObjectServices};
 use storage_services::account::{Recognition, Roster, UserMark};
 
 /// One bucket name as it was last read.
@@ -26,8 +26,8 @@ pub struct Local {
 
 impl Local {
     pub async fn read(handler: &S3Handler, name: &str) -> Result<Arc<Local>, Error> {
-        let seen = handler.objects.0.sets.activity.last();
-        let stored = Box::pin(handler.objects.stored_name(name)).await?;
+        let seen = handler.objects.sets().activity.last();
+        let stored = Box::pin(handler.objects.bucket_service().stored_name(name)).await?;
         let mut notice = Notice { tombstones: stored.tombstones.clone(), ..Notice::default() };
         notice.declared.extend(handler.objects.is_quota_declared(name).then_some(Setting::Quota));
         if let Some(held) = &stored.held {

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::access::view::{HEADER, READ_HISTORY, View, read_time};
 use storage_core::access::{self, ADMIN_BUCKET, AccessRequest, Terms, User, Verdict};
-use storage_object::{Error, PastBucket, PastVersion};
+use storage_object::{Error, ObjectServices, PastBucket, PastVersion};
 
 type Facts = BTreeMap<String, Vec<String>>;
 
@@ -165,7 +165,8 @@ impl Authorizer {
             permit_both(request("s3:ListBucketVersions", resource), "s3:ListBucket", rules.terms(Some(&user), None)?)?;
         }
 
-        let past = self.objects.past_bucket(&view.bucket, view.at_millis).await.map_err(not_covered)?;
+        let past =
+            Box::pin(self.objects.reader().past_bucket(&view.bucket, view.at_millis)).await.map_err(not_covered)?;
         let mut viewed = Viewed { past, prefix: view.prefix.clone(), is_certain: true };
         let mut seen = Vec::new();
         if let (Read::Version { actions, needs_data }, Some(key)) = (read, &target.key) {

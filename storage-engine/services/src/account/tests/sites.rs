@@ -3,7 +3,7 @@ use super::*;
 use crate::account::sharing::{Request, Response};
 use crate::config::PolicySettings;
 use std::time::Duration;
-use storage_object::Versioning;
+use storage_object::{ObjectServices, Versioning};
 
 async fn two() -> (Accounts, Accounts) {
     let fra = accounts(&Set::new().start()).await;
@@ -107,7 +107,11 @@ async fn a_new_user_gets_only_the_buckets_that_it_owns_at_home() {
     for by_file in [false, true] {
         let (fra, ams) = two().await;
         for (site, bucket, owner) in [(&fra, "orders", "bob"), (&ams, "orders", "bob"), (&ams, "payroll", "eve")] {
-            site.objects.make_bucket(bucket, Versioning::Enabled, None, Some(owner.into()), None).await.unwrap();
+            site.objects
+                .bucket_service()
+                .make_bucket(bucket, Versioning::Enabled, None, Some(owner.into()), None)
+                .await
+                .unwrap();
         }
         let created_millis = ams.objects.now_millis();
         while ams.objects.now_millis() == created_millis {

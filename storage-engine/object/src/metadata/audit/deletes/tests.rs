@@ -14,7 +14,7 @@ fn record(time_millis: u64, key: &str, by: DeleteAuthor) -> DeleteRecord {
 
 async fn search(objects: &Objects, prefix: &str, exact: bool) -> Vec<DeleteRecord> {
     let query = DeleteQuery { bucket: "box".into(), prefix: prefix.into(), exact, ..DeleteQuery::default() };
-    objects.delete_log().search(&query).await.unwrap()
+    objects.0.audit.delete_log().search(&query).await.unwrap()
 }
 
 #[tokio::test]
@@ -57,23 +57,23 @@ async fn only_a_delete_with_an_author_and_an_effect_is_recorded() {
 async fn records_wait_for_the_drives_and_outlive_a_restart() {
     let set = Set::new();
     let without_quorum = set.start_without(&[0, 1, 2]);
-    without_quorum.delete_log().enqueue("box", &record(1, "cat", ann()));
-    without_quorum.delete_log().flush().await.unwrap_err();
-    assert!(without_quorum.delete_log().queue.lock().bytes > 0);
+    without_quorum.0.audit.delete_log().enqueue("box", &record(1, "cat", ann()));
+    without_quorum.0.audit.delete_log().flush().await.unwrap_err();
+    assert!(without_quorum.0.audit.delete_log().queue.lock().bytes > 0);
 
     let objects = set.start();
     for _ in 0..2 {
-        objects.delete_log().enqueue("box", &record(1, "cat", ann()));
-        objects.delete_log().flush().await.unwrap();
+        objects.0.audit.delete_log().enqueue("box", &record(1, "cat", ann()));
+        objects.0.audit.delete_log().flush().await.unwrap();
     }
-    assert_eq!(objects.delete_log().queue.lock().bytes, 0);
+    assert_eq!(objects.0.audit.delete_log().queue.lock().bytes, 0);
     assert_eq!(search(&set.start(), "cat", true).await, [record(1, "cat", ann())]);
 }
 
 #[tokio::test]
 async fn the_log_is_bounded_in_size_and_age_and_expiry_displaces_no_client() {
     let objects = Set::new().start();
-    let log = objects.delete_log();
+    let log = objects.0.audit.delete_log();
     log.enqueue("box", &record(0, "by-hand", ann()));
     let key = |number: u64| format!("{number:01000}");
     let count = (SEGMENTS + 3) * (SEGMENT_BYTES / 1000) as u64;
@@ -105,7 +105,7 @@ async fn a_command_is_recorded_once_unless_it_is_a_dry_run() {
         ("StartRestore", "bucket=other&into=box"),
     ];
     for (time, (operation, target)) in (0..).zip(commands) {
-        objects.delete_log().record_command(operation, target, time, ann);
+        objects.0.audit.delete_log().record_command(operation, target, time, ann);
     }
     let found = Vec::from_iter(search(&objects, "a", true).await.iter().map(|it| (it.time_millis, it.effect)));
     assert_eq!(found, [(1, DeleteEffect::EraseStarted), (5, DeleteEffect::RestoreStarted)]);
