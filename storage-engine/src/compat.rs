@@ -28,10 +28,12 @@ pub mod account {
     pub use storage_services::account::{
         ACCOUNTS_BYTES_MAX, ACCOUNTS_CAPACITY_BYTES, AccountAnswer, AccountList, AccountRequest, Accounts, AssumeError,
         Declaration, GivenKey, Holder, KeyChange, KeyRestriction, ListedGroup, ListedKey, ListedPolicy, ListedUser,
-        MIGRATION_SOURCE, Made, MadeGroup, MadeKey, MadePolicy, MadeUser, ManagedAccounts, ManagedGroup, ManagedKey,
-        ManagedPolicy, ManagedUser, NewKey, RESOURCE_SOURCE, ReadAgain, ReadUrl, Roster, Secret, SecretError,
-        SessionKeys, SignerError, TokenError, Transaction, is_valid_name,
+        Made, MadeGroup, MadeKey, MadePolicy, MadeUser, ManagedAccounts, ManagedGroup, ManagedKey, ManagedPolicy,
+        ManagedUser, NewKey, ReadAgain, ReadUrl, Roster, Secret, SecretError, SessionKeys, SignerError, TokenError,
+        Transaction, is_valid_name,
     };
+    #[doc(hidden)]
+    pub use storage_services::account::{MIGRATION_SOURCE, RESOURCE_SOURCE};
     #[doc(hidden)]
     pub mod grants {
         pub use storage_services::account::grants::{

@@ -29,7 +29,6 @@ impl Clock for SystemClock {
 
 /// Returns the pause between two polls for changes. It is `usual`, except that tests of real processes can set an upper limit
 /// in a debug build. Never use it for a timeout or a lease, because those must hold on a busy machine.
-#[doc(hidden)]
 pub fn poll_interval(usual: Duration) -> Duration {
     static MAX_MILLIS: LazyLock<Option<u64>> = LazyLock::new(|| {
         std::env::var("ISTHMUS_TEST_POLL_MILLIS").ok().filter(|_| cfg!(debug_assertions))?.parse().ok()

@@ -33,7 +33,6 @@ impl Team {
     }
 
     /// Whether the class and the namespace are valid names of Kubernetes objects.
-    #[doc(hidden)]
     pub fn is_valid(&self) -> bool {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-".contains(&byte);
         let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed);

@@ -63,7 +63,6 @@ pub use metadata::feed::consumer::{Consumer, ConsumerUsage};
 pub use metadata::feed::ordered;
 pub use metadata::packed::stretch::Stretch;
 pub use metadata::redundancy::Redundancy;
-#[doc(hidden)]
 pub use metadata::site_roles;
 pub use metadata::tier::{ColdCopy, Restore, Tier};
 pub use metadata::upload::{PartRef, Upload, UploadChecksum};

@@ -19,7 +19,6 @@ pub(crate) mod problems;
 pub(crate) mod quotas;
 pub(crate) mod redundancy;
 pub(crate) mod references;
-#[doc(hidden)]
 pub mod site_roles;
 pub mod system;
 pub(crate) mod tier;

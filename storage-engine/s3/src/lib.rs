@@ -25,17 +25,13 @@ mod server;
 pub mod admin;
 pub mod direct;
 
-#[doc(hidden)]
 pub mod catalogue;
-#[doc(hidden)]
 pub mod remote_upload;
-#[doc(hidden)]
 pub mod serving;
 
 pub use bucket::form::{check_document, unsupported_lifecycle_element};
 pub use bucket::inventory::InventoryWriter;
 pub use bucket::provision;
-#[doc(hidden)]
 pub use bucket::replication::wanted as wanted_replication;
 pub use bucket::sharing::values as shared_settings;
 pub use error::STORAGE_FULL;

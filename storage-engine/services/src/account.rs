@@ -26,7 +26,6 @@ mod describe;
 mod entry;
 mod follow;
 mod fresh;
-#[doc(hidden)]
 pub mod grants;
 mod history;
 mod import;
@@ -37,7 +36,6 @@ mod ledger;
 mod list;
 mod managed;
 mod mark;
-#[doc(hidden)]
 pub mod members;
 mod namesakes;
 mod object_acl;
@@ -49,7 +47,6 @@ mod roster;
 mod scope;
 mod self_service;
 mod session;
-#[doc(hidden)]
 pub mod sharing;
 mod source;
 mod stored;

@@ -73,7 +73,6 @@ impl TeamFiles {
     }
 
     /// Whether a file has changed since it was read.
-    #[doc(hidden)]
     pub fn is_stale(&mut self) -> bool {
         let Ok(root) = self.find_namespaces() else { return false };
         !self.namespaces.iter_mut().all(|(name, namespace)| namespace.detector.is_current(&root.join(name)))

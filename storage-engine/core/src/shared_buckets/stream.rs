@@ -116,13 +116,11 @@ impl Exchange {
     }
 
     /// Returns when the recovery window of the peer's bucket began, if it has one and has said so.
-    #[doc(hidden)]
     pub fn their_window_start(&self, name: &str) -> Option<Hlc> {
         self.their_window_starts.get(name).copied().map(Hlc::from_bits)
     }
 
     /// Records when the recovery window of this store's bucket began. The peer learns it with the bucket's notice.
-    #[doc(hidden)]
     pub fn publish_window_start(&mut self, name: &str, start: Option<Hlc>) {
         let start = start.map(Hlc::bits);
         let earlier = replace(&mut self.our_window_starts, name, start);

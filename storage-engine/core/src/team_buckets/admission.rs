@@ -23,14 +23,12 @@ pub fn charge_kept(inventory: &mut Inventory, kept: Vec<TeamBucket>) {
 
 impl Claim {
     /// Returns the team that makes this claim at `site`.
-    #[doc(hidden)]
     pub fn team(&self, site: &str) -> Team {
         let (class, namespace) = (self.class.clone(), self.id.namespace.clone());
         Team { class, namespace, site: site.into(), is_shared: self.is_shared }
     }
 
     /// Checks that the claim may create its bucket.
-    #[doc(hidden)]
     pub fn check_new(&self) -> Outcome {
         if self.may_create {
             return Ok(());
@@ -42,7 +40,6 @@ impl Claim {
     }
 
     /// Checks that the claim may bind an existing bucket, which has this team and is bound by this claim.
-    #[doc(hidden)]
     pub fn check_existing(&self, site: &str, team: Option<&Team>, bound_by: Option<&str>) -> Outcome {
         const REMEDY: &str = "choose another name, or ask an administrator to run `isthmus bucket assign`";
         let why = match team.filter(|team| team.namespace == self.id.namespace) {

@@ -27,13 +27,10 @@ pub enum Request {
     /// Makes a team's bucket an ordinary one. Only administrators may ask for this.
     Unassign { bucket: String },
     /// Saves the terms of these classes. Any other class keeps its last terms. The response is empty.
-    #[doc(hidden)]
     SetClasses(Classes),
     /// Lists only the buckets whose policy or ACL is public.
-    #[doc(hidden)]
     ListPublic,
     /// Lists only the buckets that refuse writes because of the number of their versions or other entries.
-    #[doc(hidden)]
     ListOutOfEntries,
 }
 
@@ -154,7 +151,6 @@ crate::word_enum! {
 }
 
 impl Reason {
-    #[doc(hidden)]
     pub fn because(self, message: impl ToString) -> Refusal {
         Refusal { reason: self, message: message.to_string() }
     }

@@ -4,7 +4,6 @@
 //! It is part of the `s3` module because it validates settings as the S3 API does, and because a policy change must go
 //! through the cache that authorizes requests.
 pub(super) mod digest;
-#[doc(hidden)]
 pub mod endpoint;
 mod mirror;
 pub mod settings;

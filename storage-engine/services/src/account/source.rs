@@ -13,10 +13,8 @@ use std::mem::take;
 use storage_core::access::canned_actions;
 
 /// The source of the users that StoreUser resources define.
-#[doc(hidden)]
 pub const RESOURCE_SOURCE: &str = "a StoreUser document";
 /// The start of the source of migrated accounts. The old store's URL follows.
-#[doc(hidden)]
 pub const MIGRATION_SOURCE: &str = "MinIO at ";
 /// The start of the source of a member's policies and groups that have qualified names here. Its site ID follows.
 pub(super) const MEMBER_SOURCE: &str = "member site ";

@@ -101,7 +101,6 @@ pub struct Sharing {
 
 impl Sharing {
     /// Gives the bucket its effective windows.
-    #[doc(hidden)]
     pub fn set_windows(&mut self, effective: &Effective, now: Hlc) {
         self.set_recovery(effective.recovery_days, now);
         self.set_history(effective.history_days, !effective.expires_earlier_history, now);
