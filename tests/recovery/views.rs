@@ -15,7 +15,7 @@ use std::fmt::Debug;
 use std::path::Path;
 
 const RESTIC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/everyday/bin/restic");
-const PAGE: &str = include_str!("../../docs/guides/undo-a-mistake.md");
+const PAGE: &str = include_str!("../../manifests/examples/README.md");
 
 /// Runs a command that prints a key, and returns that.
 async fn key(site: &Site, line: &str) -> [String; 2] {
@@ -290,7 +290,7 @@ async fn the_cron_job_of_the_manual_checks_a_destroyed_repository_at_the_standby
     wait::until("the deletes arrive", async || ams.keys("backups").await == fra.keys("backups").await).await;
     let destroyed = moment().await;
 
-    let section = PAGE.split_once("## Check a backup every night").unwrap().1;
+    let section = PAGE.split("\n## ").find(|section| section.starts_with("Check a backup every night")).unwrap();
     for line in section.lines().filter_map(|line| line.strip_prefix("isthmus ")) {
         let line = line.replace("file user-secret", &format!("file {}", secret.join("user-secret").display()));
         fra.until_succeeds(&line).await;
