@@ -1,6 +1,7 @@
 //! Follows README.md and the getting-started pages.
 use super::read;
 use super::reader::Reader;
+use crate::harness::servers::{Minio, purge, put};
 
 #[tokio::test]
 async fn the_readme_replicates_an_object_and_undoes_its_delete() {
@@ -11,6 +12,39 @@ async fn the_readme_replicates_an_object_and_undoes_its_delete() {
     reader.until_recoverable(&["fra", "ams"]).await;
     reader.finish().await;
     assert_eq!(reader.download("ams", "photos/hello.txt").await, "hello\n");
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn the_readme_makes_an_existing_bucket_at_minio_recoverable() {
+    let minio = Minio::start().await.expect("MinIO is installed");
+    let application = minio.endpoint.client().await;
+    application.create_bucket().bucket("photos").send().await.expect("create an unversioned bucket");
+    application.put_object().bucket("photos").key("old").body(b"good".to_vec().into()).send().await.expect("write");
+
+    let mut reader = Reader::new();
+    reader.fill_in("https://minio.example.org:9000", &minio.endpoint.url);
+    reader.fill_in("KEY_ID=...", &format!("KEY_ID={}", minio.endpoint.access_key));
+    reader.fill_in("ACCESS_KEY=...", &format!("ACCESS_KEY={}", minio.endpoint.secret_key));
+    reader.open("README.md", "If you run MinIO");
+    reader.finish().await;
+    reader.until_recoverable(&["ams"]).await;
+    let version = put(&application, "photos", "new", "good").await;
+    reader.until("isthmus object list photos --site ams", "new\nold").await;
+
+    // MinIO may date a version in whole seconds, so the mistakes come a second after the time to restore.
+    let before = reader.shell("date -u +%FT%T.%3NZ; sleep 1", 0).await;
+    put(&application, "photos", "old", "overwritten").await;
+    purge(&application, "photos", "new", &version).await;
+    reader.until("isthmus object list photos --site ams", "old  11B").await;
+    reader.until("isthmus object list photos --site ams | grep -c '^new'", "0").await;
+
+    reader.run(&format!("isthmus bucket restore photos --to {} --yes --site ams", before.trim())).await;
+    reader.assert_printed("RESTORED");
+    for key in ["old", "new"] {
+        let object = application.get_object().bucket("photos").key(key).send().await.expect("the object is back");
+        assert_eq!(object.body.collect().await.expect("read the object").to_vec(), b"good", "{key}");
+    }
 }
 
 #[test]

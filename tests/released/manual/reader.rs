@@ -84,6 +84,11 @@ impl Reader {
         fs::create_dir_all(&self.machine).expect("create a directory");
     }
 
+    /// Uses a real value wherever a command of the page has this placeholder.
+    pub fn fill_in(&mut self, placeholder: &str, value: &str) {
+        self.real_values.insert(placeholder.into(), value.into());
+    }
+
     pub fn kill(&mut self, site: &str) {
         drop(self.sites.remove(&self.machine.join(site)).expect("the site runs"));
     }
@@ -196,6 +201,7 @@ impl Reader {
                 let earlier = self.chart_values.join(",");
                 self.render_chart(&[args, &["--set", &earlier, "--set", value]].concat());
             }
+            ["isthmus", "serve", _, "--store", ..] => self.start_on_external_store(&words[1..]).await,
             ["isthmus", "serve", ..] => self.start_site(&words[1..]).await,
             ["isthmus", "install", ..] => {
                 let install = command.strip_suffix(APPLY).expect("the output is applied");
@@ -283,6 +289,21 @@ impl Reader {
         let address = site.eventually(async || printed_address(&site)).await;
         self.real_values.insert(format!("http://127.0.0.1{port}"), format!("http://{address}"));
         self.addresses.insert(directory.clone(), address);
+        self.sites.insert(directory, site);
+    }
+
+    /// Starts a replicator in the background, with the keys that the page has exported, and waits until it is up.
+    async fn start_on_external_store(&mut self, args: &[&str]) {
+        let directory = self.machine.join(args[1]);
+        let args = [args, &["--listen", "127.0.0.1:0"]].concat();
+        let site =
+            Process::new(&self.machine, &args).logging_to(directory.with_extension("log")).with_deadline(TIMEOUT);
+        for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
+            site.set(name, self.shell(&format!("printenv {name}"), 0).await.trim());
+        }
+
+        site.spawn();
+        wait::until_within("the site is up", TIMEOUT, async || site.log().contains(" is up. ")).await;
         self.sites.insert(directory, site);
     }
 
