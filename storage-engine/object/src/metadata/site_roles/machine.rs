@@ -72,6 +72,19 @@ enum Outcome {
     Undone(String),
 }
 
+/// Says what a switch is waiting for while no site has named an obstacle, and what to do.
+fn awaited_votes(switch: &Switch) -> String {
+    let sites = Vec::from_iter(switch.voters.iter().map(String::as_str)).join(", ");
+    let question = match &switch.to {
+        Some(to) if switch.is_fenced => format!("whether {to} has the last writes"),
+        _ => "whether they are ready".to_owned(),
+    };
+    format!(
+        "the sites ({sites}) had not all answered {question}; check each with `isthmus status`, and repeat the switch with \
+         a longer timeout"
+    )
+}
+
 impl Group {
     /// Applies an event at the time `now`, in Unix milliseconds.
     ///
@@ -102,10 +115,9 @@ impl Group {
 
     /// Undoes this site's switch at its deadline. Only the coordinator's clock counts, so the voters keep their fence.
     fn undo_overdue_switch(&mut self, now: u64) {
-        if self.own_switch().is_some_and(|switch| now >= switch.deadline) {
-            let cause = self.waits_for.as_deref().unwrap_or("the replicator did not finish it");
-            self.undo_switch(format!("its deadline passed: {cause}"), now);
-        }
+        let Some(switch) = self.own_switch().filter(|switch| now >= switch.deadline) else { return };
+        let cause = self.waits_for.clone().unwrap_or_else(|| awaited_votes(switch));
+        self.undo_switch(format!("its deadline passed: {cause}"), now);
     }
 
     /// Records that this site decides the conditional writes, unless the news is about another term.

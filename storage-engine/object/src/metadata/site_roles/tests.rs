@@ -260,6 +260,27 @@ async fn the_return_of_a_lost_site_does_not_stop_the_listings_of_the_survivor() 
 }
 
 #[tokio::test]
+async fn a_switch_that_times_out_without_an_obstacle_names_the_answers_that_it_waited_for() {
+    for (is_fenced, question) in [(false, "whether they are ready"), (true, "whether fra has the last writes")] {
+        let drives = Drives::default();
+        let roles = drives.start();
+        configure(&roles, "site", "*").await;
+        let plan = Plan { to: Some("fra".into()), timeout_millis: 1000, ..Plan::default() };
+        apply(&roles, "site", Event::Start(plan)).await;
+        if is_fenced {
+            let switch = roles.group("site").unwrap().switch.unwrap();
+            let ready = switch.voters.iter().map(|site| (site.clone(), switch.clone())).collect();
+            apply(&roles, "site", Event::Votes { ready, waits_for: None }).await;
+        }
+
+        drives.skip(1000);
+        apply(&roles, "site", Event::Tick).await;
+        let why = roles.group("site").unwrap().ended.unwrap().undone.unwrap();
+        assert!(why.contains("(ams, fra)") && why.contains(question) && why.contains("longer timeout"), "{why}");
+    }
+}
+
+#[tokio::test]
 async fn a_site_lists_as_soon_as_a_switch_has_made_it_active() {
     let roles = FailoverRoles::over(Box::new(Drives::default()));
     let step = async |event| roles.execute(Request::Step { group: "site".into(), event }).await.unwrap();
