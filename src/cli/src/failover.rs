@@ -20,7 +20,7 @@ use findings::Findings;
 use isthmus_report::capability::Capability;
 use isthmus_report::guarantee::RoleMove;
 use isthmus_report::state::State;
-use isthmus_report::{LinkReport, LinkState, SiteReport};
+use isthmus_report::{LinkReport, LinkState, ScanReport, SiteReport};
 use isthmus_support::exit;
 use isthmus_support::words::printable;
 use serde::Serialize;
@@ -131,6 +131,34 @@ struct Cost {
     /// Whether the peer holds only current objects, and so is a copy to restore from and not a site to fail over to.
     #[serde(skip)]
     is_cloud_copy: bool,
+    /// Why the site's external store may have writes that the links do not know.
+    #[serde(skip)]
+    unseen: Option<Unseen>,
+}
+
+/// Why the writes to a bucket of an external store cannot be counted. A later variant lasts longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Unseen {
+    UnreadEvents,
+    NoEvents,
+}
+
+impl Unseen {
+    fn of(scan: &ScanReport) -> Option<Unseen> {
+        if scan.has_events() { scan.unread_since.map(|_| Unseen::UnreadEvents) } else { Some(Unseen::NoEvents) }
+    }
+
+    fn advice(self) -> &'static str {
+        match self {
+            Unseen::UnreadEvents => {
+                "the site is still reading its store's latest changes; repeat the command, and see isthmus status if this lasts"
+            }
+            Unseen::NoEvents => {
+                "without working events, the writes since the last scan cannot be counted. isthmus rule verify RULE scans \
+                 and compares now, and a planned switch scans by itself"
+            }
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -220,15 +248,14 @@ fn cost(report: &SiteReport, peer: &str, format: Format) -> anyhow::Result<Cost>
     // The writes to an external store are counted only once an event or a scan has revealed them.
     let own_scans = report.scans.iter().filter(|scan| scan.peer.is_none());
     let scans: HashMap<&str, _> = own_scans.map(|scan| (scan.bucket.as_str(), scan)).collect();
-    let counted = |link: Link| {
-        let scan = scans.get(link.bucket.as_str());
-        let is_unknown = scan.is_some_and(|scan| !scan.has_events() || scan.unread_since.is_some());
-        if is_unknown { Link { versions: None, bytes: None, ..link } } else { link }
-    };
+    let unseen_in = |link: &Link| scans.get(link.bucket.as_str()).copied().and_then(Unseen::of);
+    let counted =
+        |link: Link| if unseen_in(&link).is_some() { Link { versions: None, bytes: None, ..link } } else { link };
     let links: Vec<Link> = report.links.iter().filter(counts).map(link).map(counted).collect();
     if links.is_empty() {
         bail!("no rule replicates from this site to {peer}, so it cannot take over");
     }
+    let unseen = links.iter().filter_map(unseen_in).max();
     let sum = |of: fn(&Link) -> Option<u64>| links.iter().map(of).sum::<Option<u64>>();
     let lags = links.iter().map(|l| l.lag_seconds).collect::<Option<Vec<_>>>();
     let (versions, bytes) = (sum(|l| Some(l.versions? + l.deleted_at_peer.unwrap_or(0))), sum(|l| l.bytes));
@@ -262,6 +289,7 @@ fn cost(report: &SiteReport, peer: &str, format: Format) -> anyhow::Result<Cost>
         findings: Findings::default(),
         is_store_external: report.external_store.is_some(),
         is_cloud_copy,
+        unseen,
     })
 }
 
@@ -400,6 +428,9 @@ fn text(cost: &Cost, format: Format) -> String {
              site fails now; a planned failover replicates {them} first",
             cost.peer
         ),
+        None if let Some(unseen) = cost.unseen => {
+            format!("UNKNOWN  the backlog for {}{state} is not known: {}", cost.peer, unseen.advice())
+        }
         None => {
             let remedy = "see isthmus status, or query the replicator that owns the links";
             format!("UNKNOWN  this process does not know the backlog for {}{state}; {remedy}", cost.peer)
@@ -491,6 +522,19 @@ mod tests {
         let cost = cost(&report(vec![live("a", Some(0), Some(0.0)), standby]), "ams").unwrap();
         assert_eq!((cost.versions, cost.rpo_seconds), (None, None));
         assert!(text(&cost).starts_with("UNKNOWN"), "{}", text(&cost));
+    }
+
+    #[test]
+    fn an_unknown_backlog_of_an_external_store_is_explained_by_its_events() {
+        let plan = |events: Option<&str>, unread_since| {
+            let events = events.map(String::from);
+            let scan = ScanReport { bucket: "a".into(), events, unread_since, ..ScanReport::default() };
+            let site = SiteReport { scans: vec![scan], ..report(vec![live("a", Some(0), Some(0.0))]) };
+            text(&cost(&site, "ams").unwrap()).lines().next().unwrap().to_owned()
+        };
+        assert!(plan(None, None).starts_with("UNKNOWN") && plan(None, None).contains("without working events"));
+        assert!(plan(Some("sqs"), Some(1)).contains("repeat the command"));
+        assert!(plan(Some("sqs"), None).starts_with("NOTHING"));
     }
 
     #[test]
