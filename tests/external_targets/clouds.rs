@@ -132,7 +132,8 @@ async fn azure_holds_the_current_objects_and_parks_what_it_cannot_store() {
     let fra = Site::with_buckets(dir.path(), "fra", "{name: orders, versioning: true}");
     let use_secret = |name: &str, secret: &str| {
         files::write_credentials(&fra.dir, name, ACCOUNT, secret);
-        set_peer(&fra, &azure.url, &format!("region: azure-blob, credentialsSecretRef: {{name: {name}}}"));
+        let url = format!("{}/{ACCOUNT}", azure.url);
+        set_peer(&fra, &url, &format!("region: azure-blob, credentialsSecretRef: {{name: {name}}}"));
     };
     use_secret("key", &STANDARD.encode(ACCOUNT_KEY));
     fra.rule(RULE);

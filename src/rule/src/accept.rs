@@ -157,23 +157,34 @@ fn file(kind: &CaKind, name: &str, key: &str) -> FileRef {
     FileRef { is_secret: *kind == CaKind::Secret, name: name.into(), key: key.into() }
 }
 
+/// Checks the URL of an external store. Only that of an Azure emulator can have a path, which is the account's name.
+fn s3_endpoint(url: &str, region: &str) -> Result<String, UnusableField> {
+    let url = url.strip_suffix('/').unwrap_or(url);
+    let (_, rest) = url.split_once("://").unwrap_or_default();
+    let (host, path) = rest.split_once('/').map_or((rest, None), |(host, path)| (host, Some(path)));
+
+    let is_account = |path: &str| !path.is_empty() && path.chars().all(|c| c.is_ascii_alphanumeric());
+    let may_name_account = path.is_some_and(is_account) && !host.contains(".blob.");
+    let has_valid_path = path.is_none() || may_name_account && region == "azure-blob";
+    if has_valid_path && !host.is_empty() && !host.contains(['?', '#', '@', ' ']) {
+        return Ok(url.into());
+    }
+
+    let url = storage_services::config::redact_url(url);
+    let hint = if has_valid_path || !may_name_account { "" } else { "; for Azurite, set region: azure-blob" };
+    let message = format!("invalid endpoint `{url}`: use http://host:port or https://host:port, without a path{hint}");
+    Err(UnusableField { field: "spec.s3.endpoint", message })
+}
+
 fn accept_s3_target(
     name: String,
     s3: &S3Peer,
     bandwidth: Option<u64>,
     suspend: bool,
 ) -> Result<ForeignDoc, UnusableField> {
-    let endpoint = s3.endpoint.strip_suffix('/').unwrap_or(&s3.endpoint).to_string();
-    let (_, rest) = endpoint.split_once("://").unwrap_or_default();
-    if rest.is_empty() || rest.contains(['/', '?', '#', '@', ' ']) {
-        let endpoint = storage_services::config::redact_url(&endpoint);
-        let message =
-            format!("invalid endpoint `{endpoint}`: use http://host:port or https://host:port, without a path");
-        return Err(UnusableField { field: "spec.s3.endpoint", message });
-    }
     Ok(ForeignDoc {
         name,
-        endpoint,
+        endpoint: s3_endpoint(&s3.endpoint, &s3.region)?,
         region: s3.region.clone(),
         path_style: s3.path_style,
         credentials_secret: s3.credentials_secret_ref.as_ref().map(|r| r.name.clone()),
@@ -392,6 +403,21 @@ mod tests {
         ] {
             let expected = expected.map(|(a, h)| (a.to_string(), h.to_string()));
             assert_eq!(parse_authority("f", url).ok(), expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn only_the_endpoint_of_an_azure_emulator_has_a_path() {
+        let azurite = "http://127.0.0.1:10000/devstoreaccount1";
+        assert_eq!(s3_endpoint(&format!("{azurite}/"), "azure-blob").unwrap(), azurite);
+        assert_eq!(s3_endpoint("https://s3.example.org/", "us-east-1").unwrap(), "https://s3.example.org");
+        assert!(s3_endpoint(azurite, "us-east-1").unwrap_err().message.ends_with("set region: azure-blob"));
+
+        let with_container = format!("{azurite}/photos");
+        let with_token = format!("{azurite}?sig=x");
+        for url in [&with_container, &with_token, "https://me.blob.core.windows.net/photos", "http://a//", "http:///a"]
+        {
+            assert!(s3_endpoint(url, "azure-blob").is_err(), "{url}");
         }
     }
 

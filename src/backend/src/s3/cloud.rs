@@ -50,7 +50,7 @@ impl Cloud {
         }
         // An emulator has the account in the path instead of the host name.
         if let Some(account) = account.as_ref().filter(|_| !endpoint.url.contains(".blob.")) {
-            endpoint.url = format!("{}/{}", endpoint.url, account.name);
+            endpoint.url = emulator_url(&endpoint.url, &account.name)?;
         }
         let rest = Rest::with_account(&endpoint, account).await;
         rest.map_err(|why| Error::Unfit { reason: "EndpointInvalid", message: why.to_string() })
@@ -65,6 +65,21 @@ impl Cloud {
             Cloud::Google => key.starts_with(".well-known/acme-challenge/"),
         };
         key::is_path(key) && !key.contains(char::is_control) && !is_special
+    }
+}
+
+/// Adds the account to the URL of an Azure emulator, unless that names it already.
+fn emulator_url(url: &str, account: &str) -> Result<String, Error> {
+    let (_, rest) = url.split_once("://").unwrap_or_default();
+    match rest.split_once('/') {
+        None => Ok(format!("{url}/{account}")),
+        Some((_, named)) if named == account => Ok(url.into()),
+        Some((_, named)) => Err(Error::Unfit {
+            reason: "EndpointInvalid",
+            message: format!(
+                "the endpoint names the account {named}, but the Secret's accessKeyId is another; correct one of them"
+            ),
+        }),
     }
 }
 
@@ -105,5 +120,19 @@ impl Target {
             size_bytes: size.and_then(|size| size.parse().ok()).unwrap_or_default(),
         };
         Ok(Some((held, Identity::of_copy(&BTreeMap::from_iter(metadata)))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_url_of_an_emulator_names_the_account_of_the_credentials_once() {
+        let whole = "http://127.0.0.1:10000/devstoreaccount1";
+        for url in ["http://127.0.0.1:10000", whole] {
+            assert_eq!(emulator_url(url, "devstoreaccount1").unwrap(), whole);
+        }
+        assert!(emulator_url(whole, "other").is_err());
     }
 }
