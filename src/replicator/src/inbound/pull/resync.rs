@@ -28,8 +28,8 @@ const SETTLED: Duration = Duration::from_secs(10);
 const NO_LOSS: u64 = 1;
 const BUCKETS_AT_ONCE: usize = 8;
 /// What the replacement of a lost site waits for at first.
-const NO_PEER: &str =
-    "replication with a site that has the data; join one or, if there is none, restart this site without --new-store";
+const NO_PEER: &str = "replication with a site that has the data; join one, or add the Peer and the rules of a cloud copy \
+                       and run `isthmus peer restore PEER`; if there is neither, restart this site without --new-store";
 
 /// When and why fetches have failed, by their names in the journal.
 type Failures = BTreeMap<String, (Instant, String)>;
