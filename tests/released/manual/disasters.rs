@@ -5,7 +5,7 @@ use super::read;
 use super::reader::Reader;
 use crate::external_targets::clouds::{ACCOUNT, Azurite, token};
 use crate::faults::full_disk::Small;
-use crate::harness::{files, free_ports};
+use crate::harness::{files, free_ports, http};
 use isthmus::exit;
 
 /// A write begins a new row of the history after this pause.
@@ -261,6 +261,7 @@ async fn a_new_site_is_restored_from_the_cloud_copy() {
     reader.open(PAGE, "Only the cloud copy is left");
     reader.skip_blocks(1);
     reader.run_blocks(1).await;
+    reader.until("isthmus status --site fra | grep -o 'cloud copy'", "cloud copy").await;
     add_cloud_copy(&reader, &azure);
     restore_from_cloud_copy(&mut reader, &endpoint).await;
 }
@@ -270,6 +271,8 @@ async fn restore_from_cloud_copy(reader: &mut Reader, endpoint: &Endpoint) {
     let remedy = "run `isthmus peer restore azure";
     reader.until(&format!("isthmus status --site fra | grep -o '{remedy}'"), remedy).await;
     reader.finish().await;
+    let health = http::send(reader.address("fra"), "GET /_isthmus/health/read", "").await.expect("a response");
+    assert!(!health.text().contains("Resyncing"), "the restore has ended before the resync");
     add_user(reader).await;
     endpoint.assert_serves(&["cat.jpg"]).await;
 }

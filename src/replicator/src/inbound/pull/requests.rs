@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_core::shared_buckets::{self, BucketState, Response};
+use storage_s3::serving::Obstacle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -238,11 +239,28 @@ impl Run {
         Ok(())
     }
 
+    /// Waits for the end of the site's resync, and says in the report if that does not come in time.
     async fn await_resync(&self) {
-        let deadline = Instant::now() + RESYNC_TIMEOUT;
-        while self.fetcher.site.comparer.refill.open_loss().is_some() && Instant::now() < deadline {
-            sleep(POLL).await;
+        let ended = async {
+            while self.is_resyncing().await {
+                sleep(POLL).await;
+            }
+        };
+        if timeout(RESYNC_TIMEOUT, ended).await.is_err() {
+            let note = "this site is still resyncing, and fails its health URLs until that ends; see: isthmus status";
+            self.show.send_modify(|report| report.notes.push(note.into()));
         }
+    }
+
+    async fn is_resyncing(&self) -> bool {
+        let comparer = &self.fetcher.site.comparer;
+        if comparer.refill.open_loss().is_some() {
+            return true;
+        }
+
+        // The store answers the health URLs, and learns of the end a moment later.
+        let serving = comparer.store.serving(None).await.ok().flatten();
+        serving.is_some_and(|serving| serving.reads == Some(Obstacle::Resyncing))
     }
 
     /// Asks the peer what it sends to this site.
