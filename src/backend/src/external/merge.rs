@@ -141,6 +141,11 @@ pub fn version_id_of(key: &str, store_id: &str) -> VersionId {
     })
 }
 
+/// Returns the version ID of a delete marker that may be a replica whose row the journal has lost.
+pub fn doubtful_id(key: &str, store_id: &str) -> VersionId {
+    version_id_of(key, &format!("doubtful {store_id}"))
+}
+
 fn identity_of(entry: &Entry) -> Option<&Identity> {
     entry.details.as_ref()?.identity.as_ref()
 }
@@ -393,7 +398,7 @@ fn displace_null(rows: &mut Rows) {
 /// It is dated directly after the entries below it, so that it hides these and none of the versions that are still on their
 /// way. It gets a new ID, because the peers may have the marker under its own ID with another date.
 fn add_doubtful_marker(rows: &mut Rows, entry: &Entry, below: Hlc, context: &Context) -> Hlc {
-    let version_id = version_id_of(&entry.key, &format!("doubtful {}", entry.store_id));
+    let version_id = doubtful_id(&entry.key, &entry.store_id);
     let order = Order { hlc: below.next(), origin: context.origin.clone(), version_id };
     let stamp = Stamp::new(order.hlc, order.origin.clone());
     add(rows, version_of(entry, order), entry, &stamp);

@@ -5,6 +5,7 @@ use super::listing::{self, Entry};
 use super::lost_commits::{Destination, LostCommits};
 use super::merge::{Context, merge};
 use super::row::{Intent, Row, Rows, order_of};
+use super::write::plan::doubtful_twin;
 use crate::s3::Identity;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -158,6 +159,18 @@ fn a_marker_that_may_be_a_lost_replica_hides_no_version_that_arrives_later() {
         assert_eq!(live(&rows), ["m", "a"]);
         assert_eq!(live(&merged(rows, &listed, &[], &context)), expected);
     }
+}
+
+#[test]
+fn a_doubtful_marker_is_recognised_by_the_id_that_it_has_in_the_store() {
+    let id = super::version_id_of("k", "written at the peer");
+    let marker = Entry { is_marker: true, is_latest: true, details: None, ..object(&id.to_string(), 7000) };
+    let listed = [marker, replica("a", 1000, "k")];
+
+    let rows = merged(Rows::new(), &listed, &[], &after_failover(true));
+    assert!(doubtful_twin(&rows, id).is_some_and(|row| row.version.is_delete_marker() && row.version.id != id));
+    assert!(doubtful_twin(&rows, super::version_id_of("k", "another delete")).is_none());
+    assert!(doubtful_twin(&merged(Rows::new(), &listed, &[], &after_failover(false)), id).is_none());
 }
 
 #[test]

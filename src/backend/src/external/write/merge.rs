@@ -124,12 +124,12 @@ async fn create(writer: &mut KeyWriter<'_>, version: Version, body: Option<Body>
 /// because peers may have received it.
 async fn replace_stand_in(writer: &mut KeyWriter<'_>, marker: &Birth) -> Result<bool, Error> {
     let catalog = writer.store.catalog(writer.bucket).await?;
-    if writer.target.dialect().keeps_ids() || catalog.note(&REBUILT).is_none() {
-        return Ok(false);
-    }
-    let site = writer.store.origin().clone();
-    let found = plan::stand_in(&writer.guard.rows, &marker.order, &site, catalog.info.created_millis);
+    let (rows, site) = (&writer.guard.rows, writer.store.origin().clone());
+    let must_guess = !writer.target.dialect().keeps_ids() && catalog.note(&REBUILT).is_some();
+    let guess = || plan::stand_in(rows, &marker.order, &site, catalog.info.created_millis);
+    let found = plan::doubtful_twin(rows, marker.order.version_id).or_else(|| must_guess.then(guess).flatten());
     let Some(id) = found.map(|row| row.version.id) else { return Ok(false) };
+
     let stamp = Stamp::new(Hlc::from_millis(writer.now_millis()), site);
     let stand_in = writer.row(id);
     stand_in.version.purges = Purges::from(stamp.removing(&stand_in.version));

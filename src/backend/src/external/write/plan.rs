@@ -1,8 +1,9 @@
 //! The decisions of the write side, as pure functions of a key's rows and its listing.
 use crate::external::listing::Entry;
+use crate::external::merge::{doubtful_id, version_id_of};
 use crate::external::row::{Attributes, Row, Rows, StoredCopy, order_of};
 use storage_model::version::guard::RetentionMode;
-use storage_model::version::{Order, Origin, Version};
+use storage_model::version::{Order, Origin, Version, VersionId};
 
 /// Returns the row that clients must get as the key's current version.
 pub(crate) fn newest(rows: &Rows) -> Option<&Row> {
@@ -41,6 +42,18 @@ pub(super) fn stand_in<'a>(rows: &'a Rows, marker: &Order, site: &Origin, rebuil
     });
     let candidates = rebuilt.filter(|(order, _)| latest(order) > latest(marker) && !is_separated(order));
     candidates.min_by_key(|(order, _)| *order).map(|(_, row)| row)
+}
+
+/// Finds the row that a failover of the journal has made for the delete marker `id`. Only a store that shows the marker under
+/// that ID can prove this.
+pub(crate) fn doubtful_twin(rows: &Rows, id: VersionId) -> Option<&Row> {
+    rows.values().filter(|row| row.version.is_live()).find(|row| {
+        let key = &row.version.key;
+        let is_same_marker = |copy: &StoredCopy| {
+            version_id_of(key, &copy.store_id) == id && doubtful_id(key, &copy.store_id) == row.version.id
+        };
+        row.copies.iter().any(is_same_marker)
+    })
 }
 
 /// Marks all but the uppermost copy of each version as retiring. Returns whether anything changed.
