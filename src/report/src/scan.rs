@@ -74,7 +74,11 @@ impl ScanReport {
                 Some(_) => "the bucket was recreated, and its earlier versions stay at the destinations",
                 None => "recent permanent deletes are unknown, and peers may get delete markers twice",
             };
-            let message = format!("the catalog of bucket {name} was rebuilt at {at}: {why}; run isthmus rule verify");
+            // A replica's metadata holds only a part of its record, so the site that wrote it must send that again.
+            let may_have_replicas = self.peer.is_none() && self.recreated_at.is_none();
+            let at_peers = if may_have_replicas { " here, and with --repair at each site that sends here" } else { "" };
+            let message =
+                format!("the catalog of bucket {name} was rebuilt at {at}: {why}; run isthmus rule verify{at_peers}");
             ("CatalogRebuilt", message)
         };
         Some(ConditionReport { reason: reason.into(), message, holds: self.is_failing() })
@@ -128,5 +132,13 @@ mod tests {
         assert_eq!(qualified(|scan| scan.scanned_at = None), (None, String::new()));
         assert_eq!(qualified(|scan| scan.is_overdue = true), (None, "ScanOverdue".into()));
         assert_eq!(qualified(|scan| scan.error = Some("denied".into())), (None, "ScanFailing".into()));
+    }
+
+    #[test]
+    fn only_the_rebuilt_catalog_of_a_site_asks_for_a_repair_from_its_peers() {
+        let site = ScanReport { rebuilt_at: Some(1), ..ScanReport::default() };
+        let import = ScanReport { peer: Some("old".into()), ..site.clone() };
+        assert!(site.condition().unwrap().message.contains("--repair"));
+        assert!(!import.condition().unwrap().message.contains("--repair"));
     }
 }
