@@ -46,25 +46,14 @@ pub(super) async fn watch(rest: &Rest, events: &Events, destination: &Destinatio
             }
         };
 
-        let is_first = last.is_none();
-        if last.replace(route).is_some_and(|last| last != route) {
+        let previous = last.replace(route);
+        if previous.is_some_and(|previous| previous != route) {
             changed_at = Some(Instant::now());
         }
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < TAKES_EFFECT_AFTER);
         let was_just_subscribed = is_recent(events.subscribed_at.lock().get(&follower.bucket).copied());
         let is_new = was_just_subscribed || is_recent(changed_at);
-
-        match route {
-            // AWS may still show a new bucket without its notification.
-            Route::Absent if was_just_subscribed => follower.await_event(),
-            Route::Absent => follower.set_subscription(Subscription::Missing(destination.remedy())),
-            Route::Partial => follower.set_subscription(Subscription::Partial),
-            Route::Unknown => follower.await_event(),
-            Route::Direct if is_new => follower.await_event(),
-            // The scan that follows the start of the feed covers the time before.
-            Route::Direct if is_first => follower.set_subscription(Subscription::Working),
-            Route::Direct => follower.confirm_subscription(),
-        }
+        Reading { route, previous, was_just_subscribed, is_new }.apply(follower, destination);
 
         let pause = match route {
             Route::Absent => RECHECK_EVERY * events.slowdown(),
@@ -75,6 +64,34 @@ pub(super) async fn watch(rest: &Rest, events: &Events, destination: &Destinatio
             scan_until_proven(follower, pause, SCAN_EVERY * events.slowdown()).await;
         } else {
             sleep(pause).await;
+        }
+    }
+}
+
+/// What one read of a bucket's notifications has shown.
+struct Reading {
+    route: Route,
+    previous: Option<Route>,
+    /// Whether this process has recently subscribed the bucket.
+    was_just_subscribed: bool,
+    /// Whether the configuration may not be in effect yet.
+    is_new: bool,
+}
+
+impl Reading {
+    fn apply(&self, follower: &Follower, destination: &Destination) {
+        match self.route {
+            // AWS may still show a new bucket without its notification.
+            Route::Absent if self.was_just_subscribed => follower.await_event(),
+            Route::Absent => follower.set_subscription(Subscription::Missing(destination.remedy())),
+            Route::Partial => follower.set_subscription(Subscription::Partial),
+            // The earlier events came by a route that is gone, so they say nothing about the entries that remain.
+            Route::Unknown if self.previous == Some(Route::Direct) => follower.set_subscription(Subscription::Unproven),
+            Route::Unknown => follower.await_event(),
+            Route::Direct if self.is_new => follower.await_event(),
+            // The scan that follows the start of the feed covers the time before.
+            Route::Direct if self.previous.is_none() => follower.set_subscription(Subscription::Working),
+            Route::Direct => follower.confirm_subscription(),
         }
     }
 }
@@ -128,5 +145,39 @@ impl Events {
                 "Cannot subscribe a new bucket to the queue; allow s3:PutBucketNotification, and check the queue's policy."
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::followers::Followers;
+    use super::super::{Hint, Hints};
+    use super::*;
+    use std::sync::Arc;
+
+    struct Ignored;
+
+    impl Hints for Ignored {
+        fn hint(&self, _: Hint) {}
+        fn rescan(&self) {}
+    }
+
+    #[test]
+    fn a_bucket_that_loses_its_queue_and_keeps_another_notification_must_prove_its_events_again() {
+        let followers = Followers::default();
+        let registration = followers.register("photos", Arc::new(Ignored));
+        let (follower, queue) = (&registration.follower, Destination::Queue { arn: String::new() });
+        let read = |previous, route| {
+            Reading { route, previous, was_just_subscribed: false, is_new: false }.apply(follower, &queue);
+        };
+
+        read(None, Route::Direct);
+        assert!(!follower.is_unproven());
+        read(Some(Route::Direct), Route::Unknown);
+        assert!(follower.is_unproven());
+
+        follower.confirm_subscription();
+        read(Some(Route::Unknown), Route::Unknown);
+        assert!(!follower.is_unproven());
     }
 }
