@@ -28,7 +28,9 @@ const BUCKETS_AT_ONCE: usize = 4;
 /// The names under which the journal has the times when a restore of a rule's keys last began, and was last complete. Any
 /// one copy of these keys is enough.
 fn marks(rule: &Rule) -> [String; 2] {
-    ["restoring-copy", "restored-copy"].map(|mark| format!("{mark}/{}/{}", rule.bucket, rule.filter.prefix))
+    // A rule that selects by tags has copied only some of the keys, so its copy cannot stand for another one.
+    let part = if rule.filter.tags.is_empty() { String::new() } else { format!("-of-{}", rule.name) };
+    ["restoring-copy", "restored-copy"].map(|mark| format!("{mark}{part}/{}/{}", rule.bucket, rule.filter.prefix))
 }
 
 impl Site {
@@ -242,4 +244,22 @@ fn notes(proof: &Proof, hiding_keys: u64) -> Vec<String> {
         ));
     }
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_copies_of_the_same_keys_stand_for_each_other() {
+        let whole = |name: &str| Rule::mirror(name.into(), name.into(), "fra", "photos", name);
+        let tagged = |name: &str| {
+            let mut rule = whole(name);
+            rule.filter.tags.insert("team".into(), name.into());
+            rule
+        };
+        assert_eq!(marks(&whole("azure")), marks(&whole("google")));
+        assert_ne!(marks(&tagged("azure")), marks(&whole("google")));
+        assert_ne!(marks(&tagged("azure")), marks(&tagged("google")));
+    }
 }
