@@ -99,3 +99,15 @@ pub fn row_of(rows: &Rows, identity: &Identity) -> Option<VersionId> {
     }
     rows.contains_key(&identity.version_id).then_some(identity.version_id)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_has_its_golden_destination() {
+        let mut metadata = BTreeMap::new();
+        name_destination(&mut metadata, "photos", "cat.jpg");
+        assert_eq!(serde_json::to_string(&metadata).unwrap(), r#"{"isthmus-source-to":"65a437d777b6273c"}"#);
+    }
+}

@@ -91,3 +91,14 @@ impl Notes {
         self.consumers().values().map(|consumer| consumer.floor.unwrap_or(0)).min().unwrap_or(u64::MAX)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_golden_notes_of_a_new_database_server_are_read() {
+        let notes = Notes([("restarted".into(), "9".into()), ("rewound".into(), "7".into())].into());
+        assert_eq!((notes.get(&RESTARTED), notes.get(&REWOUND)), (Some(9), Some(7)));
+    }
+}

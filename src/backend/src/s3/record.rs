@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_stable_and_restores_the_original() {
+    fn the_golden_record_is_written_and_restores_the_original() {
         assert_eq!(encode(&original(), Cloud::Azure), GOLDEN);
         assert_eq!(restored(Some(GOLDEN)), original());
         assert_eq!(restored(Some(&format!("{GOLDEN}&later=1"))), original());

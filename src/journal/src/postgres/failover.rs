@@ -163,4 +163,13 @@ mod tests {
         assert_eq!(succession(&synchronous, &promoted, old), Succession::Rewound);
         assert_eq!(succession(&synchronous, &server("1", "b", true), None), Succession::Rewound);
     }
+
+    /// A database that has applied a migration refuses one with another checksum, even if only a comment has changed.
+    #[test]
+    fn the_migration_of_the_server_record_has_its_golden_checksum() {
+        let golden = "4edda9f6067c7fd65f7ab945fc1384710d95f210727bbe4e359e121b90ab6e201f43fa9b8f3f6ed9d88a423eb92beecb";
+        let migrator = migrator();
+        let first = migrator.iter().next().unwrap();
+        assert_eq!((first.version, hex::encode(&first.checksum).as_str()), (1, golden));
+    }
 }

@@ -98,3 +98,35 @@ async fn answer(
     }
     search(&replicator, query).await.map_err(CallError::Unavailable)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_and_its_answer_have_their_golden_encoding() {
+        let query = r#"{"bucket":"photos","prefix":"cat","exact":true,"version_id":"null","limit":5}"#;
+        let read: DeleteQuery = serde_json::from_str(query).unwrap();
+        assert_eq!((TOPIC, serde_json::to_string(&read).unwrap().as_str()), ("deletes", query));
+
+        // An unknown effect or author is read without an error, so each one must come out again.
+        for (effect, by) in [
+            ("marker_added", r#"{"kind":"client","user":"ann","access_key":"AK","address":"10.1.2.3"}"#),
+            ("restore_started", r#"{"kind":"socket","uid":0}"#),
+            ("erase_started", r#"{"kind":"socket","uid":0}"#),
+            ("free_started", r#"{"kind":"socket","uid":null}"#),
+            ("marker_deleted", r#"{"kind":"lifecycle","rule":"old"}"#),
+            ("marker_added", r#"{"kind":"restore"}"#),
+            ("marker_added", r#"{"kind":"failover"}"#),
+            ("version_deleted", r#"{"kind":"erase"}"#),
+            ("version_deleted", r#"{"kind":"free"}"#),
+            ("bucket_deleted", r#"{"kind":"peer","name":"ams"}"#),
+            ("bucket_deleted", r#"{"kind":"resource","name":"photos"}"#),
+        ] {
+            let answer =
+                format!(r#"[{{"time_millis":9,"key":"cat","version_id":"null","effect":"{effect}","by":{by}}}]"#);
+            let read: Vec<DeleteRecord> = serde_json::from_str(&answer).unwrap();
+            assert_eq!(serde_json::to_string(&read).unwrap(), answer);
+        }
+    }
+}

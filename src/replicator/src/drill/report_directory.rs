@@ -137,4 +137,19 @@ mod tests {
         assert!(!dir.path().join("drills/000000000001.md").exists() && dir.path().join("drills/notes.json").exists());
         assert!(fs::read_to_string(dir.path().join("drills/000000000002.md")).unwrap().contains("REFUSED"));
     }
+
+    #[test]
+    fn the_golden_report_of_an_unfinished_drill_takes_effect() {
+        let golden = r#"{"id":"000000000002","peer":"ams","type":"partition","duration_millis":1000,"deadline_millis":2000,
+            "load":{"writes_per_second":20,"object_bytes":4096,"delete_percent":10},"objectives":{"rto_millis":60000},
+            "site":"fra","verdict":"fail","reason":"why","began_at":2,"steps":[],"figures":{},
+            "client":{"puts":0,"deletes":0,"bytes":0,"refused":0,"failed":0,"skipped":0,"served_there":0,"not_served_there":0},
+            "checks":[],"left_to_a_person":[]}"#;
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("000000000002.unfinished"), golden).unwrap();
+
+        let interrupted = finish_interrupted(dir.path(), 9).unwrap();
+        let found = Vec::from_iter(interrupted.iter().map(|it| (it.verdict.word(), it.reason.as_deref(), it.ended_at)));
+        assert_eq!(found, [("FAIL", Some("why"), Some(9))]);
+    }
 }

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_messages_keep_their_format() {
+    fn the_messages_have_their_golden_encoding() {
         for subject in [
             r#"{"transfer":{"ticket":7,"limited":null}}"#,
             r#"{"transfer":{"ticket":7,"limited":["ann",null]}}"#,

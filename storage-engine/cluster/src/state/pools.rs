@@ -287,6 +287,12 @@ mod tests {
     }
 
     #[test]
+    fn the_golden_state_of_a_node_announces_that_it_takes_orders() {
+        let protocol = |json: &str| serde_json::from_str::<NodeState>(json).unwrap().protocol;
+        assert_eq!([r#"{"protocol":2}"#, "{}"].map(protocol), [2, 0]);
+    }
+
+    #[test]
     fn a_pool_is_not_abandoned_by_a_node_that_is_only_cut_off_from_it() {
         assert_eq!(abandon_obstacle(&without_second_pool(|_| {}), &[2]), None);
         let nodes = without_second_pool(|state| state.unreachable.truncate(3));

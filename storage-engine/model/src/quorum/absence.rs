@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserved_ids_never_change() {
+    fn the_marks_have_their_golden_ids() {
         assert_eq!(adoption_mark(&attempt(7)).as_bytes(), b"adopted \0\0\0\0\0\x07\0\0");
         assert_eq!(absence_mark([&attempt(7), &attempt(9)]).as_bytes(), b"absent >\0\0\0\0\0\x09\0\0");
         assert_eq!(absence_mark([]).as_bytes(), b"absent >\0\0\0\0\0\0\0\0");

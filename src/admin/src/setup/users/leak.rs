@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_messages_keep_their_format_and_a_refusal_is_not_an_answer() {
+    fn the_messages_have_their_golden_encoding_and_a_refusal_is_not_an_answer() {
         assert_eq!(bytes(&Request { leaked_access_key: "AK".into() }), br#"{"leaked_access_key":"AK"}"#);
         let golden = r#"{"key":{"accepts_key":true,"issued_keys":2,"takes_accounts":true,"is_external":false,"relays_to":["waw"]}}"#;
         let reply: Reply = serde_json::from_str(golden).unwrap();

@@ -204,3 +204,16 @@ async fn permission(replicator: &Replicator, caller: &Caller, asked: &Removal) -
     let may_erase = replicates_keys && shares_administrators && is_shared_with_peer;
     Ok(if may_erase { Permission::Erase } else { Permission::Count })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_golden_request_names_further_keys() {
+        let golden = r#"{"bucket":"photos","key":"cat","more_keys":"[\"dog\"]","through_millis":9}"#;
+        let asked: Removal = serde_json::from_str(golden).unwrap();
+        assert_eq!((asked.key.as_str(), asked.through_millis), ("cat", Some(9)));
+        assert_eq!(asked.more_keys().unwrap(), ["dog"]);
+    }
+}

@@ -247,4 +247,14 @@ mod tests {
         let earlier: Reply = serde_json::from_str(r#"{"state":null,"obstacle":"why","now":9}"#).unwrap();
         assert_eq!((earlier.obstacle, earlier.obstacle_text.as_deref()), (None, Some("why")));
     }
+
+    #[test]
+    fn the_golden_reply_carries_a_request_for_a_switch() {
+        let golden = r#"{"state":null,"now":9,"status":{"unreachable":["fra"]},"wish":{"skipped":["logs"],
+            "plan":{"to":"ams","timeout_millis":30000,"without":[],"is_for_maintenance":false,"from_term":2}}}"#;
+        let reply: Reply = serde_json::from_str(golden).unwrap();
+        let SwitchWish { plan, skipped } = reply.wish.unwrap();
+        assert_eq!((plan.to.as_deref(), plan.timeout_millis, plan.from_term), (Some("ams"), 30_000, Some(2)));
+        assert!(skipped.contains("logs") && reply.status.unreachable.contains("fra"));
+    }
 }

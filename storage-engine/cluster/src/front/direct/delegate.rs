@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_to_read_keeps_its_format_and_may_lack_the_slots_of_the_primary() {
+    fn the_golden_order_to_read_may_lack_the_slots_of_the_primary() {
         let first = r#"{"read":{"record":"00","range":{"start":0,"end":9},"customer_key":null"#;
         let rewritten = |json: &str| serde_json::to_string(&serde_json::from_str::<Order>(json).unwrap()).unwrap();
         let with_slots =

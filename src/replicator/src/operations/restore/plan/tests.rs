@@ -210,3 +210,10 @@ fn the_golden_jobs_of_unfinished_restores_keep_every_field() {
         assert_eq!(serde_json::json!(job), golden);
     }
 }
+
+#[test]
+fn the_golden_job_of_a_restore_waits_for_an_operator() {
+    let golden = r#"{"id":"job","state":"waiting","needs_action":true,"plan":{"uncertain":3}}"#;
+    let job: isthmus_report::restore::RestoreReport = serde_json::from_str(golden).unwrap();
+    assert_eq!((job.needs_action, job.plan.uncertain), (true, 3));
+}
