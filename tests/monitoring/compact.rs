@@ -9,6 +9,7 @@ use isthmus::report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteRepo
 use isthmus::telemetry::metrics::{CONDITIONAL_CONFLICT, Metrics};
 use isthmus_report::SiteSnapshot;
 use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
+use isthmus_telemetry::metrics::encode_with;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,7 +84,7 @@ impl Site {
         let mut all = BTreeMap::new();
         let consistency = self.report.links.iter().map(replica).collect();
         let snapshot = SiteSnapshot { consistency, ..SiteSnapshot::of(&self.report) };
-        let text = self.metrics.encode_with(&snapshot, &[], &Default::default(), |_| ());
+        let text = encode_with(&self.metrics, &snapshot, &[], &Default::default(), |_| ());
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let (series, value) = line.split_once("} ").expect("labels and a value");
             assert!(all.insert(format!("{series}}}"), value.to_owned()).is_none(), "twice: {line}");

@@ -11,6 +11,8 @@ use storage_engine::drive::memory::MemoryDrive;
 use storage_engine::node::StoreNode;
 use storage_engine::team_buckets::{self, Claim, ClaimId};
 use storage_engine::version::Origin;
+use storage_s3::provision::answer_teams;
+use storage_services::account::sharing::share_accounts;
 use tokio::time::Instant;
 
 const APP: &str = "ml/app";
@@ -73,12 +75,12 @@ impl Store {
         };
         let claims = namespaces.iter().flat_map(|it| [claim(it, "shared"), claim(it, "local")]).collect();
         let request = team_buckets::Request::Apply { claims, kept: Default::default(), private: Default::default() };
-        let response = self.node.provisioner().team_buckets(request).await.unwrap();
+        let response = answer_teams(&self.node.provisioner(), request).await.unwrap();
         assert!(response.outcomes.iter().all(Result::is_ok), "{response:?}");
     }
 
     async fn ask(&self, request: Request) -> Response {
-        let response = self.node.accounts().share(sharing::Request::Grants(request)).await.unwrap();
+        let response = share_accounts(&self.node.accounts(), sharing::Request::Grants(request)).await.unwrap();
         let sharing::Response::Grants(response) = response else { panic!("{response:?}") };
         response
     }

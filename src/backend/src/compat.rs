@@ -2,6 +2,7 @@
 //! crate's root, which can grow.
 mod bridge;
 mod hidden;
+mod methods;
 mod traits;
 
 use crate::migration::accounts::{self, Summary};

@@ -5,7 +5,7 @@ use crate::shared::output::{self, Format, count};
 use clap::ValueEnum;
 use isthmus_config::{self as config, Inspection, Role};
 use isthmus_rule::SiteDoc;
-use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
+use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, has_only_claims, no_effect};
 use isthmus_rule::refs::{MISSING_REASONS, Refs, unusable};
 use isthmus_rule::watch_directory::{list, read_text};
 use isthmus_rule::watch_kube::cluster::chain;
@@ -207,7 +207,7 @@ fn no_site(args: &Args, inspection: Option<&Inspection>, checked: &Checked) -> O
     let replicator = inspection.and_then(|i| i.replicator.as_ref());
     let name = replicator.and_then(|r| r.site_name.as_deref());
     // If there are several Sites, only a configuration says which one the process serves.
-    if replicator.is_none() && (!checked.rules.sites.is_empty() || checked.has_only_claims()) {
+    if replicator.is_none() && (!checked.rules.sites.is_empty() || has_only_claims(checked)) {
         return None;
     }
     let message = checked.without_site(name)?;

@@ -1,5 +1,7 @@
 //! The released settings, and the functions that return them. Programs can construct these structs, so they cannot gain
 //! fields. New keys go into the crate's own types, which are converted here.
+mod methods;
+
 use crate::{Kubernetes, Problem, Role};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

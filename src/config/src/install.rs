@@ -80,14 +80,7 @@ impl ClusterSite {
     /// # Errors
     /// The manifests use a feature that [`kustomize`] does not support.
     pub fn documents(&self, keys: &Keys) -> Result<Vec<Json>, String> {
-        self.documents_with(keys, &[]).map_err(|e| e.to_string())
-    }
-
-    /// Returns all objects of an installation that also has these directories of `manifests/components`.
-    #[doc(hidden)]
-    pub fn documents_with(&self, keys: &Keys, further: &[&str]) -> anyhow::Result<Vec<Json>> {
-        let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
-        Ok(definitions.chain(self.rendered_with(further)?).chain(keys.secrets()).collect())
+        site_documents(self, keys, &[]).map_err(|e| e.to_string())
     }
 
     /// Renders the site's overlay as `kubectl kustomize` would, with the Namespace first.
@@ -106,23 +99,7 @@ impl ClusterSite {
 
     /// Returns the files for a GitOps repository: the embedded manifests, this site's overlay and the CRDs. Secrets are left out.
     pub fn tree(&self) -> Files {
-        self.tree_with(&[])
-    }
-
-    /// Returns the files for a GitOps repository whose overlay also has these directories of `manifests/components`.
-    #[doc(hidden)]
-    pub fn tree_with(&self, further: &[&str]) -> Files {
-        let mut files = self.files();
-        let definitions = crd::crds();
-        let names: Vec<&String> = definitions.iter().map(|(file, _)| file).collect();
-        let all = json!({"apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization", "resources": names});
-        files.insert("crds/kustomization.yaml".into(), yaml(&all));
-        files.insert(
-            format!("{}/kustomization.yaml", self.folder()),
-            yaml(&self.kustomization(&["../../crds", "../../base"], further)),
-        );
-        files.extend(definitions.iter().map(|(file, definition)| (format!("crds/{file}"), crd::yaml(definition))));
-        files
+        site_tree(self, &[])
     }
 
     /// Returns the number of store pods and of their drives.
@@ -282,6 +259,27 @@ spec:
             endpoint = json!(endpoint),
         )
     }
+}
+
+/// Returns all objects of an installation that also has these directories of `manifests/components`.
+pub fn site_documents(site: &ClusterSite, keys: &Keys, further: &[&str]) -> anyhow::Result<Vec<Json>> {
+    let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
+    Ok(definitions.chain(site.rendered_with(further)?).chain(keys.secrets()).collect())
+}
+
+/// Returns the files for a GitOps repository whose overlay also has these directories of `manifests/components`.
+pub fn site_tree(site: &ClusterSite, further: &[&str]) -> Files {
+    let mut files = site.files();
+    let definitions = crd::crds();
+    let names: Vec<&String> = definitions.iter().map(|(file, _)| file).collect();
+    let all = json!({"apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization", "resources": names});
+    files.insert("crds/kustomization.yaml".into(), yaml(&all));
+    files.insert(
+        format!("{}/kustomization.yaml", site.folder()),
+        yaml(&site.kustomization(&["../../crds", "../../base"], further)),
+    );
+    files.extend(definitions.iter().map(|(file, definition)| (format!("crds/{file}"), crd::yaml(definition))));
+    files
 }
 
 /// Formats a Kubernetes object as YAML.

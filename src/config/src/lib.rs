@@ -177,19 +177,6 @@ storage_core::word_enum! {
 }
 
 impl Role {
-    /// Guesses the role from a file's keys: only a store's file has `origin` and `api`, and only a replicator's lacks
-    /// `store`.
-    #[doc(hidden)]
-    pub fn guess(text: &str) -> Role {
-        let nodes = document::parse(text).unwrap_or_default();
-        let has = |key: &str| nodes.first().is_some_and(|root| root.get(key).is_some());
-        match (has("origin") || has("api"), has("store")) {
-            (true, _) => Role::Store,
-            (false, true) => Role::Site,
-            (false, false) => Role::Replicator,
-        }
-    }
-
     /// The JSON schema of the role's configuration file.
     pub fn schema(self) -> serde_json::Value {
         match self {
@@ -197,6 +184,18 @@ impl Role {
             Role::Store => file_schema::<store::File>(),
             Role::Replicator => file_schema::<replicator::File>(),
         }
+    }
+}
+
+/// Guesses the role from a file's keys: only a store's file has `origin` and `api`, and only a replicator's lacks
+/// `store`.
+pub fn guess_role(text: &str) -> Role {
+    let nodes = document::parse(text).unwrap_or_default();
+    let has = |key: &str| nodes.first().is_some_and(|root| root.get(key).is_some());
+    match (has("origin") || has("api"), has("store")) {
+        (true, _) => Role::Store,
+        (false, true) => Role::Site,
+        (false, false) => Role::Replicator,
     }
 }
 
@@ -222,7 +221,7 @@ pub struct Inspection {
 /// The file cannot be read.
 pub fn inspect(path: &Path, role: Option<Role>, with_files: bool) -> Result<Inspection, Problem> {
     let text = read(path).map_err(|mut problems| problems.remove(0))?;
-    let role = role.unwrap_or_else(|| Role::guess(&text));
+    let role = role.unwrap_or_else(|| guess_role(&text));
     let mut inspection =
         Inspection { role, store: None, api: None, replicator: None, problems: Vec::new(), warnings: Vec::new() };
     match role {

@@ -96,12 +96,6 @@ impl Election {
         Election { api, name: name.into(), me, terms, clock, leadership, seen: None, renewed: None, journal: None }
     }
 
-    /// Announces this kind of journal on the Lease while this process holds it.
-    #[doc(hidden)]
-    pub fn announcing(self, journal: &'static str) -> Election {
-        Election { journal: Some(journal), ..self }
-    }
-
     /// Returns the Lease as this process writes it.
     fn held(&self, mut metadata: ObjectMeta, before: &LeaseSpec) -> Lease {
         if let Some(journal) = self.journal {
@@ -249,6 +243,11 @@ impl Election {
         spec.lease_duration_seconds = Some(1);
         self.api.replace(&self.name, &PostParams::default(), &lease).await.map(drop)
     }
+}
+
+/// Announces this kind of journal on the Lease while this process holds it.
+pub fn announcing(election: Election, journal: &'static str) -> Election {
+    Election { journal: Some(journal), ..election }
 }
 
 #[cfg(test)]

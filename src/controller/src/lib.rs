@@ -10,6 +10,7 @@
 #[macro_use]
 extern crate isthmus_support;
 
+mod compat;
 mod finalizers;
 pub mod lease;
 mod reconciler;
@@ -21,6 +22,7 @@ pub use services::{Leader, Services};
 pub use teams::TeamController;
 
 use finalizers::Finalizers;
+use isthmus_report::link::is_standby;
 use isthmus_report::{Leadership, LinkReport, SiteSnapshot};
 use isthmus_rule::channel::Snapshots;
 use isthmus_rule::watch_kube::Objects;
@@ -130,7 +132,7 @@ impl Controller {
         }
         let mut state = self.services.site.snapshot();
         state.complete_links(&term.others.1);
-        term.lacks_others = state.report.links.iter().any(|l| l.is_standby() && l.backlog_versions.is_none());
+        term.lacks_others = state.report.links.iter().any(|l| is_standby(l) && l.backlog_versions.is_none());
         state
     }
 }

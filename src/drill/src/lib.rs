@@ -8,6 +8,7 @@
 //! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod compat;
 pub mod cost;
 pub mod endpoint;
 pub mod ledger;

@@ -112,44 +112,7 @@ impl Report {
 
     /// Sets the drill's verdict once its last step has finished.
     pub fn conclude(&mut self, machine: &Machine, client: ClientCounts, now: u64) {
-        self.conclude_with(machine, client, Extent::Plan, None, now);
-    }
-
-    /// Sets the verdict like [`Report::conclude`]. The longest pause of a client at the endpoint counts towards the RTO.
-    #[doc(hidden)]
-    pub fn conclude_with(
-        &mut self,
-        machine: &Machine,
-        client: ClientCounts,
-        extent: Extent,
-        view: Option<ClientView>,
-        now: u64,
-    ) {
-        self.show(machine, client);
-        self.ended_at = Some(now);
-        let pause = view.as_ref().map_or(0.0, ClientView::longest_pause_seconds);
-        self.figures.rto_seconds = self.figures.rto_seconds.map(|seconds| seconds.max(pause));
-        self.checks = checks(self);
-        if extent != Extent::Plan {
-            let holds = self.figures.fail_back_seconds.is_some();
-            let found = if holds { "switched to the peer and back" } else { "did not complete both switches" };
-            let objective = "both succeed".into();
-            self.checks.push(Check { what: WHOLE_SITE.into(), found: found.into(), objective, holds });
-        }
-        self.checks.extend(view.iter().flat_map(|view| view.checks(&self.plan.objectives)));
-        let all_hold = self.checks.iter().all(|c| c.holds);
-        (self.verdict, self.reason) = match &machine.stopped {
-            Some(Stopped::Aborted) => (Verdict::Aborted, Some("an operator aborted the drill".into())),
-            Some(Stopped::Failed(why)) => (Verdict::Fail, Some(why.clone())),
-            Some(Stopped::Deadline) => {
-                let why =
-                    format!("the drill did not finish within {}", seconds(self.plan.deadline_millis as f64 / 1000.0));
-                (Verdict::Fail, Some(why))
-            }
-            None if all_hold => (Verdict::Pass, None),
-            None => (Verdict::Fail, self.checks.iter().find(|c| !c.holds).map(|c| format!("{} {}", c.what, c.found))),
-        };
-        self.left_to_a_person = remaining_tasks(&self.plan, machine, extent);
+        conclude_with(self, machine, client, Extent::Plan, None, now);
     }
 
     /// The cost in service level, in one sentence.
@@ -274,6 +237,42 @@ impl Report {
         }
         out
     }
+}
+
+/// Sets the verdict like [`Report::conclude`]. The longest pause of a client at the endpoint counts towards the RTO.
+pub fn conclude_with(
+    report: &mut Report,
+    machine: &Machine,
+    client: ClientCounts,
+    extent: Extent,
+    view: Option<ClientView>,
+    now: u64,
+) {
+    report.show(machine, client);
+    report.ended_at = Some(now);
+    let pause = view.as_ref().map_or(0.0, ClientView::longest_pause_seconds);
+    report.figures.rto_seconds = report.figures.rto_seconds.map(|seconds| seconds.max(pause));
+    report.checks = checks(report);
+    if extent != Extent::Plan {
+        let holds = report.figures.fail_back_seconds.is_some();
+        let found = if holds { "switched to the peer and back" } else { "did not complete both switches" };
+        let objective = "both succeed".into();
+        report.checks.push(Check { what: WHOLE_SITE.into(), found: found.into(), objective, holds });
+    }
+    report.checks.extend(view.iter().flat_map(|view| view.checks(&report.plan.objectives)));
+    let all_hold = report.checks.iter().all(|c| c.holds);
+    (report.verdict, report.reason) = match &machine.stopped {
+        Some(Stopped::Aborted) => (Verdict::Aborted, Some("an operator aborted the drill".into())),
+        Some(Stopped::Failed(why)) => (Verdict::Fail, Some(why.clone())),
+        Some(Stopped::Deadline) => {
+            let why =
+                format!("the drill did not finish within {}", seconds(report.plan.deadline_millis as f64 / 1000.0));
+            (Verdict::Fail, Some(why))
+        }
+        None if all_hold => (Verdict::Pass, None),
+        None => (Verdict::Fail, report.checks.iter().find(|c| !c.holds).map(|c| format!("{} {}", c.what, c.found))),
+    };
+    report.left_to_a_person = remaining_tasks(&report.plan, machine, extent);
 }
 
 /// What the drill acts on, in words.

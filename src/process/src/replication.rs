@@ -36,7 +36,7 @@ use isthmus_replicator::sharing::site_sync::SiteSync;
 use isthmus_replicator::sharing::team_keys::TeamKeys;
 use isthmus_replicator::state::store_users::UserStates;
 use isthmus_replicator::state::{accepted_documents, store_users};
-use isthmus_replicator::{Replicator, admin};
+use isthmus_replicator::{Replicator, admin, declare_loss, having_had_peers};
 use isthmus_report::OtherCertificates;
 use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
@@ -324,7 +324,7 @@ impl Bound {
             provisioning.clone(),
         );
         let had_peers = matches!(&source, Source::Kubernetes(watching) if watching.has_seen_peers());
-        let replicator = Arc::new(replicator.also_showing(other_certificates).having_had_peers(had_peers));
+        let replicator = Arc::new(having_had_peers(replicator.also_showing(other_certificates), had_peers));
         let site_sync = SiteSync::new(site.name.clone(), as_written, with_derived, replicator.members.clone());
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(site_sync.run())));
         let sharing = SharedAccounts::serving(accounts.clone(), replicator.members.clone(), replicator.channel.clone());
@@ -339,7 +339,7 @@ impl Bound {
             replicator.store_ended_at(end);
         }
         if let Some(loss) = loss {
-            replicator.declare_loss(loss);
+            declare_loss(&replicator, loss);
         }
         let (served, serving) = (neighbours.clone(), replicator.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(async move { served.serve(serving).await }));

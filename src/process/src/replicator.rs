@@ -11,6 +11,7 @@ use isthmus_backend::bundled::network::NetworkStore;
 use isthmus_backend::bundled::network::line::Target;
 use isthmus_config as config;
 use isthmus_report::{OtherCertificate, Validity};
+use isthmus_rule::check_bundled;
 use isthmus_support::{certificate, shutdown};
 use isthmus_telemetry::metrics::Metrics;
 use isthmus_telemetry::trace;
@@ -79,7 +80,7 @@ impl RemoteStore {
     /// Connects to the store that the Site resource names.
     pub async fn of_site(replication: &Replication) -> Result<RemoteStore, Failed> {
         let site = &replication.site;
-        site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
+        check_bundled(site).map_err(|message| Configuration(anyhow!(message)))?;
         let identity = replication.store_identity().await.context(NO_CERTIFICATE).map_err(Configuration)?;
         let target = Target {
             identity: certificate::store_id(&site.trust_domain, &site.site_id),
@@ -96,7 +97,7 @@ impl RemoteStore {
         endpoint: String,
         files: IdentityFiles,
     ) -> Result<RemoteStore, Failed> {
-        replication.site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
+        check_bundled(&replication.site).map_err(|message| Configuration(anyhow!(message)))?;
         let identity = Identity::load(files).await.context(NO_CERTIFICATE).map_err(Configuration)?;
         let origin = replication.site.site_id.clone();
         let target =

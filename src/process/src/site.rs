@@ -10,8 +10,9 @@ use isthmus_config as config;
 use isthmus_replicator::inbound::read::neighbour::Neighbours;
 use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_report::{OtherCertificate, OtherCertificates, Validity};
+use isthmus_rule::check_bundled;
 use isthmus_support::shutdown;
-use isthmus_telemetry::metrics::Metrics;
+use isthmus_telemetry::metrics::{Metrics, collect_store};
 use isthmus_telemetry::trace;
 use std::net::TcpListener;
 use std::path::Path;
@@ -59,7 +60,7 @@ async fn serve(
         return Ok(());
     };
     let replication = opened?;
-    replication.site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
+    check_bundled(&replication.site).map_err(|message| Configuration(anyhow!(message)))?;
     let origin = Origin::new(&replication.site.site_id);
     // The journal reveals the loss at once, so a member on replaced disks never passes for complete.
     let may_resync = replication.receives_from_members()
@@ -98,7 +99,7 @@ async fn serve(
 
     trace::at_site(&site);
     let mut metrics = Metrics::of(&site);
-    metrics.collect_store(isthmus_telemetry::store::StoreMetrics::of(&node));
+    collect_store(&mut metrics, isthmus_telemetry::store::StoreMetrics::of(&node));
     let (tasks, store_stop) = (TaskTracker::new(), CancellationToken::new());
     let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().end());
     let replication = replication.with_accounts(node.accounts()).with_provisioning(node.provisioner());

@@ -6,7 +6,7 @@ use super::Failed::{Configuration, Unprepared};
 use super::replication::{identity, own_site};
 use anyhow::Context;
 use isthmus_config as config;
-use isthmus_controller::lease::{Election, Terms, journal_kind};
+use isthmus_controller::lease::{Election, Terms, announcing, journal_kind};
 use isthmus_controller::status::Writer;
 use isthmus_controller::{Controller, Services, TeamController};
 use isthmus_journal as journal;
@@ -16,9 +16,9 @@ use isthmus_replicator::state::store_users::UserStates;
 use isthmus_report::{Kind, Leadership};
 use isthmus_rule::SiteDoc;
 use isthmus_rule::channel::Snapshots;
-use isthmus_rule::refs::Refs;
+use isthmus_rule::refs::{Refs, watched_refs};
 use isthmus_rule::snapshot::Snapshot;
-use isthmus_rule::watch_kube::cluster::{self, Cluster};
+use isthmus_rule::watch_kube::cluster::{self, Cluster, may_write_status};
 use isthmus_rule::watch_kube::secrets::Secrets;
 use isthmus_rule::watch_kube::{self, Judge, Objects, Outputs, site_file};
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl Watching {
         }
         let outputs = Outputs { objects: tell_objects, rules: tell.clone() };
         let judged = Judge::restore(restored);
-        let watched = refs.watched(settings.watches_secrets);
+        let watched = watched_refs(refs, settings.watches_secrets);
         let watching = watch_kube::watch(cluster.clone(), judged, watched, Some(secrets), outputs, stop.clone());
         tokio::spawn(worker::inherit(watching));
         let lease = settings.lease.clone();
@@ -183,8 +183,8 @@ impl Watching {
         let election = Election::new(&self.cluster, &self.lease, me.clone(), Terms::default(), clock, tell);
         let writer = Writer::new(self.cluster.clone(), &me);
         let (objects, rules) = (self.objects.clone(), Snapshots::Own(self.rules()));
-        self.duties.spawn(worker::inherit(election.announcing(self.journal).run(drained.clone())));
-        let users = self.cluster.may_write_status(Kind::User.word()).then_some(users);
+        self.duties.spawn(worker::inherit(announcing(election, self.journal).run(drained.clone())));
+        let users = may_write_status(&self.cluster, Kind::User.word()).then_some(users);
         let controller = Controller { services: Services::new(replicator, users), objects, rules, leadership, writer };
         if let Some(teams) = TeamController::new(&controller, &self.cluster) {
             self.duties.spawn(worker::inherit(drained.clone().run_until_cancelled_owned(teams.run())));

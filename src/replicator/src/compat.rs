@@ -1,5 +1,6 @@
 //! The released entry points, which take released snapshots and stores, and convert them.
 pub mod compare;
+mod methods;
 mod question;
 pub mod receiver;
 pub mod stores;

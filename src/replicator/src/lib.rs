@@ -41,11 +41,13 @@ use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::{Dial, PeerClient};
 use isthmus_report::cause::Causes;
 use isthmus_report::job::JobRequest;
+use isthmus_report::site_replication::replication_conditions;
 use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, SiteSnapshot, Validity, VerifyReport};
 use isthmus_rule::SiteDoc;
 use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::snapshot::Snapshot;
+use isthmus_telemetry::metrics::encode_with;
 use isthmus_telemetry::service_gauges;
 use monitoring::link_status::LinkStatus;
 use operations::consumers::Consumers;
@@ -339,23 +341,10 @@ impl Replicator {
         self
     }
 
-    /// Records whether the site was connected to another site before this process started.
-    #[doc(hidden)]
-    pub fn having_had_peers(mut self, had_peers: bool) -> Self {
-        self.completeness.had_peers = had_peers;
-        self
-    }
-
     /// Records the position at which the local change feed ended before this process accepted writes. Data loss is detected
     /// from this position, because new writes would move the end forward and hide the loss.
     pub fn store_ended_at(&self, end: Cursor) {
         self.refill.store_ended_at(end);
-    }
-
-    /// Begins a resync at the start, because an operator has said that the site has lost data.
-    #[doc(hidden)]
-    pub fn declare_loss(&self, loss: outbound::refill::DeclaredLoss) {
-        self.refill.declare(loss);
     }
 
     /// This site's local store.
@@ -543,7 +532,7 @@ impl Replicator {
         let conditions = [
             self.health.crashes(&self.site),
             self.health.overdue(&self.site, &passes, now),
-            self.members.report().conditions(),
+            replication_conditions(&self.members.report()),
             of_group,
             self.failover.reports().iter().flat_map(|group| group.conditions()).collect(),
             self.protection.conditions(),
@@ -599,7 +588,8 @@ impl Replicator {
     /// All metrics in OpenMetrics text.
     pub fn metrics_text(&self) -> String {
         let snapshot = self.snapshot();
-        self.shared.metrics.encode_with(
+        encode_with(
+            &self.shared.metrics,
             &snapshot,
             &monitoring::transport::reports(&self.connections, &self.links, &snapshot.report.links),
             &self.members.report(),
@@ -679,6 +669,17 @@ impl Replicator {
         self.protection.mark_incomplete(&mut snapshot.report.links);
         snapshot
     }
+}
+
+/// Records whether the site was connected to another site before this process started.
+pub fn having_had_peers(mut replicator: Replicator, had_peers: bool) -> Replicator {
+    replicator.completeness.had_peers = had_peers;
+    replicator
+}
+
+/// Begins a resync at the start, because an operator has said that the site has lost data.
+pub fn declare_loss(replicator: &Replicator, loss: outbound::refill::DeclaredLoss) {
+    replicator.refill.declare(loss);
 }
 
 /// Returns the handler to which the peer listener passes a replicator's incoming requests.

@@ -1,5 +1,6 @@
 //! Converts snapshots to and from their released forms, in which conditions are among a report's problems.
 mod causes;
+mod methods;
 
 use crate::finding::{Condition, Finding};
 use crate::{ProblemReport, SiteReport, SiteSnapshot};

@@ -3,6 +3,7 @@ use super::finding::{Code, Condition, Finding};
 use super::health::unreachable_peers;
 use super::site_replication::{not_ready, pending_for};
 use super::{LinkReport, PeerReport, SiteSnapshot};
+use crate::site::is_rebuilding;
 use isthmus_support::words::count;
 use storage_object::cluster::NodeRole;
 
@@ -75,7 +76,7 @@ impl SiteSnapshot {
     fn are_offline_drives_on_lost_nodes(&self) -> bool {
         let Some(store) = &self.report.store else { return false };
         let lost = || store.cluster.iter().flat_map(|it| &it.nodes).filter(|node| node.role == NodeRole::Down);
-        let mut offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !drive.is_rebuilding());
+        let mut offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !is_rebuilding(drive));
         offline.all(|drive| lost().any(|node| node.slots.contains(&drive.drive)))
     }
 
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
     use crate::SiteReport;
     use crate::failover::{GroupMember, GroupReport, Line, Role};
-    use crate::site_replication::{BucketNote, MemberReport, MemberState};
+    use crate::site_replication::{BucketNote, MemberReport, MemberState, member_conditions};
 
     /// The site ams, some minutes after it has lost its peer fra.
     fn without_fra() -> SiteSnapshot {
@@ -186,7 +187,7 @@ mod tests {
         let (state, pending) = (MemberState::Unreachable, vec![BucketNote::default()]);
         let member = MemberReport { peer: "fra".into(), state, pending, ..MemberReport::default() };
         let report = SiteReport { site: "ams".into(), peers, links: vec![link], ..SiteReport::default() };
-        SiteSnapshot { report, conditions: member.conditions(), ..SiteSnapshot::default() }
+        SiteSnapshot { report, conditions: member_conditions(&member), ..SiteSnapshot::default() }
     }
 
     #[test]

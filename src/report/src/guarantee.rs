@@ -72,14 +72,6 @@ impl OptionState {
         Self::new(false, "StoreTooOld", "the local store's release ignores this option; upgrade the store".into())
     }
 
-    /// The state of an option whose rule is invalid or lacks a Peer. `effect` says what clients see.
-    #[doc(hidden)]
-    pub fn not_in_effect(effect: &str) -> Self {
-        let message =
-            format!("{effect}, because the rule is invalid or lacks a Peer; correct it, or remove the option");
-        Self::new(false, "RuleNotInEffect", message)
-    }
-
     /// The state of conditional writes while the link to the deciding site is suspended.
     pub fn suspended() -> Self {
         Self::new(false, "Suspended", "conditional writes get 503: the link to the deciding site is suspended".into())
@@ -170,6 +162,12 @@ impl OptionState {
             Self::new(false, "TooFewPeers", format!("{effect}, because too few of the rule's links can send"))
         }
     }
+}
+
+/// The state of an option whose rule is invalid or lacks a Peer. `effect` says what clients see.
+pub fn not_in_effect(effect: &str) -> OptionState {
+    let message = format!("{effect}, because the rule is invalid or lacks a Peer; correct it, or remove the option");
+    OptionState::new(false, "RuleNotInEffect", message)
 }
 
 word_enum! {

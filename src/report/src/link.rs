@@ -179,12 +179,6 @@ impl LinkReport {
         LinkState::parse(&self.state).unwrap_or(LinkState::Unknown)
     }
 
-    /// Whether another process owns the link.
-    #[doc(hidden)]
-    pub fn is_standby(&self) -> bool {
-        self.state() == LinkState::Standby
-    }
-
     /// Returns the names that identify the link.
     #[doc(hidden)]
     pub fn labels(&self) -> LinkLabels {
@@ -259,7 +253,7 @@ impl LinkReport {
             copies_since: shown.copies_since,
             compares: shown.compares,
             last_error: shown.last_error,
-            ..LinkReport::starting(labels.clone())
+            ..starting_report(labels.clone())
         }
     }
 
@@ -304,58 +298,13 @@ impl LinkReport {
         }
         // Whatever the link has sent was deleted with the destination bucket.
         let is_missing = |c: &ConditionReport| matches!(c.reason.as_str(), "BucketNotFound" | "TargetBucketNotFound");
-        if conditions.iter().any(is_missing) { self.with_unknown_lag() } else { self }
-    }
-
-    /// Withdraws the lag and backlog, because they no longer describe what the peer lacks.
-    #[doc(hidden)]
-    pub fn with_unknown_lag(self) -> Self {
-        LinkReport {
-            lag_seconds: None,
-            backlog_versions: None,
-            backlog_bytes: None,
-            existing_versions: None,
-            existing_bytes: None,
-            existing_unread: None,
-            ..self
-        }
-    }
-
-    /// Withdraws the lag and backlog if they were measured before `time`, in Unix milliseconds.
-    #[doc(hidden)]
-    pub fn measured_since(self, time: u64) -> Self {
-        if !self.is_pushed_here() || self.measured_at >= time {
-            return self;
-        }
-        let last_error = Some("cannot measure the backlog in time; check that the local store responds".into());
-        LinkReport { last_error, ..self.with_unknown_lag() }
-    }
-
-    /// Withdraws the lag and backlog if they are too old at the time `now`, and the age of a backlog that was measured before
-    /// the clock was set back.
-    #[doc(hidden)]
-    pub fn aged_to(mut self, now: u64) -> Self {
-        if planted::has(Planted::StaleMeasurementTrusted) {
-            return self;
-        }
-        if self.oldest_pending.is_some() && self.measured_at > now + STEP_MILLIS_MAX {
-            self.lag_seconds = None;
-        }
-        self.measured_since(now.saturating_sub(MEASUREMENT_VALID_MS))
-    }
-
-    /// Relates the report to the rule's current generation. A measurement of another generation is withdrawn, because the
-    /// rule may now cover more versions.
-    #[doc(hidden)]
-    pub fn for_generation(self, generation: u64) -> Self {
-        let report = if self.rule_generation == Some(generation) { self } else { self.with_unknown_lag() };
-        LinkReport { rule_generation: Some(generation), ..report }
+        if conditions.iter().any(is_missing) { with_unknown_lag(self) } else { self }
     }
 
     /// Completes the report of a link that another process owns with its entry in `others`, which were measured from the
     /// journal. The lag stays unknown if there is no entry for the rule's current generation.
     pub fn complete_from(&mut self, others: &[LinkReport]) {
-        if !self.is_standby() {
+        if !is_standby(self) {
             return;
         }
         let is_same = |other: &&LinkReport| {
@@ -366,23 +315,6 @@ impl LinkReport {
         } else if self.backlog_versions.is_none() {
             self.last_error = Some("another replicator owns the link, and its backlog cannot be measured now".into());
         }
-    }
-
-    /// Applies [`LinkReport::complete_from`] to all `links`, without searching `others` for each.
-    #[doc(hidden)]
-    pub fn complete_all(links: &mut [LinkReport], others: &[LinkReport]) {
-        let others: BTreeMap<_, _> = others.iter().map(|it| ((&*it.rule, &*it.peer), it)).collect();
-        for link in links {
-            let other = others.get(&(&*link.rule, &*link.peer)).copied();
-            link.complete_from(other.map(std::slice::from_ref).unwrap_or_default());
-        }
-    }
-
-    /// Returns the report of a link that has not been measured yet.
-    #[doc(hidden)]
-    pub fn starting(labels: LinkLabels) -> Self {
-        let LinkLabels { rule, bucket, peer } = labels;
-        LinkReport { rule, bucket, peer, ..LinkReport::default() }
     }
 
     /// Returns the report of a link that another process owns or will own. Only that process knows the details.
@@ -400,9 +332,70 @@ impl LinkReport {
             measured_at: now,
             last_error: Some(reason),
             blocked_reason: word.map(Into::into),
-            ..LinkReport::starting(labels.clone())
+            ..starting_report(labels.clone())
         }
     }
+}
+
+/// Whether another process owns the link.
+pub fn is_standby(link: &LinkReport) -> bool {
+    link.state() == LinkState::Standby
+}
+
+/// Withdraws the lag and backlog, because they no longer describe what the peer lacks.
+pub fn with_unknown_lag(link: LinkReport) -> LinkReport {
+    LinkReport {
+        lag_seconds: None,
+        backlog_versions: None,
+        backlog_bytes: None,
+        existing_versions: None,
+        existing_bytes: None,
+        existing_unread: None,
+        ..link
+    }
+}
+
+/// Withdraws the lag and backlog if they were measured before `time`, in Unix milliseconds.
+pub fn measured_since(link: LinkReport, time: u64) -> LinkReport {
+    if !link.is_pushed_here() || link.measured_at >= time {
+        return link;
+    }
+    let last_error = Some("cannot measure the backlog in time; check that the local store responds".into());
+    LinkReport { last_error, ..with_unknown_lag(link) }
+}
+
+/// Withdraws the lag and backlog if they are too old at the time `now`, and the age of a backlog that was measured before
+/// the clock was set back.
+pub fn aged_to(mut link: LinkReport, now: u64) -> LinkReport {
+    if planted::has(Planted::StaleMeasurementTrusted) {
+        return link;
+    }
+    if link.oldest_pending.is_some() && link.measured_at > now + STEP_MILLIS_MAX {
+        link.lag_seconds = None;
+    }
+    measured_since(link, now.saturating_sub(MEASUREMENT_VALID_MS))
+}
+
+/// Relates the report to the rule's current generation. A measurement of another generation is withdrawn, because the
+/// rule may now cover more versions.
+pub fn for_generation(link: LinkReport, generation: u64) -> LinkReport {
+    let report = if link.rule_generation == Some(generation) { link } else { with_unknown_lag(link) };
+    LinkReport { rule_generation: Some(generation), ..report }
+}
+
+/// Applies [`LinkReport::complete_from`] to all `links`, without searching `others` for each.
+pub fn complete_all(links: &mut [LinkReport], others: &[LinkReport]) {
+    let others: BTreeMap<_, _> = others.iter().map(|it| ((&*it.rule, &*it.peer), it)).collect();
+    for link in links {
+        let other = others.get(&(&*link.rule, &*link.peer)).copied();
+        link.complete_from(other.map(std::slice::from_ref).unwrap_or_default());
+    }
+}
+
+/// Returns the report of a link that has not been measured yet.
+pub fn starting_report(labels: LinkLabels) -> LinkReport {
+    let LinkLabels { rule, bucket, peer } = labels;
+    LinkReport { rule, bucket, peer, ..LinkReport::default() }
 }
 
 #[cfg(test)]
@@ -427,9 +420,9 @@ mod tests {
 
     #[test]
     fn a_measurement_is_withdrawn_when_it_is_old_or_the_rule_or_the_peers_bucket_changed() {
-        assert_eq!(drained().aged_to(1_000 + MEASUREMENT_VALID_MS).for_generation(1).under(&[]), drained());
-        assert!(is_unknown(&drained().aged_to(1_001 + MEASUREMENT_VALID_MS)));
-        assert!(is_unknown(&drained().for_generation(2)));
+        assert_eq!(for_generation(aged_to(drained(), 1_000 + MEASUREMENT_VALID_MS), 1).under(&[]), drained());
+        assert!(is_unknown(&aged_to(drained(), 1_001 + MEASUREMENT_VALID_MS)));
+        assert!(is_unknown(&for_generation(drained(), 2)));
         let missing = ConditionReport { reason: "BucketNotFound".into(), message: String::new(), holds: true };
         assert!(is_unknown(&drained().under(&[missing])));
     }
@@ -437,7 +430,7 @@ mod tests {
     #[test]
     fn a_backlog_that_was_measured_before_the_clock_went_back_has_an_unknown_lag() {
         let link = LinkReport { measured_at: 9_000, oldest_pending: Some(9_000), ..drained() };
-        assert_eq!([9_000, 2_000].map(|now| link.clone().aged_to(now).lag_seconds), [Some(0.0), None]);
+        assert_eq!([9_000, 2_000].map(|now| aged_to(link.clone(), now).lag_seconds), [Some(0.0), None]);
     }
 
     #[test]

@@ -14,21 +14,18 @@ pub struct LagHistory {
     pub lag_seconds: Vec<Option<f64>>,
 }
 
-impl LagHistory {
-    /// Returns the worst lag of all links at each time, in steps of `step_seconds`. One unknown lag makes it unknown.
-    #[doc(hidden)]
-    pub fn worst(step_seconds: u64, histories: impl IntoIterator<Item = LagHistory>) -> LagHistory {
-        let mut lag_seconds = Vec::new();
-        for history in histories {
-            for (age, lag) in (0..).zip(history.lag_seconds.iter().rev()) {
-                let index = (age * history.step_seconds / step_seconds) as usize;
-                lag_seconds.resize(lag_seconds.len().max(index + 1), Some(0.0));
-                lag_seconds[index] = lag.zip(lag_seconds[index]).map(|(own, worst)| own.max(worst));
-            }
+/// Returns the worst lag of all links at each time, in steps of `step_seconds`. One unknown lag makes it unknown.
+pub fn worst_lags(step_seconds: u64, histories: impl IntoIterator<Item = LagHistory>) -> LagHistory {
+    let mut lag_seconds = Vec::new();
+    for history in histories {
+        for (age, lag) in (0..).zip(history.lag_seconds.iter().rev()) {
+            let index = (age * history.step_seconds / step_seconds) as usize;
+            lag_seconds.resize(lag_seconds.len().max(index + 1), Some(0.0));
+            lag_seconds[index] = lag.zip(lag_seconds[index]).map(|(own, worst)| own.max(worst));
         }
-        lag_seconds.reverse();
-        LagHistory { step_seconds, lag_seconds, ..LagHistory::default() }
     }
+    lag_seconds.reverse();
+    LagHistory { step_seconds, lag_seconds, ..LagHistory::default() }
 }
 
 word_enum! {

@@ -7,6 +7,7 @@ use super::link::{BlockedIncoming, LinkReport};
 use super::migration::MigrationReport;
 use super::redundancy::RedundancyReport;
 use super::scan::ScanReport;
+use crate::link::is_standby;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -281,19 +282,15 @@ impl HealingReport {
     }
 }
 
-impl DriveReport {
-    /// Whether the drive is new and being rebuilt. It then accepts writes, but is listed as offline because it does not
-    /// count towards the read quorum yet.
-    #[doc(hidden)]
-    pub fn is_rebuilding(&self) -> bool {
-        self.offline.is_some() && self.healing.as_ref().is_some_and(HealingReport::lacks_data)
-    }
+/// Whether the drive is new and being rebuilt. It then accepts writes, but is listed as offline because it does not
+/// count towards the read quorum yet.
+pub fn is_rebuilding(drive: &DriveReport) -> bool {
+    drive.offline.is_some() && drive.healing.as_ref().is_some_and(HealingReport::lacks_data)
+}
 
-    /// Whether the drive is online, but slow.
-    #[doc(hidden)]
-    pub fn is_slow(&self) -> bool {
-        self.offline.is_none() && self.slow.is_some()
-    }
+/// Whether the drive is online, but slow.
+pub fn is_slow(drive: &DriveReport) -> bool {
+    drive.offline.is_none() && drive.slow.is_some()
 }
 
 impl StoreReport {
@@ -301,27 +298,25 @@ impl StoreReport {
     pub fn online(&self) -> usize {
         self.drives.iter().filter(|d| d.offline.is_none()).count()
     }
+}
 
-    /// Returns the healing of a drive, unless it concerns only the writes of the last few seconds. A busy store has such
-    /// drives all the time, and they do not reduce its redundancy.
-    #[doc(hidden)]
-    pub fn healing_of<'a>(&self, drive: &'a DriveReport) -> Option<&'a HealingReport> {
-        let is_full = match self.place_of(drive).filter(|_| self.has_several_sets()) {
-            Some((_, set)) => set.tolerated_failures == Some(set.parity),
-            None => self.redundancy.as_ref().is_some_and(RedundancyReport::is_full),
-        };
-        drive.healing.as_ref().filter(|_| drive.offline.is_some() || !is_full)
-    }
+/// Returns the healing of a drive, unless it concerns only the writes of the last few seconds. A busy store has such
+/// drives all the time, and they do not reduce its redundancy.
+pub fn healing_of<'a>(store: &StoreReport, drive: &'a DriveReport) -> Option<&'a HealingReport> {
+    let is_full = match store.place_of(drive).filter(|_| store.has_several_sets()) {
+        Some((_, set)) => set.tolerated_failures == Some(set.parity),
+        None => store.redundancy.as_ref().is_some_and(RedundancyReport::is_full),
+    };
+    drive.healing.as_ref().filter(|_| drive.offline.is_some() || !is_full)
+}
 
-    /// Names the slow drives, such as `drives 1, 3 are slow`, or returns `None` if there are none.
-    #[doc(hidden)]
-    pub fn slow_drives(&self) -> Option<String> {
-        let slow = self.drives.iter().filter(|drive| drive.is_slow());
-        match &slow.map(|drive| drive.drive.to_string()).collect::<Vec<_>>()[..] {
-            [] => None,
-            [one] => Some(format!("drive {one} is slow")),
-            several => Some(format!("drives {} are slow", several.join(", "))),
-        }
+/// Names the slow drives, such as `drives 1, 3 are slow`, or returns `None` if there are none.
+pub fn slow_drives(store: &StoreReport) -> Option<String> {
+    let slow = store.drives.iter().filter(|drive| is_slow(drive));
+    match &slow.map(|drive| drive.drive.to_string()).collect::<Vec<_>>()[..] {
+        [] => None,
+        [one] => Some(format!("drive {one} is slow")),
+        several => Some(format!("drives {} are slow", several.join(", "))),
     }
 }
 
@@ -417,7 +412,7 @@ impl Validity {
 impl SiteReport {
     /// Whether the links that this process owns have nothing left to send.
     pub fn is_drained(&self) -> bool {
-        let mut owned = self.links.iter().filter(|l| !l.is_standby());
+        let mut owned = self.links.iter().filter(|l| !is_standby(l));
         owned.all(|l| l.backlog_versions == Some(0) && l.retry_versions == 0 && l.parked_versions == 0)
     }
 }

@@ -6,6 +6,7 @@ use super::cause::Causes;
 use super::consistency::Consistency;
 use super::finding::{Code, Condition};
 use super::{LinkReport, SiteReport};
+use crate::link::{complete_all, is_standby};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,8 +36,8 @@ pub struct SiteSnapshot {
 impl SiteSnapshot {
     /// Adds the measurements of the links that other processes own.
     pub fn complete_links(&mut self, others: &[LinkReport]) {
-        LinkReport::complete_all(&mut self.report.links, others);
-        let standby = self.report.links.iter().filter(|link| link.is_standby());
+        complete_all(&mut self.report.links, others);
+        let standby = self.report.links.iter().filter(|link| is_standby(link));
         let standby = BTreeMap::from_iter(standby.map(|link| ((&link.rule, &link.peer), link)));
         for replica in &mut self.consistency {
             if let Some(&link) = standby.get(&(&replica.rule, &replica.peer)) {

@@ -123,7 +123,7 @@ pub struct Sample {
 impl VerifyReport {
     /// Whether some link has no verdict yet.
     pub fn is_running(&self) -> bool {
-        self.links.iter().any(|link| link.outcome() == Outcome::Running)
+        self.links.iter().any(|link| link_outcome(link) == Outcome::Running)
     }
 }
 
@@ -132,12 +132,6 @@ impl LinkVerify {
     pub fn begun(peer: &str, bucket: &str) -> Self {
         let verdict = Outcome::Running.into();
         LinkVerify { peer: peer.into(), bucket: bucket.into(), verdict, ..LinkVerify::default() }
-    }
-
-    /// The verdict as a type.
-    #[doc(hidden)]
-    pub fn outcome(&self) -> Outcome {
-        Outcome::of(&self.verdict)
     }
 
     /// Number of remaining differences.
@@ -152,24 +146,11 @@ impl LinkVerify {
             (Some(_), ..) => Outcome::Unknown,
             (None, 1.., ..) => Outcome::Different,
             (None, 0, 1.., _) => Outcome::Behind,
-            _ if self.reasons(DifferenceKind::Withheld).next().is_some() => Outcome::Withheld,
+            _ if sample_reasons(self, DifferenceKind::Withheld).next().is_some() => Outcome::Withheld,
             (None, 0, 0, 1..) => Outcome::Repaired,
             (None, 0, 0, 0) => Outcome::Equal,
         };
         self.verdict = verdict.into();
-    }
-
-    /// Lists the explanations of the samples of one kind.
-    #[doc(hidden)]
-    pub fn reasons(&self, kind: DifferenceKind) -> impl Iterator<Item = &str> {
-        self.samples.iter().filter(move |it| it.kind == kind.word()).filter_map(|it| it.reason.as_deref())
-    }
-
-    /// Records that the peer's release cannot compare the current objects.
-    #[doc(hidden)]
-    pub fn note_unchecked(&mut self) {
-        let reason = Some(format!("{} runs an older version, so only what the rule sends was compared", self.peer));
-        self.samples.push(Sample { kind: DifferenceKind::Unchecked.into(), reason, ..Sample::default() });
     }
 
     /// Counts a remaining difference, and keeps the first few as samples.
@@ -185,4 +166,20 @@ impl LinkVerify {
             self.samples.push(Sample { kind: kind.into(), key: key.into(), version_id: id.to_string(), reason });
         }
     }
+}
+
+/// The verdict as a type.
+pub fn link_outcome(link: &LinkVerify) -> Outcome {
+    Outcome::of(&link.verdict)
+}
+
+/// Lists the explanations of the samples of one kind.
+pub fn sample_reasons(link: &LinkVerify, kind: DifferenceKind) -> impl Iterator<Item = &str> {
+    link.samples.iter().filter(move |it| it.kind == kind.word()).filter_map(|it| it.reason.as_deref())
+}
+
+/// Records that the peer's release cannot compare the current objects.
+pub fn note_unchecked(link: &mut LinkVerify) {
+    let reason = Some(format!("{} runs an older version, so only what the rule sends was compared", link.peer));
+    link.samples.push(Sample { kind: DifferenceKind::Unchecked.into(), reason, ..Sample::default() });
 }

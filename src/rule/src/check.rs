@@ -16,12 +16,13 @@ use super::request::{Obstacle, drill, job};
 use super::resource::{API_VERSION, FailoverDrill, REQUEST_KINDS, Request};
 use super::validate::{Draft, check_namespace, common_namespace, derive_uid, namespaces, position, validate_in};
 use super::watch_kube::Object;
-use super::{Objection, Problem, RuleSet};
+use super::{Objection, Problem, RuleSet, check_bundled};
 use isthmus_drill::Plan;
 use isthmus_report::Kind;
 use isthmus_support::document::{self, Node, Value};
 use serde::Serialize;
 use std::path::Path;
+pub use teams::has_only_claims;
 
 /// Where a replicator will read the resources from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -268,7 +269,7 @@ impl Checked {
     pub fn check_one_process_site(&mut self, name: Option<&str>) {
         let Ok(site) = self.rules.own_site(name) else { return };
         if let Some(at) = self.documents.iter().position(|d| d.kind == Kind::Site.word() && d.name == site.name) {
-            if let Err(message) = site.check_bundled() {
+            if let Err(message) = check_bundled(site) {
                 return self.report(at, "spec.store.s3".into(), "InvalidSpec", message.into());
             }
             self.warn(at, no_effect::in_one_process_site(site));

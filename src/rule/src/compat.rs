@@ -1,5 +1,6 @@
 //! The released forms of a single resource, and the functions that take or return them. Programs can construct and match
 //! these types, so they cannot grow. The watchers and `isthmus check` use the crate's own types, which are converted here.
+mod methods;
 pub mod snapshot;
 
 use crate::accept::{Doc as Own, UnusableField};

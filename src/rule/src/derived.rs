@@ -13,12 +13,9 @@ pub fn is_derived(uid: &str) -> bool {
     uid.starts_with(UID_PREFIX)
 }
 
-impl Rule {
-    /// Whether the rule comes from the template of a SiteReplication.
-    #[doc(hidden)]
-    pub fn is_derived(&self) -> bool {
-        is_derived(&self.uid)
-    }
+/// Whether the rule comes from the template of a SiteReplication.
+pub fn is_derived_rule(rule: &Rule) -> bool {
+    is_derived(&rule.uid)
 }
 
 /// How the shared buckets of one member relate to the written resources.

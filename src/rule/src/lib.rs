@@ -107,14 +107,11 @@ pub struct SiteDoc {
     pub transfers_max: Option<usize>,
 }
 
-impl SiteDoc {
-    /// Checks that the Site suits a process that runs the bundled store.
-    #[doc(hidden)]
-    pub fn check_bundled(&self) -> Result<(), &'static str> {
-        let message = "the Site selects an external store, but this process runs the bundled one; use `isthmus serve --only \
-                       replicator` with a configuration that has no `store` section";
-        if self.external.is_some() { Err(message) } else { Ok(()) }
-    }
+/// Checks that the Site suits a process that runs the bundled store.
+pub fn check_bundled(site: &SiteDoc) -> Result<(), &'static str> {
+    let message = "the Site selects an external store, but this process runs the bundled one; use `isthmus serve --only \
+                   replicator` with a configuration that has no `store` section";
+    if site.external.is_some() { Err(message) } else { Ok(()) }
 }
 
 /// A Peer: another site's replicator.
@@ -401,12 +398,6 @@ impl RuleSet {
         site().or_else(|| self.foreign.get(name).cloned().map(FarDoc::S3))
     }
 
-    /// Whether the Peer of this name has `suspend` set. Unlike [`RuleSet::far`], it does not copy the Peer's grants.
-    #[doc(hidden)]
-    pub fn is_peer_suspended(&self, name: &str) -> bool {
-        self.peers.get(name).is_some_and(|it| it.suspend) || self.foreign.get(name).is_some_and(|it| it.suspend)
-    }
-
     /// Names of all Peers.
     pub fn peer_names(&self) -> impl Iterator<Item = &String> {
         self.peers.keys().chain(self.foreign.keys())
@@ -425,6 +416,11 @@ impl RuleSet {
         let rules = self.rules.values().filter(move |rule| rule.site == site);
         rules.flat_map(|rule| rule.destinations.iter().map(move |d| (rule, d)))
     }
+}
+
+/// Whether the Peer of this name has `suspend` set. Unlike [`RuleSet::far`], it does not copy the Peer's grants.
+pub fn is_peer_suspended(set: &RuleSet, name: &str) -> bool {
+    set.peers.get(name).is_some_and(|it| it.suspend) || set.foreign.get(name).is_some_and(|it| it.suspend)
 }
 
 /// Computes [`RuleSet::higher`] from `others`, which must include all rules of the bucket.

@@ -40,12 +40,6 @@ impl Refs {
         Refs { dir: dir.into(), is_watched: false }
     }
 
-    /// Sets whether the files are copied from an API server. Messages then name the Secret or ConfigMap instead of its file.
-    #[doc(hidden)]
-    pub fn watched(self, is_watched: bool) -> Self {
-        Refs { is_watched, ..self }
-    }
-
     /// Returns the path of one key of a Secret or ConfigMap.
     ///
     /// # Errors
@@ -147,6 +141,11 @@ impl Refs {
             problems.push(Problem { document: document.into(), place: field.into(), reason, message });
         }
     }
+}
+
+/// Sets whether the files are copied from an API server. Messages then name the Secret or ConfigMap instead of its file.
+pub fn watched_refs(refs: Refs, is_watched: bool) -> Refs {
+    Refs { is_watched, ..refs }
 }
 
 /// The reason codes of the problems that [`Refs::missing`] reports.

@@ -102,16 +102,15 @@ impl Object {
         }
     }
 
-    /// The name of the Site that the resource refers to, or an empty string. The rest of the spec need not be valid.
-    #[doc(hidden)]
-    pub fn site_ref(&self) -> &str {
-        self.spec["siteRef"]["name"].as_str().unwrap_or_default()
-    }
-
     fn document(&self, namespace: &str) -> Json {
         let metadata = json!({"name": self.name, "namespace": namespace, "uid": self.uid});
         json!({"apiVersion": super::resource::API_VERSION, "kind": self.kind, "metadata": metadata, "spec": self.spec})
     }
+}
+
+/// The name of the Site that the resource refers to, or an empty string. The rest of the spec need not be valid.
+pub fn site_ref(object: &Object) -> &str {
+    object.spec["siteRef"]["name"].as_str().unwrap_or_default()
 }
 
 /// Validates Kubernetes objects, and remembers the last valid version of each and the active rule set.

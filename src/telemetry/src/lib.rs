@@ -7,6 +7,7 @@
 pub mod api_server;
 pub mod catalogue;
 mod compact;
+mod compat;
 pub mod crashes;
 pub mod dashboard;
 pub mod exported_spans;

@@ -387,16 +387,6 @@ impl Metrics {
         self.clock_ahead.get_or_create(labels).set(report.clock_ahead_versions.cast_signed());
     }
 
-    /// Records the backlog of a link that falls asleep. Until the next [`Metrics::show_link`], it counts as measured at
-    /// `confirmed_at`, in Unix milliseconds.
-    #[doc(hidden)]
-    pub fn show_idle_link(&self, labels: &LinkLabels, report: &LinkReport, confirmed_at: &Arc<AtomicU64>) {
-        match &self.records {
-            Some(records) => records.show(labels, report, Some(confirmed_at)),
-            None => self.show_link(labels, report),
-        }
-    }
-
     /// Records the start of a verification pass that found every version at the peer, in Unix milliseconds.
     pub fn verified_at(&self, link: &LinkLabels, millis: u64) {
         match &self.records {
@@ -419,18 +409,6 @@ impl Metrics {
             Some(records) => records.conflict(bucket, kind),
             None => _ = self.conflicts.get_or_create(&ConflictLabels { bucket: bucket.into(), kind }).inc(),
         }
-    }
-
-    /// Returns the number of links that have a record.
-    #[doc(hidden)]
-    pub fn recorded_links(&self) -> usize {
-        self.records.as_ref().map_or(0, LinkRecords::started)
-    }
-
-    /// Returns the lag of each link that has a record. This costs far less than a status report.
-    #[doc(hidden)]
-    pub fn lags(&self) -> Vec<(Arc<LinkLabels>, LagSample)> {
-        self.records.as_ref().map(LinkRecords::lags).unwrap_or_default()
     }
 
     /// Records the step that a drill has started.
@@ -486,68 +464,85 @@ impl Metrics {
 
     /// Encodes all metrics as OpenMetrics text, including those computed from `report`.
     pub fn encode(&self, report: &SiteReport) -> String {
-        self.encode_with(&SiteSnapshot::of(report), &[], &SiteReplicationReport::default(), |_| ())
-    }
-
-    /// Encodes all metrics like [`Metrics::encode`], those of the connections to peers, and those that `more` registers.
-    #[doc(hidden)]
-    pub fn encode_with(
-        &self,
-        snapshot: &SiteSnapshot,
-        transports: &[(TransportReport, Totals)],
-        members: &SiteReplicationReport,
-        more: impl FnOnce(&mut Samples),
-    ) -> String {
-        let report = &snapshot.report;
-        // A link does not know that its external bucket may have older, undetected changes. The report does.
-        let buckets: HashSet<&String> = report.scans.iter().map(|scan| &scan.bucket).collect();
-        let peers: HashSet<&String> = report.scans.iter().filter_map(|scan| scan.peer.as_ref()).collect();
-        let unscanned_since = |link: &LinkReport| {
-            let is_scanned = buckets.contains(&link.bucket) || peers.contains(&link.peer);
-            link.oldest_pending.filter(|_| is_scanned && link.is_pushed_here())
-        };
-        let mut links = registry(&self.site);
-        let mut gauges = if let Some(records) = &self.records {
-            let member = |link: &LinkReport| Member { unscanned_since: unscanned_since(link), ..Member::of(link) };
-            let reported = report.links.iter().map(|link| (link.labels(), member(link))).collect();
-            links.register_collector(Box::new(records.scrape(reported)));
-            report_gauges::without_links(snapshot, records.is_compact)
-        } else {
-            for link in report.links.iter().filter(|link| link.is_pushed_here()) {
-                // Only the report has the current measurement time of a sleeping link.
-                let idle_at = (link.backlog_versions == Some(0)).then_some(link.measured_at);
-                if let Some(oldest) = unscanned_since(link).or(idle_at) {
-                    self.oldest_pending.get_or_create(&link.labels()).set(oldest as f64 / 1000.0);
-                }
-            }
-            self.register_families(&mut links);
-            report_gauges::with_links(snapshot)
-        };
-        let mut all = self.drills.lock().clone();
-        service_gauges::transport(&mut all, transports);
-        service_gauges::members(&mut all, members);
-        let is_compact = self.records.as_ref().is_some_and(|records| records.is_compact);
-        service_gauges::consistency(&mut all, &snapshot.consistency, is_compact.then_some(NAMED_MAX));
-        service_gauges::passes(&mut all, &snapshot.passes);
-        more(&mut all);
-        if let Some(store) = report.store.as_ref().filter(|_| !self.has_store && report.store_error.is_none()) {
-            redundancy::add(&mut all, store);
-        }
-        gauges.register_collector(Box::new(all));
-        text(&[&self.registry, &links, &gauges])
-    }
-
-    /// Adds the metrics of a store that runs in this process.
-    #[doc(hidden)]
-    pub fn collect_store(&mut self, store: impl Collector) {
-        self.has_store = true;
-        self.collect(store);
+        encode_with(self, &SiteSnapshot::of(report), &[], &SiteReplicationReport::default(), |_| ())
     }
 
     /// Adds the metrics of another part of the process.
     pub fn collect(&mut self, collector: impl Collector) {
         self.registry.register_collector(Box::new(collector));
     }
+}
+
+/// Records the backlog of a link that falls asleep. Until the next [`Metrics::show_link`], it counts as measured at
+/// `confirmed_at`, in Unix milliseconds.
+pub fn show_idle_link(metrics: &Metrics, labels: &LinkLabels, report: &LinkReport, confirmed_at: &Arc<AtomicU64>) {
+    match &metrics.records {
+        Some(records) => records.show(labels, report, Some(confirmed_at)),
+        None => metrics.show_link(labels, report),
+    }
+}
+
+/// Returns the number of links that have a record.
+pub fn recorded_links(metrics: &Metrics) -> usize {
+    metrics.records.as_ref().map_or(0, LinkRecords::started)
+}
+
+/// Returns the lag of each link that has a record. This costs far less than a status report.
+pub fn link_lags(metrics: &Metrics) -> Vec<(Arc<LinkLabels>, LagSample)> {
+    metrics.records.as_ref().map(LinkRecords::lags).unwrap_or_default()
+}
+
+/// Encodes all metrics like [`Metrics::encode`], those of the connections to peers, and those that `more` registers.
+pub fn encode_with(
+    metrics: &Metrics,
+    snapshot: &SiteSnapshot,
+    transports: &[(TransportReport, Totals)],
+    members: &SiteReplicationReport,
+    more: impl FnOnce(&mut Samples),
+) -> String {
+    let report = &snapshot.report;
+    // A link does not know that its external bucket may have older, undetected changes. The report does.
+    let buckets: HashSet<&String> = report.scans.iter().map(|scan| &scan.bucket).collect();
+    let peers: HashSet<&String> = report.scans.iter().filter_map(|scan| scan.peer.as_ref()).collect();
+    let unscanned_since = |link: &LinkReport| {
+        let is_scanned = buckets.contains(&link.bucket) || peers.contains(&link.peer);
+        link.oldest_pending.filter(|_| is_scanned && link.is_pushed_here())
+    };
+    let mut links = registry(&metrics.site);
+    let mut gauges = if let Some(records) = &metrics.records {
+        let member = |link: &LinkReport| Member { unscanned_since: unscanned_since(link), ..Member::of(link) };
+        let reported = report.links.iter().map(|link| (link.labels(), member(link))).collect();
+        links.register_collector(Box::new(records.scrape(reported)));
+        report_gauges::without_links(snapshot, records.is_compact)
+    } else {
+        for link in report.links.iter().filter(|link| link.is_pushed_here()) {
+            // Only the report has the current measurement time of a sleeping link.
+            let idle_at = (link.backlog_versions == Some(0)).then_some(link.measured_at);
+            if let Some(oldest) = unscanned_since(link).or(idle_at) {
+                metrics.oldest_pending.get_or_create(&link.labels()).set(oldest as f64 / 1000.0);
+            }
+        }
+        metrics.register_families(&mut links);
+        report_gauges::with_links(snapshot)
+    };
+    let mut all = metrics.drills.lock().clone();
+    service_gauges::transport(&mut all, transports);
+    service_gauges::members(&mut all, members);
+    let is_compact = metrics.records.as_ref().is_some_and(|records| records.is_compact);
+    service_gauges::consistency(&mut all, &snapshot.consistency, is_compact.then_some(NAMED_MAX));
+    service_gauges::passes(&mut all, &snapshot.passes);
+    more(&mut all);
+    if let Some(store) = report.store.as_ref().filter(|_| !metrics.has_store && report.store_error.is_none()) {
+        redundancy::add(&mut all, store);
+    }
+    gauges.register_collector(Box::new(all));
+    text(&[&metrics.registry, &links, &gauges])
+}
+
+/// Adds the metrics of a store that runs in this process.
+pub fn collect_store(metrics: &mut Metrics, store: impl Collector) {
+    metrics.has_store = true;
+    metrics.collect(store);
 }
 
 /// Returns the parked versions for each of [`Reason::PARK`]. A reason that this version does not know counts as `other`.

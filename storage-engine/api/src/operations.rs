@@ -22,10 +22,11 @@ use storage_object::locations::{self, Locations};
 use storage_object::migration::{FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest};
 use storage_object::passes::{self, PassStatus};
 use storage_object::{Applied, Error, ObjectServices, Objects, publication, recovery_window, site_roles};
-use storage_s3::provision::Provisioner;
 use storage_s3::provision::endpoint::{self, EndpointSettings};
+use storage_s3::provision::{Provisioner, answer_sharing, answer_teams};
 use storage_s3::remote_upload;
 use storage_s3::serving::{self, Serving, Verdict};
+use storage_services::account::sharing::share_accounts;
 use storage_services::account::{Accounts, sharing};
 
 /// How long a request waits for a connection. A store that restarts takes about a second, and the caller retries anyway.
@@ -232,7 +233,7 @@ operations! {
             name: endpoint::OPERATION,
             connect_within: CONNECT_TIMEOUT,
             if_unknown: None,
-            run: provisioner.endpoint().await.map(Some),
+            run: storage_s3::provision::endpoint::endpoint_settings(provisioner).await.map(Some),
         }
 
         /// Executes a request about the buckets of teams.
@@ -240,7 +241,7 @@ operations! {
             name: team_buckets::OPERATION,
             connect_within: CONNECT_TIMEOUT,
             if_unknown: None,
-            run: provisioner.team_buckets(request).await.map(Some),
+            run: answer_teams(provisioner, request).await.map(Some),
         }
 
         /// Executes a request about the buckets that are shared with peers.
@@ -248,7 +249,7 @@ operations! {
             name: shared_buckets::OPERATION,
             connect_within: CONNECT_TIMEOUT,
             if_unknown: None,
-            run: provisioner.share_buckets(request).await.map(Some),
+            run: answer_sharing(provisioner, request).await.map(Some),
         }
 
         /// Executes another site's call on a multipart upload.
@@ -256,7 +257,7 @@ operations! {
             name: remote_upload::OPERATION,
             connect_within: CONNECT_TIMEOUT,
             if_unknown: None,
-            run: Ok(Some(provisioner.serve_upload(request).await)),
+            run: Ok(Some(storage_s3::remote_upload::serve_upload(provisioner, request).await)),
         }
     }
 }
@@ -269,7 +270,7 @@ operations! {
             name: sharing::OPERATION,
             connect_within: CONNECT_TIMEOUT,
             if_unknown: None,
-            run: accounts.share(request).await.map(Some),
+            run: share_accounts(accounts, request).await.map(Some),
         }
     }
 }

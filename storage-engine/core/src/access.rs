@@ -19,9 +19,12 @@ pub use acl::{Acl, ListKind, Ownership, Permission};
 pub use condition::{
     ADMIN_BUCKET, CLAIM, EXISTING_TAG, KNOWN as CONDITION_KEYS, REQUESTED_TAG, is_known as is_condition_key,
 };
-pub use policy::{BUCKET_ARN, Effect, Owner, Policy, USER_ARN};
+pub use policy::{BUCKET_ARN, Effect, Owner, Policy, USER_ARN, allowed_resources, policy_folders};
 pub use team_scope::TeamScope;
-pub use users::{Declared, DeclaredUser, Definition, NamedPolicy, User, Users, canned_actions, canned_policies};
+pub use users::{
+    Declared, DeclaredUser, Definition, NamedPolicy, User, Users, bound_policies, canned_actions, canned_policies,
+    needed_claims, resolve_users, set_key, set_policy, set_user,
+};
 
 use std::collections::BTreeMap;
 use std::fmt;

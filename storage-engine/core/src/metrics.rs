@@ -125,11 +125,6 @@ pub struct MetricsSnapshot {
 }
 
 impl Metrics {
-    #[doc(hidden)]
-    pub fn note_rate_limited(&self, limit: &'static str) {
-        self.rate_limited.count(limit);
-    }
-
     /// Returns the number of S3 requests that each kind of rate limit has refused.
     pub fn rate_limited(&self) -> BTreeMap<&'static str, u64> {
         self.rate_limited.read(&["user_requests", "user_bytes", "bucket_requests", "bucket_bytes"])
@@ -229,6 +224,11 @@ impl Metrics {
             handshakes_failed: self.handshakes_failed.load(Ordering::Relaxed),
         }
     }
+}
+
+/// Counts a request that a rate limit has refused.
+pub fn note_rate_limited(metrics: &Metrics, limit: &'static str) {
+    metrics.rate_limited.count(limit);
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use storage_drive::DriveSlot;
 use storage_object::pools::SetId;
-use storage_object::{Healer, ObjectServices, Objects, Watchdog};
+use storage_object::{Healer, ObjectServices, Objects, watchdog_of, with_rebuild_rate};
 use storage_services::config::Settings;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -25,7 +25,7 @@ pub(super) struct Healers {
 impl Healers {
     pub(super) fn start(objects: Objects, settings: &Settings, rebuild_rate: Arc<AtomicU64>) -> Healers {
         let sets = objects.sets().clone();
-        let watchdogs = objects.workers().scope(async move { sets.for_each(|set| Watchdog::of_set(&set).run()).await });
+        let watchdogs = objects.workers().scope(async move { sets.for_each(|set| watchdog_of(&set).run()).await });
         let _watchdogs = AbortOnDropHandle::new(tokio::spawn(watchdogs));
         let Settings { scrub_days, free_locked_after_days, .. } = *settings;
         let mut all =
@@ -39,7 +39,7 @@ impl Healers {
         if let Some(days) = self.free_locked_after_days {
             healer.free_locked_after(Duration::from_hours(24) * days);
         }
-        Arc::new(healer.with_rebuild_rate(self.rebuild_rate.clone()))
+        Arc::new(with_rebuild_rate(healer, self.rebuild_rate.clone()))
     }
 
     /// Checks every empty slot for a new drive.

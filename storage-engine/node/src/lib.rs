@@ -37,7 +37,7 @@ use storage_object::{self as object, Collector, Expirer, ObjectServices, Objects
 use storage_s3::{self as s3, AuditKeeper, AuditLog, AuditReceiver, AuditSender, InventoryWriter};
 use storage_services::account::{Accounts, Declaration, ReadAgain, SecretError};
 use storage_services::config::{self, Settings};
-use storage_services::event::{EventReceiver, EventRegistry, EventSenders};
+use storage_services::event::{EventReceiver, EventRegistry, EventSenders, with_minio_format};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 pub use volumes::OpenOptions;
@@ -212,7 +212,7 @@ impl StoreNode {
         let rates = rates.unwrap_or_else(|| s3::RateLimiter::new(objects.metrics().clone()));
         let accounts = Arc::new(accounts);
         let events =
-            Arc::new(EventRegistry::new(&settings.event_receivers).with_minio_format(settings.minio_event_format));
+            Arc::new(with_minio_format(EventRegistry::new(&settings.event_receivers), settings.minio_event_format));
         let gate = s3::limited_gate(objects.clone(), accounts.clone(), settings, audit.clone(), events.clone(), rates);
         let (limits, listen) = (settings.limits.clone(), settings.s3_listen);
         StoreNode {

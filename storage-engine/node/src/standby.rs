@@ -19,8 +19,11 @@ use storage_model::version::Origin;
 use storage_object::pools::Pool;
 use storage_object::{self as object, ObjectServices, Objects, Term};
 use storage_s3::direct::{Allowance, AllowanceRequest};
-use storage_s3::{AuditArchive, AuditKeeper, BucketArchive, Connection, RoutedConnections, S3Listener};
-use storage_services::account::Accounts;
+use storage_s3::{
+    AuditArchive, AuditKeeper, BucketArchive, Connection, RoutedConnections, S3Listener, serve_drills_of,
+    sharing_failures_of,
+};
+use storage_services::account::{Accounts, accounts_for_term, read_again};
 use storage_services::config::Settings;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -158,7 +161,7 @@ impl Standby {
 
     async fn reload_accounts(&self) {
         if let Some(read) = &self.node.read_again {
-            self.node.accounts.read_again(read.clone()).await;
+            read_again(&self.node.accounts, read.clone()).await;
             self.node.gate.rates.reload().await;
         }
     }
@@ -175,15 +178,19 @@ impl Standby {
         if !self.options.wait_for_replicator {
             objects.completeness_state().trust_empty_drives();
         }
-        standby.gate.serve_drills_of(&objects);
-        let accounts = standby.accounts.for_term(objects.clone());
+        serve_drills_of(&standby.gate, &objects);
+        let accounts = accounts_for_term(&standby.accounts, objects.clone());
         let rates = Some(standby.gate.rates.clone());
         let node =
             StoreNode::assemble(objects, accounts, &self.settings, standby.audit.clone(), standby.clock.clone(), rates);
         if let Some(service) = standby.gate.admin.service.get() {
             node.serve_admin(service.clone());
         }
-        StoreNode { gate: node.gate.sharing_failures_of(&standby.gate), read_again: standby.read_again.clone(), ..node }
+        StoreNode {
+            gate: sharing_failures_of(node.gate, &standby.gate),
+            read_again: standby.read_again.clone(),
+            ..node
+        }
     }
 
     fn finish(&self, node: StoreNode, is_read_only: bool) -> TermStore {

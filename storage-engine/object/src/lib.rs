@@ -13,6 +13,7 @@
 //! 6. `objects` creates the services of these layers. It forwards the supported calls to them, and gives the product's other
 //!    crates the services themselves, as [`ObjectServices`].
 //! 7. `admin` adds the reports and operations of the private API.
+//! 8. `compat` keeps released methods that the product no longer uses.
 //!
 //! Public paths and log targets (`LOG_TARGET`) leave out the layer, so that they stay the same when a module moves.
 //!
@@ -25,6 +26,7 @@
 pub mod admin;
 mod background;
 mod body;
+mod compat;
 mod error;
 mod metadata;
 mod objects;
@@ -44,20 +46,20 @@ pub use tests::fixture;
 
 pub use background::collect::Collector;
 pub use background::forecast::{CapacityForecast, Outlook};
-pub use background::heal::Healer;
+pub use background::heal::{Healer, with_rebuild_rate};
 pub use background::lifecycle::{self, Expirer, LifecycleAnswer, LifecycleQuestion};
 pub use background::recovery_window;
 pub use background::tiers::TierKeeper;
-pub use background::watchdog::Watchdog;
+pub use background::watchdog::{Watchdog, watchdog_of};
 pub use body::{Body, BodyClaims, ReadRange};
 pub use error::Error;
-pub use metadata::admission::{Fenced, Fences};
+pub use metadata::admission::{Fenced, Fences, enter_write};
 pub use metadata::bucket::document::{BucketDocument, DocumentKind};
 pub use metadata::bucket::lock::{BucketLock, Protection};
 pub use metadata::bucket::quota::{BucketUsage, Quota};
 pub use metadata::bucket::state::{Bucket, Versioning};
 pub use metadata::completeness::Completeness;
-pub use metadata::condition::Conditions;
+pub use metadata::condition::{Conditions, has_conditions};
 pub use metadata::damage::{LostPage, LostVersion};
 pub use metadata::feed::consumer::{Consumer, ConsumerUsage};
 pub use metadata::feed::ordered;
@@ -77,9 +79,9 @@ pub use request::operation::put::{NewObject, WrittenVersion};
 pub use request::read::list::{ListEntry, ListMarker, ListPage, ListQuery};
 pub use request::read::neighbour::{Neighbour, RemoteVersion};
 pub use request::read::past::{PastBucket, PastVersion};
-pub use request::read::{OpenedVersion, list};
+pub use request::read::{OpenedVersion, list, pin_data};
 pub use request::replica::apply::Applied;
-pub use request::replica::pieces::PieceLayout;
+pub use request::replica::pieces::{PieceLayout, piece_layout_of, with_key_hash};
 pub use request::{coordination, copies, direct, long_poll, migration, operation, publication};
 pub use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 pub use storage_core::feed::delivery::{Destination, ObjectFilter};

@@ -81,7 +81,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use hyper::{Method, Response};
 use std::sync::{Arc, OnceLock};
-use storage_core::clock::{Clock, ClockDoubt, HlcClock};
+use storage_core::clock::{Clock, ClockDoubt, HlcClock, wall_clock};
 use storage_core::metrics::Metrics;
 use storage_core::seal::Keyring;
 use storage_core::with_clones;
@@ -217,7 +217,7 @@ impl Objects {
         let forecaster = shared! { Forecaster::new(pools) };
         Objects(Arc::new(Store {
             problems: Problems::new(sets.metrics.clone()),
-            workers: Workers::new(clock.wall_clock()),
+            workers: Workers::new(wall_clock(&clock)),
             compat_drives: sets.first().drives.iter().cloned().map(to_drive).collect(),
             clock,
             sets,

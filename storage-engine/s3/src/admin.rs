@@ -8,7 +8,10 @@ mod json;
 pub mod relay;
 
 pub use super::bucket::replication::minio_arn;
-pub use super::security::access::caller::{AccessQuestion, Caller, Decision};
+pub use super::security::access::caller::{
+    AccessQuestion, Caller, Decision, check_for_history, check_without_bucket, confine_to, is_denied, named_folders,
+    record_verdict,
+};
 pub use super::security::audit::watch;
 pub use body::{AdminBody, BodyError};
 pub use json::{JsonLimit, TooManyValues};
@@ -66,53 +69,6 @@ pub struct AdminCall {
 }
 
 impl AdminCall {
-    /// Returns the kind of each notification target that a bucket may use, by name.
-    #[doc(hidden)]
-    pub fn event_targets(&self, bucket: &str) -> std::collections::BTreeMap<String, String> {
-        self.provisioner.handler.events.targets_of(bucket)
-    }
-
-    /// Makes the body of the response a stream of the S3 requests, for as long as the caller has `action` and this store
-    /// serves them, and for `duration` at most.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if there are too many watchers, or the store is stopping or only reads.
-    #[doc(hidden)]
-    pub fn watch_requests(
-        &self,
-        action: &'static str,
-        format: Box<dyn WatchFormat>,
-        duration: Option<std::time::Duration>,
-    ) -> Result<(), Error> {
-        let handler = &self.provisioner.handler;
-        let ends = handler.events.ends.clone();
-        if ends.is_cancelled() {
-            return Err(Error::Unavailable("the store is stopping, or has no primary node".into()));
-        }
-        let lines = handler.watchers.watch(format, self.caller.still_may(action), ends, duration);
-        let too_many = || Error::Unavailable(format!("{WATCHERS_MAX} clients are watching requests already; stop one"));
-        *self.caller.stream.lock() = Some(lines.ok_or_else(too_many)?);
-        Ok(())
-    }
-
-    /// Returns the S3 requests of the last hour.
-    #[doc(hidden)]
-    pub fn request_history(&self) -> history::RequestHistory {
-        self.provisioner.handler.requests.history(self.objects.now_millis())
-    }
-
-    /// Whether this site accepts deletes in a bucket although it is not active for it.
-    #[doc(hidden)]
-    pub async fn accepts_deletes_as_standby(&self, bucket: &str) -> bool {
-        standby::is_leftover(&self.objects, bucket).await
-    }
-
-    /// Whether the caller may change the settings of a bucket although this site is not active for it.
-    #[doc(hidden)]
-    pub async fn accepts_settings_as_standby(&self, bucket: &str) -> bool {
-        self.caller.may("admin:Failover") && standby::is_repair(&self.objects, bucket, standby::Intent::Setting).await
-    }
-
     /// Reserves the memory of a listing, for a request that reads the list of accounts.
     ///
     /// # Errors
@@ -120,6 +76,48 @@ impl AdminCall {
     pub async fn reserve_listing(&self) -> Result<(), Error> {
         budget::reserve(Need::LISTING).await.map_err(|error| Error::Unavailable(error.to_string()))
     }
+}
+
+/// Returns the kind of each notification target that a bucket may use, by name.
+pub fn event_targets(call: &AdminCall, bucket: &str) -> std::collections::BTreeMap<String, String> {
+    call.provisioner.handler.events.targets_of(bucket)
+}
+
+/// Makes the body of the response a stream of the S3 requests, for as long as the caller has `action` and this store
+/// serves them, and for `duration` at most.
+///
+/// # Errors
+/// [`Error::Unavailable`] if there are too many watchers, or the store is stopping or only reads.
+pub fn watch_requests(
+    call: &AdminCall,
+    action: &'static str,
+    format: Box<dyn WatchFormat>,
+    duration: Option<std::time::Duration>,
+) -> Result<(), Error> {
+    let handler = &call.provisioner.handler;
+    let ends = handler.events.ends.clone();
+    if ends.is_cancelled() {
+        return Err(Error::Unavailable("the store is stopping, or has no primary node".into()));
+    }
+    let lines = handler.watchers.watch(format, call.caller.still_may(action), ends, duration);
+    let too_many = || Error::Unavailable(format!("{WATCHERS_MAX} clients are watching requests already; stop one"));
+    *call.caller.stream.lock() = Some(lines.ok_or_else(too_many)?);
+    Ok(())
+}
+
+/// Returns the S3 requests of the last hour.
+pub fn request_history(call: &AdminCall) -> history::RequestHistory {
+    call.provisioner.handler.requests.history(call.objects.now_millis())
+}
+
+/// Whether this site accepts deletes in a bucket although it is not active for it.
+pub async fn accepts_deletes_as_standby(call: &AdminCall, bucket: &str) -> bool {
+    standby::is_leftover(&call.objects, bucket).await
+}
+
+/// Whether the caller may change the settings of a bucket although this site is not active for it.
+pub async fn accepts_settings_as_standby(call: &AdminCall, bucket: &str) -> bool {
+    call.caller.may("admin:Failover") && standby::is_repair(&call.objects, bucket, standby::Intent::Setting).await
 }
 
 /// The gate's entry to the admin service.

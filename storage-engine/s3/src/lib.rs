@@ -13,6 +13,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod bucket;
+mod compat;
 mod error;
 mod forward;
 mod handler;
@@ -41,7 +42,7 @@ pub use security::audit::{
     ArchivedFile, AuditArchive, AuditKeeper, AuditLog, AuditReceiver, AuditSender, BucketArchive,
 };
 pub use server::budget::{BudgetShares, poll_client_ready};
-pub use server::gate::RequestGate;
+pub use server::gate::{RequestGate, serve_drills_of, sharing_failures_of};
 pub use server::listener::{LocalConnector, LocalReservation, RequestRouter, RoutedConnections, S3Listener};
 pub use server::pace::forwarded_body;
 pub use server::rates::RateLimiter;

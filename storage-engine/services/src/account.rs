@@ -54,16 +54,18 @@ mod table;
 mod transaction;
 
 pub use assume::{AssumeError, SessionKeys, SignerError};
+pub use bearer::bearer_of;
 pub use commands::{AccountAnswer, AccountRequest, GivenKey, Holder, NewKey, is_valid_name};
-pub use fresh::ReadAgain;
+pub use fresh::{ReadAgain, read_again};
 pub use issuer::{ReadUrl, TokenError};
 pub use list::{AccountList, ListedGroup, ListedKey, ListedPolicy, ListedUser};
 pub use managed::{
     ACCOUNTS_BYTES_MAX, ACCOUNTS_CAPACITY_BYTES, KeyRestriction, ManagedAccounts, ManagedGroup, ManagedKey,
     ManagedPolicy, ManagedUser, Secret,
 };
-pub use mark::{Recognition, UserMark};
-pub use principal::{Credentials, Principal};
+pub use mark::{Recognition, UserMark, mark_of, recognise};
+pub use object_acl::{acl_of_object, object_acl_text};
+pub use principal::{Credentials, Principal, credentials_of, holder_of, principal_of, user_of};
 pub use recreated::{RecreatedUsers, mark_grantees};
 pub use roster::{Declaration, Roster};
 pub use source::{MIGRATION_SOURCE, RESOURCE_SOURCE, unqualified};
@@ -176,14 +178,6 @@ impl Accounts {
         }
     }
 
-    /// Creates the accounts for the object layer of one term, with the configuration that these have now.
-    #[doc(hidden)]
-    pub fn for_term(&self, objects: Objects) -> Accounts {
-        let accounts = Accounts::new(objects, self.parts.lock().declared.clone());
-        accounts.parts.lock().declared_at = self.parts.lock().declared_at;
-        Accounts { place: self.place.clone(), read_url: self.read_url.clone(), ..accounts }
-    }
-
     /// Returns a digest of the configured users, keys, groups and policies, by which the nodes of a store compare them.
     pub fn configuration_digest(&self) -> String {
         let Declaration { mut users, groups, policies, secrets, .. } = self.parts.lock().declared.clone();
@@ -284,6 +278,13 @@ impl Accounts {
         let all: Vec<String> = refused.into_iter().chain(misfits).chain(self.sharing.problems()).collect();
         self.objects.set_accounts_trouble((!all.is_empty()).then(|| all.join("; ")));
     }
+}
+
+/// Creates the accounts for the object layer of one term, with the configuration that `shared` has now.
+pub fn accounts_for_term(shared: &Accounts, objects: Objects) -> Accounts {
+    let accounts = Accounts::new(objects, shared.parts.lock().declared.clone());
+    accounts.parts.lock().declared_at = shared.parts.lock().declared_at;
+    Accounts { place: shared.place.clone(), read_url: shared.read_url.clone(), ..accounts }
 }
 
 fn dice() -> commands::Dice {

@@ -19,10 +19,10 @@ mod senders;
 #[cfg(test)]
 mod tests;
 
-pub use listen::{Audience, Wanted};
+pub use listen::{Audience, Wanted, listen_for};
 pub use message::EventMessage;
 pub use minio::user_metadata;
-pub use registry::EventRegistry;
+pub use registry::{EventRegistry, can_send, with_minio_format};
 pub use rules::{Destination, Notifications, RuleError, SendRule};
 pub use sender::EventReceiver;
 pub use senders::EventSenders;

@@ -1,7 +1,7 @@
 //! Erasure, judged by searching the files of all drives.
 use super::*;
 use storage_object::publication::{Slot, Stage, Ticket};
-use storage_object::{ObjectServices, PartRef, PieceLayout, Protection};
+use storage_object::{ObjectServices, PartRef, Protection, piece_layout_of};
 
 async fn erase(rig: &Rig, bucket: &str, key: &str, dry_run: bool) -> (u64, u64, Vec<String>) {
     let is_prefix = key.ends_with('/');
@@ -119,7 +119,7 @@ fn unfinished_transfers_and_staged_versions_are_erased() {
         let (source, rig) = (Rig::new(format(1, 4)).await, Rig::with_windows(1).await);
         for (key, value) in [("dir/k", INLINE), ("dir/other", 3)] {
             let version = source.put(VERSIONED, key, value).await;
-            let layout = PieceLayout::of_version(&version, 1 << 20).unwrap();
+            let layout = piece_layout_of(&version, 1 << 20).unwrap();
             let crc = version.birth.as_ref().unwrap().crc64nvme;
             let chunk = rig.objects.put_piece(VERSIONED, version.id, layout, 0, crc, body(bytes_of(value)));
             Box::pin(chunk).await.unwrap();
@@ -133,7 +133,7 @@ fn unfinished_transfers_and_staged_versions_are_erased() {
             assert_eq!([INLINE, IN_FILES].map(|value| rig.has_bytes(value)), [dry_run; 2]);
         }
         let other = source.objects.versions(VERSIONED, "dir/other").await.unwrap().remove(0);
-        let layout = PieceLayout::of_version(&other, 1 << 20).unwrap();
+        let layout = piece_layout_of(&other, 1 << 20).unwrap();
         assert_eq!(rig.objects.pieces(VERSIONED, other.id, layout).await.unwrap(), [0]);
         assert_eq!(erase(&rig, VERSIONED, "dir/", false).await, (0, 0, vec![]));
         assert!(rig.objects.pieces(VERSIONED, other.id, layout).await.unwrap().is_empty());

@@ -6,6 +6,7 @@ use storage_engine::object::DocumentKind::Policy;
 use storage_engine::object::Error;
 use storage_engine::object::site_roles::{Consent, Event, Group, Patterns, Plan, Request, Role};
 use storage_object::ObjectServices;
+use storage_services::account::sharing::share_accounts;
 
 async fn stores() -> [Store; 3] {
     [Store::simulated("fra").await, Store::simulated("ams").await, Store::simulated("waw").await]
@@ -41,7 +42,7 @@ async fn a_setting_and_a_deletion_outlast_the_cut_and_an_outdated_peer() {
 }
 
 async fn ask(store: &Store, request: members::Request) -> members::Response {
-    let response = Box::pin(store.node.accounts().share(sharing::Request::Members(request))).await.unwrap();
+    let response = Box::pin(share_accounts(&store.node.accounts(), sharing::Request::Members(request))).await.unwrap();
     let sharing::Response::Members(response) = response else { panic!("expected an answer about members") };
     response
 }

@@ -13,6 +13,7 @@ use storage_engine::object::{DocumentKind, Error, NewObject, Objects, Versioning
 use storage_engine::shared_buckets::{Binding, BucketState, Message, PeerStatus, Request, Response, Scope};
 use storage_engine::team_buckets;
 use storage_engine::version::Origin;
+use storage_s3::provision::{answer_sharing, answer_teams};
 
 /// The bucket that the helpers act on.
 pub const BUCKET: &str = "media";
@@ -133,7 +134,7 @@ impl Store {
     }
 
     pub async fn try_ask(&self, request: Request) -> Result<Response, Error> {
-        self.node.provisioner().share_buckets(serde_json::from_value(json!(request)).unwrap()).await
+        answer_sharing(&self.node.provisioner(), serde_json::from_value(json!(request)).unwrap()).await
     }
 
     pub async fn ask(&self, request: Request) -> Response {
@@ -141,7 +142,7 @@ impl Store {
     }
 
     pub async fn teams(&self, request: team_buckets::Request) -> team_buckets::Response {
-        self.node.provisioner().team_buckets(serde_json::from_value(json!(request)).unwrap()).await.unwrap()
+        answer_teams(&self.node.provisioner(), serde_json::from_value(json!(request)).unwrap()).await.unwrap()
     }
 
     pub async fn share(&self, scope: Scope) {

@@ -4,7 +4,8 @@ use crate::sources::{assert_only_in, code_lines, read};
 
 const DIRECTORY: &str = "storage-engine/object/src";
 /// The modules of the object layer, from the lowest to the highest.
-const LAYERS: [&str; 9] = ["error", "body", "set", "pool", "metadata", "request", "background", "objects", "admin"];
+const LAYERS: [&str; 10] =
+    ["error", "body", "set", "pool", "metadata", "request", "background", "objects", "admin", "compat"];
 
 /// Returns the imports of each file. A name that `lib.rs` re-exports counts as an import of the file that it comes from.
 fn object_imports() -> Imports {

@@ -5,6 +5,7 @@ use isthmus_report::teams::TeamsReport;
 use isthmus_routes::{BucketTeam, GET_TEAMS};
 use storage_core::team_buckets::Request;
 use storage_s3::admin::AdminCall;
+use storage_s3::provision::answer_teams;
 
 /// Stores the assignment. It checks the class first, because the bucket's present team loses it at once.
 pub async fn apply(call: &AdminCall, wanted: &BucketTeam) -> Result<(), ApiError> {
@@ -18,7 +19,7 @@ pub async fn apply(call: &AdminCall, wanted: &BucketTeam) -> Result<(), ApiError
         }
         None => Request::Unassign { bucket },
     };
-    call.provisioner.team_buckets(request).await?;
+    answer_teams(&call.provisioner, request).await?;
     Ok(())
 }
 

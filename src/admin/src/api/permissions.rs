@@ -6,10 +6,14 @@ use hyper::Response;
 use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
-use storage_core::access::{BUCKET_ARN, NamedPolicy, action};
+use storage_core::access::{BUCKET_ARN, NamedPolicy, action, allowed_resources};
 use storage_core::shared_buckets::{Request, Response as StoreResponse};
 use storage_object::{ObjectServices, site_roles};
-use storage_s3::admin::{AccessQuestion, AdminCall, Caller};
+use storage_s3::admin::{
+    AccessQuestion, AdminCall, Caller, accepts_deletes_as_standby, accepts_settings_as_standby, event_targets,
+    named_folders,
+};
+use storage_s3::provision::answer_sharing;
 
 /// The most folders that are offered to a user.
 const FOLDERS_MAX: usize = 100;
@@ -90,7 +94,7 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
             *facts = json!({ "bytes": bytes, "quota": held.bucket.quota.bytes, "history": sharing.window });
             // A store that no replicator has configured yet does not know where its windows come from.
             let request = Request::Settings { bucket: bucket.clone() };
-            if let Ok(StoreResponse::Settings(windows)) = call.provisioner.share_buckets(request).await {
+            if let Ok(StoreResponse::Settings(windows)) = answer_sharing(&call.provisioner, request).await {
                 facts["windows"] = json!({
                     "history_days": windows.history_days,
                     "history_source": windows.history_source.to_string(),
@@ -102,7 +106,7 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
             facts["may_lock"] = held.bucket.lock.is_some().into();
         }
         if actions.contains(&"s3:PutBucketNotification") {
-            facts["targets"] = json!(call.event_targets(&bucket));
+            facts["targets"] = json!(event_targets(call, &bucket));
         }
     }
     if let Some(standby) = Box::pin(standby(call, &bucket, &actions)).await {
@@ -126,8 +130,8 @@ async fn standby(call: &AdminCall, bucket: &str, actions: &[&str]) -> Option<ser
     let group = groups.into_values().find(|(group, own)| *own == role && group.buckets().contains(name));
     let active_site = group.and_then(|(group, _)| group.term.active);
 
-    let accepts_deletes = !bucket.is_empty() && call.accepts_deletes_as_standby(bucket).await;
-    let accepts_settings = !bucket.is_empty() && call.accepts_settings_as_standby(bucket).await;
+    let accepts_deletes = !bucket.is_empty() && accepts_deletes_as_standby(call, bucket).await;
+    let accepts_settings = !bucket.is_empty() && accepts_settings_as_standby(call, bucket).await;
     let is_refused = |action: &str| match action {
         // Each site has its own subscriptions.
         "s3:PutBucketNotification" => false,
@@ -143,7 +147,7 @@ async fn standby(call: &AdminCall, bucket: &str, actions: &[&str]) -> Option<ser
 /// Returns the folders that the caller's policies name, if their bucket exists and the caller may use them.
 async fn own_folders(caller: &Caller) -> Vec<serde_json::Value> {
     let mut folders = Vec::new();
-    for (bucket, prefix) in caller.named_folders(FOLDERS_MAX) {
+    for (bucket, prefix) in named_folders(caller, FOLDERS_MAX) {
         let mut actions = Vec::new();
         for action in ["s3:ListBucket", "s3:GetObject", "s3:PutObject"] {
             let resource = format!("{bucket}/{prefix}");
@@ -172,7 +176,7 @@ async fn may_create_some_bucket(call: &AdminCall) -> bool {
 
 /// Whether a policy allows the creation of a bucket that does not exist yet. `s3:*` on an existing one does not.
 async fn allows_free_name(call: &AdminCall, policies: &[Arc<NamedPolicy>]) -> bool {
-    let patterns = Vec::from_iter(policies.iter().flat_map(|named| named.policy.allowed_resources(CREATE_BUCKET)));
+    let patterns = Vec::from_iter(policies.iter().flat_map(|named| allowed_resources(&named.policy, CREATE_BUCKET)));
     for pattern in patterns {
         let name = pattern.trim_start_matches(BUCKET_ARN);
         if !name.contains('/')

@@ -14,7 +14,10 @@ use isthmus_routes::ResolvedBucket;
 use serde::Serialize;
 use storage_core::shared_buckets;
 use storage_object::Error;
-use storage_s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision};
+use storage_s3::admin::{
+    AccessQuestion, AdminBody, AdminCall, Decision, check_without_bucket, confine_to, request_history,
+};
+use storage_s3::provision::answer_sharing;
 use storage_services::account::AccountRequest;
 
 /// Returns the JSON response to a request.
@@ -25,7 +28,7 @@ pub async fn answer(call: &mut AdminCall, body: AdminBody) -> Result<Bytes, ApiE
     let body = admission.read(caller, route, body).await;
     let plan = body.and_then(|body| parse(call, route, body)).map_err(|error| admission.refuse(caller, error))?;
     if let Some(bucket) = &plan.only_bucket {
-        call.caller.confine_to(bucket);
+        confine_to(&mut call.caller, bucket);
     }
     authorize(call, route, &plan).await?;
     if matches!(plan.work, Work::ListAccounts | Work::ChangeAccounts(AccountRequest::List | AccountRequest::Export)) {
@@ -99,7 +102,7 @@ async fn further_denial(call: &AdminCall, route: &Route, plan: &Plan) -> Result<
     for question @ AccessQuestion { action, resource, .. } in &plan.s3_access {
         let Decision { allowed, why } = match call.caller.check_own(question).await {
             Err(Error::NoSuchBucket(_)) if matches!(route.handler, Handler::ReadHistory | Handler::Restore) => {
-                call.caller.check_without_bucket(question)
+                check_without_bucket(&call.caller, question)
             }
             decision => decision?,
         };
@@ -120,7 +123,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
         }
         Work::Store => to_json(&StoreReport::from(call.objects.health().await)),
         Work::Locations => to_json(&call.objects.locations()),
-        Work::RequestHistory => to_json(&call.request_history()),
+        Work::RequestHistory => to_json(&request_history(call)),
         Work::Trace(request) => request.start(call).map(|()| Bytes::new()),
         Work::Pools(request) => to_json(&call.objects.administer_pools(request).await?),
         Work::ListAccounts => to_json(&accounts::list(call).await?),
@@ -135,7 +138,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
         Work::ResolveBucket { bucket, merge_with } => {
             call.objects.bucket(&bucket).await?;
             let request = shared_buckets::Request::Resolve { bucket: bucket.clone(), merge_with: merge_with.clone() };
-            match call.provisioner.share_buckets(request).await? {
+            match answer_sharing(&call.provisioner, request).await? {
                 shared_buckets::Response::Done => to_json(&ResolvedBucket { bucket, merged_with: merge_with }),
                 _ => Err(ApiError::new(
                     ErrorCode::ReplicatorUnavailable,

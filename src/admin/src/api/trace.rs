@@ -3,8 +3,8 @@ use super::ApiError;
 use super::input::Query;
 use isthmus_routes::TraceEvent;
 use std::time::Duration;
-use storage_s3::admin::AdminCall;
 use storage_s3::admin::watch::{WatchFormat, WatchedRequest};
+use storage_s3::admin::{AdminCall, watch_requests};
 
 /// The action that shows the requests of all users in all buckets. MinIO has the same one.
 pub const SERVER_TRACE: &str = "admin:ServerTrace";
@@ -36,7 +36,7 @@ impl TraceRequest {
     /// Makes the stream the body of the response.
     pub fn start(self, call: &AdminCall) -> Result<(), ApiError> {
         let duration = self.duration;
-        Ok(call.watch_requests(SERVER_TRACE, Box::new(self), duration)?)
+        Ok(watch_requests(call, SERVER_TRACE, Box::new(self), duration)?)
     }
 }
 

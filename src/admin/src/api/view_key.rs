@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use storage_core::access::view::{READ_HISTORY, View, reader_name, reader_policy};
 use storage_core::access::{self, ADMIN_BUCKET, User};
 use storage_object::{Error, ObjectServices};
-use storage_s3::admin::{AccessQuestion, AdminCall};
+use storage_s3::admin::{AccessQuestion, AdminCall, check_for_history};
 use storage_services::account::AccountRequest::{AddPolicy, AddUser};
 use storage_services::account::{GivenKey, KeyChange, NewKey, Transaction};
 
@@ -131,7 +131,7 @@ async fn check_reader(call: &AdminCall, user: &User, view: &View) -> Result<(), 
     {
         let question =
             AccessQuestion { action: action.into(), resource: resource.clone(), conditions: conditions.clone().into() };
-        let decision = call.caller.check_for_history(user, &question).await?;
+        let decision = check_for_history(&call.caller, user, &question).await?;
         if !decision.allowed {
             let (name, why, bucket) = (&user.name, decision.why, &view.bucket);
             return Err(KeyError::Unreadable(format!(

@@ -15,6 +15,7 @@ use super::resources::stored::{Inventory, RULE, StoredResource, add_grant};
 use super::site_replication::SiteRequest;
 use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use isthmus_rule::Rule;
+use isthmus_rule::derived::is_derived_rule;
 use isthmus_support::words::printable;
 
 /// The service that lists resources, and creates and removes rules.
@@ -132,7 +133,7 @@ impl RuleEditor<'_> {
     /// Refuses to change a rule that has no resource of its own.
     pub(super) fn check_not_derived(self, name: &str) -> Result<(), Error> {
         let snapshot = self.local.rules.borrow();
-        let derived = snapshot.rules.rules.get(name).filter(|rule| rule.is_derived());
+        let derived = snapshot.rules.rules.get(name).filter(|rule| is_derived_rule(rule));
         derived.map_or(Ok(()), |rule| Err(Error::Conflict(how_to_change(rule))))
     }
 
@@ -178,7 +179,7 @@ fn how_to_change(Rule { name, bucket, .. }: &Rule) -> String {
 }
 
 fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
-    rule.is_derived().then(|| ResourceReport {
+    is_derived_rule(rule).then(|| ResourceReport {
         kind: RULE.into(),
         name: rule.name.clone(),
         place: "derived".into(),

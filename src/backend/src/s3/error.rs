@@ -42,17 +42,16 @@ impl Error {
         matches!(self, Error::Unreachable(_) | Error::Silent(_) | Error::Unfit { .. })
     }
 
-    /// Whether the credentials are missing, invalid or expired.
-    #[doc(hidden)]
-    pub fn is_about_credentials(&self) -> bool {
-        matches!(self, Error::Unfit { reason: "CredentialsMissing" | "CredentialsInvalid" | "CredentialsExpired", .. })
-    }
-
     /// Whether the endpoint rejected the request permanently with this HTTP status. [`Error::Refused`] keeps the
     /// server's response only as the text that [`judge`] formats.
     pub(crate) fn is_refused_with(&self, status: u16) -> bool {
         matches!(self, Error::Refused(response) if response.starts_with(&format!("HTTP {status}")))
     }
+}
+
+/// Whether the credentials are missing, invalid or expired.
+pub fn is_about_credentials(error: &Error) -> bool {
+    matches!(error, Error::Unfit { reason: "CredentialsMissing" | "CredentialsInvalid" | "CredentialsExpired", .. })
 }
 
 /// Converts an error of the SDK.
@@ -215,6 +214,6 @@ mod tests {
     fn missing_credentials_are_recognized_in_the_message_of_the_sdk() {
         assert!(is_about_credential_providers("dispatch failure: other: the credential provider was not enabled"));
         assert!(!is_about_credential_providers("dispatch failure: io error: Connection refused"));
-        assert!(credentials_missing("no provider").is_about_credentials());
+        assert!(is_about_credentials(&credentials_missing("no provider")));
     }
 }

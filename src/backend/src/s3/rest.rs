@@ -108,11 +108,6 @@ impl Rest {
         self.vendor().is_some()
     }
 
-    #[doc(hidden)]
-    pub fn distance(&self) -> &Distance {
-        &self.0.http.distance
-    }
-
     /// Returns an AWS SDK client that shares this client's connections.
     pub fn sdk(&self) -> aws_sdk_s3::Client {
         client_of(&self.0.endpoint, &self.0.config)
@@ -161,6 +156,11 @@ impl Rest {
         *cached = Some((credentials.clone(), until));
         Ok(credentials)
     }
+}
+
+/// Returns what has been measured about the network path to the client's endpoint.
+pub fn distance_of(rest: &Rest) -> &Distance {
+    &rest.0.http.distance
 }
 
 fn now() -> SystemTime {

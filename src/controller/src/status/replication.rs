@@ -7,13 +7,14 @@ use super::stalled::stalled;
 use super::{kstatus, reason};
 use isthmus_report::cause::{Causes, PeerCause};
 use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, WindowState};
-use isthmus_report::link::BUCKET_RECREATED;
+use isthmus_report::link::{BUCKET_RECREATED, is_standby};
+use isthmus_report::redundancy::site_safety;
 use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
 use isthmus_rule::resource::site::SiteStatus;
-use isthmus_rule::watch_kube::Object;
+use isthmus_rule::watch_kube::{Object, site_ref};
 use isthmus_rule::{Problem, Rule, RuleSet, SiteDoc};
 use isthmus_support::words::utc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -178,7 +179,7 @@ impl View<'_> {
         let suspended = doc.is_some_and(|s| s.suspend);
         all.push(ready(&all, suspended, "Ready"));
         all.push(self.certificates());
-        let (redundant, tolerated_drive_failures) = redundancy(self.report.safety());
+        let (redundant, tolerated_drive_failures) = redundancy(site_safety(&self.report));
         let findings = state.findings();
         all.extend([redundant, drives_online(self.report, &findings), healthy(&findings)]);
         all.extend(buckets_scanned(self.report));
@@ -270,7 +271,7 @@ impl View<'_> {
     /// Whether this process is responsible for a rule's status. It is if it serves the rule's Site, or if that Site
     /// does not exist.
     pub fn is_ours(&self, rule: &Object) -> bool {
-        let site = rule.site_ref();
+        let site = site_ref(rule);
         site == self.site || !self.rules.sites.contains_key(site)
     }
 
@@ -373,7 +374,7 @@ impl View<'_> {
 
 /// Number of parked versions. For a link that another process pushes it is known once the journal was read.
 fn parked(link: &LinkReport) -> Option<u64> {
-    (!link.is_standby() || link.backlog_versions.is_some()).then_some(link.parked_versions)
+    (!is_standby(link) || link.backlog_versions.is_some()).then_some(link.parked_versions)
 }
 
 /// Bytes with a unit, rounded up, so that a small change of a large backlog does not change the status.

@@ -5,7 +5,7 @@ use super::team::bounded;
 use isthmus_report::SiteSnapshot;
 use isthmus_report::cause::Causes;
 use isthmus_report::consistency::summary;
-use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
+use isthmus_report::site_replication::{MemberReport, SiteReplicationReport, member_conditions};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
 use isthmus_rule::site_replication::{SiteGroup, is_generated};
 use isthmus_rule::watch_kube::Object;
@@ -59,7 +59,7 @@ fn of_peer(view: &View<'_>, member: Option<&MemberReport>, causes: &Causes) -> C
     let Some(member) = member else {
         return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member");
     };
-    if let Some(problem) = member.conditions().first() {
+    if let Some(problem) = member_conditions(member).first() {
         return verdict("Ready", "False", problem.code().word(), &problem.message);
     }
     let links =

@@ -2,6 +2,7 @@
 use super::replication::View;
 use super::*;
 use isthmus_report::cause::{Causes, PeerCause};
+use isthmus_report::link::with_unknown_lag;
 use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, SiteSnapshot, Validity};
 use isthmus_rule::compat::snapshot::Snapshot;
 use isthmus_rule::watch_kube::Judge;
@@ -104,7 +105,7 @@ fn ready_takes_the_reason_of_what_fails_first() {
         (rule(), Some(LinkReport { clock_ahead_versions: 1, ..link("a") }), "False ClockAhead"),
         (rule(), Some(LinkReport { retry_versions: 1, ..link("a") }), "True Replicating"),
         (rule(), Some(LinkReport { retry_versions: 1, lag_seconds: Some(61.0), ..link("a") }), "False VersionsFailing"),
-        (rule(), Some(link("a").with_unknown_lag()), "Unknown LagUnknown"),
+        (rule(), Some(with_unknown_lag(link("a"))), "Unknown LagUnknown"),
         (rule(), Some(LinkReport { feed_stalls: true, ..link("a") }), "False FeedUnavailable"),
         (specs::rule("logs", "gone"), None, "False PeerNotFound"),
         (with("siteRef", json!({"name": "elsewhere"})), None, "False SiteNotFound"),

@@ -5,9 +5,11 @@ use axum::extract::Query;
 use axum::{Json, Router};
 use isthmus_report::LinkReport;
 use isthmus_report::labels::{LinkLabels, OTHERS};
-use isthmus_report::resources::LagHistory;
+use isthmus_report::link::{complete_all, is_standby};
+use isthmus_report::resources::{LagHistory, worst_lags};
 use isthmus_routes::{self as api, Serve};
 use isthmus_telemetry::link_records::LagSample;
+use isthmus_telemetry::metrics::{link_lags, recorded_links};
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -95,21 +97,24 @@ impl History {
     /// Samples the links that are new, and with `is_point_due` all of them.
     async fn sample(&self, replicator: &Replicator, is_point_due: bool) {
         let metrics = &replicator.shared.metrics;
-        if metrics.recorded_links() > REPORTED_LINKS_MAX {
+        if recorded_links(metrics) > REPORTED_LINKS_MAX {
             if is_point_due {
                 // Only the reports know how long ago an external bucket was scanned.
                 let is_scanned =
                     replicator.local_store().external().is_some() || !replicator.links.external_sources().is_empty();
-                self.add_samples(if is_scanned { samples(&replicator.status.reports()) } else { metrics.lags() }, true);
+                self.add_samples(
+                    if is_scanned { samples(&replicator.status.reports()) } else { link_lags(metrics) },
+                    true,
+                );
             }
             return;
         }
         let mut links = replicator.status.reports();
-        let standby: Vec<&LinkReport> = links.iter().filter(|link| link.is_standby()).collect();
+        let standby: Vec<&LinkReport> = links.iter().filter(|link| is_standby(link)).collect();
         let is_due = standby.iter().any(|link| is_point_due || self.is_new(link));
         if is_due && standby.len() <= OTHERS_MAX {
             let others = tokio::time::timeout(OTHERS_TIMEOUT, replicator.others()).await.unwrap_or_default();
-            LinkReport::complete_all(&mut links, &others);
+            complete_all(&mut links, &others);
         }
         self.add_early_points(&links);
         if is_point_due {
@@ -148,7 +153,7 @@ impl History {
         let named = links.iter().filter(|link| rules.contains(link.rule.as_str()));
         let mut all: Vec<LagHistory> = named.map(|link| self.report(link.clone())).collect();
         let step = if links.iter().all(|link| self.is_new(link)) { EARLY_POINT_EVERY } else { POINT_EVERY };
-        let worst = LagHistory::worst(step.as_secs(), links.into_iter().map(|link| self.report(link)));
+        let worst = worst_lags(step.as_secs(), links.into_iter().map(|link| self.report(link)));
         all.push(LagHistory { rule: OTHERS.into(), bucket: OTHERS.into(), peer: OTHERS.into(), ..worst });
         all
     }

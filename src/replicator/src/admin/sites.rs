@@ -9,7 +9,8 @@ use axum::response::Response;
 use futures::future::{OptionFuture, join_all};
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, Caller};
-use isthmus_report::site_replication::{MemberState, SiteReplicationReport};
+use isthmus_report::link::complete_all;
+use isthmus_report::site_replication::{MemberState, SiteReplicationReport, with_classes};
 use isthmus_report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
 use isthmus_report::{LinkReport, PeerReport, SiteReport, SiteSnapshot};
 use isthmus_routes::error::RouteGroup;
@@ -137,7 +138,7 @@ async fn status(replicator: &Replicator, is_fresh: bool) -> SiteSnapshot {
     }
     let others = timeout(LOCAL_TIMEOUT, Box::pin(replicator.others())).await.unwrap_or_default();
     let mut snapshot = replicator.snapshot();
-    LinkReport::complete_all(&mut snapshot.report.links, &others);
+    complete_all(&mut snapshot.report.links, &others);
     snapshot
 }
 
@@ -223,7 +224,7 @@ fn flows(report: &SiteReport, set: &RuleSet, members: &SiteReplicationReport) ->
         let links = report.links.iter().filter(|link| link.peer == *peer && !is_canary(&link.bucket));
         let (imported, sent): (Vec<&LinkReport>, Vec<&LinkReport>) = links.partition(|link| link.is_import);
         let mut flow = Flow::of(&report.site, site, &sent);
-        let member = members.member(peer).filter(|member| member.here.with_classes().sends);
+        let member = members.member(peer).filter(|member| with_classes(member.here).sends);
         if let Some(member) = member {
             let allowed = if member.there.is_some() { member.agreed() } else { member.here };
             (flow.has_settings, flow.settings_lag_seconds) = (allowed.settings, member.settings_lag_seconds);

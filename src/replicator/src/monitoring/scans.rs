@@ -3,6 +3,7 @@ use crate::outbound::links::Links;
 use isthmus_backend::external::{BucketState, ExternalStore, Freshness, Observer, Problem};
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
+use isthmus_report::scan::qualify_link;
 use isthmus_report::{ConditionReport, LinkReport, ScanReport};
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -64,7 +65,7 @@ pub(crate) fn qualify(store: &dyn Store, links: &Links, measured: Vec<LinkReport
         let external = name.0.map_or(store.external(), |peer| sources.get(peer).map(|source| &**source));
         link.conditions.extend(external.and_then(|external| unreadable_keys(external, name.1)));
         let scan = scans.get(&name).copied();
-        scan.unwrap_or(&ScanReport::default()).qualify(link)
+        qualify_link(scan.unwrap_or(&ScanReport::default()), link)
     };
     measured.into_iter().map(qualify).collect()
 }

@@ -24,6 +24,7 @@ pub use files::Directories;
 use isthmus_backend as store;
 use isthmus_backend::recovery_window::RecoverableData;
 use isthmus_report::LinkReport;
+use isthmus_report::link::complete_all;
 use isthmus_report::teams::{ClaimState, TeamsReport};
 use isthmus_rule::claims::{ClaimId, Claims};
 use isthmus_rule::watch_directory::teams::TeamFiles;
@@ -326,7 +327,7 @@ impl Teams {
         }
         let others = timeout(OTHERS_TIMEOUT, self.elsewhere.reports()).await.unwrap_or_default();
         let mut links = self.status.reports();
-        LinkReport::complete_all(&mut links, &others);
+        complete_all(&mut links, &others);
         links
     }
 }

@@ -26,6 +26,7 @@ use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::{self, Source};
 use isthmus_report::cause::{Causes, Failure, JournalCause, PeerCause};
 use isthmus_report::labels::LinkLabels;
+use isthmus_report::link::{is_standby, starting_report};
 use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
 use isthmus_rule::plan::{self, Change, LinkName, LinkView};
 use isthmus_rule::refs::Refs;
@@ -270,7 +271,7 @@ impl Links {
 
     /// Whether any link waits because another process may own it.
     pub fn has_standby(&self) -> bool {
-        self.state.lock().links.values().any(|link| link.watch.report.borrow().is_standby())
+        self.state.lock().links.values().any(|link| is_standby(&link.watch.report.borrow()))
     }
 
     /// Returns the report of one link, or `None` if it has not been started.
@@ -426,7 +427,7 @@ impl Links {
             refill: self.refill.clone(),
         };
         let (commands, inbox) = mpsc::channel(COMMANDS);
-        let (show, report) = watch::channel(LinkReport::starting(owner::labels(&view)));
+        let (show, report) = watch::channel(starting_report(owner::labels(&view)));
         let (tell_journal_failure, journal_failure) = watch::channel(None);
         let (tell_route, route) = watch::channel(None);
         let mut state = self.state.lock();

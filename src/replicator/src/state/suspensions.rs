@@ -5,7 +5,7 @@ mod backup;
 use isthmus_backend::Store;
 use isthmus_journal::{self as journal, Journal};
 use isthmus_report::answer::Suspended;
-use isthmus_rule::{Destination, Rule, RuleSet};
+use isthmus_rule::{Destination, Rule, RuleSet, is_peer_suspended};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -136,7 +136,7 @@ impl Suspensions {
         let document = match () {
             () if destination.suspend => format!("spec.destinations of ReplicationRule {}", rule.name),
             () if rule.suspend => format!("spec.suspend of ReplicationRule {}", rule.name),
-            () if set.is_peer_suspended(&destination.peer) => {
+            () if is_peer_suspended(set, &destination.peer) => {
                 format!("spec.suspend of Peer {}", destination.peer)
             }
             () if set.sites.get(&rule.site).is_some_and(|s| s.suspend) => format!("spec.suspend of Site {}", rule.site),

@@ -143,12 +143,6 @@ impl Cluster {
         self.kinds.lock().clone()
     }
 
-    /// Whether [`Cluster::check`] found the permission to write the status of an optional kind.
-    #[doc(hidden)]
-    pub fn may_write_status(&self, kind: &str) -> bool {
-        self.writable_statuses.lock().contains(kind)
-    }
-
     /// Also watches an optional kind if the server has it and lets it be read.
     async fn look_for(&self, [kind, resource, status]: [&'static str; 3]) -> Result<(), Error> {
         let reads = ["list", "watch"].map(|verb| Right { group: GROUP, resource, verb, name: None });
@@ -292,6 +286,11 @@ impl Cluster {
         let late = |_| Error::Away(format!("no response within {}s", REQUEST_TIMEOUT.as_secs()));
         tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(late)
     }
+}
+
+/// Whether [`Cluster::check`] found the permission to write the status of an optional kind.
+pub fn may_write_status(cluster: &Cluster, kind: &str) -> bool {
+    cluster.writable_statuses.lock().contains(kind)
 }
 
 /// Describes an isthmus resource kind to the Kubernetes client.

@@ -48,16 +48,6 @@ impl Cluster {
         super::managers::list_in_pages(self, kind, spec).await.map_err(|error| error.to_string())
     }
 
-    /// Returns the spec of one resource, or `None` if it does not exist.
-    #[doc(hidden)]
-    pub async fn spec(&self, kind: &str, name: &str) -> anyhow::Result<Option<Json>> {
-        match self.api(kind).get(name).await {
-            Ok(mut object) => Ok(Some(object.data["spec"].take())),
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            Err(error) => Err(anyhow::Error::msg(said(error))),
-        }
-    }
-
     /// Adds an entry to the list at `path` of a resource.
     ///
     /// # Errors
@@ -132,6 +122,15 @@ impl Cluster {
         let data = map.data.unwrap_or_default().into_iter().map(|(key, ca)| (key, ca.into_bytes())).collect();
         let directory = refs.folder(false, PEER_CAS).map_err(|e| e.to_string())?;
         secrets::write(&directory, &data).map(drop).map_err(|e| format!("cannot write {}: {e}", directory.display()))
+    }
+}
+
+/// Returns the spec of one resource, or `None` if it does not exist.
+pub async fn stored_spec(cluster: &Cluster, kind: &str, name: &str) -> anyhow::Result<Option<Json>> {
+    match cluster.api(kind).get(name).await {
+        Ok(mut object) => Ok(Some(object.data["spec"].take())),
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+        Err(error) => Err(anyhow::Error::msg(said(error))),
     }
 }
 

@@ -57,13 +57,6 @@ impl<L: ListeningSocket> Acceptor<L> {
         Acceptor { name, socket, slots: ConnectionSlots::new(limits), connections: JoinSet::new() }
     }
 
-    /// Exempts these networks from the limit per address.
-    #[doc(hidden)]
-    pub fn exempting(self, networks: &[ipnet::IpNet]) -> Self {
-        self.slots.exempt(networks);
-        self
-    }
-
     /// Returns the next connection, or `None` after `stop`. While it waits for a slot, further clients wait in the listen queue.
     pub async fn accept(&mut self, stop: &CancellationToken) -> Option<Accepted<L::Stream>> {
         let Acceptor { name, socket, slots, connections } = self;
@@ -112,6 +105,12 @@ impl<L: ListeningSocket> Acceptor<L> {
             connections.shutdown().await;
         }
     }
+}
+
+/// Exempts these networks from the limit per address.
+pub fn exempt_networks<L: ListeningSocket>(acceptor: Acceptor<L>, networks: &[ipnet::IpNet]) -> Acceptor<L> {
+    acceptor.slots.exempt(networks);
+    acceptor
 }
 
 /// Lets the panic of a connection's task end the process, because a restart from the drives is the tested way to recover.

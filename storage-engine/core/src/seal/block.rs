@@ -57,12 +57,6 @@ impl DataKey {
         DataKey { key: cipher(&random[..KEY_BYTES]), random }
     }
 
-    /// Returns the bytes from which another node of the store can create the same key.
-    #[doc(hidden)]
-    pub fn random(&self) -> &[u8; RANDOM_BYTES] {
-        &self.random
-    }
-
     /// Wraps this data key with `master` for storage. Unwrapping requires the same `place` (associated data).
     pub fn wrap(&self, master: &[u8; KEY_BYTES], place: &[u8]) -> Vec<u8> {
         let (key, salt) = self.random.split_at(KEY_BYTES);
@@ -113,6 +107,11 @@ impl DataKey {
             Unopened
         })
     }
+}
+
+/// Returns the bytes from which another node of the store can create the same key.
+pub fn random_of(key: &DataKey) -> &[u8; RANDOM_BYTES] {
+    &key.random
 }
 
 /// The key that seals one data key and nothing else.

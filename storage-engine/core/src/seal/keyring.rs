@@ -64,27 +64,9 @@ impl Keyring {
     pub fn service(&self) -> Option<&dyn KeyService> {
         self.service.get().map(Arc::as_ref)
     }
-    /// Takes over the file, the KMS and the loaded keys of another keyring.
-    #[doc(hidden)]
-    pub fn copy_from(&self, other: &Keyring) {
-        if let Some(file) = other.file() {
-            self.set_file(file.clone());
-        }
-        if let Some(service) = other.service.get() {
-            let _ = self.service.set(service.clone());
-        }
-        self.hold(other.held().clone());
-    }
     /// Replaces the loaded master keys.
     pub fn hold(&self, held: HeldKeys) {
         *self.held.write() = held;
-    }
-    /// Replaces the loaded master keys after a load. `unusable` names the keys that `held.troubles` is about.
-    #[doc(hidden)]
-    pub fn hold_loaded(&self, held: HeldKeys, unusable: BTreeSet<String>) {
-        let mut current = self.held.write();
-        *self.unusable.write() = unusable;
-        *current = held;
     }
     /// Whether `held.troubles` says why the key of this name is not available.
     fn explains_absence(&self, held: &HeldKeys, name: &str) -> bool {
@@ -169,4 +151,22 @@ impl Keyring {
     fn master(&self, name: &str) -> Option<[u8; KEY_BYTES]> {
         self.held().keys.iter().find(|key| key.name == name).map(|key| key.bytes)
     }
+}
+
+/// Takes over the file, the KMS and the loaded keys of another keyring.
+pub fn copy_keys(keyring: &Keyring, other: &Keyring) {
+    if let Some(file) = other.file() {
+        keyring.set_file(file.clone());
+    }
+    if let Some(service) = other.service.get() {
+        let _ = keyring.service.set(service.clone());
+    }
+    keyring.hold(other.held().clone());
+}
+
+/// Replaces the loaded master keys after a load. `unusable` names the keys that `held.troubles` is about.
+pub fn hold_loaded(keyring: &Keyring, held: HeldKeys, unusable: BTreeSet<String>) {
+    let mut current = keyring.held.write();
+    *keyring.unusable.write() = unusable;
+    *current = held;
 }

@@ -122,12 +122,6 @@ impl Healer {
         healer
     }
 
-    /// Makes rebuilds follow a rate in bytes per second, which may change at any time.
-    #[doc(hidden)]
-    pub fn with_rebuild_rate(self, rebuild_rate: Arc<AtomicU64>) -> Self {
-        Healer { rebuild_rate, ..self }
-    }
-
     fn vacant(&self) -> impl Iterator<Item = &Arc<DriveSlot>> {
         self.slots.iter().filter(|slot| matches!(slot.state(), SlotState::Nobody { .. }))
     }
@@ -373,6 +367,11 @@ impl Healer {
         }
         saved.is_ok()
     }
+}
+
+/// Makes rebuilds follow a rate in bytes per second, which may change at any time.
+pub fn with_rebuild_rate(healer: Healer, rebuild_rate: Arc<AtomicU64>) -> Healer {
+    Healer { rebuild_rate, ..healer }
 }
 
 /// Estimates the work of reading versions, in bytes. Each costs about as much as 64 KiB apart from its data.

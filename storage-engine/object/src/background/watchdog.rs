@@ -59,12 +59,6 @@ impl Watchdog {
         }
     }
 
-    #[doc(hidden)]
-    pub fn of_set(set: &ErasureSet) -> Watchdog {
-        let watchdog = Watchdog::new(set.slots.clone(), set.quorum.n - set.quorum.k).with_quorum(set.quorum);
-        Watchdog { name: set.worker_name(WORKER), first_drive: set.drive_number(0), ..watchdog }
-    }
-
     /// Sets the quorum of a set that spans several nodes.
     pub fn with_quorum(self, quorum: SetQuorum) -> Watchdog {
         Watchdog { quorum, ..self }
@@ -98,6 +92,12 @@ impl Watchdog {
             }
         }
     }
+}
+
+/// Creates the watchdog for the drives of an erasure set.
+pub fn watchdog_of(set: &ErasureSet) -> Watchdog {
+    let watchdog = Watchdog::new(set.slots.clone(), set.quorum.n - set.quorum.k).with_quorum(set.quorum);
+    Watchdog { name: set.worker_name(WORKER), first_drive: set.drive_number(0), ..watchdog }
 }
 
 impl WatchedSlot {

@@ -26,11 +26,6 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Whether there is at least one precondition.
-    #[doc(hidden)]
-    pub fn are_set(&self) -> bool {
-        *self != Conditions::default()
-    }
     /// Creates the condition that the latest version has this ETag (If-Match).
     pub fn of_etag(etag: &str) -> Conditions {
         Conditions { if_match: Some(etag.into()), ..Conditions::default() }
@@ -39,6 +34,11 @@ impl Conditions {
     pub fn only_new() -> Conditions {
         Conditions { if_none_match: Some("*".into()), ..Conditions::default() }
     }
+}
+
+/// Whether there is at least one precondition.
+pub fn has_conditions(conditions: &Conditions) -> bool {
+    *conditions != Conditions::default()
 }
 
 /// Evaluates write preconditions against the key's committed versions, given newest first.

@@ -4,7 +4,8 @@ use crate::pool::{Pool, Sets};
 use crate::set::ErasureSet;
 use std::ops::Range;
 use std::sync::Arc;
-use storage_core::clock::HlcClock;
+use storage_core::clock::{HlcClock, in_term, wall_clock};
+use storage_core::seal::keyring::copy_keys;
 use storage_drive::DriveSlot;
 use storage_drive::interface::DriveMirror;
 use storage_drive::planted::{self, Planted};
@@ -28,9 +29,9 @@ impl Objects {
     pub fn for_pools(&self, pools: &[Pool<Term>]) -> Objects {
         let slots = pools.iter().flat_map(|pool| &pool.sets).flat_map(|term| &term.slots);
         let ceiling = slots.map(|slot| slot.ceiling()).max().unwrap_or_default();
-        let mut clock = HlcClock::new(self.0.clock.wall_clock(), ceiling);
+        let mut clock = HlcClock::new(wall_clock(&self.0.clock), ceiling);
         if let Some(epoch) = pools[0].sets[0].epoch.filter(|_| !planted::has(Planted::EqualBallots)) {
-            clock = clock.in_term(epoch / FIRST_CLUSTER_EPOCH);
+            clock = in_term(clock, epoch / FIRST_CLUSTER_EPOCH);
         }
         let open = |_, Term { slots, quorum, epoch, local_slots }| {
             let set = ErasureSet::in_slots(slots, quorum.n - quorum.k, clock.clone(), self.0.sets.metrics.clone());
@@ -38,7 +39,7 @@ impl Objects {
         };
         let sets = Sets::new(pools.iter().map(|pool| pool.clone().map(open)).collect());
         let objects = Objects::with_sets(sets, self.0.system.origin.clone());
-        objects.keys().copy_from(self.keys());
+        copy_keys(objects.keys(), self.keys());
         objects.set_tiers(self.0.tiers.all());
         if let Some(connector) = self.0.migrations.connector.get() {
             objects.set_old_connector(connector.clone());

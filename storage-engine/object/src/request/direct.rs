@@ -16,14 +16,11 @@ use std::sync::Arc;
 use storage_core::seal::{CustomerKey, DataKey};
 use storage_model::record::EncodedRecord;
 
-impl OpenedVersion {
-    /// Returns whether the node that has forwarded the request sends this range to the client itself.
-    #[doc(hidden)]
-    pub async fn is_sent_directly(&self, range: Range<u64>) -> bool {
-        let is_on_drives = self.cold.is_none() && self.elsewhere.is_none();
-        let Some(set) = self.reader.sets.of_data(&self.record).filter(|_| is_on_drives) else { return false };
-        set.blobs().delegate_read(&self.record, range, self.customer_key.as_ref()).await
-    }
+/// Returns whether the node that has forwarded the request sends this range to the client itself.
+pub async fn is_sent_directly(opened: &OpenedVersion, range: Range<u64>) -> bool {
+    let is_on_drives = opened.cold.is_none() && opened.elsewhere.is_none();
+    let Some(set) = opened.reader.sets.of_data(&opened.record).filter(|_| is_on_drives) else { return false };
+    set.blobs().delegate_read(&opened.record, range, opened.customer_key.as_ref()).await
 }
 
 /// Executes the primary's read and write orders on this node.

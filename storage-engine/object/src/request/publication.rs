@@ -16,7 +16,8 @@ pub use queue::STAGED_CHANGES_MAX;
 use super::replica::Replicas;
 use super::replica::apply::{BytesSource, drop_description};
 use crate::metadata::feed::Feed;
-use crate::{Applied, Body, Error, PieceLayout};
+use crate::request::replica::pieces::piece_layout_of;
+use crate::{Applied, Body, Error};
 use batch::{Batches, Target};
 use change::{Change, Holders, Prepared, Storage};
 use futures::future::BoxFuture;
@@ -151,7 +152,7 @@ impl Publisher {
     /// # Errors
     /// Those of `Objects::apply`, and [`Error::Unavailable`] for a [`Refusal`].
     pub fn stage(self: &Arc<Self>, stage: Stage, body: Option<Body>) -> BoxFuture<'_, Result<Applied, Error>> {
-        let source = match stage.piece_bytes.and_then(|bytes| PieceLayout::of_version(&stage.version, bytes)) {
+        let source = match stage.piece_bytes.and_then(|bytes| piece_layout_of(&stage.version, bytes)) {
             Some(layout) => BytesSource::Pieces(layout),
             None => body.map_or(BytesSource::Nowhere, BytesSource::Stream),
         };

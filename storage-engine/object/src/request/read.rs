@@ -316,12 +316,6 @@ impl OpenedVersion {
         &self.record.version
     }
 
-    /// Protects the data on the drives from garbage collection between several reads.
-    #[doc(hidden)]
-    pub fn pin_data(&self) -> Option<Pin> {
-        self.reader.sets.of_data(&self.record).map(|set| set.pins.keep_all(&self.record.blobs))
-    }
-
     /// Returns how this store has encrypted the version, or `None` if it is unencrypted.
     pub fn encryption(&self) -> Option<&Encryption> {
         self.record.encryption()
@@ -368,4 +362,9 @@ impl OpenedVersion {
             None => self.reader.read_record(&self.record, self.cold.clone(), range),
         }
     }
+}
+
+/// Protects the data on the drives from garbage collection between several reads.
+pub fn pin_data(opened: &OpenedVersion) -> Option<Pin> {
+    opened.reader.sets.of_data(&opened.record).map(|set| set.pins.keep_all(&opened.record.blobs))
 }

@@ -4,9 +4,11 @@ use super::restore::bytes;
 use super::*;
 use crate::copies::{ReplicaCopy, Restore, RestoreSource};
 use crate::publication::{BATCH_TORN, Poll, Progress, Slot, Stage, Ticket};
+use crate::request::replica::pieces::piece_layout_of;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
+use storage_core::seal::keyring::copy_keys;
 use storage_model::version::{Encryption, Origin};
 use tokio::time::{sleep, timeout};
 
@@ -111,8 +113,8 @@ async fn a_batch_is_whole_or_absent_wherever_the_receiver_dies() {
         let (set, first) = store(Versioning::Enabled).await;
         first.apply("bucket", old.0.clone(), old.1.clone().map(body), None).await.unwrap();
         let (dying, next) = (set.start_with(calls), set.start());
-        dying.keys().copy_from(source.keys());
-        next.keys().copy_from(source.keys());
+        copy_keys(dying.keys(), source.keys());
+        copy_keys(next.keys(), source.keys());
         let mut is_staged = true;
         for (number, sent) in batch.iter().enumerate().rev() {
             is_staged &= stage(&dying, ticket(number as u64, 5), sent).await.is_ok();
@@ -173,7 +175,7 @@ async fn concurrent_readers_only_see_whole_batches() {
 async fn staged_chunks_outlast_eight_days_behind_a_gap_until_it_is_skipped() {
     let (source, peer) = (site("source").await, site("peer").await);
     let (version, data) = plain(&source, "large", 1_100_000).await;
-    let layout = PieceLayout::of_version(&version, 1 << 20).unwrap();
+    let layout = piece_layout_of(&version, 1 << 20).unwrap();
     let assemble = Stage { piece_bytes: Some(1 << 20), ..request(ticket(1, 1), &version) };
     for (number, chunk) in (0..).zip(data.unwrap().chunks(1 << 20)) {
         assert_eq!(peer.0.publisher.stage(assemble.clone(), None).await.unwrap(), Applied::NeedsBody);

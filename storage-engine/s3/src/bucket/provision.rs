@@ -71,32 +71,6 @@ impl Provisioner {
         Ok(answer)
     }
 
-    /// Answers a request about the buckets that this store shares with other sites.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] for a malformed message, [`Error::Conflict`] for a resolution that does not apply, and
-    /// [`Error::Unavailable`].
-    #[doc(hidden)]
-    pub fn share_buckets(
-        &self,
-        request: shared_buckets::Request,
-    ) -> futures::future::BoxFuture<'_, Result<shared_buckets::Response, Error>> {
-        Box::pin(self.sharing.answer(request))
-    }
-
-    /// Answers a request about the buckets of teams.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`]. An assignment can also fail with [`Error::NoSuchBucket`], [`Error::Invalid`] or
-    /// [`Error::Conflict`].
-    #[doc(hidden)]
-    pub fn team_buckets(
-        &self,
-        request: team_buckets::Request,
-    ) -> futures::future::BoxFuture<'_, Result<team_buckets::Response, Error>> {
-        Box::pin(self.sharing.answer_teams(request))
-    }
-
     async fn describe(&self, name: &str) -> Result<Option<BucketSettings>, Error> {
         let objects = &self.handler.objects;
         let bucket = match objects.bucket(name).await {
@@ -232,6 +206,30 @@ impl Provisioner {
         let master_keys: Vec<String> = objects.keys().held().keys.iter().map(|key| key.name.clone()).collect();
         Ok(digest::fingerprints(salt, (&list, &accounts.now()), &master_keys, objects.now_millis()))
     }
+}
+
+/// Answers a request about the buckets that this store shares with other sites.
+///
+/// # Errors
+/// [`Error::Invalid`] for a malformed message, [`Error::Conflict`] for a resolution that does not apply, and
+/// [`Error::Unavailable`].
+pub fn answer_sharing(
+    provisioner: &Provisioner,
+    request: shared_buckets::Request,
+) -> futures::future::BoxFuture<'_, Result<shared_buckets::Response, Error>> {
+    Box::pin(provisioner.sharing.answer(request))
+}
+
+/// Answers a request about the buckets of teams.
+///
+/// # Errors
+/// [`Error::Unavailable`]. An assignment can also fail with [`Error::NoSuchBucket`], [`Error::Invalid`] or
+/// [`Error::Conflict`].
+pub fn answer_teams(
+    provisioner: &Provisioner,
+    request: team_buckets::Request,
+) -> futures::future::BoxFuture<'_, Result<team_buckets::Response, Error>> {
+    Box::pin(provisioner.sharing.answer_teams(request))
 }
 
 fn id_of(bucket: &Bucket) -> String {

@@ -14,6 +14,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Result, s3_error};
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_object::bucket::lock::{DefaultRetention, Period};
+use storage_object::bucket::state::require_lock;
 use storage_object::{BucketLock, Error, ObjectServices, OpenedVersion, Protection};
 
 /// The protection that the headers of a write request.
@@ -202,7 +203,7 @@ pub async fn set_hold(handler: &S3Handler, request: S3Request<PutObjectLegalHold
 /// Opens a version of a bucket with object lock.
 async fn open_locked(handler: &S3Handler, bucket: &str, key: &str, id: Option<&str>) -> S3Result<OpenedVersion> {
     let held = handler.objects.bucket(bucket).await.map_err(|e| handler.unread(e))?;
-    held.require_lock().map_err(|e| handler.unread(e))?;
+    require_lock(&held).map_err(|e| handler.unread(e))?;
     handler.open(bucket, key, id).await
 }
 

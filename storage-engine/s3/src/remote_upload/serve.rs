@@ -12,14 +12,11 @@ use futures::future::BoxFuture;
 use hyper::StatusCode;
 use s3s::S3Result;
 use storage_object::site_roles::Role;
-use storage_object::{Destination, Error, ObjectServices};
+use storage_object::{Destination, Error, ObjectServices, has_conditions};
 
-impl Provisioner {
-    /// Answers a request of a site that shares accounts and the bucket with this one.
-    #[doc(hidden)]
-    pub fn serve_upload(&self, request: Request) -> BoxFuture<'_, Reply> {
-        Box::pin(async move { Reply(execute(&self.handler, request).await.unwrap_or_else(Outcome::from)) })
-    }
+/// Answers a request of a site that shares accounts and the bucket with this one.
+pub fn serve_upload(provisioner: &Provisioner, request: Request) -> BoxFuture<'_, Reply> {
+    Box::pin(async move { Reply(execute(&provisioner.handler, request).await.unwrap_or_else(Outcome::from)) })
 }
 
 async fn execute(handler: &S3Handler, request: Request) -> S3Result<Outcome> {
@@ -47,7 +44,7 @@ async fn execute(handler: &S3Handler, request: Request) -> S3Result<Outcome> {
         Step::Complete { parts, checksums, conditions } => {
             let _writing = objects.fences().write(&bucket);
             check_writable(handler, &bucket)?;
-            if conditions.are_set() && is_standby(handler, &bucket).await? {
+            if has_conditions(&conditions) && is_standby(handler, &bucket).await? {
                 check_decidable(handler, &bucket, &key, &upload).await?;
             }
             let completed = objects.complete_upload(&bucket, &key, &upload, parts, checksums, conditions).await;

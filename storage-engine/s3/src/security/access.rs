@@ -45,6 +45,7 @@ use storage_core::access::{self, AccessRequest, ListKind, Policy, Terms, User, V
 use storage_model::version::VersionId;
 use storage_object::{Bucket, Error, Fences, ObjectServices, Objects, OpenedVersion};
 use storage_services::account::Accounts;
+use storage_services::account::members::has_members;
 use view::Viewed;
 
 /// The owner that clients may still expect for a bucket without a recorded owner.
@@ -515,7 +516,7 @@ impl Authorizer {
             operation,
             "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts"
         ) && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
-            && self.accounts.has_members()
+            && has_members(&self.accounts)
             && let Some(remote) = self.remote_uploads.locate(bucket, key, id).await?
         {
             context.extensions_mut().insert(remote);

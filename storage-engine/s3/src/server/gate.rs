@@ -44,7 +44,7 @@ use storage_core::percent;
 use storage_drive::entropy;
 use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::name;
-use storage_object::{Completeness, ObjectServices, Objects};
+use storage_object::{Completeness, ObjectServices, Objects, enter_write};
 use tokio::time::{Instant, sleep};
 
 /// The S3 API as a service that answers HTTP requests.
@@ -80,21 +80,6 @@ pub struct RequestGate {
 }
 
 impl RequestGate {
-    /// Makes this gate count failed logins together with `other`, so that a new term does not reset their throttling.
-    #[doc(hidden)]
-    pub fn sharing_failures_of(self, other: &RequestGate) -> RequestGate {
-        RequestGate { failures: other.failures.clone(), ..self }
-    }
-
-    /// Makes the drills on `objects` send their requests to this gate's listener.
-    #[doc(hidden)]
-    pub fn serve_drills_of(&self, objects: &Objects) {
-        let listener = self.local.clone();
-        _ = objects.s3_client().set(Box::new(move |method, target, body| {
-            drill_client::send(listener.clone(), method, target, body).boxed()
-        }));
-    }
-
     /// Answers one request.
     ///
     /// # Errors
@@ -142,7 +127,7 @@ impl RequestGate {
         let traffic = request_metrics::Traffic::of(&parts);
         let writing = is_write(&parts.method).then(|| {
             Account::begin_write();
-            self.objects.fences().enter(&bucket_of(&path), !is_admin)
+            enter_write(self.objects.fences(), &bucket_of(&path), !is_admin)
         });
         let is_guarded = matches!(writing, Some((_, true)));
         let mut audited = self.pending_line(self.audit.as_deref(), (&parts, &path, from), &operation, start, !is_admin);
@@ -356,6 +341,19 @@ impl RequestGate {
             admitted => admitted,
         }
     }
+}
+
+/// Makes `gate` count failed logins together with `other`, so that a new term does not reset their throttling.
+pub fn sharing_failures_of(gate: RequestGate, other: &RequestGate) -> RequestGate {
+    RequestGate { failures: other.failures.clone(), ..gate }
+}
+
+/// Makes the drills on `objects` send their requests to the gate's listener.
+pub fn serve_drills_of(gate: &RequestGate, objects: &Objects) {
+    let listener = gate.local.clone();
+    _ = objects
+        .s3_client()
+        .set(Box::new(move |method, target, body| drill_client::send(listener.clone(), method, target, body).boxed()));
 }
 
 pub(super) fn refused(error: S3Error) -> Result<HttpResponse, HttpError> {

@@ -86,12 +86,9 @@ impl State {
 }
 
 /// Answers a replicator's request. The accounts must be loaded.
-impl Accounts {
-    /// Whether this store accepts the account changes of another site.
-    #[doc(hidden)]
-    pub fn has_members(&self) -> bool {
-        Membership::of(&self.table()).is_some_and(|membership| !membership.sources.is_empty())
-    }
+/// Whether this store accepts the account changes of another site.
+pub fn has_members(accounts: &Accounts) -> bool {
+    Membership::of(&accounts.table()).is_some_and(|membership| !membership.sources.is_empty())
 }
 
 pub(super) async fn answer(accounts: &Accounts, request: Request) -> Result<Response, Error> {

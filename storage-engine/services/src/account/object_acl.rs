@@ -2,7 +2,7 @@
 //!
 //! The marks travel with the version on any path. They are an additional field of the ACL's JSON, which earlier releases ignore.
 use super::entry::{Id, Kind};
-use super::{Accounts, Recognition, UserMark, grants};
+use super::{Accounts, Recognition, UserMark, grants, mark_of, recognise};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_core::access::Acl;
@@ -38,35 +38,33 @@ impl Marks {
 }
 
 impl Accounts {
-    /// Returns the text to store for an object's ACL. If it replaces an `earlier` one, the owner keeps its mark.
-    #[doc(hidden)]
-    pub fn object_acl_text(&self, acl: &Acl, earlier: Option<&AccessList>) -> String {
-        let grantees = acl.grants.iter().filter_map(|grant| match &grant.to {
-            Grantee::User(name) => Some(name),
-            _ => None,
-        });
-        let named_here = grantees.chain(acl.owner.iter().filter(|_| earlier.is_none()));
-        let mut users = BTreeMap::from_iter(named_here.filter_map(|name| Some((name.clone(), self.marked(name)?))));
-        let kept = earlier.and_then(|list| Marks::of(list).users.remove(&Acl::of_text(&list.text).owner?));
-        users.extend(acl.owner.clone().zip(kept));
-        serde_json::to_string(&Stored { acl, marks: Marks { users } }).expect("an ACL has plain fields")
-    }
-
     /// A team's user has no mark, because its name identifies it at every site.
     fn marked(&self, name: &str) -> Option<MarkedUser> {
         let source = self.table().source(&Id::new(Kind::User, name)).map(str::to_owned);
-        let mark = self.mark_of(name).filter(|_| !grants::is_source(&source))?;
+        let mark = mark_of(self, name).filter(|_| !grants::is_source(&source))?;
         Some(MarkedUser { site: self.objects.origin().to_string(), mark })
     }
+}
 
-    /// Parses the ACL of an object, which another site may have written.
-    #[doc(hidden)]
-    pub fn object_acl(&self, list: &AccessList) -> Acl {
-        let marks = Marks::of(list);
-        self.now().recreated.object_acl(list, |spelled, name| {
-            let MarkedUser { site, mark } = marks.users.get(spelled)?;
-            let is_foreign = site != self.objects.origin().as_str();
-            Some((site.clone(), is_foreign && self.recognise(name, mark) == Recognition::Other))
-        })
-    }
+/// Returns the text to store for an object's ACL. If it replaces an `earlier` one, the owner keeps its mark.
+pub fn object_acl_text(accounts: &Accounts, acl: &Acl, earlier: Option<&AccessList>) -> String {
+    let grantees = acl.grants.iter().filter_map(|grant| match &grant.to {
+        Grantee::User(name) => Some(name),
+        _ => None,
+    });
+    let named_here = grantees.chain(acl.owner.iter().filter(|_| earlier.is_none()));
+    let mut users = BTreeMap::from_iter(named_here.filter_map(|name| Some((name.clone(), accounts.marked(name)?))));
+    let kept = earlier.and_then(|list| Marks::of(list).users.remove(&Acl::of_text(&list.text).owner?));
+    users.extend(acl.owner.clone().zip(kept));
+    serde_json::to_string(&Stored { acl, marks: Marks { users } }).expect("an ACL has plain fields")
+}
+
+/// Parses the ACL of an object, which another site may have written.
+pub fn acl_of_object(accounts: &Accounts, list: &AccessList) -> Acl {
+    let marks = Marks::of(list);
+    accounts.now().recreated.object_acl(list, |spelled, name| {
+        let MarkedUser { site, mark } = marks.users.get(spelled)?;
+        let is_foreign = site != accounts.objects.origin().as_str();
+        Some((site.clone(), is_foreign && recognise(accounts, name, mark) == Recognition::Other))
+    })
 }

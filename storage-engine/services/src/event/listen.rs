@@ -80,50 +80,49 @@ impl EventRegistry {
         region: &Arc<str>,
         wanted: Wanted,
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>, Error> {
-        self.listen_for(Arc::new(Trusted), objects, Some(buckets), region, wanted).await
+        listen_for(self, Arc::new(Trusted), objects, Some(buckets), region, wanted).await
     }
+}
 
-    /// Streams future events as JSON lines to a client whose access `audience` checks. If `buckets` is `None`, the stream
-    /// covers every current and future bucket whose events the client may receive.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-    #[doc(hidden)]
-    pub async fn listen_for(
-        &self,
-        audience: Arc<dyn Audience>,
-        objects: &Objects,
-        buckets: Option<Vec<Bucket>>,
-        region: &Arc<str>,
-        wanted: Wanted,
-    ) -> Result<BoxStream<'static, Bytes>, Error> {
-        let mut listener = Listener {
-            next_ping: Instant::now() + wanted.ping_interval(),
-            next_check: Instant::now() + CHECK_INTERVAL,
-            shared: Arc::new(Shared {
-                objects: objects.clone(),
-                region: region.clone(),
-                wanted,
-                audience,
-                format: self.minio_format,
-            }),
-            scope: Scope::Buckets(buckets.iter().flatten().map(|bucket| bucket.name.clone()).collect()),
-            feeds: SelectAll::new(),
-        };
-        match buckets {
-            Some(buckets) => {
-                for bucket in buckets {
-                    listener.feeds.push(listener.shared.follow(bucket, None).await?);
-                }
-            }
-            None => {
-                let mut scan = StoreScan::default();
-                scan.run(&listener.shared, &mut listener.feeds).await?;
-                listener.scope = Scope::Store(scan);
+/// Streams future events as JSON lines to a client whose access `audience` checks. If `buckets` is `None`, the stream
+/// covers every current and future bucket whose events the client may receive.
+///
+/// # Errors
+/// [`Error::NoSuchBucket`], [`Error::Unavailable`].
+pub async fn listen_for(
+    registry: &EventRegistry,
+    audience: Arc<dyn Audience>,
+    objects: &Objects,
+    buckets: Option<Vec<Bucket>>,
+    region: &Arc<str>,
+    wanted: Wanted,
+) -> Result<BoxStream<'static, Bytes>, Error> {
+    let mut listener = Listener {
+        next_ping: Instant::now() + wanted.ping_interval(),
+        next_check: Instant::now() + CHECK_INTERVAL,
+        shared: Arc::new(Shared {
+            objects: objects.clone(),
+            region: region.clone(),
+            wanted,
+            audience,
+            format: registry.minio_format,
+        }),
+        scope: Scope::Buckets(buckets.iter().flatten().map(|bucket| bucket.name.clone()).collect()),
+        feeds: SelectAll::new(),
+    };
+    match buckets {
+        Some(buckets) => {
+            for bucket in buckets {
+                listener.feeds.push(listener.shared.follow(bucket, None).await?);
             }
         }
-        Ok(stream::unfold(listener, Listener::next).take_until(self.ends.clone().cancelled_owned()).boxed())
+        None => {
+            let mut scan = StoreScan::default();
+            scan.run(&listener.shared, &mut listener.feeds).await?;
+            listener.scope = Scope::Store(scan);
+        }
     }
+    Ok(stream::unfold(listener, Listener::next).take_until(registry.ends.clone().cancelled_owned()).boxed())
 }
 
 impl Wanted {

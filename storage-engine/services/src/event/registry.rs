@@ -39,18 +39,6 @@ impl EventRegistry {
         book
     }
 
-    /// Applies the setting `minio_event_format`.
-    #[doc(hidden)]
-    pub fn with_minio_format(self, is_set: bool) -> EventRegistry {
-        EventRegistry { minio_format: if is_set { RecordFormat::Minio } else { RecordFormat::Extended }, ..self }
-    }
-
-    /// Whether a listener with this rule can ever get an event.
-    #[doc(hidden)]
-    pub fn can_send(&self, rule: &SendRule) -> bool {
-        EventName::ALL.into_iter().flat_map(|event| self.minio_format.names(event)).any(|name| rule.has_event(name))
-    }
-
     /// Applies the `allowed_buckets` of the targets. A bucket that loses access loses its undelivered events too.
     pub fn set_allowed_buckets(&self, settings: &[EventReceiverSettings]) {
         self.allowed.send_if_modified(|allowed| {
@@ -118,4 +106,14 @@ impl EventRegistry {
             self.notify.notified().await;
         }
     }
+}
+
+/// Applies the setting `minio_event_format`.
+pub fn with_minio_format(registry: EventRegistry, is_set: bool) -> EventRegistry {
+    EventRegistry { minio_format: if is_set { RecordFormat::Minio } else { RecordFormat::Extended }, ..registry }
+}
+
+/// Whether a listener with this rule can ever get an event.
+pub fn can_send(registry: &EventRegistry, rule: &SendRule) -> bool {
+    EventName::ALL.into_iter().flat_map(|event| registry.minio_format.names(event)).any(|name| rule.has_event(name))
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use storage_core::clock::{Clock, SystemClock};
 use storage_core::percent::encode_component;
 use storage_s3::admin::watch::{WatchFormat, WatchedRequest};
+use storage_s3::admin::watch_requests;
 
 /// Two bits of madmin-go's `TraceType`. A record of the first kind needs no HTTP request, so it can carry a warning.
 const TYPE_OS: u64 = 1;
@@ -30,7 +31,7 @@ pub async fn start(request: &Request) -> Answer {
 
     let micros_min = micros(request, "threshold")?.max(micros(request, "threshold-ttfb")?);
     let format = Box::new(MinioTrace { is_errors_only: is_set("err"), micros_min });
-    request.call.watch_requests(SERVER_TRACE, format, None).map_err(MinioError::unknown)?;
+    watch_requests(&request.call, SERVER_TRACE, format, None).map_err(MinioError::unknown)?;
     empty(StatusCode::OK)
 }
 

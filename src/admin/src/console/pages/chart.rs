@@ -42,7 +42,7 @@ fn paths(samples: &[Option<f64>], steps: usize, top: f64) -> Paths {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_report::resources::LagHistory;
+    use isthmus_report::resources::{LagHistory, worst_lags};
 
     #[test]
     fn an_unknown_sample_is_a_gap_and_series_share_their_scale() {
@@ -57,6 +57,6 @@ mod tests {
         let history =
             |step_seconds, lags: &[_]| LagHistory { step_seconds, lag_seconds: lags.into(), ..Default::default() };
         let links = [history(10, &[Some(1.0); 3]), history(5, &[None, Some(3.0), Some(0.0)])];
-        assert_eq!(LagHistory::worst(10, links), history(10, &[Some(1.0), None, Some(3.0)]));
+        assert_eq!(worst_lags(10, links), history(10, &[Some(1.0), None, Some(3.0)]));
     }
 }

@@ -2,6 +2,7 @@
 use super::terms::Terms;
 use isthmus_report::LinkReport;
 use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
+use isthmus_report::link::is_standby;
 use isthmus_report::state::State;
 use isthmus_report::verdict::{NEEDS_ACTION, awaits_operator};
 use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
@@ -182,7 +183,7 @@ fn link_state(link: &LinkReport) -> LinkState {
         LinkState::Parked
     } else if let Some(condition) = link.conditions.iter().find(|it| it.holds || is_blocking(&it.reason)) {
         LinkState::Blocked(condition.message.clone())
-    } else if link.is_standby() {
+    } else if is_standby(link) {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
     } else if let Some(why) = awaits_operator(link) {
         LinkState::Blocked(format!("{NEEDS_ACTION}: {why}"))

@@ -4,6 +4,7 @@ use crate::setup::error::Error;
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::folder::PATCHED;
 use crate::setup::resources::stored::{Inventory, RULE, StoredResource, manifest, merge, to_yaml};
+use isthmus_rule::derived::is_derived_rule;
 use isthmus_rule::resource::site_replication::SiteReplicationSpec;
 use isthmus_rule::site_replication::recovery_window::parse_days;
 use isthmus_rule::snapshot::Snapshot;
@@ -46,7 +47,7 @@ pub(super) fn check_rules(request: &SiteRequest, snapshot: &Snapshot, stored: &I
         spec[FIELD].is_string() && spec["orderWithWindow"].is_null() && spec["ordering"] != "CommitOrder"
     };
     let own = snapshot.rules.rules.values().filter(|it| request.bucket.as_ref() == Some(&it.bucket));
-    let mut written = own.filter(|it| !it.is_derived() && !it.is_import() && !follows_bucket(&it.name));
+    let mut written = own.filter(|it| !is_derived_rule(it) && !it.is_import() && !follows_bucket(&it.name));
     let Some(rule) = written.find(|it| it.commit_order == (ordering == "None")) else { return Ok(()) };
     let name = &rule.name;
     let option = if rule.commit_order { "none" } else { "commit-order" };

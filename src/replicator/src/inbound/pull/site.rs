@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use isthmus_drill::is_canary;
 use isthmus_peer::client::Connection;
 use isthmus_rule::channel::Snapshots;
+use isthmus_rule::derived::is_derived_rule;
 use isthmus_rule::{FarDoc, PeerDoc};
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn of(link: &ActiveLink) -> Source {
         let (rule, peer_bucket) = (&link.view.rule, link.view.destination.bucket.clone());
-        let (prefix, needs_binding) = (rule.filter.prefix.clone(), rule.is_derived());
+        let (prefix, needs_binding) = (rule.filter.prefix.clone(), is_derived_rule(rule));
         Source { peer: link.name.peer.clone(), bucket: rule.bucket.clone(), peer_bucket, prefix, needs_binding }
     }
 }

@@ -11,8 +11,8 @@ use isthmus_backend::external::Observer;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::Caller;
 use isthmus_peer::frame::store::{StoreMark, StoreNews};
-use isthmus_report::LinkReport;
-use isthmus_report::site_replication::{MemberReport, MemberState};
+use isthmus_report::link::complete_all;
+use isthmus_report::site_replication::{MemberReport, MemberState, with_classes};
 use isthmus_rule::site_replication::Member;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -139,7 +139,7 @@ impl Sender {
         let members = listed.unwrap_or_else(|| self.members.report()).members;
         let others = timeout(MEASURE_TIMEOUT, self.elsewhere.reports()).await.unwrap_or_default();
         let mut links = self.status.reports();
-        LinkReport::complete_all(&mut links, &others);
+        complete_all(&mut links, &others);
         links.retain(|link| !link.is_import && !is_canary(&link.bucket));
         let mut all = BTreeMap::new();
         let replicas = self.status.consistency(&links);
@@ -181,5 +181,5 @@ fn sends_any_name(member: &Member) -> bool {
 
 fn may_send(member: &MemberReport) -> bool {
     let is_declined = matches!(member.state, MemberState::AwaitingConsent | MemberState::Unsupported);
-    member.here.with_classes().sends && member.there.is_none_or(|there| there.with_classes().receives) && !is_declined
+    with_classes(member.here).sends && member.there.is_none_or(|there| with_classes(there).receives) && !is_declined
 }

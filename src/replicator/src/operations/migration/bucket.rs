@@ -9,6 +9,7 @@ use super::state::BucketId;
 use super::{Migrations, store_problem};
 use crate::outbound::import::Import;
 use isthmus_report::LinkReport;
+use isthmus_report::link::is_standby;
 use isthmus_report::migration::{BucketMigration, CutoverReport, Phase, Problem};
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use isthmus_rule::plan::LinkName;
@@ -116,7 +117,7 @@ impl BucketTask {
         self.report.problem = refusal.or(problem);
         self.report.step = None;
         self.report.warnings.clone_from(&self.setup.warnings);
-        match self.link(doc).filter(|link| link.is_standby()) {
+        match self.link(doc).filter(is_standby) {
             Some(link) => {
                 self.saved = None;
                 let theirs = saved.filter(|_| link.owner.is_some());
@@ -186,7 +187,7 @@ impl BucketTask {
                 }
             }
             // Only the owner of the link can make sure that nothing is imported afterwards.
-            (Step::Abandon, _) if self.link(doc).is_some_and(|link| link.is_standby()) => {}
+            (Step::Abandon, _) if self.link(doc).is_some_and(|link| is_standby(&link)) => {}
             (Step::Abandon, _) => {
                 self.stop_copying(doc).await;
                 self.change(MigrationRequest::Abandon { revision }).await?;
@@ -219,7 +220,7 @@ impl BucketTask {
             return Err(problem);
         }
         let link = self.link(doc);
-        if link.as_ref().is_some_and(|link| link.is_standby()) {
+        if link.as_ref().is_some_and(is_standby) {
             return Ok(());
         }
         if record.phase != MigrationPhase::Forwarding && link.as_ref().is_some_and(LinkReport::is_pushed_here) {

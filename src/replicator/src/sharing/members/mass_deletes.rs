@@ -1,6 +1,7 @@
 //! Decides which mass deletes pass the brake, and remembers them for the alert, which must outlive a deleted bucket's links.
 use super::Members;
 use isthmus_rule::Rule;
+use isthmus_rule::derived::is_derived_rule;
 use isthmus_rule::site_replication::recovery_window;
 
 /// How long a mass delete is reported.
@@ -14,7 +15,7 @@ impl Members {
             return false;
         }
         let class = self.binding(peer, &rule.bucket).and_then(|binding| binding.class);
-        let choice = if rule.is_derived() {
+        let choice = if is_derived_rule(rule) {
             self.with(peer, |member, _| {
                 let of_class = member.is_strict(class.as_deref()).then_some(false);
                 of_class.or(member.group.spec.template.hold_recoverable_deletes)

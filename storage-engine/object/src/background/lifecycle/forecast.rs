@@ -12,7 +12,7 @@ use crate::{DocumentKind, Error, Versioning};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use storage_core::lifecycle::{Due, Fate, Lifecycle, midnight_after};
+use storage_core::lifecycle::{Due, Fate, Lifecycle, bounds_history, midnight_after};
 use storage_model::version::Version;
 
 /// Keys that are named as examples of what a rule takes.
@@ -188,7 +188,7 @@ impl Lifecycles {
             if bucket.versioning == Versioning::Enabled {
                 match self.known_lifecycle(&bucket.name).await {
                     Err(Error::NoSuchBucket(_)) => {}
-                    rules => names.extend((!rules?.bounds_history()).then_some(bucket.name)),
+                    rules => names.extend((!bounds_history(&*rules?)).then_some(bucket.name)),
                 }
             }
         }

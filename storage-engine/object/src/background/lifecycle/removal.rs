@@ -14,7 +14,7 @@ use crate::set::ballot::{NewId, RecordDraft, Test};
 use crate::set::blob::BlobSet;
 use crate::set::resolve::newest;
 use crate::{Bucket, Error, Versioning};
-use storage_core::lifecycle::{Due, Fate, Lifecycle};
+use storage_core::lifecycle::{Due, Fate, Lifecycle, rule_applies};
 use storage_core::worker;
 use storage_drive::sync::Mutex;
 use storage_model::record::{BucketId, Record};
@@ -318,6 +318,6 @@ fn latest_due(rules: &Lifecycle, packed: &[Version], records: &[Record]) -> Opti
 
 /// Whether a version that is to be permanently deleted still has the place and the tags by which it was due.
 fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
-    let is_covered = due.rule.is_none_or(|rule| rules.applies(&rules.rules[rule], now));
+    let is_covered = due.rule.is_none_or(|rule| rule_applies(rules, &rules.rules[rule], now));
     is_covered && is_latest == (due.fate != Fate::Purge)
 }

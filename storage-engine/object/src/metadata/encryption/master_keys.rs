@@ -8,7 +8,7 @@ use crate::metadata::system::document::{DocumentContent, is_race};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::seal::KeyError;
 use storage_core::seal::key_file::{self, MasterKey};
-use storage_core::seal::keyring::HeldKeys;
+use storage_core::seal::keyring::{HeldKeys, hold_loaded};
 use storage_core::seal::service::{self, Unopened};
 
 const PREFIX: &str = "master-key/";
@@ -26,7 +26,7 @@ impl Encryptor {
             Ok(lines) => lines,
             Err(why) => {
                 let troubles = vec![format!("the master keys in {} cannot be read: {why}", file.display())];
-                self.keys.hold_loaded(HeldKeys { troubles, ..before }, BTreeSet::new());
+                hold_loaded(&self.keys, HeldKeys { troubles, ..before }, BTreeSet::new());
                 return Ok(());
             }
         };
@@ -55,7 +55,7 @@ impl Encryptor {
                 held.troubles.extend(unshared.map(|error| error.to_string()));
                 unusable
                     .extend(held.known.keys().filter(|name| held.keys.iter().all(|key| key.name != **name)).cloned());
-                self.keys.hold_loaded(held, unusable);
+                hold_loaded(&self.keys, held, unusable);
             }
             Err(error) => {
                 // Decrypting needs no fingerprint: a wrong key fails authentication.
@@ -63,7 +63,7 @@ impl Encryptor {
                 let sealing = before.sealing.filter(|name| keys.iter().any(|key| key.name == *name));
                 let mut troubles = service::describe(&unopened);
                 troubles.push(format!("the master keys could not be checked: {error}"));
-                self.keys.hold_loaded(HeldKeys { keys, sealing, troubles, known: before.known }, unusable);
+                hold_loaded(&self.keys, HeldKeys { keys, sealing, troubles, known: before.known }, unusable);
                 return Err(error);
             }
         }

@@ -1,5 +1,6 @@
 //! The state of a multipart upload, and its encoding as a system object. This module does no I/O.
 use super::assemble::AssembledObject;
+use crate::metadata::condition::has_conditions;
 use crate::metadata::references::References;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::set::blob::BlobSet;
@@ -91,7 +92,7 @@ impl UploadDocument {
             made_by: MadeBy::UPLOAD,
             unknown: References::from_document(&whole.content.fields).to_fields(),
         });
-        if whole.conditions.are_set() {
+        if has_conditions(&whole.conditions) {
             version.birth.iter_mut().for_each(Birth::set_conditional);
         }
         let stamp = || Stamp::new(whole.order.hlc, whole.order.origin.clone());

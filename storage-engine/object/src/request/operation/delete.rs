@@ -6,7 +6,7 @@
 use super::Operations;
 use super::put::{NewVersion, marker};
 use crate::metadata::audit::deletes::DeleteEffect;
-use crate::metadata::condition::conditions_hold;
+use crate::metadata::condition::{conditions_hold, has_conditions};
 use crate::request::coordination::{Admitted, Change, Expected};
 use crate::request::writer::VersionWriter;
 use crate::set::ballot::{NewId, RecordDraft, Test};
@@ -101,7 +101,7 @@ impl Operations {
         let make = |hlc: Hlc, version_id, base: Option<Order>| {
             let hides_nothing = latest.as_ref().is_some_and(|latest| is_absent(latest.as_deref(), base.as_ref()));
             let mut version = marker(key, Order { hlc, origin: self.system.origin.clone(), version_id }, base);
-            if conditions.are_set() {
+            if has_conditions(&conditions) {
                 version.birth.iter_mut().for_each(Birth::set_conditional);
             } else if hides_nothing {
                 version.birth.iter_mut().for_each(Birth::set_hides_nothing);
@@ -242,7 +242,7 @@ impl VersionWriter {
         let test = |records: &[Record]| {
             check(records.iter().find(|r| r.id().is_null() && r.version.is_live()), &options.conditions)
         };
-        let test = options.conditions.are_set().then_some(&test as Test<'_>);
+        let test = has_conditions(&options.conditions).then_some(&test as Test<'_>);
         let (data, traceparent) = (BlobSet::default(), options.traceparent.clone());
         let draft = RecordDraft { bucket: bucket.id, key, id: NewId::Null, make: &make, data, test, traceparent };
         self.write_for_client(bucket, draft).await?;

@@ -5,6 +5,7 @@
 use super::Operations;
 use crate::Error;
 use crate::metadata::bucket::lock::check_is_future;
+use crate::metadata::bucket::state::require_lock;
 use crate::request::coordination::{Admitted, Change, Expected};
 use storage_model::version::guard::{GuardRefusal, Retention};
 use storage_model::version::{Guards, Hlc, Stamp, Version, VersionId};
@@ -50,7 +51,7 @@ impl Operations {
         traceparent: Option<String>,
     ) -> Result<VersionId, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
-        bucket.require_lock()?;
+        require_lock(&bucket)?;
         for _ in 0..RACES_MAX {
             let mut opened = self.reader.open(&bucket.name, key, version).await?;
             let admitted = self.coordinator.admit(&bucket.name, opened.version(), Change::Lock).await?;

@@ -19,7 +19,7 @@ mod tests;
 
 use super::Operations;
 use super::put::encryption_of;
-use crate::metadata::condition::conditions_hold;
+use crate::metadata::condition::{conditions_hold, has_conditions};
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::leftovers::Leftover;
 use crate::metadata::quotas::QuotaWrite;
@@ -231,7 +231,7 @@ impl Operations {
             let permit = self.quotas.quota_permit(&bucket, QuotaWrite::Completion { key }).await;
             let (order, found) = read_upload(&self.system, bucket.id, key, upload).await?;
             let _change = self.quotas.changing_upload(bucket.id, key, upload);
-            let is_conditional = found.whole().map_or(&conditions, |whole| &whole.conditions).are_set();
+            let is_conditional = has_conditions(found.whole().map_or(&conditions, |whole| &whole.conditions));
             if let Some(policy) = policy.as_ref().filter(|_| is_conditional && found.can_complete()) {
                 policy.check_conditional(key)?;
             }
@@ -438,7 +438,7 @@ impl Operations {
     ) -> Result<Version, Error> {
         let key = &document.upload.key;
         let version = document.version(whole);
-        let policy = self.coordinator.policy(&bucket.name).await?.filter(|_| whole.conditions.are_set());
+        let policy = self.coordinator.policy(&bucket.name).await?.filter(|_| has_conditions(&whole.conditions));
         policy.iter().try_for_each(|policy| policy.check_conditional(key))?;
         if let Some((policy, scope)) = policy.and_then(|policy| policy.scope_of(key).map(|scope| (policy, scope))) {
             let (write, traceparent) = ((version, whole.content.data.clone()), document.traceparent.clone());

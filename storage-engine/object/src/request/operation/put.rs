@@ -3,7 +3,7 @@
 //! The data is written to the drives and verified before a record references it. The version is committed once a write
 //! quorum has stored that record.
 use super::Operations;
-use crate::metadata::condition::conditions_hold;
+use crate::metadata::condition::{conditions_hold, has_conditions};
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::quotas::QuotaWrite;
 use crate::metadata::references::References;
@@ -154,7 +154,7 @@ impl Operations {
                 made_by,
                 unknown: if customer.is_some() { Fields::default() } else { copied.to_fields() },
             });
-            if conditions.are_set() {
+            if has_conditions(&conditions) {
                 version.birth.iter_mut().for_each(Birth::set_conditional);
             }
             version.access = access.clone().map(|text| AccessList::new(stamp.clone(), text));
@@ -181,12 +181,12 @@ impl Operations {
         };
         let mut admitted = None;
         if let Some(policy) = self.coordinator.policy(&bucket.name).await? {
-            if conditions.are_set() {
+            if has_conditions(conditions) {
                 policy.check_conditional(key)?;
             }
             let (hlc, id) = self.coordinator.proposed_place();
             let proposed = make(hlc, id, None);
-            if let Some(scope) = policy.scope_of(key).filter(|_| conditions.are_set()) {
+            if let Some(scope) = policy.scope_of(key).filter(|_| has_conditions(conditions)) {
                 let _permit = quota_permit().await?;
                 let write = self.coordinator.write_conditionally(
                     bucket,
@@ -202,7 +202,7 @@ impl Operations {
         }
         let permit = quota_permit().await?;
         let hold = |records: &[Record]| conditions_hold(records, conditions);
-        let test = test.or(conditions.are_set().then_some(&hold as Test<'_>));
+        let test = test.or(has_conditions(conditions).then_some(&hold as Test<'_>));
         let draft =
             RecordDraft { bucket: bucket.id, key, id: new_id(bucket.versioning), make, data, test, traceparent };
         let version = self.writer.write_for_client(bucket, draft).await?.version;

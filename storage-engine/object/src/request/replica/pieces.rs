@@ -7,7 +7,7 @@
 //! version is committed. The chunks of abandoned transfers are deleted by age.
 mod layout;
 
-pub use layout::PieceLayout;
+pub use layout::{PieceLayout, piece_layout_of, with_key_hash};
 
 use super::Replicas;
 use super::apply::BytesSource;

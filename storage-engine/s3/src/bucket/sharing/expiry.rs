@@ -5,7 +5,7 @@ use crate::handler::S3Handler;
 use crate::request::text::{from_xml, to_xml};
 use s3s::S3Result;
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule};
-use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum, history_document};
+use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum, bounds_history, history_document};
 use storage_core::shared_buckets::Response;
 use storage_object::{DocumentKind, Error, ObjectServices};
 
@@ -55,7 +55,7 @@ pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -
         let mut all = rules(held)?;
         all.retain(|rule| rule.id.as_deref() != Some(HISTORY_RULE));
         let own = Lifecycle::of(BucketLifecycleConfiguration { rules: all.clone() });
-        if days.is_some() && own.is_ok_and(|own| own.bounds_history()) {
+        if days.is_some() && own.is_ok_and(|own| bounds_history(&own)) {
             let why = "its lifecycle rules already expire noncurrent versions; change those instead";
             return Err(s3s::s3_error!(InvalidRequest, "{why}"));
         }

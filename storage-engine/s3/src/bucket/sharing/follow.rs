@@ -7,7 +7,7 @@ use crate::handler::S3Handler;
 use anyhow::{Context, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::lifecycle::Lifecycle;
+use storage_core::lifecycle::{Lifecycle, history_bound};
 use storage_core::seal::KeyError;
 use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::merge::{self, Step, Usage};
@@ -131,7 +131,7 @@ impl Case {
 
         let text = local.stored.documents.get(&DocumentKind::Lifecycle).and_then(|it| it.document.text.as_deref());
         let rules = text.map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
-        if let Some((days, id)) = rules.history_bound() {
+        if let Some((days, id)) = history_bound(&rules) {
             effective.history_days = Some(days);
             effective.history_source = Source::LifecycleRule(id.into());
         }

@@ -9,7 +9,7 @@ use storage_core::shared_buckets::notice::Notice;
 use storage_object::bucket::sharing::StoredName;
 use storage_object::bucket::state::{Sharing, StoredBucket};
 use storage_object::{DocumentKind, Error, ObjectServices};
-use storage_services::account::{Recognition, Roster, UserMark};
+use storage_services::account::{Recognition, Roster, UserMark, mark_of, recognise};
 
 /// One bucket name as it was last read.
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl Local {
 
 /// Returns the mark by which a peer recognises a user, or null if there is no such user.
 pub fn mark(handler: &S3Handler, user: &str) -> Value {
-    json!(handler.accounts.mark_of(user))
+    json!(mark_of(&handler.accounts, user))
 }
 
 fn shared_bucket(handler: &S3Handler, held: &StoredBucket, stored: &StoredName, id: &str) -> SharedBucket {
@@ -113,7 +113,7 @@ fn note_former_users(roster: &Roster, held: &StoredBucket, stored: &StoredName, 
 pub fn translated(handler: &S3Handler, theirs: &Notice) -> Notice {
     let is_same = |user: &str| {
         let mark = theirs.users.get(user).and_then(|mark| serde_json::from_value::<UserMark>(mark.clone()).ok());
-        mark.is_some_and(|mark| handler.accounts.recognise(user, &mark) == Recognition::Same)
+        mark.is_some_and(|mark| recognise(&handler.accounts, user, &mark) == Recognition::Same)
     };
     let mut notice = theirs.clone();
     for (setting, value) in notice.bucket.iter_mut().flat_map(|bucket| &mut bucket.settings) {

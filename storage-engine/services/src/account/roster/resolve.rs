@@ -10,7 +10,9 @@ use crate::account::table::Table;
 use anyhow::{anyhow, bail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::access::{self, AccessRequest, NamedPolicy, Owner, Policy, Terms, User, canned_actions};
+use storage_core::access::{
+    self, AccessRequest, NamedPolicy, Owner, Policy, Terms, User, canned_actions, set_key, set_policy, set_user,
+};
 
 /// How many problems are listed. One missing policy can affect thousands of users.
 const MISFITS_MAX: usize = 20;
@@ -68,10 +70,10 @@ impl Roster {
                 self.shared_mints = SharedMints::new(self.mint.as_ref(), table.ledger.session_secrets());
             }
             Kind::History => self.resolve_history(name, &NameHistory::of(entry)),
-            Kind::Policy => self.users.set_policy(name, None),
+            Kind::Policy => set_policy(&mut self.users, name, None),
             Kind::Group => _ = self.groups.remove_mut(name),
             Kind::User => {
-                self.users.set_user(name, None);
+                set_user(&mut self.users, name, None);
                 self.disabled.remove_mut(name);
             }
             Kind::AccessKey => self.resolve_access_key(table, name),
@@ -86,7 +88,7 @@ impl Roster {
                 let mut policy =
                     Policy::parse(&held.document, Owner::Users).map_err(|why| anyhow!("the {id}: {why}"))?;
                 policy.team_scope = grants::scope_of(held).map_err(|why| anyhow!("the {id}: {why}"))?;
-                self.users.set_policy(name, Some(Arc::new(NamedPolicy { name: name.clone(), policy })));
+                set_policy(&mut self.users, name, Some(Arc::new(NamedPolicy { name: name.clone(), policy })));
             }
             Some(Entry::Group(group)) => {
                 let policies = self.policies_of(table, id, &group.policies)?;
@@ -120,7 +122,11 @@ impl Roster {
             policies.extend(self.groups.get(name).ok_or_else(missing)?.iter().cloned());
             self.check_source(table, id, &Id::new(Kind::Group, name))?;
         }
-        self.users.set_user(&id.name, Some(Arc::new(User { name: id.name.clone(), policies, ..User::default() })));
+        set_user(
+            &mut self.users,
+            &id.name,
+            Some(Arc::new(User { name: id.name.clone(), policies, ..User::default() })),
+        );
         if user.disabled {
             self.disabled.insert_mut(id.name.clone());
         }
@@ -156,7 +162,7 @@ impl Roster {
     fn resolve_access_key(&mut self, table: &Table, access_key: &str) {
         let is_configured = self.configured_keys.contains(access_key);
         if !is_configured {
-            self.users.set_key(access_key, None);
+            set_key(&mut self.users, access_key, None);
             self.keys.remove_mut(access_key);
             self.administrator_keys.remove_mut(access_key);
         }
@@ -185,7 +191,7 @@ impl Roster {
             let session = self.policies_of(table, id, std::slice::from_ref(&restriction.policy))?.pop();
             user = Arc::new(User { session, ..User::clone(&user) });
         }
-        self.users.set_key(&id.access_key, Some(user));
+        set_key(&mut self.users, &id.access_key, Some(user));
         let secret = key.secret_key.0.clone();
         self.activate(&id.access_key, Key { secret, created_millis: key.made_millis, ends_millis: key.ends_millis });
         Ok(())

@@ -1,5 +1,6 @@
 //! Tests users who have the same name at two sites.
 use super::*;
+use crate::account::acl_of_object;
 use crate::account::sharing::{Request, Response, UserDigests};
 use storage_model::version::{AccessList, Origin, Stamp};
 
@@ -52,7 +53,7 @@ fn the_digests_of_many_users_are_split_into_requests() {
 fn owner(store: &Accounts, site: &str) -> String {
     let stamp = Stamp::new(Hlc::from_millis(store.objects.now_millis() + 60_000), Origin::new(site));
     let list = AccessList::new(stamp, json!({"owner": "bob", "grants": []}).to_string());
-    store.object_acl(&list).owner.unwrap()
+    acl_of_object(store, &list).owner.unwrap()
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@ use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::CallError;
 use isthmus_peer::client::Connection;
 use isthmus_report::contents::{Names, Tally};
+use isthmus_report::verification::note_unchecked;
 use std::sync::Arc;
 
 /// The policy that finds the keys whose current object differs at an external S3 target.
@@ -98,7 +99,7 @@ impl Comparison {
         };
         update(&mut |report| match &tally {
             Some(tally) => tally.add_to(report, self.names()),
-            None => report.note_unchecked(),
+            None => note_unchecked(report),
         });
         Ok(())
     }

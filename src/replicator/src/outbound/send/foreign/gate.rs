@@ -5,7 +5,7 @@ use super::End;
 use crate::outbound::send::endpoint::{dialect, endpoint};
 use crate::outbound::send::far_end::FarEnd;
 use isthmus_backend::s3::probe::{self, CANARY_MILLIS, Canary};
-use isthmus_backend::s3::{Endpoint, Error};
+use isthmus_backend::s3::{Endpoint, Error, is_about_credentials};
 use isthmus_backend::{self as store, Store};
 use isthmus_journal::{Journal, LinkId};
 use isthmus_report::ConditionReport;
@@ -70,7 +70,7 @@ fn condition(last_error: &Error) -> Option<ConditionReport> {
 pub fn cause_of(error: &Error) -> PeerCause {
     match error {
         Error::Unfit { reason: "AccessDenied", .. } | Error::Denied(_) => PeerCause::AccessDenied,
-        Error::Unfit { .. } if error.is_about_credentials() => PeerCause::AccessDenied,
+        Error::Unfit { .. } if is_about_credentials(error) => PeerCause::AccessDenied,
         Error::Unfit { reason: "TargetNotVersioned", .. } => PeerCause::Unversioned,
         Error::Unfit { reason: "ClockSkewed", .. } => PeerCause::ClockSkewed,
         // The server or the AWS SDK worded these, and the released error has no other place for a cause.
@@ -128,7 +128,7 @@ impl<E> Gate<E> {
     /// Waits until it may try again; `false` if the link is gone.
     async fn wait(&mut self, last_error: &Error, options: &watch::Receiver<OptionsByRule>) -> bool {
         let pause = match last_error {
-            _ if last_error.is_about_credentials() => REFUSED_PAUSE,
+            _ if is_about_credentials(last_error) => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
             Error::Unfit { reason: "AccessDenied", .. } => DENIED_PAUSE,
             _ => PAUSE,

@@ -8,7 +8,7 @@ use crate::outbound::send::push::Route;
 use isthmus_backend::Store;
 use isthmus_backend::external::version_id_of;
 use isthmus_backend::s3::Identity;
-use isthmus_backend::s3::list::RemoteVersion;
+use isthmus_backend::s3::list::{RemoteVersion, keys_after};
 use isthmus_backend::s3::send::NULL;
 use isthmus_journal::Mapped;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +121,7 @@ impl<'a> Known<'a> {
         if self.rows.is_empty() && !self.has_looked {
             let end = self.end;
             let lowest = end.keys.lowest_of_at_least(super::unused_keys::BUSY_KEYS);
-            let list = |after: String| async move { end.target.keys_after(prefix, &after).await };
+            let list = |after: String| async move { keys_after(&end.target, prefix, &after).await };
             self.has_looked = end.unused.contains(self.epoch(), prefix, &self.key, lowest, list).await;
         }
         self.look().await

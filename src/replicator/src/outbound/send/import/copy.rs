@@ -10,6 +10,7 @@ use crc_fast::CrcAlgorithm;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::external::{Digester, ExternalStore, Observer, Opened};
 use isthmus_backend::s3::distance::{CONNECTIONS_MIN, Distance};
+use isthmus_backend::s3::rest::distance_of;
 use isthmus_backend::{self as store, Applied, Body, PieceLayout, Pieces};
 use isthmus_link::{Outcome, weight_of};
 use std::io;
@@ -132,7 +133,7 @@ impl Transfer {
                 let size = birth.size_bytes;
                 let layout = PieceLayout::about(size, PIECE_BYTES).filter(|_| size > WHOLE_BYTES_MAX);
                 let layout = layout.map(|layout| layout.for_key(&version.key));
-                let is_parallel = is_parallel(size, external.rest().distance());
+                let is_parallel = is_parallel(size, distance_of(&external.rest()));
                 let admission = async {
                     if layout.is_none() {
                         self.limits.pass(weight_of(wanted)).await;

@@ -27,13 +27,6 @@ impl PieceLayout {
             piece_bytes >= PIECE_BYTES_MIN && size_bytes > 0 && size_bytes.div_ceil(piece_bytes) <= PIECES_MAX;
         is_sound.then_some(PieceLayout { size_bytes, piece_bytes, is_encrypted: false, key_hash: None })
     }
-    /// Returns the layout in which a version from a peer is stored, or `None` if it cannot have chunks of this size.
-    #[doc(hidden)]
-    pub fn of_version(version: &Version, piece_bytes: u64) -> Option<PieceLayout> {
-        let birth = version.birth.as_ref().filter(|_| !version.id.is_null())?;
-        let layout = PieceLayout::new(birth.sent_bytes(), piece_bytes)?;
-        Some(layout.encrypted(birth.is_sealed_by_store()).for_key(&version.key))
-    }
     /// Creates a layout with chunks of `piece_bytes`, or larger chunks if there would otherwise be too many.
     pub fn about(size_bytes: u64, piece_bytes: u64) -> Option<PieceLayout> {
         let least = size_bytes.div_ceil(PIECES_MAX).next_multiple_of(PIECE_BYTES_MIN);
@@ -45,11 +38,7 @@ impl PieceLayout {
     }
     /// Returns this layout for a version of `key`, so that the store puts the chunks where the version will be.
     pub fn for_key(self, key: &str) -> PieceLayout {
-        self.with_key_hash(Some(KeyHash::of(key)))
-    }
-    #[doc(hidden)]
-    pub fn with_key_hash(self, key_hash: Option<KeyHash>) -> PieceLayout {
-        PieceLayout { key_hash, ..self }
+        with_key_hash(self, Some(KeyHash::of(key)))
     }
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
@@ -66,4 +55,16 @@ impl PieceLayout {
         let start = u64::from(number).checked_mul(self.piece_bytes).filter(|start| *start < self.size_bytes)?;
         Some(start..(start + self.piece_bytes).min(self.size_bytes))
     }
+}
+
+/// Returns the layout in which a version from a peer is stored, or `None` if it cannot have chunks of this size.
+pub fn piece_layout_of(version: &Version, piece_bytes: u64) -> Option<PieceLayout> {
+    let birth = version.birth.as_ref().filter(|_| !version.id.is_null())?;
+    let layout = PieceLayout::new(birth.sent_bytes(), piece_bytes)?;
+    Some(layout.encrypted(birth.is_sealed_by_store()).for_key(&version.key))
+}
+
+/// Sets the hash of the version's key in a layout.
+pub fn with_key_hash(layout: PieceLayout, key_hash: Option<KeyHash>) -> PieceLayout {
+    PieceLayout { key_hash, ..layout }
 }
