@@ -2,6 +2,9 @@
 //!
 //! A probe alone is too small to notice a link that has little bandwidth. With the test, the watchdog treats the drives behind
 //! such a link like slow disks, and uploads leave them out.
+//!
+//! While any request is late, the watchdog probes all drives once a second. Testing every link that often would cost the primary
+//! 4 Mbit/s for each other node, so a link that has passed is trusted for a while.
 use super::connection::{Connection, UntilReply};
 use super::message::{Request, ShardOp};
 use bytes::Bytes;
@@ -9,7 +12,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const TEST_BYTES: usize = 512 << 10;
 /// No shard file has this number, so every release discards the bytes and replies.
@@ -18,10 +21,13 @@ const NO_STREAM: u64 = u64::MAX;
 const TICK: Duration = Duration::from_millis(25);
 /// A link that carries less than this in a tick, which is about 16 Mbit/s, is slow.
 const TICK_BYTES_MIN: u64 = 50_000;
+/// For how long a link that has passed a test is not tested again.
+const TRUSTED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct SpeedTest {
-    running: Mutex<()>,
+    /// When the link has last passed a test. The lock is held during a test.
+    passed_at: Mutex<Option<Instant>>,
     /// The bytes of shard files that the link has carried. They tell a busy link from a slow one.
     carried_bytes: AtomicU64,
 }
@@ -31,19 +37,54 @@ impl SpeedTest {
         self.carried_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Tests the link, and returns whether it is slow. If a test is running, it waits for that one and returns `None`.
+    /// Tests the link, and returns whether it is slow. Returns `None` if the link is still trusted, or after waiting for a test
+    /// that was running already.
     pub async fn run(&self, shards: &Connection) -> Option<bool> {
-        let Ok(_running) = self.running.try_lock() else {
-            drop(self.running.lock().await);
+        let transfer = async {
+            let op = ShardOp::Write { bytes: Bytes::from(vec![0; TEST_BYTES]), skip_cache: None };
+            shards.send(&Request::Shard { stream: NO_STREAM, op }, UntilReply::default()).reply().await;
+        };
+        self.time(transfer).await
+    }
+
+    /// Runs and judges a transfer of [`TEST_BYTES`], if a test is due.
+    async fn time(&self, transfer: impl Future<Output = ()>) -> Option<bool> {
+        let Ok(mut passed_at) = self.passed_at.try_lock() else {
+            drop(self.passed_at.lock().await);
             return None;
         };
-        let op = ShardOp::Write { bytes: Bytes::from(vec![0; TEST_BYTES]), skip_cache: None };
+        if passed_at.is_some_and(|at| at.elapsed() < TRUSTED_FOR) {
+            return None;
+        }
+
         let (before, mut ticks) = (self.carried_bytes.load(Ordering::Relaxed), 0);
-        let mut reply = pin!(shards.send(&Request::Shard { stream: NO_STREAM, op }, UntilReply::default()).reply());
-        while timeout(TICK, &mut reply).await.is_err() {
+        let mut transfer = pin!(transfer);
+        while timeout(TICK, &mut transfer).await.is_err() {
             ticks += 1;
         }
         self.count(TEST_BYTES);
-        Some(self.carried_bytes.load(Ordering::Relaxed) - before < ticks * TICK_BYTES_MIN)
+
+        let is_slow = self.carried_bytes.load(Ordering::Relaxed) - before < ticks * TICK_BYTES_MIN;
+        *passed_at = (!is_slow).then(Instant::now);
+        Some(is_slow)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{advance, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_link_is_tested_seldom_and_a_slow_one_with_every_probe() {
+        let test = SpeedTest::default();
+        let probe = async |millis| test.time(sleep(Duration::from_millis(millis))).await;
+        assert_eq!(probe(10).await, Some(false));
+        assert_eq!(probe(500).await, None);
+
+        advance(TRUSTED_FOR).await;
+        assert_eq!(probe(500).await, Some(true));
+        assert_eq!(probe(500).await, Some(true));
+        assert_eq!(probe(10).await, Some(false));
     }
 }
