@@ -7,6 +7,7 @@ use crate::state::pools::{self, PoolStage, Unconfigured};
 use crate::state::{NodeState, Nodes, Peer, Stage, founding, links};
 use crate::{Member, NodePool, NodeSet};
 use std::collections::BTreeSet;
+use storage_engine::clock::SKEW_MAX_MILLIS;
 use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
 use storage_engine::object::pools::PoolId;
 use uuid::Uuid;
@@ -224,6 +225,20 @@ pub fn too_few_drives(nodes: &Nodes) -> Option<String> {
     Some(format!("only {found} of the {needed} drives needed to rebuild the data are left"))
 }
 
+/// Describes the clocks if they keep every voter that is up from being elected. Two nodes that disagree cannot tell which of them
+/// is right, and a primary with a wrong clock would expire objects and end retention periods early.
+fn clock_disagreement(nodes: &Nodes) -> Option<String> {
+    let voters: Vec<usize> = nodes.voters().filter(|node| nodes.state(*node).is_some()).collect();
+    let errors: Vec<i64> = voters.iter().map(|node| nodes.clock_error(*node)).collect::<Option<_>>()?;
+    let seconds = errors.into_iter().map(i64::unsigned_abs).max()?;
+    let names: Vec<&str> = voters.iter().map(|node| nodes.topology.member(*node).name.as_str()).collect();
+    Some(format!(
+        "the clocks of {} differ by {seconds} s, and no majority shows which is right; set them to within {} s of each other",
+        names.join(", "),
+        SKEW_MAX_MILLIS / 1000
+    ))
+}
+
 pub fn why_no_primary(nodes: &Nodes) -> String {
     let (voters, needed) = (nodes.voters().len(), nodes.voters().len() / 2 + 1);
     let why = if nodes.own().store.is_none() {
@@ -236,6 +251,8 @@ pub fn why_no_primary(nodes: &Nodes) -> String {
         let pool = nodes.electing_pool().filter(|_| nodes.topology.has_added_pools());
         let of_pool = pool.map(|pool| format!(" of pool {}", pool.id)).unwrap_or_default();
         format!("an election needs {needed} of the {voters} voting nodes{of_pool}")
+    } else if let Some(disagreement) = clock_disagreement(nodes) {
+        disagreement
     } else if let Some(problem) = nodes.up().find_map(|(_, state)| state.takeover_problem.clone()) {
         problem
     } else if !nodes.stages().all_in(PoolStage::Leaving).is_empty() {
@@ -264,6 +281,25 @@ pub fn why_no_primary(nodes: &Nodes) -> String {
 mod tests {
     use super::*;
     use crate::Topology;
+
+    #[test]
+    fn two_nodes_whose_clocks_disagree_say_why_they_elect_no_primary() {
+        let up = |clock_ahead_seconds| {
+            let state = NodeState { store: Some(Uuid::nil()), ..NodeState::default() };
+            Peer::Up { state: state.into(), clock_ahead_seconds }
+        };
+        let members = ["a", "b", "c"].map(|name| Member { name: name.into(), address: format!("{name}:1") });
+        let why = |peers: [Peer; 3]| {
+            let topology = Topology::new(&members, 1, None, &[]).unwrap().into();
+            why_no_primary(&Nodes { topology, own: 0, peers: (0..).zip(peers).collect() })
+        };
+
+        let split = why([up(0), up(90), Peer::silent()]);
+        assert!(split.contains("the clocks of a, b differ by 90 s") && split.contains("within 60 s"), "{split}");
+        for electable in [[up(0), up(60), Peer::silent()], [up(0), up(90), up(0)]] {
+            assert_eq!(why(electable), "the store has no primary: an election is in progress");
+        }
+    }
 
     #[test]
     fn during_an_election_only_a_node_with_a_failed_drive_is_unready() {
