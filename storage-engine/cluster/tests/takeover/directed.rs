@@ -140,6 +140,8 @@ async fn write_in_the_same_millisecond(nodes: usize) -> Verdict {
     switch_off(&mut cluster, &second, nodes - 1).await;
     cluster.clocks[1].least_millis.store(millis, Relaxed);
     assert!(cluster.clients.put(&second.objects, NULL_KEY, SMALL, None).await);
+    // Without the flags, the next primary would adopt the first write, and so make all drives agree on it.
+    second.objects.settle().await;
     check_without(&mut cluster, 1, NULL_KEY).await?;
     // On three nodes, one shard is enough to read either write, so only another node shows that they differ.
     check_without(&mut cluster, 0, NULL_KEY).await
@@ -195,12 +197,6 @@ fn an_overtaken_conditional_write_of_a_null_version_is_not_adopted() -> Verdict 
     simulate(overtake_a_conditional_write(NULL_KEY))
 }
 
-/// This schedule reveals `EqualBallots` only on four nodes.
-#[test]
-fn two_primaries_may_write_in_the_same_millisecond_on_three_nodes() -> Verdict {
-    simulate(write_in_the_same_millisecond(3))
-}
-
 #[test]
 fn finds_a_write_quorum_of_five() {
     simulate(write_to_five_drives(false)).unwrap();
@@ -244,6 +240,7 @@ finds! {
     finds_a_write_that_is_never_adopted_on_eight_drives: NeverAdopted, fail_before_the_flags(4, 2) => Unreadable;
     finds_reads_that_are_not_fenced_on_three_nodes: UnfencedReads, recreate_a_cached_bucket(3, false) => NotLinearizable;
     finds_an_accept_without_its_file_on_three_nodes: AcceptWithoutFile, restart_before_the_record(3) => Unreadable;
+    finds_equal_ballots_on_three_nodes: EqualBallots, write_in_the_same_millisecond(3) => NotLinearizable;
     finds_an_abort_without_its_mark_on_three_nodes: AbortWithoutMark, fail_during_an_abort(3) => NotLinearizable;
     finds_a_write_that_is_never_adopted_on_three_nodes: NeverAdopted, fail_before_the_flags(3, 2) => Unreadable;
 }
