@@ -98,6 +98,10 @@ pub enum InjectedBug {
     PromisesWithoutMark,
     /// Three nodes free a blob that an attempt on the node that is down may share.
     HiddenSharersIgnored,
+    /// A write leaves the range of deleted keys around its key in the cache, so listings skip the new object.
+    DeletedRangeKept,
+    /// A listing caches a range of deleted keys although one of them was written during its scan.
+    WriteDuringScanIgnored,
 }
 
 #[cfg(all(debug_assertions, feature = "injected-bugs"))]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
+use storage_drive::planted::{self, InjectedBug};
 use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use storage_model::version::Hlc;
@@ -80,6 +81,9 @@ impl QuietRanges {
             if scan.bucket == bucket && *scan.start <= *key && scan.written.as_deref().is_none_or(|it| key < it) {
                 scan.written = Some(key.to_owned());
             }
+        }
+        if planted::is_injected(InjectedBug::DeletedRangeKept) {
+            return;
         }
         let Some(kinds) = state.buckets.get_mut(&bucket) else { return };
         for (sought, ranges) in kinds {
@@ -186,7 +190,9 @@ impl ScanWatch<'_> {
             if start < scan.start {
                 start.clone_from(&scan.start);
             }
-            if let Some(written) = scan.written.as_ref().filter(|written| **written < range.end) {
+            if let Some(written) = scan.written.as_ref().filter(|written| **written < range.end)
+                && !planted::is_injected(InjectedBug::WriteDuringScanIgnored)
+            {
                 range.end.clone_from(written);
             }
             if start < range.end && (range.keys >= KEYS_MIN || state.buckets.contains_key(&scan.bucket)) {
@@ -304,25 +310,45 @@ mod tests {
             }
         }
 
-        /// Each step deletes a key, and writes another one while a page with several ranges is being scanned.
         #[test]
-        fn no_range_ahead_has_a_key_that_exists(steps in vec((KEY, KEY, KEY, 1..KEYS_MAX), 1..60)) {
-            let (cache, bucket) = (QuietRanges::default(), BucketId::SYSTEM);
-            let mut live = BTreeSet::from(["c".to_owned()]);
-            for (deleted, written, from, keys) in steps {
-                live.remove(&deleted);
-                let watch = cache.skip(bucket, Sought::Objects, "", &mut Some(from), 0);
-                let ahead = watch.ranges_ahead("", 9);
-                prop_assert!(ahead.is_sorted_by(|a, b| a.end < b.start));
-                prop_assert!(ahead.iter().all(|range| live.range(range.clone()).next().is_none()));
-                let gap = |(key, next): (&String, &String)| {
-                    (successor(key), Quiet { end: next.clone(), keys, until_millis: u64::MAX })
-                };
-                let gaps = live.iter().zip(live.iter().skip(1)).map(gap).collect();
-                cache.touch(bucket, &written);
-                live.insert(written);
-                watch.found_all(gaps);
-            }
+        fn no_range_ahead_has_a_key_that_exists(steps in pages()) {
+            check_ranges_ahead(steps)?;
+        }
+    }
+
+    /// A key to delete, a key to write, the start of a page, and the number of keys in each of its ranges.
+    type Page = (String, String, String, usize);
+
+    fn pages() -> impl Strategy<Value = Vec<Page>> {
+        vec((KEY, KEY, KEY, 1..KEYS_MAX), 1..60)
+    }
+
+    /// Each step deletes a key, and writes another one while a page with several ranges is being scanned.
+    fn check_ranges_ahead(steps: Vec<Page>) -> Result<(), TestCaseError> {
+        let (cache, bucket) = (QuietRanges::default(), BucketId::SYSTEM);
+        let mut live = BTreeSet::from(["c".to_owned()]);
+        for (deleted, written, from, keys) in steps {
+            live.remove(&deleted);
+            let watch = cache.skip(bucket, Sought::Objects, "", &mut Some(from), 0);
+            let ahead = watch.ranges_ahead("", 9);
+            prop_assert!(ahead.is_sorted_by(|a, b| a.end < b.start));
+            prop_assert!(ahead.iter().all(|range| live.range(range.clone()).next().is_none()));
+            let gap = |(key, next): (&String, &String)| {
+                (successor(key), Quiet { end: next.clone(), keys, until_millis: u64::MAX })
+            };
+            let gaps = live.iter().zip(live.iter().skip(1)).map(gap).collect();
+            cache.touch(bucket, &written);
+            live.insert(written);
+            watch.found_all(gaps);
+        }
+        Ok(())
+    }
+
+    #[cfg(debug_assertions)]
+    #[test]
+    fn the_properties_find_a_write_that_the_cache_has_missed() {
+        for bug in [InjectedBug::DeletedRangeKept, InjectedBug::WriteDuringScanIgnored] {
+            crate::fixture::assert_finds(bug, &pages(), check_ranges_ahead);
         }
     }
 

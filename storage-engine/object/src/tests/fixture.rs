@@ -220,3 +220,23 @@ pub async fn begin_migration(objects: &Objects, bucket: &str) {
 pub async fn end_migration(objects: &Objects, bucket: &str) {
     objects.migration(bucket, MigrationRequest::Abandon { revision: 1 }).await.unwrap();
 }
+
+/// Asserts that a property fails for some input while the bug is injected, and holds for that input without it.
+#[cfg(all(test, debug_assertions))]
+pub(crate) fn assert_finds<S: proptest::strategy::Strategy>(
+    bug: storage_drive::planted::InjectedBug,
+    inputs: &S,
+    property: impl Fn(S::Value) -> proptest::test_runner::TestCaseResult,
+) {
+    use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
+    use storage_drive::planted::inject;
+
+    let config = Config { failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
+    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
+    inject(Some(bug));
+    let outcome = runner.run(inputs, &property);
+    inject(None);
+
+    let Err(TestError::Fail(_, input)) = outcome else { panic!("the property does not find {bug:?}") };
+    assert!(property(input).is_ok(), "the property also fails without {bug:?}");
+}

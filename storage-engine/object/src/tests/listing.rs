@@ -70,31 +70,49 @@ async fn compare_all_pages(objects: &Objects, bucket: &Bucket, mut query: ListQu
     }
 }
 
+/// Generates the number of drives that send skipped keys too, and the steps.
+fn histories() -> impl Strategy<Value = (usize, Vec<Step>)> {
+    (0..4usize, vec(step(), 20..60))
+}
+
+fn compare_listings((unaware, steps): (usize, Vec<Step>)) {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let (objects, bucket) = store(unaware).await;
+        let mut versions = vec![Vec::new(); KEYS];
+        for step in steps {
+            match step {
+                Step::Write(kind, from, count) => {
+                    for (number, ids) in versions.iter_mut().enumerate().skip(from).take(count) {
+                        ids.push(write(&objects, &bucket, &key(number), NewId::Fresh, kind).await.id());
+                    }
+                }
+                Step::Purge(from, count) => {
+                    for (number, ids) in versions.iter_mut().enumerate().skip(from).take(count) {
+                        let Some(id) = ids.pop() else { continue };
+                        objects.delete("bucket", &key(number), Some(id), Default::default(), false).await.unwrap();
+                    }
+                }
+                Step::List(query) => compare_all_pages(&objects, &bucket, query).await,
+            }
+        }
+    });
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
     #[test]
-    fn skipping_changes_no_page(unaware in 0..4usize, steps in vec(step(), 20..60)) {
-        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-            let (objects, bucket) = store(unaware).await;
-            let mut versions = vec![Vec::new(); KEYS];
-            for step in steps {
-                match step {
-                    Step::Write(kind, from, count) => {
-                        for (number, ids) in versions.iter_mut().enumerate().skip(from).take(count) {
-                            ids.push(write(&objects, &bucket, &key(number), NewId::Fresh, kind).await.id());
-                        }
-                    }
-                    Step::Purge(from, count) => {
-                        for (number, ids) in versions.iter_mut().enumerate().skip(from).take(count) {
-                            let Some(id) = ids.pop() else { continue };
-                            objects.delete("bucket", &key(number), Some(id), Default::default(), false).await.unwrap();
-                        }
-                    }
-                    Step::List(query) => compare_all_pages(&objects, &bucket, query).await,
-                }
-            }
-        });
+    fn skipping_changes_no_page(history in histories()) {
+        compare_listings(history);
     }
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn the_comparison_finds_a_range_of_deleted_keys_that_outlives_a_write() {
+    crate::fixture::assert_finds(storage_drive::planted::InjectedBug::DeletedRangeKept, &histories(), |history| {
+        compare_listings(history);
+        Ok(())
+    });
 }
 
 #[tokio::test]
