@@ -5,7 +5,7 @@ use crate::shared::client::fresh_status;
 use crate::shared::config_file::ConfigFile;
 use crate::shared::output;
 use crate::shared::socket::Error;
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use isthmus_config::setup::node::members;
 use isthmus_config::{self as config, setup};
 use isthmus_report::view::store::pools_of;
@@ -164,7 +164,7 @@ pub(super) async fn add(
             "{why}. Repeat the command once all nodes run this release and can write their configuration"
         ))
     })?;
-    let commands = start_commands(file, &pool, drives).map_err(Error::Unknown)?;
+    let commands = start_commands(file, &node.cluster, &pool, drives).map_err(Error::Unknown)?;
     if store.output.is_data() {
         let outcome = serde_json::json!({ "configured": id, "members": pool.members, "commands": commands });
         output::data(store.output, &outcome);
@@ -228,11 +228,17 @@ fn define(
 }
 
 /// Returns the command for each new node, or nothing if the configuration was written by hand.
-fn start_commands(file: &ConfigFile, pool: &PoolSettings, drives: &[String]) -> anyhow::Result<Vec<String>> {
+fn start_commands(
+    file: &ConfigFile,
+    cluster: &ClusterSettings,
+    pool: &PoolSettings,
+    drives: &[String],
+) -> anyhow::Result<Vec<String>> {
     if !setup::node::exists(file.dir()) {
         return Ok(Vec::new());
     }
     let (token, s3) = (current_token(file.dir())?, file.settings.s3_listen);
+    let this_node = cluster.own_member().context("the configuration does not list this node")?;
     let command = |member: &Member| {
         // Nodes that share a machine get their own paths and ports.
         let is_shared = members::is_here(member)
@@ -243,8 +249,7 @@ fn start_commands(file: &ConfigFile, pool: &PoolSettings, drives: &[String]) -> 
         if !drives.is_empty() {
             command += &format!(" --drives {}", Vec::from_iter(drives.iter().map(|pattern| own(pattern))).join(" "));
         }
-        let suits_any_node = s3.ip().is_loopback() || s3.ip().is_unspecified();
-        let ip = if suits_any_node { s3.ip() } else { members::listen_address(member).ip() };
+        let ip = members::client_ip(member, this_node, s3.ip());
         let listen = std::net::SocketAddr::new(ip, if is_shared { 0 } else { s3.port() });
         format!("{command} --listen {}", shell_word(&listen.to_string()))
     };

@@ -64,6 +64,18 @@ pub fn listen_address(member: &Member) -> SocketAddr {
     }
 }
 
+/// Returns the IP address on which a new member can listen for clients, given that the member `known` listens on `known_ip`.
+pub fn client_ip(new: &Member, known: &Member, known_ip: IpAddr) -> IpAddr {
+    let follows_member_list = ip(known) == Some(known_ip);
+    let is_on_any_machine = known_ip.is_unspecified() || known_ip.is_loopback();
+    match ip(new) {
+        Some(own) if follows_member_list => own,
+        _ if is_on_any_machine || is_here(new) => known_ip,
+        // The member's address may be a name, or one that a router translates.
+        _ => listen_address(new).ip(),
+    }
+}
+
 /// Whether a member's address is one of this machine's IP addresses, or its host name with or without a domain.
 pub fn is_here(member: &Member) -> bool {
     if let Some(ip) = ip(member) {
@@ -95,5 +107,26 @@ pub fn position(members: &[Member], name: Option<&str>) -> anyhow::Result<usize>
     match here.first() {
         Some(other) if !here.contains(&named) => bail!("this machine is {}, not {}", listed[*other], listed[named]),
         _ => Ok(named),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_member_is_never_told_to_listen_on_the_address_of_another() {
+        let member = |host: &str| Member { name: "node".into(), address: format!("{host}:{PORT}") };
+        for (known, known_ip, new, expected) in [
+            ("127.0.0.1", "127.0.0.1", "127.0.0.2", "127.0.0.2"),
+            ("203.0.113.1", "203.0.113.1", "203.0.113.2", "203.0.113.2"),
+            ("203.0.113.1", "0.0.0.0", "203.0.113.2", "0.0.0.0"),
+            ("203.0.113.1", "127.0.0.1", "203.0.113.2", "127.0.0.1"),
+            ("203.0.113.1", "198.51.100.1", "203.0.113.2", "0.0.0.0"),
+            ("host1.invalid", "203.0.113.1", "host2.invalid", "0.0.0.0"),
+        ] {
+            let chosen = client_ip(&member(new), &member(known), known_ip.parse().unwrap());
+            assert_eq!(chosen.to_string(), expected, "{new} beside {known}, which listens on {known_ip}");
+        }
     }
 }

@@ -46,9 +46,7 @@ pub(super) fn for_others(args: &Args, first: &NewNode<'_>, converted: &[PathBuf]
         }
         let mut s3 = first.s3_listen;
         s3.set_port(if picks_free_ports(args) { 0 } else { s3.port().saturating_add(neighbours * S3_PORT_STEP) });
-        if !is_here && !s3.ip().is_unspecified() && !s3.ip().is_loopback() {
-            s3.set_ip(host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
-        }
+        s3.set_ip(members::client_ip(member, &all[0], s3.ip()));
         if s3 != SocketAddr::from((Ipv4Addr::UNSPECIFIED, S3_PORT)) {
             command += &format!(" --listen {}", quoted(&s3.to_string()));
         }
