@@ -130,7 +130,9 @@ def validate(binary: Binary, text: str) -> None:
 
 def check_pages(binary: Binary) -> str:
     guide = team_guides.read_guide()
-    attempts: Attempts = {"the team guide's values": partial(render, yaml.safe_load(guide.values))}
+    # The guide uses the published chart, which has a default image. The chart of a checkout has none.
+    values = {"image": {"repository": "registry.example.org/isthmus"}, **yaml.safe_load(guide.values)}
+    attempts: Attempts = {"the team guide's values": partial(render, values)}
     for block in (*guide.resources, guide.pod, guide.restore, guide.revocation):
         attempts[block] = partial(validate, binary, block)
     for file in ("class.yaml", "team.yaml", "keyless.yaml"):
