@@ -119,6 +119,12 @@ impl NodeDrive {
             Route::Local(session) => return session.execute(request).await,
             Route::Remote { records, shards } => (records, shards),
         };
+        self.link.speed.note_demand(match &request {
+            Request::Call { request, .. } => weight(request),
+            Request::Read { op: ReadOp::Shard { range, .. }, .. } => (range.end - range.start) as usize,
+            _ => 0,
+        });
+
         let (mut connection, mut kept) = (records, UntilReply::default());
         match &request {
             Request::Call { request, .. } | Request::InsertOrdered { request, .. } => {
@@ -387,6 +393,7 @@ impl NodeShard {
         match &self.link.route {
             Route::Local(session) => expect!(self, session.execute(request), Reply::Done => ()),
             Route::Remote { shards, .. } => {
+                self.link.speed.note_demand(bytes);
                 let kept = UntilReply { window: self.window.reserve(bytes).await, mirror: None };
                 self.previous = Some((shards.send(&request, kept), bytes));
                 Ok(())

@@ -4,7 +4,8 @@
 //! such a link like slow disks, and uploads leave them out.
 //!
 //! While any request is late, the watchdog probes all drives once a second. Testing every link that often would cost the primary
-//! 4 Mbit/s for each other node, so a link that has passed is trusted for a while.
+//! 4 Mbit/s for each other node, so a link that has passed is trusted for a while. A link over which this node moves hardly any
+//! data is not tested at all, as when the other nodes transfer the bodies.
 use super::connection::{Connection, UntilReply};
 use super::message::{Request, ShardOp};
 use bytes::Bytes;
@@ -30,6 +31,8 @@ pub(super) struct SpeedTest {
     passed_at: Mutex<Option<Instant>>,
     /// The bytes of shard files that the link has carried. They tell a busy link from a slow one.
     carried_bytes: AtomicU64,
+    /// The bytes that this node has sent or asked for since the link last passed a test, whether or not they have arrived.
+    demanded_bytes: AtomicU64,
 }
 
 impl SpeedTest {
@@ -37,8 +40,13 @@ impl SpeedTest {
         self.carried_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Tests the link, and returns whether it is slow. Returns `None` if the link is still trusted, or after waiting for a test
-    /// that was running already.
+    /// Counts the data of a request before it is sent.
+    pub fn note_demand(&self, bytes: usize) {
+        self.demanded_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Tests the link, and returns whether it is slow. Returns `None` if no test is due, or after waiting for one that was
+    /// running already.
     pub async fn run(&self, shards: &Connection) -> Option<bool> {
         let transfer = async {
             let op = ShardOp::Write { bytes: Bytes::from(vec![0; TEST_BYTES]), skip_cache: None };
@@ -53,7 +61,9 @@ impl SpeedTest {
             drop(self.passed_at.lock().await);
             return None;
         };
-        if passed_at.is_some_and(|at| at.elapsed() < TRUSTED_FOR) {
+        let is_trusted = passed_at.is_some_and(|at| at.elapsed() < TRUSTED_FOR);
+        let is_in_use = self.demanded_bytes.load(Ordering::Relaxed) >= TEST_BYTES as u64;
+        if is_trusted || !is_in_use {
             return None;
         }
 
@@ -65,7 +75,10 @@ impl SpeedTest {
         self.count(TEST_BYTES);
 
         let is_slow = self.carried_bytes.load(Ordering::Relaxed) - before < ticks * TICK_BYTES_MIN;
-        *passed_at = (!is_slow).then(Instant::now);
+        if !is_slow {
+            *passed_at = Some(Instant::now());
+            self.demanded_bytes.store(0, Ordering::Relaxed);
+        }
         Some(is_slow)
     }
 }
@@ -79,12 +92,26 @@ mod tests {
     async fn a_fast_link_is_tested_seldom_and_a_slow_one_with_every_probe() {
         let test = SpeedTest::default();
         let probe = async |millis| test.time(sleep(Duration::from_millis(millis))).await;
+        test.note_demand(TEST_BYTES);
         assert_eq!(probe(10).await, Some(false));
+        test.note_demand(TEST_BYTES);
         assert_eq!(probe(500).await, None);
 
         advance(TRUSTED_FOR).await;
         assert_eq!(probe(500).await, Some(true));
         assert_eq!(probe(500).await, Some(true));
         assert_eq!(probe(10).await, Some(false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_is_only_tested_once_it_was_asked_to_carry_as_much_as_a_test() {
+        let test = SpeedTest::default();
+        for _ in 0..2 {
+            test.note_demand(TEST_BYTES - 1);
+            assert_eq!(test.time(async {}).await, None);
+            test.note_demand(1);
+            assert_eq!(test.time(async {}).await, Some(false));
+            advance(TRUSTED_FOR).await;
+        }
     }
 }
