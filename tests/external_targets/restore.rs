@@ -247,6 +247,27 @@ async fn azure_returns_the_originals_and_names_what_is_archived() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Azurite"]
+async fn edited_metadata_is_found_and_repaired() {
+    let dir = tempfile::tempdir().unwrap();
+    let (azure, fra) = azure_with_copy(dir.path()).await;
+    let original = blob_metadata(&azure, "/described", "none").await;
+
+    put_blob(&azure, "/described?comp=metadata", &blob_metadata(&azure, "/described", "snake_case").await, "").await;
+    let mut of_empty = blob_metadata(&azure, "/folder/", "none").await;
+    of_empty.push(("x-ms-meta-added".into(), "there".into()));
+    put_blob(&azure, "/folder/?comp=metadata", &of_empty, "").await;
+
+    let found = fra.run("rule verify copy --content", 1).await;
+    assert!(found.contains("the metadata snake_case differs at the target"), "{found}");
+    assert!(found.contains("the metadata added differs at the target"), "{found}");
+
+    assert!(fra.run("rule verify copy --content --repair", 0).await.starts_with("REPAIRED"));
+    assert_settles(&fra).await;
+    assert_eq!(blob_metadata(&azure, "/described", "none").await, original);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Azurite"]
 async fn damaged_blobs_are_not_restored_even_from_a_copy_without_records() {
     let dir = tempfile::tempdir().unwrap();
     let (azure, fra) = azure_with_copy(dir.path()).await;

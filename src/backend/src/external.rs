@@ -23,7 +23,7 @@ pub mod events;
 mod failed_keys;
 mod feed;
 mod freshness;
-mod headers;
+pub(crate) mod headers;
 pub mod hidden;
 mod hints;
 pub mod key;

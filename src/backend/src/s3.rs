@@ -7,6 +7,7 @@ pub(crate) mod cloud;
 pub mod connect;
 pub mod content;
 mod default_retention;
+mod description;
 pub mod dialect;
 pub mod distance;
 pub(crate) mod encryption;

@@ -386,6 +386,26 @@ impl Target {
         Ok(tags)
     }
 
+    /// Returns a replica's content headers and user metadata, with its source identity, under the names that S3 has for them.
+    pub(super) fn description_headers(&self, birth: &Birth) -> Vec<(String, String)> {
+        // Few targets have all storage classes, and one that archives could not be read again.
+        let sent = birth.headers.iter().filter(|(name, _)| *name != "x-amz-storage-class");
+        let mut headers: Vec<(String, String)> = sent.map(|(name, value)| (name.clone(), value.clone())).collect();
+        if !birth.headers.contains_key("content-type") {
+            // What S3 shows for such an object. Other servers have other defaults.
+            headers.push(("content-type".into(), "binary/octet-stream".into()));
+        }
+
+        let mut metadata = in_words(birth);
+        // Azure and Google allow four times as much metadata as S3, so the identity always fits.
+        let counted = if self.is_mirror() { &[][..] } else { &metadata[..] };
+        let identity = Identity::of(birth).to_metadata(counted, self.dialect.keeps_ids());
+        metadata.extend(identity.into_iter().map(|(name, value)| (name.to_string(), value)));
+        metadata.extend(self.cloud.map(|cloud| (record::NAME.to_owned(), record::encode(birth, cloud))));
+        headers.extend(metadata.into_iter().map(|(name, value)| (format!("x-amz-meta-{name}"), value)));
+        headers
+    }
+
     /// Builds the headers for creating a replica: the object's own headers and metadata, its source identity, tags and Object
     /// Lock settings.
     pub(super) fn object_headers(
@@ -394,20 +414,7 @@ impl Target {
         birth: &Birth,
         options: &PutOptions,
     ) -> Result<Vec<(String, String)>, Error> {
-        // Few targets have all storage classes, and one that archives could not be read again.
-        let sent = birth.headers.iter().filter(|(name, _)| *name != "x-amz-storage-class");
-        let mut headers: Vec<(String, String)> = sent.map(|(name, value)| (name.clone(), value.clone())).collect();
-        if !birth.headers.contains_key("content-type") {
-            // What S3 shows for such an object. Other servers have other defaults.
-            headers.push(("content-type".into(), "binary/octet-stream".into()));
-        }
-        let mut metadata = in_words(birth);
-        // Azure and Google allow four times as much metadata as S3, so the identity always fits.
-        let counted = if self.is_mirror() { &[][..] } else { &metadata[..] };
-        let identity = Identity::of(birth).to_metadata(counted, self.dialect.keeps_ids());
-        metadata.extend(identity.into_iter().map(|(name, value)| (name.to_string(), value)));
-        metadata.extend(self.cloud.map(|cloud| (record::NAME.to_owned(), record::encode(birth, cloud))));
-        headers.extend(metadata.into_iter().map(|(name, value)| (format!("x-amz-meta-{name}"), value)));
+        let mut headers = self.description_headers(birth);
         let tags = self.tags_to_send(version)?;
         if !tags.is_empty() {
             let pairs: Vec<String> =

@@ -58,6 +58,7 @@ fn may_bring(peer: &PeerDoc, own_site: &str, bucket: &str, version: &Version) ->
 pub async fn read(store: &dyn Store, bucket: &str, span: &Span) -> Result<[u8; 32], Error> {
     let Span { key, version_id, offset, bytes } = span;
     let mut body: Body = match (store.pieces(), store.external()) {
+        _ if *bytes == 0 => futures::stream::empty().boxed(),
         (Some(pieces), _) => pieces.read_range(bucket, key, *version_id, *offset..offset + bytes).await?,
         (_, Some(external)) => external.read_range(bucket, key, *version_id, *offset..offset + bytes).await?,
         _ => cut_range(store.read_version(bucket, key, *version_id).await?, *offset, *bytes),

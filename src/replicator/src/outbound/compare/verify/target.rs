@@ -1,6 +1,6 @@
-//! Compares object data with an external target. The target cannot hash its copy, so every replica is downloaded.
+//! Compares object data and metadata with an external target. The target cannot hash its copy, so every replica is downloaded.
 //!
-//! A repair deletes a replica whose data differs, and sends its version again.
+//! A repair deletes a replica that differs, and sends its version again.
 use super::content::ContentResult;
 use super::{Comparison, REPAIRS_AT_ONCE};
 use crate::outbound::compare::content;
@@ -49,10 +49,16 @@ impl Comparison {
     /// Returns the version's size and the result, or `None` if there is no data at both ends.
     async fn compare_replica(&self, end: &End, route: &Route, item: &Item) -> Result<Option<(u64, Verdict)>, Error> {
         let stored = self.store.stat(&self.bucket, &item.key, item.version_id).await?;
-        let Some(version) = stored.filter(Version::is_live) else { return Ok(None) };
+        let is_object = |version: &Version| version.is_live() && !version.is_delete_marker();
+        let Some(version) = stored.filter(is_object) else { return Ok(None) };
+        let Some(remote_id) = replica::locate(end, route, &version).await? else { return Ok(None) };
+        // An external store's record has no metadata until the object has been read.
+        let version = match self.store.prepare(&self.bucket, &version).await {
+            Ok(prepared) => prepared.unwrap_or(version),
+            Err(isthmus_backend::Error::NoSuchVersion) => return Ok(None),
+            Err(error) => return Ok(Some((0, unreadable_here(&error)))),
+        };
         let bytes = version.birth.as_ref().map_or(0, |birth| birth.size_bytes);
-        let remote_id = if bytes == 0 { None } else { replica::locate(end, route, &version).await? };
-        let Some(remote_id) = remote_id else { return Ok(None) };
 
         self.wait_while_paused().await;
         match self.limit.as_ref().filter(|limit| limit.is_limited()) {
@@ -61,17 +67,20 @@ impl Comparison {
         }
         let span = Span { key: item.key.clone(), version_id: item.version_id, offset: 0, bytes };
         let (here, there) =
-            tokio::join!(content::read(&*self.store, &self.bucket, &span), replica::read(end, &version, remote_id));
+            tokio::join!(content::read(&*self.store, &self.bucket, &span), replica::read(end, &version, &remote_id));
         let verdict = match (here, there?) {
             (_, Replica::Absent) => return Ok(None),
-            (Ok(here), Replica::Read { sha256, .. }) if here == sha256 => Verdict::Equal,
+            (Ok(here), Replica::Read { sha256, edited: None }) if here == sha256 => Verdict::Equal,
             // It was deleted or, as a null version, overwritten while it was read.
             _ if !self.is_unchanged(&version).await? => return Ok(None),
-            (Err(error), _) => Verdict::Unlike(format!("the object data is unreadable at this site: {error}")),
+            (Err(error), _) => unreadable_here(&error),
             (_, Replica::Unreadable(why)) => {
                 Verdict::Unlike(format!("the object data is unreadable at the target: {why}"))
             }
-            (_, Replica::Read { remote_id, .. }) => self.replace(end, route, &version, &remote_id).await,
+            (Ok(here), Replica::Read { sha256, edited }) => {
+                let part = edited.filter(|_| here == sha256).unwrap_or_else(|| "object data".into());
+                self.replace(end, route, &version, &remote_id, &part).await
+            }
         };
         Ok(Some((bytes, verdict)))
     }
@@ -82,9 +91,9 @@ impl Comparison {
         Ok(now.is_some_and(|now| now.is_live() && order(&now) == order(version)))
     }
 
-    /// Replaces a replica whose data differs, if this comparison repairs.
-    async fn replace(&self, end: &End, route: &Route, version: &Version, remote_id: &str) -> Verdict {
-        let differs = |more: &str| Verdict::Unlike(format!("the object data differs at the target; {more}"));
+    /// Replaces a replica of which `part` differs, if this comparison repairs.
+    async fn replace(&self, end: &End, route: &Route, version: &Version, remote_id: &str, part: &str) -> Verdict {
+        let differs = |more: &str| Verdict::Unlike(format!("the {part} differs at the target; {more}"));
         if !self.repair {
             let rule = shell_word(&self.watch.report.borrow().rule);
             return differs(&format!("to send it again, run: isthmus rule verify {rule} --content --repair"));
@@ -100,4 +109,8 @@ impl Comparison {
             Err(error) => differs(&format!("it was deleted there, but not resent: {error}")),
         }
     }
+}
+
+fn unreadable_here(error: &isthmus_backend::Error) -> Verdict {
+    Verdict::Unlike(format!("the object data is unreadable at this site: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Reads the data of a replica at an external target, and removes a replica whose data is wrong.
+//! Reads the data of a replica at an external target, and removes a replica that is wrong.
 use super::compare::Error;
 use super::known::Known;
 use super::{End, Failed};
@@ -14,8 +14,9 @@ pub(crate) enum Replica {
     /// The target has no such replica, or no longer. A mirror has only those of current objects.
     Absent,
     Read {
-        remote_id: String,
         sha256: [u8; 32],
+        /// The name of a content header or metadata entry that is not as it was sent.
+        edited: Option<String>,
     },
     /// The text says why the target refuses to return it.
     Unreadable(String),
@@ -28,13 +29,11 @@ pub(crate) async fn locate(end: &End, route: &Route, version: &Version) -> Resul
 }
 
 /// Downloads a replica and hashes it. Fails if the whole target cannot be read.
-pub(crate) async fn read(end: &End, version: &Version, remote_id: String) -> Result<Replica, Error> {
+pub(crate) async fn read(end: &End, version: &Version, remote_id: &str) -> Result<Replica, Error> {
     let is_transient = |error: &s3::Error| matches!(error, s3::Error::Busy(_) | s3::Error::Unreachable(_));
-    let attempt = || hash(end, version, &remote_id);
-    let hashed = attempt.retry(ExponentialBuilder::default().with_jitter()).when(is_transient).await;
-    match hashed {
-        Ok(Some(sha256)) => Ok(Replica::Read { remote_id, sha256 }),
-        Ok(None) => Ok(Replica::Absent),
+    let attempt = || download(end, version, remote_id);
+    match attempt.retry(ExponentialBuilder::default().with_jitter()).when(is_transient).await {
+        Ok(replica) => Ok(replica),
         Err(error @ (s3::Error::Refused(_) | s3::Error::Denied(_))) => {
             Ok(Replica::Unreadable(content::rehydration_advice(&error).map_or_else(|| error.to_string(), String::from)))
         }
@@ -42,14 +41,16 @@ pub(crate) async fn read(end: &End, version: &Version, remote_id: String) -> Res
     }
 }
 
-async fn hash(end: &End, version: &Version, remote_id: &str) -> Result<Option<[u8; 32]>, s3::Error> {
-    let Some(mut body) = content::open(&end.target, version, remote_id).await? else { return Ok(None) };
+async fn download(end: &End, version: &Version, remote_id: &str) -> Result<Replica, s3::Error> {
+    let Some(content::Opened { mut body, edited }) = content::open(&end.target, version, remote_id).await? else {
+        return Ok(Replica::Absent);
+    };
     let mut hash = Sha256::new();
     while let Some(chunk) = body.try_next().await.map_err(|error| s3::Error::Unreachable(error.to_string()))? {
         hash.update(&chunk);
         tokio::task::yield_now().await;
     }
-    Ok(Some(hash.finalize().into()))
+    Ok(Replica::Read { sha256: hash.finalize().into(), edited })
 }
 
 /// Deletes a replica, so that its version can be sent again. Does nothing if the link has replaced it meanwhile.
