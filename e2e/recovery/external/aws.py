@@ -4,14 +4,14 @@ import time
 from functools import partial
 
 from aws_stand_in.account import Account
-from harness.expect import expect, expect_refusal, log
+from harness.expect import expect, expect_refusal, log, wait
 from harness.s3 import translated_errors
 from recovery import contents, own, verdicts
 from recovery.clients import KEYS, PHOTOS
 from recovery.sites import Site
 
 from .azure import PROBES
-from .scenario import Scenario
+from .scenario import ARRIVAL_SECONDS_MAX, Scenario
 from .stores import Aws
 
 COLD, LOCKED, SILENT = "cold", "locked", "silent"
@@ -84,6 +84,11 @@ def archived_objects(scenario: Scenario) -> None:
     ams.s3.writer.delete_object(Bucket=COLD, Key="deleted")
     world.eventually("the store has the changes", partial(scenario.check_same, COLD))
     expect(fra.s3.read(COLD, "replaced") == ams.s3.read(COLD, "replaced"), "the new object cannot be read")
+
+    log(f"  fra: tag {COLD}/untouched")
+    fra.s3.writer.put_object_tagging(Bucket=COLD, Key="untouched", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    tags_at_peer = partial(ams.s3.writer.get_object_tagging, Bucket=COLD, Key="untouched")
+    wait("the tag is at the peer", lambda: tags_at_peer()["TagSet"], ARRIVAL_SECONDS_MAX, 0.2)
 
     log(f"  fra: put {COLD}/frozen in GLACIER")
     fra.s3.writer.put_object(Bucket=COLD, Key="frozen", Body=b"frozen", StorageClass="GLACIER")

@@ -48,10 +48,10 @@ SHORT_ON_AWS = (
     ("corrected_settings", "kills"),
     ("created_bucket",),
     ("local_settings",),
-    ("lost_journal",),
+    ("archived_objects", "lost_journal"),
     ("silent_bucket", "new_bucket"),
     ("no_events",),
-    ("archived_objects", "lost_events"),
+    ("lost_events",),
     ("locked_objects", "removed_buckets"),
     ("offsite_copy", "switches"),
 )

@@ -177,6 +177,9 @@ class Scenario:
         self.fra.start()
         for bucket in self.fra.s3.buckets():
             self.fra.until_succeeds(f"rule verify site:{bucket}:ams")
+        for link in self.fra.report("status")["links"]:
+            if not link["rule"].startswith("site:"):
+                self.fra.until_succeeds(f"rule verify {link['rule']}")
         checks.settle(self.world)
         self.switch(self.fra)
         self.work(self.fra)

@@ -45,8 +45,15 @@ impl FarEnd {
         passage: Passage,
     ) -> Pushed {
         // An import completes the record itself, while it copies the data.
-        let prepared =
+        let mut prepared =
             if route.is_import { Ok(Some(Cow::Borrowed(version))) } else { route.prepared(settings, version).await };
+        if let FarEnd::Site(connection) = self
+            && prepared.as_ref().is_err_and(|error| route.is_unreadable(error))
+            && let Some(completed) = Box::pin(route.completed_by_peer(connection, version)).await
+        {
+            prepared = Ok(Some(Cow::Owned(completed)));
+        }
+
         let version = match &prepared {
             Ok(Some(version)) => &**version,
             Ok(None) => return Pushed::Done(Outcome::Superseded),

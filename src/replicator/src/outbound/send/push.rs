@@ -3,6 +3,7 @@
 mod chunks;
 pub(crate) mod erasure;
 mod shared_bucket;
+mod unreadable;
 
 use super::claim::LinkClaim;
 use super::limits::LinkLimits;
@@ -261,6 +262,12 @@ impl Route {
                         Ok(None) => return Pushed::Done(Outcome::Superseded),
                         Err(pushed) => return pushed,
                     }
+                }
+                // A peer that has the object needs no data for a later change, such as a tag.
+                Err(e) if self.is_unreadable(&e) => {
+                    let outgoing = Outgoing { traceparent, ..self.outgoing(version, settings.forward_all) };
+                    let answered = Box::pin(self.refer(connection, outgoing, 0, passage)).await;
+                    return answered.map_or_else(|| unprepared(&e), |ack| ack.map_or_else(push_error, push_result));
                 }
                 Err(e) => return Pushed::Failed(Failure::Retryable(own_store_error(&e))),
             }
