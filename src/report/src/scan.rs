@@ -60,6 +60,11 @@ impl ScanReport {
 
     /// Returns the worst problem, with its remedy. The message may contain an object key.
     pub fn condition(&self) -> Option<ConditionReport> {
+        self.condition_of("for each of its rules")
+    }
+
+    /// `rule` completes the command that verifies the bucket.
+    fn condition_of(&self, rule: &str) -> Option<ConditionReport> {
         let name = self.name();
         let (reason, message) = if let Some(error) = &self.error {
             (self.error_reason.as_deref().unwrap_or("ScanFailing"), format!("cannot scan bucket {name}: {error}"))
@@ -78,8 +83,8 @@ impl ScanReport {
             // A replica's metadata holds only a part of its record, so the site that wrote it must send that again.
             let may_have_replicas = self.peer.is_none() && self.recreated_at.is_none();
             let at_peers = if may_have_replicas { " here, and with --repair at each site that sends here" } else { "" };
-            let message =
-                format!("the catalog of bucket {name} was rebuilt at {at}: {why}; run isthmus rule verify{at_peers}");
+            let remedy = format!("run isthmus rule verify {rule}{at_peers}");
+            let message = format!("the catalog of bucket {name} was rebuilt at {at}: {why}; {remedy}");
             ("CatalogRebuilt", message)
         };
         Some(ConditionReport { reason: reason.into(), message, holds: self.is_failing() })
@@ -89,7 +94,8 @@ impl ScanReport {
 /// Corrects the report of a link that reads the scanned bucket. The link measures only the changes that are known, and without
 /// events an unknown change may be as old as the last scan.
 pub fn qualify_link(report: &ScanReport, mut link: LinkReport) -> LinkReport {
-    let condition = report.condition().filter(|new| link.conditions.iter().all(|known| known.reason != new.reason));
+    let condition = report.condition_of(&isthmus_support::words::shell_word(&link.rule));
+    let condition = condition.filter(|new| link.conditions.iter().all(|known| known.reason != new.reason));
     link.conditions.extend(condition);
     let Some(scanned_at) = report.scanned_at else {
         link.last_error.get_or_insert_with(|| "the first scan of the bucket has not finished".into());
