@@ -27,6 +27,8 @@ enum Topology {
     OneWay,
     /// Every site replicates to every other. Permanent deletes replicate too, and the mass-delete brake never engages.
     Mesh,
+    /// The same with a recovery window, and therefore in commit order.
+    MeshWithWindow,
 }
 
 /// One running site.
@@ -52,8 +54,8 @@ pub async fn start_with(args: &Args, dir: &Path, names: &[&str], line: &str) -> 
 }
 
 /// Starts sites that all replicate to each other, including permanent deletes.
-pub async fn start_mesh(args: &Args, dir: &Path, names: &[&str]) -> anyhow::Result<Vec<Site>> {
-    launch(args, dir, names, "", Topology::Mesh).await
+pub async fn start_mesh(args: &Args, dir: &Path, names: &[&str], has_window: bool) -> anyhow::Result<Vec<Site>> {
+    launch(args, dir, names, "", if has_window { Topology::MeshWithWindow } else { Topology::Mesh }).await
 }
 
 async fn launch(args: &Args, dir: &Path, names: &[&str], line: &str, topology: Topology) -> anyhow::Result<Vec<Site>> {
@@ -212,7 +214,8 @@ fn write_files(
         ),
     )?;
     let others = || sites.iter().filter(|s| s.server.name != *name);
-    let deletes = if topology == Topology::Mesh { ", versionDeletes: Enabled" } else { "" };
+    let is_mesh = topology != Topology::OneWay;
+    let deletes = if is_mesh { ", versionDeletes: Enabled" } else { "" };
     for other in others() {
         let (site, at) = (&other.server.name, other.peer);
         write(
@@ -226,10 +229,11 @@ fn write_files(
             ),
         )?;
     }
-    if topology == Topology::Mesh {
+    if is_mesh {
         let peers: Vec<&str> = others().map(|other| other.server.name.as_str()).collect();
         let fields = format!("  replicate: {{versionDeletes: Enabled}}\n  brake: {{minVersions: {}}}\n", i32::MAX);
-        write(rules.join("rule.yaml"), rule(name, &peers) + &fields)?;
+        let window = if topology == Topology::MeshWithWindow { "  recoveryWindow: 30d\n" } else { "" };
+        write(rules.join("rule.yaml"), rule(name, &peers) + &fields + window)?;
     } else if let (0, Some(peer)) = (i, sites.get(1)) {
         write_rule(&dir, name, &peer.server.name)?;
     }

@@ -91,6 +91,13 @@ enum Phase {
     Sustain,
 }
 
+impl Phase {
+    /// The soak test has no recovery window, because disk use must level off within its hour.
+    fn has_window(self) -> bool {
+        matches!(self, Phase::Sustain)
+    }
+}
+
 /// The running sites and their clients, in the order of [`SITES`].
 struct Soak<'a> {
     args: &'a Args,
@@ -143,7 +150,7 @@ pub async fn run_sustained(args: &Args, dir: &Path) -> anyhow::Result<ExitCode> 
 async fn run_phase(phase: Phase, args: &Args, parent: &Path, report: &mut Report) -> anyhow::Result<()> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let dir = &parent.join("soak");
-    let sites = sites::start_mesh(args, dir, &SITES).await?;
+    let sites = sites::start_mesh(args, dir, &SITES, phase.has_window()).await?;
     let mut soak = Soak { args, dir, sites: &sites, workloads: Vec::new() };
     let ended = tokio::select! {
         ended = soak.run(phase, report) => ended,
@@ -163,7 +170,8 @@ impl Soak<'_> {
     async fn run(&mut self, phase: Phase, report: &mut Report) -> anyhow::Result<()> {
         self.until_healthy().await?;
         eprintln!("Writing the data set.");
-        let workloads = try_join_all(self.sites.iter().map(|site| Workload::prepare(&site.server))).await?;
+        let workloads = self.sites.iter().map(|site| Workload::prepare(&site.server, phase.has_window()));
+        let workloads = try_join_all(workloads).await?;
         self.workloads = workloads.into_iter().map(Rc::new).collect();
         self.until_replicated().await?;
         let span = self.args.span(3_600);

@@ -1,4 +1,5 @@
-//! The sustained rate (`just bench --only sustained`): the soak test's mix at full load, from the first second to the last.
+//! The sustained rate (`just bench --only sustained`): the soak test's mix at full load and with a recovery window, minute
+//! by minute.
 use super::{CONNECTIONS, Report, Soak};
 use crate::load;
 use crate::process::Watch;
@@ -7,8 +8,6 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The first period, in which a new store has nothing to compact or collect.
-const BURST: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// The load on both sites in one period.
@@ -16,7 +15,8 @@ const PERIOD: Duration = Duration::from_secs(60);
 pub struct Period {
     end_seconds: u64,
     operations_per_second: f64,
-    share_of_burst: f64,
+    /// The rate divided by that of the first minute.
+    share_of_start: f64,
     cpu_ms_per_operation: f64,
 }
 
@@ -34,21 +34,21 @@ impl Soak<'_> {
         let operations = || self.count(|counts| counts.operations.get());
         let pids: Vec<_> = self.sites.iter().map(|site| site.server.pids[0]).collect();
         let begun = Instant::now();
-        let ends = [BURST].into_iter().chain((1..).map(|number| PERIOD * number));
+        let ends = (1..).map(|number| PERIOD * number);
         for end in ends.take_while(|end| *end < span).chain([span]) {
             let (watch, before) = (Watch::start(&pids)?, operations());
             sleep_until(begun + end).await;
             let (used, completed) = (watch.stop()?, (operations() - before) as f64);
             let operations_per_second = completed / used.seconds;
             let cpu_ms_per_operation = used.cpu_seconds * 1000.0 / completed;
-            let share_of_burst =
-                periods.first().map_or(1.0, |burst| operations_per_second / burst.operations_per_second);
+            let share_of_start =
+                periods.first().map_or(1.0, |first| operations_per_second / first.operations_per_second);
             let sample = self.sample(begun).await?;
             eprintln!("{operations_per_second:6.0}/s {cpu_ms_per_operation:5.2} ms {sample}");
             periods.push(Period {
                 end_seconds: end.as_secs(),
                 operations_per_second,
-                share_of_burst,
+                share_of_start,
                 cpu_ms_per_operation,
             });
             self.check_disk(&sample)?;
@@ -59,10 +59,10 @@ impl Soak<'_> {
 
 impl std::fmt::Display for Period {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Period { end_seconds, operations_per_second, share_of_burst, cpu_ms_per_operation } = self;
+        let Period { end_seconds, operations_per_second, share_of_start, cpu_ms_per_operation } = self;
         write!(
             f,
-            "Until {end_seconds:5} s: {operations_per_second:6.0}/s, {share_of_burst:.2} of the burst, {cpu_ms_per_operation:.2} ms of CPU each"
+            "Until {end_seconds:5} s: {operations_per_second:6.0}/s, {share_of_start:.2} of the first minute, {cpu_ms_per_operation:.2} ms of CPU each"
         )
     }
 }

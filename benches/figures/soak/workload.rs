@@ -98,16 +98,23 @@ pub struct Workload {
     pub server: Server,
     pub counts: Counts,
     content: Content,
+    /// Whether the versioned bucket has a recovery window.
+    has_window: bool,
     /// By class, the objects that no operation is using. One whose operation failed has an unknown state and stays out.
     idle: [RefCell<Vec<Object>>; CLASSES.len()],
 }
 
 impl Workload {
     /// Creates the unversioned bucket and writes the data set.
-    pub async fn prepare(server: &Server) -> anyhow::Result<Workload> {
+    pub async fn prepare(server: &Server, has_window: bool) -> anyhow::Result<Workload> {
         let content = Content::new(CLASSES[MULTIPART].bytes);
-        let workload =
-            Workload { server: server.clone(), counts: Counts::default(), content, idle: Default::default() };
+        let workload = Workload {
+            server: server.clone(),
+            counts: Counts::default(),
+            content,
+            has_window,
+            idle: Default::default(),
+        };
         let mut connection = Connection::open(server).await?;
         connection.bucket = UNVERSIONED.into();
         connection.make_bucket().await?;
@@ -221,7 +228,11 @@ impl Class {
 impl Work for Workload {
     /// Performs the next operation of the mix. A failure is counted, and only ends the load if the site is unreachable.
     async fn work(&self, connection: &mut Connection, number: u64) -> anyhow::Result<()> {
-        let (action, class) = operation(number);
+        let (action, class) = match operation(number) {
+            // The window would keep tens of gigabytes of these.
+            (Action::Replace, LARGE_VERSIONED | MULTIPART) if self.has_window => (Action::Replace, LARGE),
+            operation => operation,
+        };
         let mut object = {
             let mut idle = self.idle[class].borrow_mut();
             let random = BuildHasherDefault::<DefaultHasher>::default().hash_one(number) as usize;
