@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use steps::Steps;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use verdict::{Lag, Verdict};
 
@@ -87,6 +88,20 @@ pub async fn run(args: Args) -> anyhow::Result<u8> {
         sites.stop(is_clean).await?
     }
     played.map(|_| if is_clean { exit::OK } else { exit::DEGRADED })
+}
+
+/// Waits for Ctrl-C, SIGTERM or a closed terminal. Each would otherwise end the demo, and leave its servers running.
+async fn until_ended() -> anyhow::Result<()> {
+    let listen = |kind| signal(kind).context("cannot wait for Ctrl-C");
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut hangup = listen(SignalKind::hangup())?;
+    tokio::select! {
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+        _ = hangup.recv() => {}
+    }
+    Ok(())
 }
 
 async fn play(sites: &mut Sites, files: &Files, steps: &Steps, started: Instant) -> anyhow::Result<Verdict> {

@@ -196,7 +196,7 @@ impl Sites {
             say!("  isthmus status --site {}", dir.join("admin.sock").display());
         }
         say!("Press Ctrl-C to stop the sites and remove {}", self.dir.path().display());
-        tokio::signal::ctrl_c().await.context("cannot wait for Ctrl-C")?;
+        super::until_ended().await?;
         self.stop(is_clean).await
     }
 

@@ -151,7 +151,7 @@ impl Nodes {
             say!("{}: http://{}  isthmus storage nodes --site {}", name(index), node.s3, config.display());
         }
         say!("Press Ctrl-C to stop the nodes and remove {}", self.dir.path().display());
-        tokio::signal::ctrl_c().await.context("cannot wait for Ctrl-C")
+        crate::demo::until_ended().await
     }
 
     /// Kills the nodes. Their directory is removed if the demo succeeded (`is_clean`), and is otherwise kept.
