@@ -22,19 +22,16 @@ use bytes::Bytes;
 use isthmus_report::capability::Capability;
 use std::ops::Range;
 use std::time::Duration;
-pub use storage_api::operations::{AccountOperations, BucketOperations, ObjectOperations};
+pub use storage_api::operations::{Administration, ObjectOperations, Provisioning};
 pub use storage_api::{
     BucketInfo, DrillReply, DrillRequest, LostEntry, LostList, RemoteAnswer, RemoteRead, StoreHealth,
 };
-use storage_api::{PoolList, PoolRequest};
 pub use storage_core::feed::activity::Activity;
 pub use storage_core::feed::delivery::{Destinations, Progress};
 pub use storage_core::feed::{Backlog, Cursor, FeedBatch, Interest};
-use storage_core::worker::WorkerStatus;
-use storage_model::version::{Hlc, Version, VersionId};
+use storage_model::version::{Version, VersionId};
 use storage_object::audit::AuditEntry;
 use storage_object::copies::{Restore, Restored};
-use storage_object::migration::{MigrationRequest, MigrationStatus};
 pub use storage_object::{
     Applied, Body, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, PieceLayout,
     Stretch,
@@ -47,19 +44,10 @@ const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::store")];
 
 /// The replicator's interface to its local store.
 ///
-/// No method has a default, so that the compiler finds a store that lacks one. Declare a new operation in
-/// [`storage_api::operations`].
+/// It has the operations that stream object data, and what each kind of store answers by itself. All others are declared in
+/// [`storage_api::operations`], where a new one goes. No method has a default, so that the compiler finds a store that lacks one.
 #[async_trait]
 pub trait Store: ObjectOperations {
-    /// Returns a bucket's settings, or [`Error::NoSuchBucket`].
-    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error>;
-    /// Reads up to `limit` changes after `cursor` (`None` for the beginning), waiting until there is one. An empty
-    /// batch means that the changes read need no replication, and its cursor has moved past them.
-    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error>;
-    /// Returns the end of a bucket's change feed. Every write acknowledged so far is before it.
-    async fn head(&self, bucket: &str) -> Result<Cursor, Error>;
-    /// Returns a version's complete record, or `None` if the store has no record of it.
-    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
     /// Returns the record to send in place of `version`, or `None` if `version` is final. Call it before a version leaves
     /// the site: an external store knows the checksums of an object only after it has read the data. The result is the
     /// version's current state, so it may be a tombstone.
@@ -76,53 +64,6 @@ pub trait Store: ObjectOperations {
     ) -> Result<Applied, Error>;
     /// Lists the versions of one key that are visible to S3 clients, newest first.
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error>;
-    /// Lists the versions of one key that are visible to S3 clients, newest first. Versions created before `since` may be
-    /// omitted, so that a key with a long history is cheap to query.
-    async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error>;
-    /// Lists up to `limit` versions that are visible to S3 clients, starting after the given one. Keys are in ascending
-    /// order, and each key's versions are newest first.
-    async fn list_versions(
-        &self,
-        bucket: &str,
-        after: Option<(String, VersionId)>,
-        limit: usize,
-    ) -> Result<Vec<Version>, Error>;
-    /// Returns all records, including tombstones, of about `limit` keys that have `prefix` and come after `after`, in
-    /// key order.
-    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
-    /// Registers a change feed consumer. If it was already registered, returns its last committed floor: the position up to
-    /// which all changes are durable at its destination. With `keeps_versioning`, the bucket's versioning cannot be suspended
-    /// while the consumer exists.
-    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
-    /// Commits a change feed consumer's read position (`cursor`) and the position up to which all changes are durable at its
-    /// destination (`floor`).
-    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
-    /// Reports a change feed consumer's replication progress and commits `place` in the same write. `place` holds the
-    /// consumer's read position, and the position up to which all changes are durable at its destination. A store that does
-    /// not support replication status returns [`Error::Invalid`] and commits nothing.
-    async fn commit_progress(
-        &self,
-        bucket: &str,
-        consumer: &str,
-        place: Option<(Cursor, Cursor)>,
-        progress: Progress,
-    ) -> Result<(), Error>;
-    /// Lists the buckets that may have changed since the response with this token, waiting up to `wait` for one. Returns `None`
-    /// if the store cannot tell. It must fail while the change feed cannot be read.
-    async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error>;
-    /// Replaces the replication destinations of all buckets, which the store reports to S3 clients.
-    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error>;
-    /// Removes a change feed consumer.
-    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error>;
-    /// Lists the change feed consumers of all buckets. The list is empty for a store that does not track them.
-    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error>;
-    /// Reports which versions a bucket's lifecycle rules apply to, and the progress of those rules.
-    async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error>;
-    /// Measures the backlog: the changes in a bucket's feed that come after `cursor` and match the filter `interest`.
-    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
-    /// Merges a bucket configuration written at another site, and returns whether it took effect. Only isthmus stores
-    /// support this.
-    async fn join_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error>;
     /// Creates a versioned bucket, or enables versioning on an existing one. `object_lock` applies only to a new
     /// bucket.
     async fn keep_versions(&self, bucket: &str, object_lock: bool) -> Result<(), Error>;
@@ -136,26 +77,6 @@ pub trait Store: ObjectOperations {
     fn client(&self) -> Option<&dyn Client>;
     /// The store as an external S3 store, whose changes are learned from events and scans, or `None` if it is not one.
     fn external(&self) -> Option<&external::ExternalStore>;
-    /// Returns the store's health, or `None` if the store does not report it.
-    async fn health(&self) -> Result<Option<StoreHealth>, Error>;
-    /// Returns whether the store counts as complete and where its change feed ends, or `None` if it does not track that.
-    /// `result` first applies the outcome of a check for data loss, and names the end of the feed that was checked.
-    async fn completeness(
-        &self,
-        result: Option<(Completeness, Cursor)>,
-    ) -> Result<Option<(Completeness, Cursor)>, Error>;
-    /// Lists or changes the store's pools, and returns them afterwards.
-    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error>;
-    /// Lists the store's background workers, or returns `None` if the store does not report them.
-    async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error>;
-    /// Lists the versions whose data the store has lost, starting after the position that the previous page returned.
-    /// Returns `None` if the store does not track them.
-    async fn lost_versions(&self, after: Option<&str>) -> Result<Option<LostList>, Error>;
-    /// Reads or changes the migration state of a bucket, and returns the state afterwards, or `None` if there is none.
-    /// [`Error::Conflict`] refuses a change. After [`Error::Unavailable`], the change may still take effect.
-    async fn migration(&self, bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error>;
-    /// Lists the migration states of all buckets.
-    async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error>;
     /// Executes a request about conditional or synchronous writes. `body` and the returned body are the data of a forwarded
     /// write. A store that does not support these options returns [`Error::Invalid`].
     async fn coordinate(
@@ -164,7 +85,7 @@ pub trait Store: ObjectOperations {
         body: Option<Body>,
     ) -> Result<(coordination::Reply, Option<Body>), Error>;
     /// Gives an existing version its data again, and changes nothing else. The store verifies `body` against its record.
-    async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
+    async fn repair_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
     /// Returns one key to an earlier state by adding a version. `body` has the data of a supplied version.
     async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error>;
     /// Keeps a replica out of sight until its batch is published.
@@ -183,21 +104,6 @@ pub trait Store: ObjectOperations {
 /// The error is temporary, because the link goes on without staging once a poll has told it so.
 fn cannot_stage() -> Error {
     Error::Unavailable("it cannot stage replicas, because it is external or runs an earlier release".into())
-}
-
-/// Manages the users, groups, policies and access keys of the local store.
-#[async_trait]
-pub trait Administration: AccountOperations {
-    /// Executes an account request. The change is effective on return. After [`Error::Unavailable`] it may still take
-    /// effect.
-    async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error>;
-}
-
-/// Describes and creates the buckets of the local store.
-#[async_trait]
-pub trait Provisioning: BucketOperations {
-    /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
-    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
 }
 
 /// Chunked transfer of large versions, so that an interrupted transfer can resume.

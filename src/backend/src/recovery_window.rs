@@ -13,7 +13,7 @@ pub struct RecoverableData<'a>(pub &'a dyn Store);
 /// Sends a request, and unpacks the response of the same name.
 macro_rules! ask {
     ($store:expr, $name:ident $arguments:tt) => {
-        match $store.recovery(Request::$name $arguments).await? {
+        match $store.recovery_window(Request::$name $arguments).await? {
             Some(Response::$name(response)) => Ok(response),
             _ => Err(unsupported()),
         }
@@ -47,7 +47,7 @@ impl RecoverableData<'_> {
         ask!(self.0, SetOrder { bucket: bucket.into(), consumer: consumer.into(), setting }).map(Hlc::from_bits)
     }
 
-    /// Returns about `limit` changes after a cursor, in their true order. It waits and fails like [`Store::changes`].
+    /// Returns about `limit` changes after a cursor, in their true order. It waits and fails like [`crate::ObjectOperations::changes`].
     pub async fn ordered_changes(
         &self,
         bucket: &str,
@@ -75,7 +75,7 @@ impl RecoverableData<'_> {
 
     /// Describes every bucket name that has a recovery window or recoverable data.
     pub async fn usage(&self) -> Result<Vec<Recoverable>, Error> {
-        let Some(Response::Usage(all)) = self.0.recovery(Request::Usage).await? else { return Ok(Vec::new()) };
+        let Some(Response::Usage(all)) = self.0.recovery_window(Request::Usage).await? else { return Ok(Vec::new()) };
         Ok(all)
     }
 
@@ -96,7 +96,7 @@ impl RecoverableData<'_> {
 
     /// Frees one page of the noncurrent versions that only the window holds. A store of release 0.3 frees none.
     pub async fn free_old(&self, request: FreeOld) -> Result<FreedOld, Error> {
-        let Some(Response::FreeOld(freed)) = self.0.recovery(Request::FreeOld(request)).await? else {
+        let Some(Response::FreeOld(freed)) = self.0.recovery_window(Request::FreeOld(request)).await? else {
             return Ok(FreedOld::default());
         };
         Ok(freed)
@@ -104,7 +104,7 @@ impl RecoverableData<'_> {
 
     /// Returns the latest count of what each bucket holds, or `None` if the store does not count that.
     pub async fn space(&self) -> Result<Option<Vec<BucketSpace>>, Error> {
-        let Some(Response::Space(all)) = self.0.recovery(Request::Space).await? else { return Ok(None) };
+        let Some(Response::Space(all)) = self.0.recovery_window(Request::Space).await? else { return Ok(None) };
         Ok(Some(all))
     }
 
@@ -120,7 +120,9 @@ impl RecoverableData<'_> {
 
     /// Searches the store's delete log. Returns `None` if it has none, because it is external or of an earlier release.
     pub async fn deletes(&self, query: DeleteQuery) -> Result<Option<Vec<DeleteRecord>>, Error> {
-        let Some(Response::Deletes(all)) = self.0.recovery(Request::Deletes(query)).await? else { return Ok(None) };
+        let Some(Response::Deletes(all)) = self.0.recovery_window(Request::Deletes(query)).await? else {
+            return Ok(None);
+        };
         Ok(Some(all))
     }
 

@@ -15,7 +15,7 @@ pub trait Source: Send + Sync + 'static {
     async fn head(&self, bucket: &str) -> Result<Cursor, Error>;
     /// Measures the changes that come after `cursor` and match `interest`.
     async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
-    /// Returns a page of the bucket as [`Store::stretch`] does, or `None` if the source cannot list its keys.
+    /// Returns a page of the bucket as [`crate::ObjectOperations::stretch`] does, or `None` if the source cannot list its keys.
     async fn records(&self, _bucket: &str, _after: Option<&str>, _limit: usize) -> Result<Option<Stretch>, Error> {
         Ok(None)
     }

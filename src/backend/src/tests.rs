@@ -5,7 +5,7 @@ mod twin;
 use super::bundled::BundledStore;
 use super::bundled::network::tests::Served;
 use super::recovery_window::{RecoverableData, Setting};
-use super::{Applied, Cursor, Error, Interest, PieceLayout, Store, compat};
+use super::{Applied, Cursor, Error, Interest, ObjectOperations, PieceLayout, Store, compat};
 use crate::fixture::{BUCKET, body, objects, within};
 use bytes::Bytes;
 use futures::future::join_all;

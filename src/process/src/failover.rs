@@ -10,7 +10,7 @@ use super::replication::Replication;
 use super::replicator::RemoteStore;
 use anyhow::{Context, anyhow};
 use isthmus_backend::bundled::network::NetworkStore;
-use isthmus_backend::{self as store, Completeness, Store};
+use isthmus_backend::{self as store, Completeness, ObjectOperations};
 use isthmus_config as config;
 use isthmus_config::setup::address;
 use isthmus_journal::sqlite::{self, SqliteJournal};

@@ -1,8 +1,8 @@
 //! The private API, which a replicator uses to call its local store: directly within one process, or over mutual TLS.
 //!
-//! `operations` declares the operations with JSON messages, and is where a new one goes. `message` defines those with tagged
-//! fields, whose released types cannot grow. `framing` puts messages into HTTP bodies, and `serve` is the server. The client is
-//! part of the replicator.
+//! `operations` declares the operations, and is where a new one goes. `message` has the released types of those with tagged
+//! fields, which cannot grow. `framing` puts messages into HTTP bodies, and `serve` is the server. The connection to it is part of
+//! the replicator.
 //!
 //! This crate is internal. The supported API is what `storage_engine` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]

@@ -1,33 +1,60 @@
-//! The operations whose request and reply are one JSON message each. Add every new operation of the store here.
+//! The operations of the store. Add every new one here.
 //!
 //! One entry declares an operation for the replicator's trait, for a store in the same process, for the client of a store in
 //! another process, and for the server. The compiler then asks each other kind of store, such as an external one, for its answer.
 //!
-//! An entry has these parts, after a signature with at most one argument:
-//! - `name` is the last part of the URL path. It must never change.
-//! - `connect_within` is how long the client waits for a connection. It repeats the request on a new connection, so the
-//!   operation must be safe to repeat.
-//! - `if_unknown` is the result if the store runs a release that lacks the operation.
+//! An entry has these parts after its signature:
+//! - `wire` is the encoding, which must never change. A new operation has at most one argument and uses `json(NAME)`, where `NAME`
+//!   is the last part of the URL path. Types after a semicolon turn several arguments into an array. `tagged(VARIANT)` names a
+//!   variant of the released [`ApiCall`], whose fields are named like the arguments.
+//! - `send` is the client's [`Delivery`].
+//! - `if_unknown` is the result if the store runs a release that lacks the operation. Without it, that refusal is the error.
 //! - `run` does the work, in the process of the store.
+//!
+//! Operations that stream object data do not fit, because a stream is no message, and each has its own rules for when it may be
+//! repeated. Their clients and servers are written out. So are those of the released traits for chunks, drills, proxied reads and
+//! commands, each of which has such a stream.
+#[macro_use]
+mod declare;
+mod tagged;
+
+pub use declare::{ApiClient, Delivery, Location, Reaches, decode, encode, lacks};
+pub(crate) use tagged::Payload;
+pub use tagged::{has_messages, unexpected};
+
+use crate::message::{ApiAnswer, ApiCall};
+use crate::{BucketInfo, LostList, PoolList, PoolRequest, StoreHealth};
 use async_trait::async_trait;
-use bytes::Bytes;
+use declare::Delivery::{Once, Repeated, Within};
+use declare::{Arguments, ask_json, ask_tagged};
 use futures::future::BoxFuture;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
 use std::time::Duration;
+use storage_core::feed::activity::{self, Activity};
+use storage_core::feed::delivery::{Destinations, Progress};
+use storage_core::feed::{Backlog, Cursor, FeedBatch, Interest};
+use storage_core::worker::WorkerStatus;
 use storage_core::{shared_buckets, team_buckets};
+use storage_model::version::{Hlc, Version, VersionId};
 use storage_object::copies::{self, ReplicaCopy};
 use storage_object::holds::{self, Holds};
 use storage_object::locations::{self, Locations};
-use storage_object::migration::{FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest};
+use storage_object::migration::{
+    FORWARDING_OPERATION, ForwardingAnswer, ForwardingRequest, MigrationRequest, MigrationStatus,
+};
 use storage_object::passes::{self, PassStatus};
-use storage_object::{Applied, Error, ObjectServices, Objects, publication, recovery_window, site_roles};
+use storage_object::{
+    Applied, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, ObjectServices,
+    Objects, Stretch, publication, recovery_window, site_roles,
+};
 use storage_s3::provision::endpoint::{self, EndpointSettings};
+use storage_s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 use storage_s3::provision::{Provisioner, answer_sharing, answer_teams};
 use storage_s3::remote_upload;
 use storage_s3::serving::{self, Serving, Verdict};
 use storage_services::account::sharing::share_accounts;
-use storage_services::account::{Accounts, sharing};
+use storage_services::account::{AccountAnswer, AccountRequest, Accounts, sharing};
+use tagged::{Argument, Reply};
 
 /// How long a request waits for a connection. A store that restarts takes about a second, and the caller retries anyway.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,190 +62,285 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub const BRIEF: Duration = Duration::from_secs(1);
 /// The time limit for a health report. A store whose drives hang needs up to 5 s for it.
 pub const HEALTH_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// Where the service `S` of a bundled store runs.
-pub enum Location<'a, S> {
-    ThisProcess(&'a S),
-    OtherProcess(&'a dyn JsonClient),
-}
-
-/// A way to the service `S` of a bundled store. Such a type has all operations of that service.
-pub trait Reaches<S>: Send + Sync {
-    fn location(&self) -> Location<'_, S>;
-}
-
-/// Sends JSON requests to a store in another process.
-#[async_trait]
-pub trait JsonClient: Send + Sync {
-    /// Returns the reply, or `None` if the store lacks the operation. The request is repeated if a connection breaks.
-    async fn send(&self, name: &str, request: Vec<u8>, connect_within: Duration) -> Result<Option<Bytes>, Error>;
-}
-
-/// Encodes the request or the reply of the operation `name`.
-///
-/// # Errors
-/// [`Error::Invalid`] if JSON cannot express the value.
-pub fn encode(name: &str, message: &impl Serialize) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(message).map_err(|error| Error::Invalid(format!("{name}: {error}")))
-}
-
-/// Decodes the request or the reply of the operation `name`.
-///
-/// # Errors
-/// [`Error::Invalid`] if the message has another form.
-pub fn decode<T: DeserializeOwned>(name: &str, message: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(message).map_err(|error| Error::Invalid(format!("{name}: {error}")))
-}
-
-/// Defines a trait, implements it for everything that [`Reaches`] the service, and defines the server's side in a module.
-macro_rules! operations {
-    (
-        $(#[$trait_doc:meta])*
-        pub trait $trait:ident for $service:ident: $service_type:ty, served by $server:ident {$(
-            $(#[$doc:meta])*
-            fn $method:ident($($argument:ident: $argument_type:ty)?) -> $reply:ty {
-                name: $name:expr,
-                connect_within: $connect_within:expr,
-                if_unknown: $if_unknown:expr,
-                run: $run:expr,
-            }
-        )*}
-    ) => {
-        $(#[$trait_doc])*
-        #[async_trait]
-        pub trait $trait: Send + Sync {$(
-            $(#[$doc])*
-            async fn $method(&self $(, $argument: $argument_type)?) -> Result<$reply, Error>;
-        )*}
-
-        impl Reaches<$service_type> for $service_type {
-            fn location(&self) -> Location<'_, $service_type> {
-                Location::ThisProcess(self)
-            }
-        }
-
-        #[async_trait]
-        impl<T: Reaches<$service_type>> $trait for T {$(
-            async fn $method(&self $(, $argument: $argument_type)?) -> Result<$reply, Error> {
-                let client = match self.location() {
-                    Location::ThisProcess(service) => return $server::$method(service $(, $argument)?).await,
-                    Location::OtherProcess(client) => client,
-                };
-
-                let request = encode($name, &($($argument)?))?;
-                match client.send($name, request, $connect_within).await? {
-                    Some(reply) => decode($name, &reply),
-                    None => Ok($if_unknown),
-                }
-            }
-        )*}
-
-        pub(crate) mod $server {
-            use super::*;
-
-            pub const NAMES: &[&str] = &[$($name),*];
-
-            $(
-                // Outside `async_trait`, the compiler proves only once that these futures are `Send`.
-                pub fn $method(
-                    $service: &$service_type $(, $argument: $argument_type)?
-                ) -> BoxFuture<'_, Result<$reply, Error>> {
-                    Box::pin(async move { $run })
-                }
-            )*
-
-            /// Returns the encoded reply to a request, or `None` if `name` is not one of [`NAMES`].
-            pub async fn answer(service: &$service_type, name: &str, request: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-                $(if name == $name {
-                    $(let $argument = decode(name, request)?;)?
-                    return encode(name, &$method(service $(, $argument)?).await?).map(Some);
-                })*
-                Ok(None)
-            }
-        }
-    };
-}
+/// How long the request for changes waits for a connection. It holds up nothing, and a warning is logged when it gives up.
+const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit for reading or committing a feed position. A link repeats a request that times out, which adds to the load.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(4);
 
 operations! {
-    /// The operations of a store's object layer. `None` means that the store is external, or runs a release without them.
+    /// The operations of a store's object layer. Unless a method says otherwise, `None` means that the store is external, or
+    /// runs a release without the operation.
     pub trait ObjectOperations for objects: Objects, served by object_server {
+        /// Returns a bucket's settings, or [`Error::NoSuchBucket`].
+        fn bucket(bucket: &str) -> BucketInfo {
+            wire: tagged(Bucket),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.bucket_info(bucket).await,
+        }
+
+        /// Reads up to `limit` changes after `cursor` (`None` for the beginning), waiting until there is one. An empty
+        /// batch means that the changes read need no replication, and its cursor has moved past them.
+        fn changes(bucket: &str, cursor: Option<&Cursor>, limit: usize) -> FeedBatch {
+            wire: tagged(Changes),
+            send: Repeated(CHANGES_CONNECT_TIMEOUT),
+            run: objects.changes(bucket, cursor, limit).await,
+        }
+
+        /// Lists the buckets that may have changed since the response with this token, waiting up to `wait` for one. Returns `None`
+        /// if the store cannot tell. It must fail while the change feed cannot be read.
+        fn activity(token: &str, wait: Duration) -> Option<Activity> {
+            wire: json(activity::OPERATION; token: String, wait: u64),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(None),
+            run: objects.activity(token, wait).await.map(Some),
+        }
+
+        /// Returns the end of a bucket's change feed. Every write acknowledged so far is before it.
+        fn head(bucket: &str) -> Cursor {
+            wire: tagged(Head),
+            send: Within(POSITION_TIMEOUT),
+            run: objects.head(bucket).await,
+        }
+
+        /// Measures the backlog: the changes in a bucket's feed that come after `cursor` and match the filter `interest`.
+        fn backlog(bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Backlog {
+            wire: tagged(Backlog),
+            send: Within(BRIEF),
+            run: objects.backlog(bucket, cursor, interest).await,
+        }
+
+        /// Returns a version's complete record, or `None` if the store has no record of it.
+        fn stat(bucket: &str, key: &str, id: VersionId) -> Option<Version> {
+            wire: tagged(Stat),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.stat(bucket, key, id).await,
+        }
+
+        /// Lists the versions of one key that are visible to S3 clients, newest first. Versions created before `since` may be
+        /// omitted, so that a key with a long history is cheap to query.
+        fn versions_since(bucket: &str, key: &str, since: Option<Hlc>) -> Vec<Version> {
+            wire: tagged(VersionsOf),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.versions_since(bucket, key, since).await,
+        }
+
+        /// Lists up to `limit` versions that are visible to S3 clients, starting after the given one. Keys are in ascending
+        /// order, and each key's versions are newest first.
+        fn list_versions(bucket: &str, after: Option<(String, VersionId)>, limit: usize) -> Vec<Version> {
+            wire: tagged(VersionsAfter),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.versions_after(bucket, after, limit).await,
+        }
+
+        /// Returns all records, including tombstones, of about `limit` keys that have `prefix` and come after `after`, in
+        /// key order.
+        fn stretch(bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Stretch {
+            wire: tagged(Stretch),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.stretch(bucket, prefix, after, limit).await,
+        }
+
+        /// Registers a change feed consumer. If it was already registered, returns its last committed floor: the position up to
+        /// which all changes are durable at its destination. With `keeps_versioning`, the bucket's versioning cannot be suspended
+        /// while the consumer exists.
+        fn register(bucket: &str, consumer: &str, keeps_versioning: bool) -> Option<Cursor> {
+            wire: tagged(Register),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.register(bucket, consumer, keeps_versioning).await,
+        }
+
+        /// Commits a change feed consumer's read position (`cursor`) and the position up to which all changes are durable at its
+        /// destination (`floor`).
+        fn commit(bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> () {
+            wire: tagged(Commit),
+            send: Within(POSITION_TIMEOUT),
+            run: objects.commit(bucket, consumer, cursor, floor).await,
+        }
+
+        /// Reports a change feed consumer's replication progress and commits `place` in the same write. `place` holds the
+        /// consumer's read position, and the position up to which all changes are durable at its destination. A store that does
+        /// not support replication status returns [`Error::Invalid`] and commits nothing.
+        fn commit_progress(bucket: &str, consumer: &str, place: Option<(Cursor, Cursor)>, progress: Progress) -> () {
+            wire: tagged(CommitProgress),
+            send: Within(POSITION_TIMEOUT),
+            run: objects.commit_progress(bucket, consumer, place, progress).await,
+        }
+
+        /// Removes a change feed consumer.
+        fn deregister(bucket: &str, consumer: &str) -> () {
+            wire: tagged(Deregister),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.deregister(bucket, consumer).await,
+        }
+
+        /// Lists the change feed consumers of all buckets. The list is empty for a store that does not track them.
+        fn consumers() -> Vec<ConsumerUsage> {
+            wire: tagged(Consumers),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.consumers().await,
+        }
+
+        /// Replaces the replication destinations of all buckets, which the store reports to S3 clients.
+        fn set_destinations(destinations: Destinations) -> () {
+            wire: tagged(SetDestinations),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.set_destinations(destinations).await,
+        }
+
+        /// Reports which versions a bucket's lifecycle rules apply to, and the progress of those rules.
+        fn lifecycle(question: &LifecycleQuestion) -> LifecycleAnswer {
+            wire: tagged(Lifecycle),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.lifecycle(question).await,
+        }
+
+        /// Merges a bucket configuration written at another site, and returns whether it took effect. Only isthmus stores
+        /// support this.
+        fn join_document(bucket: &str, document: BucketDocument) -> bool {
+            wire: tagged(JoinDocument),
+            send: Repeated(CONNECT_TIMEOUT),
+            run: objects.join_bucket_document(bucket, document).await,
+        }
+
+        /// Returns the store's health, or `None` if the store does not report it.
+        fn health() -> Option<StoreHealth> {
+            wire: tagged(Health),
+            send: Within(HEALTH_TIMEOUT),
+            run: Ok(Some(objects.health().await)),
+        }
+
+        /// Returns whether the store counts as complete and where its change feed ends, or `None` if it does not track that.
+        /// `result` first applies the outcome of a check for data loss, and names the end of the feed that was checked.
+        fn completeness(result: Option<(Completeness, Cursor)>) -> Option<(Completeness, Cursor)> {
+            wire: tagged(Completeness),
+            send: Within(HEALTH_TIMEOUT),
+            if_unknown: Ok(None),
+            run: {
+                // Only a store that can run without its replicator tracks this, so the server answers the call itself.
+                _ = (objects, &result);
+                Ok(None)
+            },
+        }
+
+        /// Lists or changes the store's pools, and returns them afterwards.
+        fn administer_pools(request: PoolRequest) -> PoolList {
+            wire: tagged(Pools),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Err(Error::Invalid("the store's release does not support pools; upgrade it".into())),
+            run: objects.administer_pools(request).await,
+        }
+
+        /// Lists the store's background workers, or returns `None` if the store does not report them.
+        fn workers() -> Option<Vec<WorkerStatus>> {
+            wire: tagged(Workers),
+            send: Within(BRIEF),
+            if_unknown: Ok(None),
+            run: Ok(Some(objects.workers().list())),
+        }
+
+        /// Lists the versions whose data the store has lost, starting after the position that the previous page returned.
+        /// Returns `None` if the store does not track them.
+        fn lost_versions(after: Option<&str>) -> Option<LostList> {
+            wire: tagged(LostVersions),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(None),
+            run: objects.lost_list(after).await.map(Some),
+        }
+
+        /// Reads or changes the migration state of a bucket, and returns the state afterwards, or `None` if there is none.
+        /// [`Error::Conflict`] refuses a change. After [`Error::Unavailable`], the change may still take effect.
+        fn migration(bucket: &str, request: MigrationRequest) -> Option<MigrationStatus> {
+            wire: tagged(Migration),
+            send: Once, // A repeated change would conflict with the first one.
+            if_unknown: Err(Error::Invalid("the store's release does not support migrations; upgrade it".into())),
+            run: objects.migration(bucket, request).await,
+        }
+
+        /// Lists the migration states of all buckets.
+        fn migrations() -> Vec<MigrationStatus> {
+            wire: tagged(Migrations),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(Vec::new()),
+            run: objects.migrations().await,
+        }
+
         /// Returns where the drives are.
         fn locations() -> Option<Locations> {
-            name: locations::OPERATION,
-            connect_within: BRIEF,
-            if_unknown: None,
+            wire: json(locations::OPERATION),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(None),
             run: Ok(Some(objects.locations())),
         }
 
         /// Lists when the store's background passes last finished. The list is empty if the store does not report them.
         fn passes() -> Vec<PassStatus> {
-            name: passes::OPERATION,
-            connect_within: BRIEF,
-            if_unknown: Vec::new(),
+            wire: json(passes::OPERATION),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(Vec::new()),
             run: Ok(objects.system().passes.list()),
         }
 
         /// Returns the state of the health URLs for load balancers, after applying `verdict`.
         fn serving(verdict: Option<Verdict>) -> Option<Serving> {
-            name: serving::OPERATION,
-            connect_within: HEALTH_TIMEOUT,
-            if_unknown: None,
+            wire: json(serving::OPERATION),
+            send: Repeated(HEALTH_TIMEOUT),
+            if_unknown: Ok(None),
             run: Ok(Some(serving::exchange(objects, verdict).await)),
         }
 
         /// Executes a request about the forwarding of a migration.
         fn forwarding(request: ForwardingRequest) -> Option<ForwardingAnswer> {
-            name: FORWARDING_OPERATION,
-            connect_within: BRIEF,
-            if_unknown: None,
+            wire: json(FORWARDING_OPERATION),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(None),
             run: objects.forwarding(request).await.map(Some),
         }
 
         /// Reads or changes the store's copy of suspensions and engaged brakes.
         fn holds(request: holds::Request) -> Option<Holds> {
-            name: holds::OPERATION,
-            connect_within: BRIEF,
-            if_unknown: None,
+            wire: json(holds::OPERATION),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(None),
             run: objects.holds(request).await.map(Some),
         }
 
         /// Executes a request about the data in the recovery window.
-        fn recovery(request: recovery_window::Request) -> Option<recovery_window::Response> {
-            name: recovery_window::OPERATION,
-            connect_within: BRIEF,
-            if_unknown: None,
+        fn recovery_window(request: recovery_window::Request) -> Option<recovery_window::Response> {
+            wire: json(recovery_window::OPERATION),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(None),
             run: storage_object::execute_recovery(objects, request).await.map(Some),
         }
 
         /// Executes a request about the roles in failover groups.
         fn failover(request: site_roles::Request) -> Option<site_roles::Groups> {
-            name: site_roles::OPERATION,
-            connect_within: BRIEF,
-            if_unknown: None,
+            wire: json(site_roles::OPERATION),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(None),
             run: Box::pin(objects.failover_roles().execute(request)).await.map(Some),
         }
 
         /// Changes what only this site knows about its failover groups.
         fn amend_roles(amendment: site_roles::Amendment) -> Option<site_roles::Locals> {
-            name: site_roles::AMEND_OPERATION,
-            connect_within: BRIEF,
-            if_unknown: None,
+            wire: json(site_roles::AMEND_OPERATION),
+            send: Repeated(BRIEF),
+            if_unknown: Ok(None),
             run: objects.failover_roles().amend(amendment).await.map(Some),
         }
 
         /// Stores a replica, or one of its chunks, from the local versions that it refers to.
         fn copy_replica(copy: ReplicaCopy) -> Applied {
-            name: copies::REPLICA_OPERATION,
-            connect_within: CONNECT_TIMEOUT,
-            if_unknown: Applied::NeedsBody,
+            wire: json(copies::REPLICA_OPERATION),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(Applied::NeedsBody),
             run: objects.copies().copy_replica(copy).await,
         }
 
         /// Waits briefly for the publication of staged replicas.
         fn poll_publication(poll: publication::Poll) -> Option<publication::Polled> {
-            name: publication::POLL_OPERATION,
-            connect_within: CONNECT_TIMEOUT,
-            if_unknown: None,
+            wire: json(publication::POLL_OPERATION),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(None),
             run: objects.publisher().poll(poll).await.map(Some),
         }
     }
@@ -227,36 +349,44 @@ operations! {
 operations! {
     /// The operations on a store's buckets and S3 endpoint. `None` means that the store is external, or runs a release without
     /// them.
-    pub trait BucketOperations for provisioner: Provisioner, served by bucket_server {
+    pub trait Provisioning for provisioner: Provisioner, served by bucket_server {
+        /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
+        fn provision(request: ProvisionRequest) -> Option<ProvisionAnswer> {
+            wire: tagged(Provision),
+            send: Once, // A repeated request would find the bucket that the first one created.
+            if_unknown: Ok(None),
+            run: provisioner.answer(request).await.map(Some),
+        }
+
         /// Describes the S3 endpoint.
         fn endpoint_settings() -> Option<EndpointSettings> {
-            name: endpoint::OPERATION,
-            connect_within: CONNECT_TIMEOUT,
-            if_unknown: None,
+            wire: json(endpoint::OPERATION),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(None),
             run: storage_s3::provision::endpoint::endpoint_settings(provisioner).await.map(Some),
         }
 
         /// Executes a request about the buckets of teams.
         fn team_buckets(request: team_buckets::Request) -> Option<team_buckets::Response> {
-            name: team_buckets::OPERATION,
-            connect_within: CONNECT_TIMEOUT,
-            if_unknown: None,
+            wire: json(team_buckets::OPERATION),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(None),
             run: answer_teams(provisioner, request).await.map(Some),
         }
 
         /// Executes a request about the buckets that are shared with peers.
         fn share_buckets(request: shared_buckets::Request) -> Option<shared_buckets::Response> {
-            name: shared_buckets::OPERATION,
-            connect_within: CONNECT_TIMEOUT,
-            if_unknown: None,
+            wire: json(shared_buckets::OPERATION),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(None),
             run: answer_sharing(provisioner, request).await.map(Some),
         }
 
         /// Executes another site's call on a multipart upload.
         fn serve_upload(request: remote_upload::Request) -> Option<remote_upload::Reply> {
-            name: remote_upload::OPERATION,
-            connect_within: CONNECT_TIMEOUT,
-            if_unknown: None,
+            wire: json(remote_upload::OPERATION),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(None),
             run: Ok(Some(storage_s3::remote_upload::serve_upload(provisioner, request).await)),
         }
     }
@@ -264,12 +394,20 @@ operations! {
 
 operations! {
     /// The operations on a store's accounts. `None` means that the store runs a release without them.
-    pub trait AccountOperations for accounts: Accounts, served by account_server {
+    pub trait Administration for accounts: Accounts, served by account_server {
+        /// Executes an account request. The change is effective on return. After [`Error::Unavailable`] it may still take
+        /// effect.
+        fn administer(request: AccountRequest) -> AccountAnswer {
+            wire: tagged(Accounts),
+            send: Once, // A key that was created twice would leave one that nobody knows.
+            run: accounts.carry_out(request).await,
+        }
+
         /// Executes a request about the accounts that are shared with peers.
         fn share(request: sharing::Request) -> Option<sharing::Response> {
-            name: sharing::OPERATION,
-            connect_within: CONNECT_TIMEOUT,
-            if_unknown: None,
+            wire: json(sharing::OPERATION),
+            send: Repeated(CONNECT_TIMEOUT),
+            if_unknown: Ok(None),
             run: share_accounts(accounts, request).await.map(Some),
         }
     }

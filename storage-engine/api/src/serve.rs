@@ -9,12 +9,12 @@ mod json;
 
 use super::framing::{self, MessageReader};
 use super::message::{
-    AUDIT_OPERATION, ApiAnswer, ApiCall, ApiRequest, PATH_PREFIX, PROTOCOL_VERSION, UNKNOWN_OPERATION, event_to_bytes,
-    status_of,
+    AUDIT_OPERATION, ApiAnswer, ApiCall, ApiRequest, PATH_PREFIX, PROTOCOL_VERSION, UNKNOWN_OPERATION, status_of,
 };
+use super::operations::{Payload, account_server, bucket_server, object_server};
 use super::remote::RemoteReads;
 use super::{DrillReply, PieceRequest, ShownCertificate, StoreHealth};
-use answer::{HttpAnswer, Payload, RequestOutcome, follow, listed, respond};
+use answer::{HttpAnswer, RequestOutcome, respond};
 use futures::{StreamExt, stream};
 use hyper::Method;
 use hyper::body::Incoming;
@@ -33,7 +33,7 @@ use storage_core::listen::{
 };
 use storage_core::metrics::Metrics;
 use storage_core::worker::{Worker, Workers};
-use storage_object::{Applied, Body, Error, ObjectServices, Objects, coordination};
+use storage_object::{Body, Error, ObjectServices, Objects, coordination};
 use storage_s3::admin::relay::{REPLY_BYTES_MAX, Relay, Reply};
 use storage_s3::provision::Provisioner;
 use storage_services::account::Accounts;
@@ -250,6 +250,7 @@ impl ApiServer {
         }
         let answer = match call {
             ApiCall::Hello => ApiAnswer::Hello { protocol: PROTOCOL_VERSION, origin: objects.origin().clone() },
+            // The server adds what the object layer does not know to the next three answers.
             ApiCall::Health => {
                 ApiAnswer::Health(StoreHealth { certificates: self.certificates(), ..objects.health().await })
             }
@@ -263,25 +264,9 @@ impl ApiServer {
             ApiCall::Workers => ApiAnswer::Workers(
                 self.node_workers.iter().chain([objects.workers()]).flat_map(Workers::list).collect(),
             ),
-            ApiCall::LostVersions { after } => ApiAnswer::LostVersions(objects.lost_list(after.as_deref()).await?),
             ApiCall::RestoreData { bucket, key, id } => {
                 Box::pin(objects.restore_data(&bucket, &key, id, body.rest())).await?;
                 ApiAnswer::Done
-            }
-            ApiCall::Bucket { bucket } => ApiAnswer::Bucket(objects.bucket_info(&bucket).await?),
-            ApiCall::Changes { bucket, cursor, limit } => {
-                let changes = objects.changes(&bucket, cursor.as_ref(), limit as usize);
-                let batch = leaving.run_until_cancelled(changes).await;
-                let batch = batch.unwrap_or_else(|| Err(Error::Unavailable("the connection is closing".into())))?;
-                let events = batch.events.into_iter().map(|e| event_to_bytes(&e));
-                return Ok((
-                    ApiAnswer::Changes { cursor: batch.cursor, bucket: batch.bucket },
-                    Payload::Messages(Box::new(events)),
-                ));
-            }
-            ApiCall::Head { bucket } => ApiAnswer::Cursor(Some(objects.head(&bucket).await?)),
-            ApiCall::Stat { bucket, key, id } => {
-                ApiAnswer::Version(objects.stat(&bucket, &key, id).await?.map(Box::new))
             }
             ApiCall::ReadVersion { bucket, key, id, knows_encryption } => {
                 objects.check_reader(&bucket, &key, id, knows_encryption).await?;
@@ -298,43 +283,6 @@ impl ApiServer {
                 let body = has_body.then(|| body.rest());
                 ApiAnswer::Applied(objects.apply(&bucket, *version, body, traceparent).await?)
             }
-            ApiCall::VersionsOf { bucket, key, since } => {
-                return Ok(listed(objects.versions_since(&bucket, &key, since).await?));
-            }
-            ApiCall::VersionsAfter { bucket, after, limit } => {
-                return Ok(listed(objects.versions_after(&bucket, after, limit as usize).await?));
-            }
-            ApiCall::Stretch { bucket, prefix, after, limit } => {
-                let stretch = objects.stretch(&bucket, &prefix, after.as_deref(), limit as usize).await?;
-                return Ok((ApiAnswer::Stretch { through: stretch.through }, follow(stretch.versions)));
-            }
-            ApiCall::Register { bucket, consumer, keeps_versioning } => {
-                ApiAnswer::Cursor(objects.register(&bucket, &consumer, keeps_versioning).await?)
-            }
-            ApiCall::Commit { bucket, consumer, cursor, floor } => {
-                objects.commit(&bucket, &consumer, &cursor, &floor).await?;
-                ApiAnswer::Done
-            }
-            ApiCall::CommitProgress { bucket, consumer, place, progress } => {
-                objects.commit_progress(&bucket, &consumer, place, *progress).await?;
-                ApiAnswer::Done
-            }
-            ApiCall::SetDestinations { destinations } => {
-                objects.set_destinations(destinations).await?;
-                ApiAnswer::Done
-            }
-            ApiCall::Deregister { bucket, consumer } => {
-                objects.deregister(&bucket, &consumer).await?;
-                ApiAnswer::Done
-            }
-            ApiCall::Consumers => ApiAnswer::Consumers(objects.consumers().await?),
-            ApiCall::Backlog { bucket, cursor, interest } => {
-                ApiAnswer::Backlog(objects.backlog(&bucket, cursor.as_ref(), &interest).await?)
-            }
-            ApiCall::JoinDocument { bucket, document } => {
-                let is_news = objects.join_bucket_document(&bucket, document).await?;
-                ApiAnswer::Applied(if is_news { Applied::Applied } else { Applied::Superseded })
-            }
             ApiCall::Scratch { bucket, request } => match objects.drill(&bucket, request).await? {
                 DrillReply::Nothing => ApiAnswer::Done,
                 DrillReply::Made(id) => ApiAnswer::Made(id),
@@ -348,17 +296,6 @@ impl ApiServer {
                 let wait = Duration::from_millis(wait_millis).min(WANTED_MAX);
                 self.remote_reads.set_incomplete(is_incomplete);
                 ApiAnswer::Wanted(leaving.run_until_cancelled(self.remote_reads.next(&buckets, wait)).await.flatten())
-            }
-            ApiCall::Accounts { request } => match &self.accounts {
-                Some(accounts) => ApiAnswer::Accounts(accounts.carry_out(request).await?),
-                None => return Err(Error::Invalid("account management is not available on this store".into())),
-            },
-            ApiCall::Provision { request } => match &self.provisioner {
-                Some(provisioner) => ApiAnswer::Provision(Box::new(provisioner.answer(request).await?)),
-                None => return Err(Error::Invalid(format!("Provision {UNKNOWN_OPERATION}"))),
-            },
-            ApiCall::Migration { bucket, request } => {
-                ApiAnswer::Migrations(Vec::from_iter(objects.migration(&bucket, *request).await?))
             }
             ApiCall::Coordinate { request } => {
                 let waits = matches!(*request, coordination::Request::NextProposal { .. });
@@ -379,15 +316,39 @@ impl ApiServer {
                 self.relay.reply(&id, Reply { status, body: read_reply(body.rest()).await?.into() });
                 ApiAnswer::Done
             }
-            ApiCall::Pools { request } => ApiAnswer::Pools(Box::new(objects.administer_pools(request).await?)),
-            ApiCall::Migrations => ApiAnswer::Migrations(objects.migrations().await?),
-            ApiCall::Lifecycle { question } => ApiAnswer::Lifecycle(Box::new(objects.lifecycle(&question).await?)),
             ApiCall::Lend { number, found } => {
                 self.remote_reads.answer(number, found, body.rest()).await;
                 ApiAnswer::Done
             }
+            ApiCall::Accounts { .. } if self.accounts.is_none() => {
+                return Err(Error::Invalid("account management is not available on this store".into()));
+            }
+            // A poll of the feed waits without a limit, which would keep the connection from closing.
+            ApiCall::Changes { .. } => {
+                let answered = leaving.run_until_cancelled(self.ask_declared(&call)).await;
+                return answered.unwrap_or_else(|| Err(Error::Unavailable("the connection is closing".into())));
+            }
+            _ => return self.ask_declared(&call).await,
         };
         Ok((answer, Payload::Nothing))
+    }
+
+    /// Answers one of [`crate::operations`]. A server that lacks a service does not know its operations.
+    async fn ask_declared(&self, call: &ApiCall) -> RequestOutcome {
+        if let Some(answer) = object_server::answer_tagged(&self.objects, call).await? {
+            return Ok(answer);
+        }
+        if let Some(provisioner) = &self.provisioner
+            && let Some(answer) = bucket_server::answer_tagged(provisioner, call).await?
+        {
+            return Ok(answer);
+        }
+        if let Some(accounts) = &self.accounts
+            && let Some(answer) = account_server::answer_tagged(accounts, call).await?
+        {
+            return Ok(answer);
+        }
+        Err(Error::Invalid(format!("{} {UNKNOWN_OPERATION}", call.operation())))
     }
 
     /// Answers a request about pieces; `body` holds the bytes of the piece that is stored.

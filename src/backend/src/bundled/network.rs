@@ -25,12 +25,7 @@ pub use failover::send_command;
 
 use crate::audit::{OfferedEntry, log};
 use crate::external::ExternalStore;
-use crate::{
-    AccountAnswer, AccountRequest, Activity, Administration, Applied, Backlog, Body, BucketDocument, BucketInfo,
-    Client, Completeness, ConsumerUsage, Cursor, DrillReply, DrillRequest, Error, FeedBatch, Interest, LifecycleAnswer,
-    LifecycleQuestion, LostList, Pieces, ProvisionAnswer, ProvisionRequest, Provisioning, Readers, Store, StoreHealth,
-    Stretch,
-};
+use crate::{Applied, Body, Client, DrillReply, DrillRequest, Error, ObjectOperations, Pieces, Readers, Store};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -45,31 +40,19 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_api::framing::{MessageReader, framed};
-use storage_api::message::{
-    AUDIT_HEADER, ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, UNKNOWN_OPERATION, error_from_bytes,
-    event_from_bytes,
+use storage_api::message::{AUDIT_HEADER, ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, error_from_bytes};
+use storage_api::operations::{
+    ApiClient, BRIEF, CONNECT_TIMEOUT, Delivery, Location, Reaches, decode, encode, has_messages, lacks, unexpected,
 };
-use storage_api::operations::{BRIEF, CONNECT_TIMEOUT, HEALTH_TIMEOUT, JsonClient, Location, Reaches, decode, encode};
-use storage_api::{PoolList, PoolRequest};
-use storage_core::feed::activity;
-use storage_core::feed::delivery::{Destinations, Progress};
 use storage_core::identity::Identity;
-use storage_core::worker::WorkerStatus;
-use storage_model::version::{Hlc, Version, VersionId};
+use storage_model::version::{Version, VersionId};
 use storage_object::audit::AuditEntry;
 use storage_object::copies::{self, Restore, Restored};
-use storage_object::migration::{MigrationRequest, MigrationStatus};
 use storage_object::{coordination, publication};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-/// How long the request for changes waits for a connection: nothing is blocked by it, and each time it gives up a
-/// warning is logged.
-const CHANGES_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time limit for reading or committing a feed position. A link repeats a request that times out, which adds to the load.
-const POSITION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A store reached over its private API.
 pub struct NetworkStore {
@@ -125,17 +108,6 @@ impl NetworkStore {
         }
     }
 
-    /// Sends a request in JSON. Returns `None` if the store is too old to know the operation.
-    async fn ask_json<T: DeserializeOwned>(
-        &self,
-        operation: &str,
-        request: impl Serialize,
-        time_limit: Duration,
-    ) -> Result<Option<T>, Error> {
-        let reply = self.send(operation, encode(operation, &request)?, time_limit).await?;
-        reply.map(|reply| decode(operation, &reply)).transpose()
-    }
-
     /// Sends a JSON request that object data may follow, without repeating it.
     async fn ask_json_once<T: DeserializeOwned>(
         &self,
@@ -165,10 +137,17 @@ impl NetworkStore {
         }
     }
 
-    /// Sends a request that waits only briefly for a connection, and at most `limit` in total.
-    async fn ask_within(&self, call: ApiCall, limit: Duration) -> Result<ApiAnswer, Error> {
-        let answered = tokio::time::timeout(limit, self.ask(call, BRIEF)).await;
-        Ok(answered.unwrap_or_else(|_| Err(self.away("the request timed out")))?.0)
+    /// Sends an encoded request that no object data follows.
+    async fn deliver(&self, operation: &str, request: &[u8], delivery: Delivery) -> Result<Answered, Error> {
+        let request = framed(request);
+        match delivery {
+            Delivery::Repeated(connect_within) => self.ask_encoded(operation, request, connect_within).await,
+            Delivery::Within(limit) => {
+                let answered = tokio::time::timeout(limit, self.ask_encoded(operation, request, BRIEF)).await;
+                answered.unwrap_or_else(|_| Err(self.away("the request timed out")))
+            }
+            Delivery::Once => self.ask_once(operation, request, stream::empty().boxed()).await,
+        }
     }
 
     /// Waits for a connection that is up and is not the one that broke.
@@ -208,13 +187,24 @@ impl<S> Reaches<S> for NetworkStore {
 
 #[async_trait]
 #[isthmus_macros::outline]
-impl JsonClient for NetworkStore {
-    async fn send(&self, name: &str, request: Vec<u8>, connect_within: Duration) -> Result<Option<Bytes>, Error> {
-        let (_, mut reader) = match self.ask_encoded(name, framed(&request), connect_within).await {
-            Err(error) if lacks(name, &error) => return Ok(None),
-            answered => answered?,
-        };
-        Ok(Some(reader.message().await?.unwrap_or_default()))
+impl ApiClient for NetworkStore {
+    async fn send_json(&self, name: &str, request: Vec<u8>, delivery: Delivery) -> Result<Bytes, Error> {
+        let (_, mut reader) = self.deliver(name, &request, delivery).await?;
+        Ok(reader.message().await?.unwrap_or_default())
+    }
+
+    async fn send_tagged(&self, call: ApiCall, delivery: Delivery) -> Result<(ApiAnswer, Vec<Bytes>), Error> {
+        let operation = call.operation();
+        let request = ApiRequest::from(call).to_bytes();
+        let (answer, mut reader) = self.deliver(operation, &request, delivery).await?;
+
+        let mut messages = Vec::new();
+        if has_messages(&answer) {
+            while let Some(message) = reader.message().await.map_err(|error| Error::Unavailable(error.to_string()))? {
+                messages.push(message);
+            }
+        }
+        Ok((answer, messages))
     }
 }
 
@@ -255,52 +245,6 @@ async fn exchange(
     })
 }
 
-/// The error for an answer of the wrong kind. It should not happen, because `network/line.rs` compares protocol
-/// versions.
-fn unexpected(answer: &ApiAnswer) -> Error {
-    Error::Invalid(format!("unexpected response from the store: {answer:?}"))
-}
-
-/// Reads all messages after an answer.
-async fn messages<T>(
-    reader: &mut MessageReader<Incoming>,
-    read: impl Fn(&[u8]) -> Result<T, storage_model::wire::Error>,
-) -> Result<Vec<T>, Error> {
-    let mut out = Vec::new();
-    while let Some(message) = reader.message().await.map_err(|err| Error::Unavailable(err.to_string()))? {
-        let one = read(&message);
-        out.push(one.map_err(|err| Error::Invalid(format!("cannot decode the store's response: {err}")))?);
-    }
-    Ok(out)
-}
-
-#[async_trait]
-#[isthmus_macros::outline]
-impl Administration for NetworkStore {
-    /// It is asked once: a key that was made twice would leave one that nobody knows.
-    async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
-        let call = ApiCall::Accounts { request };
-        unpack!(self.ask_with_body(call, stream::empty().boxed()).await?, ApiAnswer::Accounts(answer) => answer)
-    }
-}
-
-/// Whether the store has refused `operation` because it is too old to know it.
-fn lacks(operation: &str, error: &Error) -> bool {
-    matches!(error, Error::Invalid(why) if why.contains(&format!("{operation} {UNKNOWN_OPERATION}")))
-}
-
-#[async_trait]
-#[isthmus_macros::outline]
-impl Provisioning for NetworkStore {
-    async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error> {
-        // Sent only once: a repeated request would find the bucket that the first one created.
-        match self.ask_with_body(ApiCall::Provision { request }, stream::empty().boxed()).await {
-            Err(error) if lacks("Provision", &error) => Ok(None),
-            answer => unpack!(answer?, ApiAnswer::Provision(answer) => Some(*answer)),
-        }
-    }
-}
-
 #[async_trait]
 #[isthmus_macros::outline]
 impl Client for NetworkStore {
@@ -320,32 +264,6 @@ impl Client for NetworkStore {
 #[async_trait]
 #[isthmus_macros::outline]
 impl Store for NetworkStore {
-    async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
-        unpack!(self.answer_to(ApiCall::Bucket { bucket: name.into() }).await?, ApiAnswer::Bucket(info) => info)
-    }
-
-    async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
-        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        let call = ApiCall::Changes { bucket: bucket.into(), cursor: cursor.cloned(), limit };
-        let (answer, mut reader) = self.ask(call, CHANGES_CONNECT_TIMEOUT).await?;
-        let (cursor, bucket) = unpack!(answer, ApiAnswer::Changes { cursor, bucket } => (cursor, bucket))?;
-        Ok(FeedBatch { events: messages(&mut reader, event_from_bytes).await?, cursor, bucket })
-    }
-
-    async fn activity(&self, token: &str, wait: Duration) -> Result<Option<Activity>, Error> {
-        self.ask_json(activity::OPERATION, (token.to_owned(), wait.as_millis() as u64), BRIEF).await
-    }
-
-    async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
-        let call = ApiCall::Head { bucket: bucket.into() };
-        unpack!(self.ask_within(call, POSITION_TIMEOUT).await?, ApiAnswer::Cursor(Some(head)) => head)
-    }
-
-    async fn stat(&self, bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error> {
-        let call = ApiCall::Stat { bucket: bucket.into(), key: key.into(), id };
-        unpack!(self.answer_to(call).await?, ApiAnswer::Version(version) => version.map(|v| *v))
-    }
-
     async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
         let call = ApiCall::ReadVersion { bucket: bucket.into(), key: key.into(), id, knows_encryption: true };
         let (answer, reader) = self.ask(call, CONNECT_TIMEOUT).await?;
@@ -371,141 +289,6 @@ impl Store for NetworkStore {
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
         self.versions_since(bucket, key, None).await
     }
-    async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error> {
-        match self.ask(ApiCall::VersionsOf { bucket: bucket.into(), key: key.into(), since }, CONNECT_TIMEOUT).await? {
-            (ApiAnswer::Versions, mut reader) => messages(&mut reader, Version::from_bytes).await,
-            (other, _) => Err(unexpected(&other)),
-        }
-    }
-
-    async fn list_versions(
-        &self,
-        bucket: &str,
-        after: Option<(String, VersionId)>,
-        limit: usize,
-    ) -> Result<Vec<Version>, Error> {
-        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        match self.ask(ApiCall::VersionsAfter { bucket: bucket.into(), after, limit }, CONNECT_TIMEOUT).await? {
-            (ApiAnswer::Versions, mut reader) => messages(&mut reader, Version::from_bytes).await,
-            (other, _) => Err(unexpected(&other)),
-        }
-    }
-
-    async fn stretch(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
-        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        let (bucket, prefix, after) = (bucket.into(), prefix.into(), after.map(String::from));
-        let (answer, mut reader) = self.ask(ApiCall::Stretch { bucket, prefix, after, limit }, CONNECT_TIMEOUT).await?;
-        let through = unpack!(answer, ApiAnswer::Stretch { through } => through)?;
-        Ok(Stretch { versions: messages(&mut reader, Version::from_bytes).await?, through })
-    }
-
-    async fn register(&self, bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error> {
-        let call = ApiCall::Register { bucket: bucket.into(), consumer: consumer.into(), keeps_versioning };
-        unpack!(self.answer_to(call).await?, ApiAnswer::Cursor(cursor) => cursor)
-    }
-
-    async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
-        let (cursor, floor) = (cursor.clone(), floor.clone());
-        let call = ApiCall::Commit { bucket: bucket.into(), consumer: consumer.into(), cursor, floor };
-        unpack!(self.ask_within(call, POSITION_TIMEOUT).await?, ApiAnswer::Done => ())
-    }
-
-    async fn commit_progress(
-        &self,
-        bucket: &str,
-        consumer: &str,
-        place: Option<(Cursor, Cursor)>,
-        progress: Progress,
-    ) -> Result<(), Error> {
-        let (bucket, consumer, progress) = (bucket.into(), consumer.into(), Box::new(progress));
-        let call = ApiCall::CommitProgress { bucket, consumer, place, progress };
-        unpack!(self.ask_within(call, POSITION_TIMEOUT).await?, ApiAnswer::Done => ())
-    }
-
-    async fn set_destinations(&self, destinations: Destinations) -> Result<(), Error> {
-        unpack!(self.answer_to(ApiCall::SetDestinations { destinations }).await?, ApiAnswer::Done => ())
-    }
-
-    async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
-        let call = ApiCall::Deregister { bucket: bucket.into(), consumer: consumer.into() };
-        unpack!(self.answer_to(call).await?, ApiAnswer::Done => ())
-    }
-
-    async fn consumers(&self) -> Result<Vec<ConsumerUsage>, Error> {
-        unpack!(self.answer_to(ApiCall::Consumers).await?, ApiAnswer::Consumers(consumers) => consumers)
-    }
-
-    async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
-        let call = ApiCall::Lifecycle { question: question.clone() };
-        unpack!(self.answer_to(call).await?, ApiAnswer::Lifecycle(answer) => *answer)
-    }
-
-    async fn backlog(&self, bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
-        let call = ApiCall::Backlog { bucket: bucket.into(), cursor: cursor.cloned(), interest: interest.clone() };
-        unpack!(self.ask_within(call, BRIEF).await?, ApiAnswer::Backlog(backlog) => backlog)
-    }
-
-    async fn join_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
-        let call = ApiCall::JoinDocument { bucket: bucket.into(), document };
-        unpack!(self.answer_to(call).await?, ApiAnswer::Applied(applied) => applied == Applied::Applied)
-    }
-
-    async fn health(&self) -> Result<Option<StoreHealth>, Error> {
-        unpack!(self.ask_within(ApiCall::Health, HEALTH_TIMEOUT).await?, ApiAnswer::Health(health) => Some(health))
-    }
-
-    async fn completeness(
-        &self,
-        result: Option<(Completeness, Cursor)>,
-    ) -> Result<Option<(Completeness, Cursor)>, Error> {
-        match self.ask_within(ApiCall::Completeness { result }, HEALTH_TIMEOUT).await {
-            // An older store does not know the request.
-            Err(Error::Invalid(_)) => Ok(None),
-            answer => unpack!(answer?, ApiAnswer::Completeness(state) => state),
-        }
-    }
-
-    async fn administer_pools(&self, request: PoolRequest) -> Result<PoolList, Error> {
-        match self.answer_to(ApiCall::Pools { request }).await {
-            Err(error) if lacks("Pools", &error) => {
-                Err(Error::Invalid("the store's release does not support pools; upgrade it".into()))
-            }
-            answer => unpack!(answer?, ApiAnswer::Pools(list) => *list),
-        }
-    }
-
-    async fn workers(&self) -> Result<Option<Vec<WorkerStatus>>, Error> {
-        match self.ask_within(ApiCall::Workers, BRIEF).await {
-            Err(error) if lacks("Workers", &error) => Ok(None),
-            answer => unpack!(answer?, ApiAnswer::Workers(workers) => Some(workers)),
-        }
-    }
-
-    async fn lost_versions(&self, after: Option<&str>) -> Result<Option<LostList>, Error> {
-        match self.answer_to(ApiCall::LostVersions { after: after.map(String::from) }).await {
-            Err(error) if lacks("LostVersions", &error) => Ok(None),
-            answer => unpack!(answer?, ApiAnswer::LostVersions(list) => Some(list)),
-        }
-    }
-
-    async fn migration(&self, bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error> {
-        // Sent only once: a repeated change would conflict with the first one.
-        let call = ApiCall::Migration { bucket: bucket.into(), request: Box::new(request) };
-        match self.ask_with_body(call, stream::empty().boxed()).await {
-            Err(error) if lacks("Migration", &error) => {
-                Err(Error::Invalid("the store's release does not support migrations; upgrade it".into()))
-            }
-            answer => unpack!(answer?, ApiAnswer::Migrations(mut states) => states.pop()),
-        }
-    }
-
-    async fn migrations(&self) -> Result<Vec<MigrationStatus>, Error> {
-        match self.answer_to(ApiCall::Migrations).await {
-            Err(error) if lacks("Migrations", &error) => Ok(Vec::new()),
-            answer => unpack!(answer?, ApiAnswer::Migrations(states) => states),
-        }
-    }
-
     async fn coordinate(
         &self,
         request: coordination::Request,
@@ -520,7 +303,7 @@ impl Store for NetworkStore {
         unpack!(answer, ApiAnswer::Coordinated(reply) => (*reply, data.map(|reader| reader.rest())))
     }
 
-    async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
+    async fn repair_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
         let call = ApiCall::RestoreData { bucket: bucket.into(), key: key.into(), id };
         unpack!(self.ask_with_body(call, body).await?, ApiAnswer::Done => ())
     }

@@ -45,7 +45,7 @@ pub(super) struct Exposed {
 macro_rules! expose {
     (
         $trait:ident for $type:ty $(=> $field:ident)?,
-        [$({ $method:ident($($argument:ident: $argument_type:ty),*) -> $result:ty })*]
+        [$({ $method:ident = $product_method:ident($($argument:ident: $argument_type:ty),*) -> $result:ty })*]
         [$({ $getter:ident($($parameter:ident: $parameter_type:ty),*) -> $value:ty })*]
     ) => {
         impl Product<dyn crate::$trait> for $type {
@@ -57,7 +57,7 @@ macro_rules! expose {
         #[async_trait]
         impl $trait for $type {
             $(async fn $method(&self $(, $argument: $argument_type)*) -> $result {
-                Product::<dyn crate::$trait>::product(self).$method($($argument),*).await
+                Product::<dyn crate::$trait>::product(self).$product_method($($argument),*).await
             })*
 
             $(fn $getter(&self $(, $parameter: $parameter_type)*) -> $value {
@@ -83,136 +83,154 @@ macro_rules! expose_all {
     };
 }
 
-/// Connects a released trait to the product's trait of the same name, and to its supertrait `$operations`.
+/// Connects a released trait to the product's trait of the same name. Its methods are listed under the product's trait that
+/// declares them, which may be a supertrait.
 ///
-/// An operation that was added later has no released method. Write its whole method into `later`, with the answer of a
-/// store that lacks it.
+/// `renamed` gives a released name and then the product's. An operation that was added later has no released method. Write its
+/// whole method into `later`, with the answer of a store that lacks it.
 macro_rules! bridge {
     (
         $trait:ident for $types:tt;
-        asynchronous { $(async fn $method:ident($($argument:ident: $argument_type:ty),*) -> $result:ty;)* }
-        synchronous { $(fn $getter:ident($($parameter:ident: $parameter_type:ty),*) -> $value:ty;)* }
-        $operations:ident { $(async fn $operation:ident($($request:ident: $request_type:ty),*) -> $reply:ty;)* }
-        later { $($later:tt)* }
+        $($product:ident {
+            asynchronous { $(async fn $method:ident($($argument:ident: $argument_type:ty),*) -> $result:ty;)* }
+            renamed { $(async fn $old:ident = $new:ident($($input:ident: $input_type:ty),*) -> $output:ty;)* }
+            synchronous { $(fn $getter:ident($($parameter:ident: $parameter_type:ty),*) -> $value:ty;)* }
+            later { $($later:tt)* }
+        })*
     ) => {
         expose_all!(
             $trait for $types,
-            [$({ $method($($argument: $argument_type),*) -> $result })* $({ $operation($($request: $request_type),*) -> $reply })*]
-            [$({ $getter($($parameter: $parameter_type),*) -> $value })*]
+            [$(
+                $({ $method = $method($($argument: $argument_type),*) -> $result })*
+                $({ $old = $new($($input: $input_type),*) -> $output })*
+            )*]
+            [$($({ $getter($($parameter: $parameter_type),*) -> $value })*)*]
         );
 
-        #[async_trait]
-        impl<P: Deref<Target: $trait> + Send + Sync> crate::$trait for Adopted<P> {
-            $(async fn $method(&self $(, $argument: $argument_type)*) -> $result {
-                $trait::$method(&*self.0 $(, $argument)*).await
-            })*
+        $(
+            #[async_trait]
+            impl<P: Deref<Target: $trait> + Send + Sync> crate::$product for Adopted<P> {
+                $(async fn $method(&self $(, $argument: $argument_type)*) -> $result {
+                    $trait::$method(&*self.0 $(, $argument)*).await
+                })*
 
-            $(fn $getter(&self $(, $parameter: $parameter_type)*) -> $value {
-                $trait::$getter(&*self.0 $(, $parameter)*)
-            })*
-        }
+                $(async fn $new(&self $(, $input: $input_type)*) -> $output {
+                    $trait::$old(&*self.0 $(, $input)*).await
+                })*
 
-        #[async_trait]
-        impl<P: Deref<Target: $trait> + Send + Sync> crate::$operations for Adopted<P> {
-            $(async fn $operation(&self $(, $request: $request_type)*) -> $reply {
-                $trait::$operation(&*self.0 $(, $request)*).await
-            })*
+                $(fn $getter(&self $(, $parameter: $parameter_type)*) -> $value {
+                    $trait::$getter(&*self.0 $(, $parameter)*)
+                })*
 
-            $($later)*
-        }
+                $($later)*
+            }
+        )*
     };
 }
 
 bridge! {
     Store for [BundledStore, NetworkStore, external::ExternalStore, Exposed => inner];
-    asynchronous {
-        async fn bucket(name: &str) -> Result<BucketInfo, Error>;
-        async fn changes(bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error>;
-        async fn head(bucket: &str) -> Result<Cursor, Error>;
-        async fn stat(bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
-        async fn prepare(bucket: &str, version: &Version) -> Result<Option<Version>, Error>;
-        async fn read_version(bucket: &str, key: &str, id: VersionId) -> Result<Body, Error>;
-        async fn apply_version(bucket: &str, version: Version, body: Option<Body>, traceparent: Option<String>)
-            -> Result<Applied, Error>;
-        async fn versions_of(bucket: &str, key: &str) -> Result<Vec<Version>, Error>;
-        async fn versions_since(bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error>;
-        async fn list_versions(bucket: &str, after: Option<(String, VersionId)>, limit: usize)
-            -> Result<Vec<Version>, Error>;
-        async fn stretch(bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
-        async fn register(bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
-        async fn commit(bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
-        async fn commit_progress(bucket: &str, consumer: &str, place: Option<(Cursor, Cursor)>, progress: Progress)
-            -> Result<(), Error>;
-        async fn activity(token: &str, wait: Duration) -> Result<Option<Activity>, Error>;
-        async fn set_destinations(destinations: Destinations) -> Result<(), Error>;
-        async fn deregister(bucket: &str, consumer: &str) -> Result<(), Error>;
-        async fn consumers() -> Result<Vec<ConsumerUsage>, Error>;
-        async fn lifecycle(question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error>;
-        async fn backlog(bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
-        async fn join_document(bucket: &str, document: BucketDocument) -> Result<bool, Error>;
-        async fn keep_versions(bucket: &str, object_lock: bool) -> Result<(), Error>;
-        async fn health() -> Result<Option<StoreHealth>, Error>;
-        async fn completeness(result: Option<(Completeness, Cursor)>) -> Result<Option<(Completeness, Cursor)>, Error>;
-        async fn administer_pools(request: PoolRequest) -> Result<PoolList, Error>;
-        async fn workers() -> Result<Option<Vec<WorkerStatus>>, Error>;
-        async fn lost_versions(after: Option<&str>) -> Result<Option<LostList>, Error>;
-        async fn migration(bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error>;
-        async fn migrations() -> Result<Vec<MigrationStatus>, Error>;
-        async fn coordinate(request: coordination::Request, body: Option<Body>)
-            -> Result<(coordination::Reply, Option<Body>), Error>;
-        async fn restore_data(bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
-        async fn restore_version(restore: Restore, body: Option<Body>) -> Result<Restored, Error>;
-        async fn stage_replica(stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error>;
-    }
-    synchronous {
-        fn capabilities() -> &'static [Capability];
-        fn pieces() -> Option<&dyn Pieces>;
-        fn readers() -> Option<&dyn Readers>;
-        fn client() -> Option<&dyn Client>;
-        fn external() -> Option<&external::ExternalStore>;
-        fn audit(entry: AuditEntry) -> ();
-        fn trouble() -> Option<String>;
-        fn has_tls_failed() -> bool;
-        fn session() -> Option<u64>;
+    Store {
+        asynchronous {
+            async fn prepare(bucket: &str, version: &Version) -> Result<Option<Version>, Error>;
+            async fn read_version(bucket: &str, key: &str, id: VersionId) -> Result<Body, Error>;
+            async fn apply_version(bucket: &str, version: Version, body: Option<Body>, traceparent: Option<String>)
+                -> Result<Applied, Error>;
+            async fn versions_of(bucket: &str, key: &str) -> Result<Vec<Version>, Error>;
+            async fn keep_versions(bucket: &str, object_lock: bool) -> Result<(), Error>;
+            async fn coordinate(request: coordination::Request, body: Option<Body>)
+                -> Result<(coordination::Reply, Option<Body>), Error>;
+            async fn restore_version(restore: Restore, body: Option<Body>) -> Result<Restored, Error>;
+            async fn stage_replica(stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error>;
+        }
+        renamed {
+            async fn restore_data = repair_data(bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
+        }
+        synchronous {
+            fn capabilities() -> &'static [Capability];
+            fn pieces() -> Option<&dyn Pieces>;
+            fn readers() -> Option<&dyn Readers>;
+            fn client() -> Option<&dyn Client>;
+            fn external() -> Option<&external::ExternalStore>;
+            fn audit(entry: AuditEntry) -> ();
+            fn trouble() -> Option<String>;
+            fn has_tls_failed() -> bool;
+            fn session() -> Option<u64>;
+        }
+        later {}
     }
     ObjectOperations {
-        async fn locations() -> Result<Option<Locations>, Error>;
-        async fn serving(verdict: Option<Verdict>) -> Result<Option<Serving>, Error>;
-        async fn passes() -> Result<Vec<PassStatus>, Error>;
-        async fn forwarding(request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error>;
-        async fn holds(request: holds::Request) -> Result<Option<Holds>, Error>;
-        async fn recovery(request: recovery_window::Request) -> Result<Option<recovery_window::Response>, Error>;
-        async fn amend_roles(amendment: site_roles::Amendment) -> Result<Option<site_roles::Locals>, Error>;
-        async fn failover(request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error>;
-        async fn copy_replica(copy: ReplicaCopy) -> Result<Applied, Error>;
-        async fn poll_publication(poll: publication::Poll) -> Result<Option<publication::Polled>, Error>;
+        asynchronous {
+            async fn bucket(name: &str) -> Result<BucketInfo, Error>;
+            async fn changes(bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error>;
+            async fn head(bucket: &str) -> Result<Cursor, Error>;
+            async fn stat(bucket: &str, key: &str, id: VersionId) -> Result<Option<Version>, Error>;
+            async fn versions_since(bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error>;
+            async fn list_versions(bucket: &str, after: Option<(String, VersionId)>, limit: usize)
+                -> Result<Vec<Version>, Error>;
+            async fn stretch(bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error>;
+            async fn register(bucket: &str, consumer: &str, keeps_versioning: bool) -> Result<Option<Cursor>, Error>;
+            async fn commit(bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error>;
+            async fn commit_progress(bucket: &str, consumer: &str, place: Option<(Cursor, Cursor)>, progress: Progress)
+                -> Result<(), Error>;
+            async fn activity(token: &str, wait: Duration) -> Result<Option<Activity>, Error>;
+            async fn set_destinations(destinations: Destinations) -> Result<(), Error>;
+            async fn deregister(bucket: &str, consumer: &str) -> Result<(), Error>;
+            async fn consumers() -> Result<Vec<ConsumerUsage>, Error>;
+            async fn lifecycle(question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error>;
+            async fn backlog(bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error>;
+            async fn join_document(bucket: &str, document: BucketDocument) -> Result<bool, Error>;
+            async fn health() -> Result<Option<StoreHealth>, Error>;
+            async fn completeness(result: Option<(Completeness, Cursor)>) -> Result<Option<(Completeness, Cursor)>, Error>;
+            async fn administer_pools(request: PoolRequest) -> Result<PoolList, Error>;
+            async fn workers() -> Result<Option<Vec<WorkerStatus>>, Error>;
+            async fn lost_versions(after: Option<&str>) -> Result<Option<LostList>, Error>;
+            async fn migration(bucket: &str, request: MigrationRequest) -> Result<Option<MigrationStatus>, Error>;
+            async fn migrations() -> Result<Vec<MigrationStatus>, Error>;
+            async fn locations() -> Result<Option<Locations>, Error>;
+            async fn serving(verdict: Option<Verdict>) -> Result<Option<Serving>, Error>;
+            async fn passes() -> Result<Vec<PassStatus>, Error>;
+            async fn forwarding(request: ForwardingRequest) -> Result<Option<ForwardingAnswer>, Error>;
+            async fn holds(request: holds::Request) -> Result<Option<Holds>, Error>;
+            async fn amend_roles(amendment: site_roles::Amendment) -> Result<Option<site_roles::Locals>, Error>;
+            async fn failover(request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error>;
+            async fn copy_replica(copy: ReplicaCopy) -> Result<Applied, Error>;
+            async fn poll_publication(poll: publication::Poll) -> Result<Option<publication::Polled>, Error>;
+        }
+        renamed {
+            async fn recovery = recovery_window(request: recovery_window::Request)
+                -> Result<Option<recovery_window::Response>, Error>;
+        }
+        synchronous {}
+        later {}
     }
-    later {}
 }
 
 bridge! {
     Administration for [Accounts, NetworkStore];
-    asynchronous {
-        async fn administer(request: AccountRequest) -> Result<AccountAnswer, Error>;
+    Administration {
+        asynchronous {
+            async fn administer(request: AccountRequest) -> Result<AccountAnswer, Error>;
+            async fn share(request: sharing::Request) -> Result<Option<sharing::Response>, Error>;
+        }
+        renamed {}
+        synchronous {}
+        later {}
     }
-    synchronous {}
-    AccountOperations {
-        async fn share(request: sharing::Request) -> Result<Option<sharing::Response>, Error>;
-    }
-    later {}
 }
 
 bridge! {
     Provisioning for [Provisioner, NetworkStore, external::ExternalStore];
-    asynchronous {
-        async fn provision(request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
+    Provisioning {
+        asynchronous {
+            async fn provision(request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
+            async fn serve_upload(request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error>;
+            async fn endpoint_settings() -> Result<Option<EndpointSettings>, Error>;
+            async fn team_buckets(request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error>;
+            async fn share_buckets(request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error>;
+        }
+        renamed {}
+        synchronous {}
+        later {}
     }
-    synchronous {}
-    BucketOperations {
-        async fn serve_upload(request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error>;
-        async fn endpoint_settings() -> Result<Option<EndpointSettings>, Error>;
-        async fn team_buckets(request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error>;
-        async fn share_buckets(request: shared_buckets::Request) -> Result<Option<shared_buckets::Response>, Error>;
-    }
-    later {}
 }

@@ -143,7 +143,7 @@ impl LostDataFetcher {
         }
         if let Some(importer) = importer {
             let refetch =
-                async { self.store.restore_data(bucket, key, id, importer.read_version(bucket, key, id).await?).await };
+                async { self.store.repair_data(bucket, key, id, importer.read_version(bucket, key, id).await?).await };
             let Err(error) = refetch.await else {
                 storage_core::info!(bucket, key, version_id, "Restored a lost version from the source of its import.");
                 return Ok(());
@@ -157,7 +157,7 @@ impl LostDataFetcher {
         ensure!(!source.is_paused, "replication is suspended");
         let connection = self.peers.connections.get(&source.peer).and_then(|peer| peer.connection());
         let body = fetch::data(&connection.context("the peer is unreachable")?, source, version).await?;
-        match self.store.restore_data(bucket, &version.key, version.id, body).await {
+        match self.store.repair_data(bucket, &version.key, version.id, body).await {
             Ok(()) => {
                 let (key, version_id, peer) = (&version.key, version.id, &source.peer);
                 storage_core::info!(bucket, key, %version_id, peer, "Restored a lost version from a peer.");

@@ -1,6 +1,7 @@
 //! Builds the HTTP response of a private API call. The messages and bytes after the first message are encoded as they are sent.
 use crate::framing::{append, framed};
 use crate::message::{ApiAnswer, ApiReply, ERROR_TRAILER, error_to_bytes, status_of};
+use crate::operations::Payload;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
@@ -19,21 +20,6 @@ const PIECE_BYTES: usize = 64 << 10;
 pub(super) type HttpAnswer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 /// The outcome of a private API request: the reply, and the payload that follows it in the response body.
 pub(super) type RequestOutcome = Result<(ApiAnswer, Payload), Error>;
-
-/// The data that follows the reply message in a response body.
-pub(super) enum Payload {
-    Nothing,
-    Messages(Box<dyn Iterator<Item = Vec<u8>> + Send>),
-    Bytes(Body),
-}
-
-pub(super) fn listed(versions: Vec<storage_model::version::Version>) -> (ApiAnswer, Payload) {
-    (ApiAnswer::Versions, follow(versions))
-}
-
-pub(super) fn follow(versions: Vec<storage_model::version::Version>) -> Payload {
-    Payload::Messages(Box::new(versions.into_iter().map(|v| v.to_bytes())))
-}
 
 pub(super) fn respond(outcome: RequestOutcome) -> HttpAnswer {
     let status = outcome.as_ref().map_or_else(status_of, |_| 200);

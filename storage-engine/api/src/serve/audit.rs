@@ -1,8 +1,9 @@
 //! Writes the audit lines of a replicator in another process, which has no audit log of its own.
 use super::ApiServer;
-use super::answer::{HttpAnswer, Payload, RequestOutcome};
+use super::answer::{HttpAnswer, RequestOutcome};
 use crate::framing::MessageReader;
 use crate::message::{AUDIT_HEADER, ApiAnswer};
+use crate::operations::Payload;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;

@@ -1,25 +1,23 @@
 //! Answers the operations whose request is one JSON message, as is the payload of their reply.
 use super::ApiServer;
-use super::answer::{Payload, RequestOutcome};
+use super::answer::RequestOutcome;
 use crate::framing::MessageReader;
 use crate::message::{ApiAnswer, UNKNOWN_OPERATION};
-use crate::operations::{account_server, bucket_server, decode, encode, object_server};
+use crate::operations::{Payload, account_server, bucket_server, decode, encode, object_server};
 use hyper::body::Incoming;
-use std::time::Duration;
-use storage_core::feed::activity;
 use storage_object::{Error, ObjectServices, copies, journal, locations, publication, recovery_window};
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio_util::sync::CancellationToken;
 
-/// The operations that do not fit the form of [`crate::operations`]: object data follows their request, they must not be
-/// repeated, they have several arguments, or they are no part of the replicator's traits.
-const IRREGULAR: &[&str] =
-    &[activity::OPERATION, copies::RESTORE_OPERATION, publication::STAGE_OPERATION, journal::OPERATION, SEND_OPERATION];
+/// The operations that are not declared in [`crate::operations`]: object data follows their request, or they are no part of the
+/// replicator's traits.
+const IRREGULAR: [&str; 4] =
+    [copies::RESTORE_OPERATION, publication::STAGE_OPERATION, journal::OPERATION, SEND_OPERATION];
 
 /// Returns the operation of this name, if it is one with JSON messages.
 pub(super) fn find(name: &str) -> Option<&'static str> {
-    let all = [IRREGULAR, object_server::NAMES, bucket_server::NAMES, account_server::NAMES];
-    all.into_iter().flatten().copied().find(|known| *known == name)
+    let declared = object_server::json_names().chain(bucket_server::json_names()).chain(account_server::json_names());
+    declared.chain(IRREGULAR).find(|known| *known == name)
 }
 
 /// Answers an operation that [`find`] has returned.
@@ -37,10 +35,6 @@ pub(super) async fn answer(
     let request = reader.message().await?.unwrap_or_default();
     let objects = &server.objects;
     let reply = match name {
-        activity::OPERATION => {
-            let (token, wait_millis): (String, u64) = decode(name, &request)?;
-            encode(name, &objects.activity(&token, Duration::from_millis(wait_millis)).await?)?
-        }
         copies::RESTORE_OPERATION => {
             let restore = decode(name, &request)?;
             encode(name, &objects.copies().restore_version(restore, Some(reader.rest())).await?)?
@@ -68,16 +62,16 @@ pub(super) async fn answer(
 
 /// Answers one of [`crate::operations`]. A server that lacks a service does not know its operations.
 async fn answer_declared(server: &ApiServer, name: &str, request: &[u8]) -> Result<Vec<u8>, Error> {
-    if let Some(reply) = object_server::answer(&server.objects, name, request).await? {
+    if let Some(reply) = object_server::answer_json(&server.objects, name, request).await? {
         return Ok(reply);
     }
     if let Some(provisioner) = &server.provisioner
-        && let Some(reply) = bucket_server::answer(provisioner, name, request).await?
+        && let Some(reply) = bucket_server::answer_json(provisioner, name, request).await?
     {
         return Ok(reply);
     }
     if let Some(accounts) = &server.accounts
-        && let Some(reply) = account_server::answer(accounts, name, request).await?
+        && let Some(reply) = account_server::answer_json(accounts, name, request).await?
     {
         return Ok(reply);
     }

@@ -4,6 +4,7 @@ use crate::Error;
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Full};
 use isthmus_journal::stored::JournalStore;
+use storage_api::operations::{ApiClient, Delivery, decode, encode};
 use storage_object::journal::{self, JournalRequest};
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio::time::Instant;
@@ -15,7 +16,12 @@ fn too_old() -> Error {
 #[async_trait]
 impl JournalStore for NetworkStore {
     async fn call(&self, request: JournalRequest) -> Result<Vec<String>, Error> {
-        self.ask_json(journal::OPERATION, request, BRIEF).await?.ok_or_else(too_old)
+        let name = journal::OPERATION;
+        let request = encode(name, &request)?;
+        match self.send_json(name, request, Delivery::Repeated(BRIEF)).await {
+            Err(error) if lacks(name, &error) => Err(too_old()),
+            reply => decode(name, &reply?),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests the client of the store's private API: reconnection, authentication and loss of quorum.
 use super::line::Target;
 use super::*;
-use crate::ObjectOperations;
+use crate::Interest;
 use crate::fixture::{BUCKET, body, drives, within};
 use isthmus_support::certificate;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use crate::external::headers::Headers;
 use crate::external::xml::Element;
 use crate::external::{ExternalStore, bucket_list};
 use crate::s3::rest::Request;
-use crate::{BucketOperations, Error, ProvisionAnswer, ProvisionRequest, Provisioning, s3};
+use crate::{Error, ProvisionAnswer, ProvisionRequest, Provisioning, s3};
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -42,10 +42,7 @@ impl Provisioning for ExternalStore {
         }
         Ok(Some(answer))
     }
-}
 
-#[async_trait]
-impl BucketOperations for ExternalStore {
     async fn endpoint_settings(&self) -> Result<Option<EndpointSettings>, Error> {
         Ok(None)
     }

@@ -4,7 +4,7 @@ use super::*;
 use futures::TryStreamExt;
 use isthmus_backend::bundled::BundledStore;
 use isthmus_backend::fixture::{BUCKET, body, objects};
-use isthmus_backend::{Applied, Cursor, Interest};
+use isthmus_backend::{Applied, Cursor, Interest, ObjectOperations};
 use isthmus_link::fixture::settings;
 use isthmus_link::includes;
 use isthmus_link::part::own_part;
