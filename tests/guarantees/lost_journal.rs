@@ -69,13 +69,10 @@ async fn held_deletes_wait_until_they_are_released() {
     for number in 0..5 {
         fra.orders().write_object(&format!("data/{number}"), &body).await;
     }
-    // The two deletes that are held would be too few to engage the brake again.
+    // The two deletes that are held would be too few to engage the brake again. The third may still await its acknowledgement
+    // when the brake engages, and must not be held.
     for number in 0..5 {
         ams.until_listed("data/", 5 - number.min(3)).await;
-        if number == 3 {
-            // The brake would also hold a delete whose acknowledgement is still on its way.
-            fra.until_progress_is_stored("first").await;
-        }
         fra.orders().delete(&format!("data/{number}")).await;
     }
     fra.until_status("the brake holds both", |report| report.links[0].braked_versions == 2).await;

@@ -3,9 +3,12 @@
 //! Delete markers and permanent deletes are counted by commit time, so a backlog of several days does not look like a
 //! burst. Held deletes use neither retry rows nor memory. Instead, the checkpoint stays before the first held delete,
 //! and a release rereads the change feed from there. Other changes continue to replicate, unless the link keeps commit order.
+mod passed;
+
 use super::lag::earliest;
 use super::retry::RowId;
 use super::{Change, Millis};
+use passed::Passed;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::version::{Origin, Version, VersionKind};
@@ -111,6 +114,7 @@ pub(super) struct Brake {
     /// Deletes that the peer took.
     sent: Slots,
     waiting: Waiting,
+    passed: Passed,
     /// The most (deletes, markers) within any window since the last decision.
     peak: (u64, u64),
     total: Option<Total>,
@@ -258,6 +262,10 @@ impl Brake {
             return false;
         }
         if self.engaged_at().is_some() {
+            // The link rereads what the peer has not acknowledged. Such a delete was sent below the thresholds.
+            if self.passed.contains(&change.version) {
+                return false;
+            }
             self.held_versions += 1;
             self.held_oldest = earliest(self.held_oldest, Some(change.pending_since));
             return true;
@@ -270,6 +278,18 @@ impl Brake {
         let (sent, waiting) = (self.sent.within(slot), self.waiting.slots.within(slot));
         self.peak = (self.peak.0.max(sent.0 + waiting.0), self.peak.1.max(sent.1 + waiting.1));
         false
+    }
+
+    /// Notes that a change leaves for the peer. If it is a delete, the brake no longer holds it.
+    pub(super) fn let_pass(&mut self, version: &Version) {
+        if self.state.is_some() && is_delete(version) {
+            self.passed.add(version);
+        }
+    }
+
+    /// Forgets the deletes that have passed. Call it when the link will read none of them again.
+    pub(super) fn forget_passed(&mut self) {
+        self.passed = Passed::default();
     }
 
     /// Removes a delete from the count of queued deletes. Set `counts` if the delete was new to the peer, to count it as sent.

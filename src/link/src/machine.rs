@@ -400,6 +400,11 @@ impl Machine {
         self.set_backfill(out);
         self.existing.close();
 
+        let rereads_nothing = self.is_caught_up && self.progress.is_settled() && !self.existing.holds_floor();
+        if rereads_nothing {
+            self.brake.forget_passed();
+        }
+
         self.record(now, out);
         if self.has_drained() {
             self.phase = Phase::Stopped;

@@ -59,6 +59,39 @@ fn a_mass_of_deletes_is_held_and_other_changes_go_on() {
 }
 
 #[test]
+fn deletes_that_were_sent_before_the_brake_engaged_are_not_held() {
+    for commit_order in [false, true] {
+        let settings = Settings { brake: Some(TERMS), window_versions: 1000, commit_order, ..settings() };
+        let mut link = Machine::new(settings, None, Vec::new(), Options::seeded(1));
+        link.step(0, Event::PeerUp(Mode::Serial));
+        let sent = pushes(&link.step(NOW, deletes(100..=102))).len();
+        assert!(sent > 0);
+
+        // The brake engages before the peer has acknowledged them, so the link reads them again.
+        let out = link.step(NOW, deletes(103..=140));
+        counted(&mut link, out, 200);
+        let out = link.step(NOW, deletes(100..=140));
+
+        assert_eq!(pushes(&out).len(), sent, "commit order: {commit_order}");
+        assert_eq!(link.shown(NOW).braked_versions, 41 - sent as u64, "commit order: {commit_order}");
+    }
+}
+
+#[test]
+fn the_removal_of_a_marker_that_was_sent_is_held() {
+    let mut brake = Brake::load(Some(BrakeState { engaged_at: Some(NOW), ..BrakeState::default() }));
+    let marker = delete(100);
+    brake.let_pass(&marker.version);
+
+    let purges = Purges::one(Guards::default(), Stamp::new(Hlc::from_millis(NOW), Origin::new("here")));
+    let version = Version { purges, ..Version::clone(&marker.version) };
+    let removal = Change { version: version.into(), ..marker.clone() };
+
+    assert!(!brake.holds(&TERMS, &marker));
+    assert!(brake.holds(&TERMS, &removal));
+}
+
+#[test]
 fn a_release_lets_go_what_is_held_and_the_next_mass_is_held_again() {
     let mut link = link();
     let out = link.step(NOW, deletes(100..=140));

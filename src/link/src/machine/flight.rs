@@ -80,6 +80,7 @@ impl Machine {
             }
 
             let item = self.queue.pop().expect("the queue was just checked to be non-empty");
+            self.brake.let_pass(&item.change.version);
             if self.settings.by_arrival && self.rows.has_other_of_key(item.key(), item.change.version.id) {
                 self.wait_for_older(now, item);
                 continue;

@@ -91,7 +91,10 @@ impl Machine {
     /// Lets the brake count the deletes that went ahead of the link, and were new to the peer.
     pub(super) fn on_deletes_applied(&mut self, applied: &[Change]) {
         if let Some(terms) = &self.settings.brake {
-            applied.iter().for_each(|delete| self.brake.land(terms, delete, true));
+            for delete in applied {
+                self.brake.land(terms, delete, true);
+                self.brake.let_pass(&delete.version);
+            }
         }
     }
 

@@ -195,6 +195,7 @@ impl Machine {
             }
 
             let change = item.change.clone();
+            self.brake.let_pass(&change.version);
             self.sequence.set(number, Stage::Flying);
             let id = self.fly(now, Flight { key: change.version.key.clone(), weight, load: Load::Ordered(number) });
             out.push(Action::Push { id, change, placement: self.sequence.placement(number) });
