@@ -170,12 +170,12 @@ async fn an_upload_that_began_before_a_switch_completes_at_the_new_active_site()
 #[ignore = "release: pauses a process"]
 async fn a_forwarded_part_outlasts_a_replicator_that_gets_no_cpu() {
     let (sites, upload) = shared(&[OneProcess, SeparateRoles]).await;
-    let [_, ams] = sites.first();
+    let [fra, ams] = sites.first();
     ams.allow_anybody(BUCKET).await;
-    let body = vec![7; 2 << 20];
+    let body = vec![7; 4 << 20];
     let mut part = ams.begin(&format!("PUT /media/early?partNumber=1&uploadId={}", upload.id), body.len()).await;
     ams.signal("-STOP").await;
-    // After 3 s without a poll, the store takes its replicator to be gone.
+    // After 3 s without a poll, the store takes its replicator to be gone. After 4 s, the peer closes its connection.
     let resume = async {
         tokio::time::sleep(Duration::from_millis(4_500)).await;
         ams.signal("-CONT").await;
@@ -184,13 +184,10 @@ async fn a_forwarded_part_outlasts_a_replicator_that_gets_no_cpu() {
     let mut response = [0; 1024];
     let length = part.read(&mut response).await.unwrap();
     let response = String::from_utf8_lossy(&response[..length]);
-    // The pause also exceeds the peers' timeout of 4 s, so the replicator may take the part before it has reconnected. Only
-    // that may fail the part, and a client's retry must then succeed.
-    if !response.starts_with("HTTP/1.1 200") {
-        let is_reconnecting = response.starts_with("HTTP/1.1 503") && response.contains("site fra does not answer");
-        assert!(is_reconnecting, "{sent:?}: {response}");
-        wait::eventually(async || Ok(upload.part(ams).body(body.clone().into()).send().await?)).await;
-    }
+    assert!(response.starts_with("HTTP/1.1 200"), "{sent:?}: {response}");
+
+    let listed = fra.s3.list_parts().bucket(BUCKET).key(upload.key).upload_id(&upload.id).send().await.unwrap();
+    assert_eq!(Vec::from_iter(listed.parts().iter().map(|part| part.size)), [Some(4 << 20)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

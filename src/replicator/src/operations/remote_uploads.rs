@@ -17,12 +17,16 @@ use isthmus_rule::site_replication::{self, Member};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_s3::remote_upload::{PATH, Reply, Request};
+use tokio::time::{Instant, sleep};
 
 const TOPIC: &str = "uploads";
 /// How long a site may take to say whether it has an upload.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long any other step may take. It is below the read timeout of common S3 clients.
 const STEP_TIMEOUT: Duration = Duration::from_secs(50);
+/// How long a chunk is repeated after the connection to its site has broken, and the pause before each attempt.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Connects the local store with the uploads of other sites.
 pub struct RemoteUploads {
@@ -101,7 +105,18 @@ impl RemoteUploads {
             return Err(AdminError::Unavailable(format!("site replication with {site} is suspended")));
         }
         let limit = if request.site.is_some() { STEP_TIMEOUT } else { SEARCH_TIMEOUT };
-        let reply: Result<Option<Reply>, CallError> = self.channel.call(&member.peer, TOPIC, request, limit).await;
+
+        // A replicator that gets no CPU for a few seconds loses its connections. A part that is under way outlasts that.
+        let began = Instant::now();
+        let reply: Result<Option<Reply>, CallError> = loop {
+            let reply = self.channel.call(&member.peer, TOPIC, request, limit).await;
+            let may_repeat = request.is_chunk() && began.elapsed() < RECONNECT_TIMEOUT;
+            if !may_repeat || !matches!(reply, Err(CallError::Unreachable(_))) {
+                break reply;
+            }
+            sleep(RETRY_PAUSE).await;
+        };
+
         match reply {
             Ok(reply) => Ok(reply.map(|reply| (site, reply))),
             // An older release shares no uploads.

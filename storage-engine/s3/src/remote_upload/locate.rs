@@ -82,7 +82,7 @@ impl RemoteUploads {
     pub(super) async fn send(&self, request: Request) -> S3Result<Option<(String, Reply)>> {
         let _permit = self.requests.acquire().await;
         let body = serde_json::to_string(&request).map_err(unavailable)?;
-        let is_chunk = matches!(request.step, Step::Chunk { .. });
+        let is_chunk = request.is_chunk();
         drop(request);
         let began = Instant::now();
         let reply = loop {

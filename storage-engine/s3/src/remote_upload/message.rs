@@ -25,6 +25,13 @@ pub struct Request {
     pub(super) step: Step,
 }
 
+impl Request {
+    /// Whether this is a chunk of a part. It may be repeated, and giving up on it would waste the rest of its part.
+    pub fn is_chunk(&self) -> bool {
+        matches!(self.step, Step::Chunk { .. })
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 pub(super) enum Step {
     Find,

@@ -164,8 +164,12 @@ async fn next_bytes(mut joiner: Joiner) -> io::Result<Option<(Bytes, Joiner)>> {
     while joiner.end.get().is_none() {
         let Some((chunk, confirm)) = joiner.early.remove(&joiner.sequence) else {
             let delivery = timeout(IDLE_TIMEOUT, joiner.arriving.recv()).await.ok().flatten().ok_or_else(broken)?;
-            let ahead = delivery.0.sequence.wrapping_sub(joiner.sequence) as usize;
-            if ahead >= WINDOW_CHUNKS || delivery.0.data.len() > 2 * CHUNK_BYTES {
+            // A chunk is repeated if its confirmation was lost with a connection.
+            let Some(ahead) = delivery.0.sequence.checked_sub(joiner.sequence) else {
+                _ = delivery.1.send(());
+                continue;
+            };
+            if ahead as usize >= WINDOW_CHUNKS || delivery.0.data.len() > 2 * CHUNK_BYTES {
                 return Err(broken());
             }
             joiner.early.insert(delivery.0.sequence, delivery);
@@ -182,4 +186,28 @@ async fn next_bytes(mut joiner: Joiner) -> io::Result<Option<(Bytes, Joiner)>> {
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::TryStreamExt;
+
+    #[tokio::test]
+    async fn a_repeated_chunk_is_confirmed_and_joined_once() {
+        let (chunks, arriving) = mpsc::channel(WINDOW_CHUNKS);
+        let mut confirmations = Vec::new();
+        for (sequence, data) in [(0, "a"), (1, "b"), (0, "a"), (2, "c")] {
+            let end = (sequence == 2).then(Checksums::new);
+            let (confirm, confirmed) = oneshot::channel();
+            assert!(chunks.try_send((Chunk { sequence, data: BASE64_STANDARD.encode(data), end }, confirm)).is_ok());
+            confirmations.push(confirmed);
+        }
+
+        let joiner = Joiner { arriving, early: BTreeMap::new(), sequence: 0, end: Arc::default() };
+        let joined: Vec<Bytes> = stream::try_unfold(joiner, next_bytes).try_collect().await.unwrap();
+
+        assert_eq!(joined.concat(), b"abc");
+        assert!(confirmations.iter_mut().all(|confirmed| confirmed.try_recv().is_ok()));
+    }
 }
