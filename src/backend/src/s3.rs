@@ -32,7 +32,7 @@ pub(crate) mod vendor;
 pub use cloud::cloud_name;
 pub use connect::{Endpoint, Keys};
 pub use dialect::Dialect;
-pub use error::{Error, is_about_credentials};
+pub use error::{Error, UnfitCause, is_about_credentials};
 pub use identity::Identity;
 
 use crate::s3::rest::distance_of;

@@ -5,8 +5,9 @@ use crate::shared::output::{self, Format, count};
 use clap::ValueEnum;
 use isthmus_config::{self as config, Inspection, Role};
 use isthmus_rule::SiteDoc;
+use isthmus_rule::cause::ProblemCause;
 use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, has_only_claims, no_effect};
-use isthmus_rule::refs::{MISSING_REASONS, Refs, unusable};
+use isthmus_rule::refs::{Refs, unusable};
 use isthmus_rule::watch_directory::{list, read_text};
 use isthmus_rule::watch_kube::cluster::chain;
 use isthmus_support::document::{TEXT_BYTES_MAX, text};
@@ -80,9 +81,6 @@ struct Configuration {
     watches_api_server: bool,
 }
 
-/// Reasons of problems that leave the answer unknown.
-const UNREADABLE: [&str; 2] = ["FileUnreadable", "FolderUnreadable"];
-
 /// Validates the files and prints the result. Exit code: 0 if everything is valid, 1 if something would be rejected, 2
 /// if a file could not be read, 64 if options conflict. Warnings do not change the exit code.
 pub async fn run(args: &Args) -> u8 {
@@ -105,7 +103,7 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
     let mut problems = Vec::new();
     let inspection = args.config.as_deref().and_then(|path| {
         let inspection = config::inspect(path, args.role.map(Role::from), !args.without_files);
-        inspection.map_err(|e| problems.push(of_config(e, "FileUnreadable"))).ok()
+        inspection.map_err(|e| problems.push(of_config(e, ProblemCause::FileUnreadable.word()))).ok()
     });
     let source = source(args, inspection.as_ref())?;
     let rules_dir = inspection.as_ref().and_then(|i| i.replicator.as_ref()).map(|r| &r.rules_dir);
@@ -143,7 +141,7 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
 }
 
 fn is_unreadable(problem: &Diagnostic) -> bool {
-    UNREADABLE.contains(&problem.reason.as_str())
+    ProblemCause::parse(&problem.reason).is_some_and(ProblemCause::is_unreadable)
 }
 
 /// Where the documents will be read from. Without a configuration it is an API server, which allows all kinds.
@@ -166,7 +164,11 @@ fn texts<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<Diagno
     for path in paths {
         let files = match path.is_dir() {
             true => list(path).unwrap_or_else(|e| {
-                problems.push(whole_file(path, "FolderUnreadable", format!("cannot be listed: {e}")));
+                problems.push(whole_file(
+                    path,
+                    ProblemCause::FolderUnreadable.word(),
+                    format!("cannot be listed: {e}"),
+                ));
                 Vec::new()
             }),
             false => vec![path.clone()],
@@ -178,7 +180,11 @@ fn texts<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<Diagno
             let read = if file == Path::new("-") { read_stdin() } else { read_text(&file) };
             match read {
                 Ok(text) => texts.push(Text { file: file.display().to_string(), text }),
-                Err(e) => problems.push(whole_file(&file, "FileUnreadable", format!("cannot be read: {e}"))),
+                Err(e) => problems.push(whole_file(
+                    &file,
+                    ProblemCause::FileUnreadable.word(),
+                    format!("cannot be read: {e}"),
+                )),
             }
         }
     }
@@ -217,7 +223,7 @@ fn no_site(args: &Args, inspection: Option<&Inspection>, checked: &Checked) -> O
         (_, _, Some(path)) => (path, ""),
         (None, _, None) => return None,
     };
-    Some(Diagnostic { field: field.into(), ..whole_file(file, "SiteNotFound", message) })
+    Some(Diagnostic { field: field.into(), ..whole_file(file, ProblemCause::SiteNotFound.word(), message) })
 }
 
 /// Reads the files that the configuration and the documents name, as a process does when it starts.
@@ -264,7 +270,9 @@ async fn check_certificates(refs: &Refs, site: &SiteDoc, role: Role, checked: &m
     all.extend(peers.map(|peer| ("Peer", peer.name.clone(), "spec.replicator.tls", refs.towards(site, peer))));
     for (kind, name, field, files) in all {
         let object = format!("{kind}/{name}");
-        let is_missing = |p: &Diagnostic| p.object == object && MISSING_REASONS.contains(&p.reason.as_str());
+        let is_missing = |p: &Diagnostic| {
+            p.object == object && ProblemCause::parse(&p.reason).is_some_and(ProblemCause::is_missing_file)
+        };
         // Missing files and bad names already have a diagnostic.
         let (Ok(files), false) = (files, checked.problems.iter().any(is_missing)) else { continue };
         if let Err((reason, why)) = load(files).await

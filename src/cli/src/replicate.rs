@@ -16,11 +16,11 @@ use anyhow::anyhow;
 use clap::ArgGroup;
 use isthmus_admin::setup::replication::finish::{BucketReach, history_change, recovery_change};
 use isthmus_admin::setup::replication::terms::{Copyable, Terms, copyable};
-use isthmus_admin::setup::replication::verdict::{ReadBack, Verdict};
+use isthmus_admin::setup::replication::verdict::{ReadBack, Verdict, remedy_of};
 use isthmus_admin::setup::requests::Replicated;
 use isthmus_admin::setup::site_replication::SiteRequest;
 use isthmus_report::resources::RuleRequest;
-use isthmus_report::verdict::NEEDS_ACTION;
+use isthmus_report::verdict::Remedy;
 use isthmus_rule::resource::site_replication::{PeerDirection, SitePeer};
 use isthmus_support::exit;
 use options::{NEEDS_BUCKET, SiteOptions, Window, ordering_value};
@@ -483,7 +483,8 @@ async fn follow(args: &Args, peer: &str, terms: &Terms, waits: bool) -> anyhow::
                 let size = output::bytes(bytes);
                 output::progress(&format!("{versions} versions left, {size} (Ctrl-C does not stop replication)"));
             }
-            Verdict::Blocked(why) if waits && !why.contains(NEEDS_ACTION) && unblocked_at.elapsed() < BLOCKED_MAX => {}
+            Verdict::Blocked(why)
+                if waits && remedy_of(&why) == Remedy::Waiting && unblocked_at.elapsed() < BLOCKED_MAX => {}
             verdict => return Ok((verdict, state)),
         }
         tokio::time::sleep(INTERVAL).await;

@@ -1,12 +1,8 @@
 //! What a migration leaves out: the buckets that only one store serves, and what a cutover cannot check.
+use super::cause::MigrationCause;
 use super::migration::Problem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-/// The reason code for a bucket that was created at the old store during a migration of all buckets.
-pub const NOT_MIGRATED: &str = "NotMigrated";
-/// The reason code for keys that may not list the old store's buckets.
-pub const BUCKETS_UNKNOWN: &str = "BucketsUnknown";
 
 /// What must be known before one of the two stores of a migration is switched off.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -28,6 +24,6 @@ pub struct Coverage {
 
 impl Coverage {
     pub fn knows_all_buckets(&self) -> bool {
-        self.unchecked.iter().all(|problem| problem.reason != BUCKETS_UNKNOWN)
+        self.unchecked.iter().all(|problem| MigrationCause::of(problem) != Some(MigrationCause::BucketsUnknown))
     }
 }

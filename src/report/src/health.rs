@@ -3,9 +3,9 @@
 //! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
 //! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
 use super::answer::Suspended;
+use super::cause::ConditionCause;
 use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
-use super::link::PEER_LOST_DATA;
 use super::redundancy::Safety;
 use super::{HealingReport, LinkReport, LinkState, ScanReport, SiteReport, SiteSnapshot, StoreReport};
 use crate::answer::suspension_remedy;
@@ -217,10 +217,9 @@ impl Code {
             Code::MassDelete => link.braked_since.is_some(),
             Code::Suspended => link.suspended.is_some(),
             Code::PeerLostData => link.refills_peer(),
-            Code::ConditionFailed => link
-                .conditions
-                .iter()
-                .any(|it| ![PEER_LOST_DATA, Code::NotRelayed.word()].contains(&it.reason.as_str())),
+            Code::ConditionFailed => link.conditions.iter().any(|it| {
+                !matches!(ConditionCause::of(it), Some(ConditionCause::PeerLostData | ConditionCause::NotRelayed))
+            }),
             Code::TargetFull => link.waits_for_room(),
             Code::PeerCannotEncrypt => link.waits_for_encryption(),
             Code::ClockAhead => link.clock_ahead_versions > 0,
@@ -322,7 +321,8 @@ mod tests {
         let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..StoreReport::default() };
         let refuses = StoreReport { event_troubles: vec!["pipeline refuses".into()], ..StoreReport::default() };
         let condition = ConditionReport { reason: "BucketNotFound".into(), message: "x".into(), holds: true };
-        let resyncs = ConditionReport { reason: PEER_LOST_DATA.into(), message: "x".into(), holds: false };
+        let resyncs =
+            ConditionReport { reason: ConditionCause::PeerLostData.into(), message: "x".into(), holds: false };
         let scanned = |scan| SiteReport { scans: vec![scan], ..SiteReport::default() };
         let option = |rule| SiteReport { guarantees: vec![rule], ..SiteReport::default() };
         let (unknown, broken) = (Some(OptionState::unknown("no answer")), Some(OptionState::store_too_old()));

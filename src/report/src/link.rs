@@ -1,6 +1,6 @@
 //! The status report of one link: its lag, its backlog, and the conditions that need manual action.
 use super::answer::Suspended;
-use super::cause::DestinationCause;
+use super::cause::{ConditionCause, DestinationCause};
 use super::labels::LinkLabels;
 use super::lateness::{IN_TIME_MS, Judged};
 use super::traffic::Traffic;
@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use storage_core::feed::Backlog;
 
 /// Reason code for a link whose bucket was deleted and recreated.
-pub const BUCKET_RECREATED: &str = "BucketRecreated";
+pub const BUCKET_RECREATED: &str = ConditionCause::BucketRecreated.word();
 
 /// Reason code for a link whose peer lost data and is being resynced.
-pub const PEER_LOST_DATA: &str = super::Code::PeerLostData.word();
+pub const PEER_LOST_DATA: &str = ConditionCause::PeerLostData.word();
 
 /// How long a link's lag and backlog stay valid, in milliseconds. A link measures them at least once a second, unless it
 /// is waiting for a store that does not respond.
@@ -259,7 +259,7 @@ impl LinkReport {
 
     /// Whether the bucket was recreated, so that the link skips the objects that it found there.
     pub fn is_of_remade_bucket(&self) -> bool {
-        self.conditions.iter().any(|c| c.reason == BUCKET_RECREATED)
+        ConditionCause::BucketRecreated.is_among(&self.conditions)
     }
 
     /// Returns the condition that says which versions of other sites the link's off-site copy lacks.
@@ -269,7 +269,7 @@ impl LinkReport {
 
     /// Whether the link is resyncing a peer that lost data.
     pub fn refills_peer(&self) -> bool {
-        self.conditions.iter().any(|c| c.reason == PEER_LOST_DATA)
+        ConditionCause::PeerLostData.is_among(&self.conditions)
     }
 
     /// Whether the link should be replicating and have a known lag: this process owns it, the peer is up, and it is not
@@ -297,8 +297,9 @@ impl LinkReport {
             self.last_error = Some(holding.message.clone());
         }
         // Whatever the link has sent was deleted with the destination bucket.
-        let is_missing = |c: &ConditionReport| matches!(c.reason.as_str(), "BucketNotFound" | "TargetBucketNotFound");
-        if conditions.iter().any(is_missing) { with_unknown_lag(self) } else { self }
+        let is_missing = ConditionCause::BucketNotFound.is_among(conditions)
+            || ConditionCause::TargetBucketNotFound.is_among(conditions);
+        if is_missing { with_unknown_lag(self) } else { self }
     }
 
     /// Completes the report of a link that another process owns with its entry in `others`, which were measured from the

@@ -1,4 +1,5 @@
 //! The status report of a migration from another store: the phase, progress and problem of each bucket.
+use crate::cause::MigrationCause;
 use isthmus_support::words::count;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -178,8 +179,12 @@ impl MigrationReport {
     /// Returns the problems of all buckets, each with the bucket's name in its message. An unknown state is a problem.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
         self.buckets.iter().filter_map(|bucket| {
-            let unknown =
-                || Problem::new("StateUnknown", "no recent report; try again, and check `isthmus status --workers`");
+            let unknown = || {
+                Problem::new(
+                    MigrationCause::StateUnknown.word(),
+                    "no recent report; try again, and check `isthmus status --workers`",
+                )
+            };
             let problem = bucket.problem.clone().or_else(|| (bucket.phase == Phase::Unknown).then(unknown))?;
             Some(Problem { message: format!("migration of bucket {}: {}", bucket.bucket, problem.message), ..problem })
         })

@@ -1,5 +1,6 @@
 //! BucketClass resources as plain values, and the admission of a Bucket to its class. Pure.
 use super::accept::{UnusableField, parse_bytes, parse_duration};
+use super::cause::ProblemCause;
 use super::claims::ClaimId;
 use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
@@ -124,7 +125,7 @@ impl Class {
                 Some(peer) if peer.site_id != site.site_id => return None,
                 Some(_) => ("TargetIsSource", "is this site itself;"),
                 None if rules.foreign.contains_key(name) => ("InvalidSpec", "is an external S3 target;"),
-                None => ("PeerNotFound", "does not exist or is invalid; connect that site, or"),
+                None => (ProblemCause::PeerNotFound.word(), "does not exist or is invalid; connect that site, or"),
             };
             let message = format!("Peer {name} {problem} remove it from the list");
             Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })

@@ -9,6 +9,7 @@ pub mod no_effect;
 mod teams;
 
 use super::accept::Doc;
+use super::cause::ProblemCause;
 use super::index::Index;
 use super::judge::{Finding, judge, judge_request};
 use super::refs::Refs;
@@ -125,7 +126,7 @@ pub fn check(texts: &[Text], source: &Source) -> Checked {
                 line: Some(e.line),
                 object: String::new(),
                 field: String::new(),
-                reason: "NotYaml".into(),
+                reason: ProblemCause::NotYaml.into(),
                 message: e.message,
             }),
         }
@@ -310,7 +311,7 @@ impl Checked {
     /// invalid or a file could not be parsed, because those have their own diagnostics.
     pub fn without_site(&self, name: Option<&str>) -> Option<String> {
         let is_broken = self.documents.iter().any(|d| d.kind == Kind::Site.word() && !d.in_force)
-            || self.problems.iter().any(|f| f.reason == "NotYaml");
+            || self.problems.iter().any(|f| ProblemCause::parse(&f.reason) == Some(ProblemCause::NotYaml));
         self.rules.own_site(name).err().filter(|_| !is_broken)
     }
 

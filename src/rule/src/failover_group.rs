@@ -1,5 +1,6 @@
 //! FailoverGroup resources as plain values. Pure.
 use super::accept::{UnusableField, is_on, parse_duration};
+use super::cause::ProblemCause;
 use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
 use super::{Objection, RuleSet};
 use isthmus_drill as drill;
@@ -59,7 +60,7 @@ impl DeclaredGroup {
             } else if !rules.peers.contains_key(name) && !removed.contains(name) {
                 let remedy =
                     "list the others with `isthmus failover allow PEER`, or end the group with `isthmus failover deny`";
-                ("PeerNotFound", format!("Peer {name} does not exist; {remedy}"))
+                (ProblemCause::PeerNotFound.word(), format!("Peer {name} does not exist; {remedy}"))
             } else {
                 return None;
             };

@@ -1,4 +1,5 @@
 //! Imports: rules that replicate an external bucket into a local one, and their validation.
+use super::cause::ProblemCause;
 use super::{Brake, Destination, Filter, Objection, Replicate, Rule, RuleSet, objection};
 
 /// The most versions and bytes that an import has in flight. Each version takes at least one HTTP request to the source.
@@ -98,7 +99,11 @@ fn unusable_source(source: &Destination, set: &RuleSet) -> Option<Objection> {
         return Some(objection("spec.source.peer", "InvalidSpec", message));
     }
     let message = format!("Peer {peer} does not exist or is invalid; create a Peer of type S3 with this name");
-    (!set.foreign.contains_key(peer)).then_some(objection("spec.source.peer", "PeerNotFound", message))
+    (!set.foreign.contains_key(peer)).then_some(objection(
+        "spec.source.peer",
+        ProblemCause::PeerNotFound.word(),
+        message,
+    ))
 }
 
 fn conflict(rule: &Rule, other: &Rule, set: &RuleSet) -> Option<Objection> {

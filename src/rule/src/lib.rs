@@ -11,6 +11,7 @@ pub mod accept;
 mod active;
 pub mod allow;
 pub mod bucket_class;
+pub mod cause;
 pub mod changes;
 pub mod channel;
 pub mod check;

@@ -2,6 +2,7 @@
 //! under `refs_dir`. The files are mounted or placed there by an operator, or written by `rule/watch_kube/secrets.rs`.
 //!
 //! This module returns paths and checks that files exist, but never reads a secret.
+use super::cause::ProblemCause;
 use super::{FileRef, ForeignDoc, PeerDoc, Problem, RuleSet, SiteDoc, StoreUserDoc};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -125,7 +126,11 @@ impl Refs {
 
     fn check(&self, document: &str, field: &str, references: &[FileRef], problems: &mut Vec<Problem>) {
         for reference in references {
-            let reason = if reference.is_secret { "SecretNotFound" } else { "ConfigMapNotFound" };
+            let reason = if reference.is_secret {
+                ProblemCause::SecretNotFound.word()
+            } else {
+                ProblemCause::ConfigMapNotFound.word()
+            };
             let message = match self.file(reference) {
                 Ok(path) if path.is_file() => continue,
                 Ok(_) if self.is_watched => {
@@ -149,10 +154,10 @@ pub fn watched_refs(refs: Refs, is_watched: bool) -> Refs {
 }
 
 /// The reason codes of the problems that [`Refs::missing`] reports.
-pub const MISSING_REASONS: [&str; 2] = ["SecretNotFound", "ConfigMapNotFound"];
+pub const MISSING_REASONS: [&str; 2] = [ProblemCause::SecretNotFound.word(), ProblemCause::ConfigMapNotFound.word()];
 
 pub(crate) fn is_missing(problem: &Problem) -> bool {
-    MISSING_REASONS.contains(&problem.reason)
+    ProblemCause::of(problem).is_some_and(ProblemCause::is_missing_file)
 }
 
 /// Lists all Secrets and ConfigMaps that the resources refer to, as `(is_secret, name)`. This includes the Secret with the

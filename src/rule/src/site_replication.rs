@@ -4,6 +4,7 @@ pub mod recovery_window;
 
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
 use super::bucket_class::Class;
+use super::cause::ProblemCause;
 use super::resource::replication_rule::{Ordering, TransferClass};
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
 use super::snapshot::Snapshot;
@@ -174,7 +175,7 @@ impl SiteGroup {
             Some(peer) if peer.site_id != site.site_id => Ok(peer),
             Some(_) => Err(("TargetIsSource", format!("Peer {name} is this site itself; remove it from the list"))),
             None => Err((
-                "PeerNotFound",
+                ProblemCause::PeerNotFound.word(),
                 format!("Peer {name} does not exist or is invalid; connect that site, or remove it from the list"),
             )),
         }

@@ -4,6 +4,7 @@
 //! If a change makes a rule invalid, its last accepted version stays active as long as that version is still
 //! consistent. If a destination's Peer is removed, the rule loses only that destination.
 use super::accept::Doc;
+use super::cause::ProblemCause;
 use super::resource::rule_options::RuleOptions;
 use super::{Objection, Problem, RULES_MAX, Rule, RuleSet, guarantees, import, objection};
 use sha2::{Digest, Sha256};
@@ -154,7 +155,7 @@ impl<'a> Checker<'a, '_> {
 
     fn unknown_site(&self, name: &str) -> Objection {
         let message = format!("Site {name} does not exist or is invalid; {}", list_names(self.set.sites.keys()));
-        objection("spec.siteRef", "SiteNotFound", message)
+        objection("spec.siteRef", ProblemCause::SiteNotFound.word(), message)
     }
 
     /// Leaves out documents of another namespace, and all but the first of those with the same name.
@@ -307,7 +308,7 @@ impl<'a> Checker<'a, '_> {
         for draft in drafts {
             if let Some(site) = draft.value.group_site().filter(|site| !self.set.sites.contains_key(*site)) {
                 let message = format!("Site {site} does not exist or is invalid");
-                self.report(draft, objection("spec.siteRef", "SiteNotFound", message));
+                self.report(draft, objection("spec.siteRef", ProblemCause::SiteNotFound.word(), message));
             }
             let objections = match &draft.value {
                 Doc::SiteGroup(group) => {
@@ -349,7 +350,11 @@ impl<'a> Checker<'a, '_> {
         }
         self.check_overlaps(&resolved)?;
         if resolved.destinations.is_empty() {
-            return Err(objection("spec.destinations", "ResolvedNothing", "the rule has no valid destination".into()));
+            return Err(objection(
+                "spec.destinations",
+                ProblemCause::ResolvedNothing.word(),
+                "the rule has no valid destination".into(),
+            ));
         }
         Ok(resolved)
     }
@@ -391,7 +396,7 @@ impl<'a> Checker<'a, '_> {
         match self.set.peers.get(peer) {
             None => {
                 let known = list_names(self.set.peer_names());
-                Err(("PeerNotFound", format!("Peer {peer} does not exist or is invalid; {known}")))
+                Err((ProblemCause::PeerNotFound.word(), format!("Peer {peer} does not exist or is invalid; {known}")))
             }
             Some(found) if found.site_id == own_id => Err((
                 "TargetIsSource",

@@ -9,6 +9,7 @@ pub mod teams;
 
 use super::Problem;
 use super::active::{self, Active};
+use super::cause::ProblemCause;
 use super::refs::Refs;
 use super::snapshot::Snapshot;
 pub(crate) use file::Files;
@@ -100,7 +101,7 @@ impl Watcher {
 /// Fails the current pass if the directory or a file could not be read. An invalid resource is not a failure of the watch.
 fn report_unreadable(snapshot: &Snapshot) {
     if let Some(problem) =
-        snapshot.problems.iter().find(|problem| matches!(problem.reason, "FolderUnreadable" | "FileUnreadable"))
+        snapshot.problems.iter().find(|problem| ProblemCause::of(problem).is_some_and(ProblemCause::is_unreadable))
     {
         worker::fail("Cannot read the rules directory or a file in it; will retry.", problem);
     }
@@ -161,8 +162,13 @@ fn unreadable(dir: &Path, e: &std::io::Error, previous: &Snapshot) -> Snapshot {
     let mut kept = previous.clone();
     let message = format!("cannot list the directory ({e}); the previously loaded rules stay active");
     let name = dir.display().to_string();
-    kept.problems.retain(|p| p.reason != "FolderUnreadable");
-    kept.problems.push(Problem { document: name.clone(), place: name, reason: "FolderUnreadable", message });
+    kept.problems.retain(|p| ProblemCause::of(p) != Some(ProblemCause::FolderUnreadable));
+    kept.problems.push(Problem {
+        document: name.clone(),
+        place: name,
+        reason: ProblemCause::FolderUnreadable.word(),
+        message,
+    });
     kept
 }
 

@@ -3,10 +3,9 @@
 //! Error messages can quote a key, so they are hidden as on the status page. The site's verdict stays the same.
 use super::{ApiError, ErrorCode};
 use bytes::Bytes;
-use isthmus_report::cause::DestinationCause;
+use isthmus_report::cause::{ConditionCause, DestinationCause};
 use isthmus_report::contents::ContentsReport;
 use isthmus_report::coverage::Coverage;
-use isthmus_report::link::{BUCKET_RECREATED, PEER_LOST_DATA};
 use isthmus_report::migration::MigrationReport;
 use isthmus_report::{Code, LinkReport, PoolReport, SiteSnapshot, StoreReport, VerifyReport};
 use serde::Serialize;
@@ -86,7 +85,10 @@ impl HideKeys for LinkReport {
         let message = DestinationCause::of_link(self).map_or(HIDDEN, DestinationCause::summary);
         self.last_error = self.last_error.as_ref().map(|_| message.into());
         for condition in &mut self.conditions {
-            if ![BUCKET_RECREATED, PEER_LOST_DATA].contains(&condition.reason.as_str()) {
+            if !matches!(
+                ConditionCause::of(condition),
+                Some(ConditionCause::BucketRecreated | ConditionCause::PeerLostData)
+            ) {
                 condition.message = HIDDEN.into();
             }
         }

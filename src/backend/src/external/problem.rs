@@ -1,6 +1,8 @@
 //! Converts the errors of an external store and of its catalog into a reason code with a remedy.
+use crate::s3::UnfitCause;
 use crate::{Error, s3};
 use isthmus_journal as journal;
+use isthmus_report::cause::ConditionCause;
 use serde::{Deserialize, Serialize};
 
 /// Why an external bucket cannot be read.
@@ -17,9 +19,10 @@ impl Problem {
     /// Describes an error of an external store. [`Error::Unavailable`] has only a text, which starts with the reason code.
     pub fn of(error: &Error) -> Problem {
         let (reason, message) = match error {
-            Error::NoSuchBucket(_) => {
-                ("BucketNotFound", format!("{error} at the S3 endpoint; create it or correct the bucket name"))
-            }
+            Error::NoSuchBucket(_) => (
+                ConditionCause::BucketNotFound.word(),
+                format!("{error} at the S3 endpoint; create it or correct the bucket name"),
+            ),
             Error::Unavailable(text) => match text.split_once(": ") {
                 Some((reason, message)) if !reason.contains(' ') => (reason, message.to_owned()),
                 _ => ("StoreUnavailable", text.clone()),
@@ -140,7 +143,7 @@ pub(super) fn is_busy(error: &Error) -> bool {
 /// Converts the error of a request to `bucket` that needs `permission`.
 pub fn failed(error: s3::Error, bucket: &str, permission: &str) -> Error {
     let (cause, remedy) = match &error {
-        s3::Error::Unfit { reason: "TargetBucketNotFound", .. } => return Error::NoSuchBucket(bucket.into()),
+        _ if UnfitCause::TargetBucketNotFound.is_cause_of(&error) => return Error::NoSuchBucket(bucket.into()),
         s3::Error::Unfit { reason, message } => return with_code(reason, message),
         s3::Error::Denied(said) => {
             let permission = if said.contains("kms:") { "kms:Decrypt" } else { permission };

@@ -14,7 +14,8 @@ mod store;
 mod targets;
 mod verified;
 
-use super::{Depth, ExternalStore};
+use super::{Cause, Depth, ExternalStore, problem};
+use crate::s3::UnfitCause;
 use crate::{Applied, Body, Error, s3};
 use copies::KeyWriter;
 use futures::future::BoxFuture;
@@ -98,12 +99,13 @@ pub fn settle<'a>(store: &'a ExternalStore, bucket: &'a str, key: &'a str) -> Bo
 /// Converts the error of a request about `bucket`. The sender parks a version after [`Error::Invalid`], and retries otherwise.
 fn failed(bucket: &str, error: s3::Error) -> Error {
     match error {
-        s3::Error::Unfit { reason: "TargetBucketNotFound", .. } => Error::NoSuchBucket(bucket.into()),
+        _ if UnfitCause::TargetBucketNotFound.is_cause_of(&error) => Error::NoSuchBucket(bucket.into()),
         s3::Error::Refused(_) => Error::Invalid(error.to_string()),
         s3::Error::Body(why) => Error::Body(std::io::Error::other(why)),
-        s3::Error::Denied(_) => Error::Unavailable(format!(
-            "AccessDenied: {error}; check the permissions of the credentials in spec.store.s3 of the Site"
-        )),
+        s3::Error::Denied(_) => problem::unavailable(
+            Cause::AccessDenied,
+            format!("{error}; check the permissions of the credentials in spec.store.s3 of the Site"),
+        ),
         _ => {
             Error::Unavailable(error.to_string().replace("spec.s3.", "spec.store.s3.").replace("the Peer", "the Site"))
         }

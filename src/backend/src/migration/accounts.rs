@@ -7,6 +7,7 @@ mod convert;
 pub(super) mod export;
 mod names;
 
+use super::cause_of;
 use super::error::Error;
 use super::finding::Finding;
 use super::old_store::{ADMIN_UNSUPPORTED, body, is_minio, retry};
@@ -16,13 +17,13 @@ pub(super) use convert::convert;
 use export::Root;
 pub use export::{EXPORT_BYTES_MAX, Export};
 use hyper::Method;
+use isthmus_report::cause::MigrationCause;
 use serde::{Deserialize, Serialize};
 use storage_services::account::{ACCOUNTS_CAPACITY_BYTES, AccountList, MIGRATION_SOURCE};
 
 /// The subject of findings about the accounts as a whole.
 pub(super) const SUBJECT: &str = "accounts";
 const EXPORT: &str = "the users and policies";
-const EXPORT_UNSUPPORTED: &str = "ExportUnsupported";
 
 /// The number of imported accounts, and what could not be imported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +98,11 @@ pub async fn read(rest: &Rest, file: Option<&[u8]>) -> Result<Option<Export>, Er
     })?;
     // A key that the file lacks may just be newer than the file, so only MinIO can say who the root user is.
     let root = match fetch(rest).await {
-        Err(error) if matches!(error.reason, Error::ACCESS_DENIED | EXPORT_UNSUPPORTED) => None,
+        Err(error)
+            if matches!(cause_of(&error), Some(MigrationCause::AccessDenied | MigrationCause::ExportUnsupported)) =>
+        {
+            None
+        }
         current => current?.and_then(|current| current.root),
     };
     Ok(Some(Export { root, ..export }))
@@ -128,5 +133,5 @@ fn export_error(error: s3::Error) -> Error {
         _ => return Error::reading(EXPORT, "admin:ExportIAM", error),
     };
     let message = format!("MinIO cannot export its accounts; {advice}, or migrate with --no-accounts");
-    Error { reason: EXPORT_UNSUPPORTED, message }
+    Error { reason: MigrationCause::ExportUnsupported.word(), message }
 }

@@ -1,5 +1,7 @@
 //! The error of a migration step: a reason code, and a message with the remedy.
+use crate::s3::UnfitCause;
 use crate::{self as store, s3};
+use isthmus_report::cause::MigrationCause;
 use isthmus_support::words::printable;
 
 /// Why accounts or settings could not be read or applied.
@@ -12,33 +14,34 @@ pub struct Error {
 }
 
 impl Error {
-    pub(super) const ACCESS_DENIED: &str = "AccessDenied";
-
     /// Describes a failure to read `subject` from the old store. `permission` is the action that the request needs.
     pub(super) fn reading(subject: &str, permission: &str, error: s3::Error) -> Error {
         let (reason, detail) = match &error {
             s3::Error::Denied(said) => {
                 let permission = if said.contains("kms:") { "kms:Decrypt" } else { permission };
-                (Error::ACCESS_DENIED, format!("access is denied; allow {permission} for the migration's access key"))
+                (
+                    MigrationCause::AccessDenied.word(),
+                    format!("access is denied; allow {permission} for the migration's access key"),
+                )
             }
             s3::Error::Unreachable(_) | s3::Error::Silent(_) => {
                 ("SourceUnreachable", format!("{error}; check the URL, the CA and the network"))
             }
             s3::Error::Busy(_) => ("SourceBusy", format!("{error}; try again later")),
-            s3::Error::Unfit { reason: "TargetBucketNotFound", .. } => return Error::no_bucket(subject),
+            _ if UnfitCause::TargetBucketNotFound.is_cause_of(&error) => return Error::no_bucket(subject),
             s3::Error::Unfit { reason, message } => {
                 // The original advice refers to a Peer resource.
-                let advice = match *reason {
-                    "CredentialsInvalid" => {
+                let advice = match UnfitCause::of(&error) {
+                    Some(UnfitCause::CredentialsInvalid) => {
                         "the access key or secret key was rejected; correct the migration's credentials"
                     }
-                    "CredentialsMissing" => {
+                    Some(UnfitCause::CredentialsMissing) => {
                         let cause = message.split_once(": ").map_or("", |(_, cause)| cause);
                         &format!(
                             "no credentials were found ({cause}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
                         )
                     }
-                    "WrongRegion" => "it is in another region; correct the migration's region",
+                    Some(UnfitCause::WrongRegion) => "it is in another region; correct the migration's region",
                     _ => message.as_str(),
                 };
                 (*reason, advice.to_owned())
@@ -49,7 +52,7 @@ impl Error {
     }
 
     pub(super) fn no_bucket(subject: &str) -> Error {
-        Error::unread("SourceBucketNotFound", subject, "the bucket does not exist; check its name")
+        Error::unread(MigrationCause::SourceBucketNotFound.word(), subject, "the bucket does not exist; check its name")
     }
 
     /// Describes a response that is not what an S3 server would send.
@@ -61,6 +64,11 @@ impl Error {
     fn unread(reason: &'static str, subject: &str, detail: &str) -> Error {
         Error { reason, message: format!("cannot read {subject} from the old store: {}", printable(detail)) }
     }
+}
+
+/// Reads an error's reason code. Returns `None` for one on which no caller acts.
+pub fn cause_of(error: &Error) -> Option<MigrationCause> {
+    MigrationCause::parse(error.reason)
 }
 
 impl From<store::Error> for Error {

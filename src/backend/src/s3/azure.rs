@@ -3,7 +3,7 @@
 //! `object_store` authorizes the requests. Its `ObjectStore` interface is not used, because it can neither send or list
 //! an MD5 nor change tags.
 use super::list::RemoteVersion;
-use super::{Error, Keys};
+use super::{Error, Keys, UnfitCause};
 use crate::external::listing::Marker;
 use crate::external::xml::Element;
 use aws_sdk_s3::primitives::SdkBody;
@@ -25,8 +25,8 @@ impl Account {
     pub fn new(keys: Option<&Keys>) -> Result<Account, Error> {
         let message = "Azure needs a credentialsSecretRef with the storage account's name as accessKeyId, and its key or \
                        a SAS token as secretAccessKey";
-        let unfit = |reason| Error::Unfit { reason, message: message.into() };
-        let keys = keys.ok_or_else(|| unfit("CredentialsMissing"))?;
+        let unfit = |cause: UnfitCause| cause.error(message);
+        let keys = keys.ok_or_else(|| unfit(UnfitCause::CredentialsMissing))?;
         let credential = if keys.secret_access_key.contains('&') {
             split_sas(&keys.secret_access_key).ok().map(AzureCredential::SASToken)
         } else {
@@ -34,7 +34,7 @@ impl Account {
         };
         Ok(Account {
             name: keys.access_key_id.clone(),
-            credential: credential.ok_or_else(|| unfit("CredentialsInvalid"))?,
+            credential: credential.ok_or_else(|| unfit(UnfitCause::CredentialsInvalid))?,
         })
     }
 

@@ -2,7 +2,7 @@
 use super::azure::{self, Account};
 use super::list::RemoteVersion;
 use super::rest::Rest;
-use super::{Dialect, Endpoint, Error, Identity, Target, key};
+use super::{Dialect, Endpoint, Error, Identity, Target, UnfitCause, key};
 use hyper::{Method, Uri};
 use std::collections::BTreeMap;
 
@@ -45,15 +45,15 @@ impl Cloud {
         let mut endpoint = endpoint.clone();
         let account = (self == Cloud::Azure).then(|| Account::new(endpoint.keys.as_ref())).transpose()?;
         if endpoint.keys.is_none() {
-            let message = "Google Cloud Storage needs a credentialsSecretRef with an HMAC key".into();
-            return Err(Error::Unfit { reason: "CredentialsMissing", message });
+            let message = "Google Cloud Storage needs a credentialsSecretRef with an HMAC key";
+            return Err(UnfitCause::CredentialsMissing.error(message));
         }
         // An emulator has the account in the path instead of the host name.
         if let Some(account) = account.as_ref().filter(|_| !endpoint.url.contains(".blob.")) {
             endpoint.url = emulator_url(&endpoint.url, &account.name)?;
         }
         let rest = Rest::with_account(&endpoint, account).await;
-        rest.map_err(|why| Error::Unfit { reason: "EndpointInvalid", message: why.to_string() })
+        rest.map_err(|why| UnfitCause::EndpointInvalid.error(why.to_string()))
     }
 
     /// Whether the cloud stores a key as it is. Azure turns backslashes into slashes, and drops dots at the end of a segment.

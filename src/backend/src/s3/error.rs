@@ -49,9 +49,50 @@ impl Error {
     }
 }
 
+storage_core::word_enum! {
+    /// Why nothing can be sent to a bucket. The released [`Error::Unfit`] carries the word as its reason code.
+    pub enum UnfitCause {
+        AccessDenied = "AccessDenied",
+        /// The bucket does not exist at this site.
+        BucketNotFound = "BucketNotFound",
+        ClockSkewed = "ClockSkewed",
+        CredentialsExpired = "CredentialsExpired",
+        CredentialsInvalid = "CredentialsInvalid",
+        CredentialsMissing = "CredentialsMissing",
+        EndpointInvalid = "EndpointInvalid",
+        ObjectLockMismatch = "ObjectLockMismatch",
+        TargetBucketNotFound = "TargetBucketNotFound",
+        TargetChangesVersionIds = "TargetChangesVersionIds",
+        TargetDropsMetadata = "TargetDropsMetadata",
+        TargetNotVersioned = "TargetNotVersioned",
+        WrongRegion = "WrongRegion",
+    }
+}
+
+impl UnfitCause {
+    /// Returns the cause of an [`Error::Unfit`], and `None` for any other error.
+    pub fn of(error: &Error) -> Option<UnfitCause> {
+        let Error::Unfit { reason, .. } = error else { return None };
+        UnfitCause::parse(reason)
+    }
+
+    pub fn is_cause_of(self, error: &Error) -> bool {
+        UnfitCause::of(error) == Some(self)
+    }
+
+    /// Returns an error with this cause. `message` says how to fix it.
+    pub fn error(self, message: impl Into<String>) -> Error {
+        Error::Unfit { reason: self.word(), message: message.into() }
+    }
+
+    fn is_about_credentials(self) -> bool {
+        matches!(self, Self::CredentialsMissing | Self::CredentialsInvalid | Self::CredentialsExpired)
+    }
+}
+
 /// Whether the credentials are missing, invalid or expired.
 pub fn is_about_credentials(error: &Error) -> bool {
-    matches!(error, Error::Unfit { reason: "CredentialsMissing" | "CredentialsInvalid" | "CredentialsExpired", .. })
+    UnfitCause::of(error).is_some_and(UnfitCause::is_about_credentials)
 }
 
 /// Converts an error of the SDK.
@@ -98,7 +139,7 @@ fn is_about_credential_providers(sdk_message: &str) -> bool {
 
 pub(super) fn credentials_missing(text: &str) -> Error {
     let message = format!("no credentials were found; set credentialsSecretRef, or the AWS environment: {text}");
-    Error::Unfit { reason: "CredentialsMissing", message }
+    UnfitCause::CredentialsMissing.error(message)
 }
 
 /// Maps an HTTP status, an S3 error code and its message to an error.
@@ -108,7 +149,7 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
         (code, "") => format!("HTTP {status} {code}"),
         (code, message) => format!("HTTP {status} {code}: {message}"),
     };
-    let unfit = |reason, hint: &str| Error::Unfit { reason, message: format!("{hint} ({said})") };
+    let unfit = |cause: UnfitCause, hint: &str| cause.error(format!("{hint} ({said})"));
     match (status, code) {
         (
             _,
@@ -118,31 +159,29 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
             | "AuthFailure"
             | "AuthenticationFailed"
             | "UnrecognizedClientException",
-        ) => unfit(
-            "CredentialsInvalid",
+        ) => unfit(UnfitCause::CredentialsInvalid,
             "the endpoint rejected the access key or secret key; correct the credentials",
         ),
         (_, "ExpiredToken" | "TokenRefreshRequired" | "ExpiredTokenException") => {
-            unfit("CredentialsExpired", "the credentials have expired; renew them")
+            unfit(UnfitCause::CredentialsExpired, "the credentials have expired; renew them")
         }
         (_, "RequestTimeTooSkewed") => {
-            unfit("ClockSkewed", "the clocks of this machine and the endpoint differ too much; check time synchronization (NTP)")
+            unfit(UnfitCause::ClockSkewed, "the clocks of this machine and the endpoint differ too much; check time synchronization (NTP)")
         }
         (_, "NoSuchBucket") => {
-            unfit("TargetBucketNotFound", "the bucket does not exist at the endpoint; create it with versioning enabled")
+            unfit(UnfitCause::TargetBucketNotFound, "the bucket does not exist at the endpoint; create it with versioning enabled")
         }
-        (_, "ContainerNotFound") => unfit("TargetBucketNotFound", "the container does not exist; create it"),
-        (_, "KeyBasedAuthenticationNotPermitted") => unfit(
-            "AccessDenied",
+        (_, "ContainerNotFound") => unfit(UnfitCause::TargetBucketNotFound, "the container does not exist; create it"),
+        (_, "KeyBasedAuthenticationNotPermitted") => unfit(UnfitCause::AccessDenied,
             "the storage account does not accept account keys; allow shared key access, or use a user delegation SAS token",
         ),
         (_, "AccountIsDisabled" | "AccountProblem" | "AllAccessDisabled" | "UserSuspended") => {
-            unfit("AccessDenied", "the account is disabled; check its subscription and billing")
+            unfit(UnfitCause::AccessDenied, "the account is disabled; check its subscription and billing")
         }
         // A fresh bucket is known everywhere after a while; until then it is asked for at the usual place.
         (307, _) | (_, "TemporaryRedirect") => Error::Busy(said),
         (_, "AuthorizationHeaderMalformed" | "PermanentRedirect") | (301, _) => {
-            unfit("WrongRegion", "the bucket is in another region; correct the region setting")
+            unfit(UnfitCause::WrongRegion, "the bucket is in another region; correct the region setting")
         }
         (
             _,

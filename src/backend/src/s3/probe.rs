@@ -10,7 +10,7 @@ use super::error::of;
 use super::rest::Rest;
 use super::send::{NULL, PutOptions};
 use super::vendor::Vendor;
-use super::{Dialect, Error, Target, key};
+use super::{Dialect, Error, Target, UnfitCause, key};
 use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockEnabled};
 use backon::{ExponentialBuilder, Retryable};
 use hyper::Method;
@@ -59,7 +59,7 @@ pub async fn open_with_key(
     let mut target = match Cloud::of(endpoint).filter(|_| want.is_none()) {
         Some(_) if kms_key.is_some() || !endpoint.path_style => {
             let message = "Azure and Google targets take neither a KMS key nor pathStyle: false; remove that setting";
-            return Err(Error::Unfit { reason: "EndpointInvalid", message: message.into() });
+            return Err(UnfitCause::EndpointInvalid.error(message));
         }
         Some(cloud) => cloud.target(endpoint, bucket).await?,
         None => s3_target(endpoint, bucket).await?,
@@ -70,7 +70,7 @@ pub async fn open_with_key(
 }
 
 async fn s3_target(endpoint: &Endpoint, bucket: &str) -> Result<Target, Error> {
-    let rest = Rest::new(endpoint).await.map_err(|message| Error::Unfit { reason: "EndpointInvalid", message })?;
+    let rest = Rest::new(endpoint).await.map_err(|message| UnfitCause::EndpointInvalid.error(message))?;
     Ok(Target::new(rest, bucket.into(), Dialect::Aws, false))
 }
 
@@ -152,7 +152,7 @@ fn canary_id(base: VersionId, dialect: Dialect, place: u8) -> VersionId {
 fn drops_metadata() -> Error {
     let message =
         "the endpoint does not return user metadata, which identifies replicas, so it cannot be a replication target";
-    Error::Unfit { reason: "TargetDropsMetadata", message: message.into() }
+    UnfitCause::TargetDropsMetadata.error(message)
 }
 
 fn changes_ids(dialect: Dialect, said: &str) -> Error {
@@ -160,7 +160,7 @@ fn changes_ids(dialect: Dialect, said: &str) -> Error {
     let message = format!(
         "the endpoint does not keep version ids in the dialect {name}; set spec.s3.dialect of the Peer to Auto or AWS, or grant the credentials permission to replicate ({said})"
     );
-    Error::Unfit { reason: "TargetChangesVersionIds", message }
+    UnfitCause::TargetChangesVersionIds.error(message)
 }
 
 impl Target {
@@ -185,7 +185,7 @@ impl Target {
             Err(Error::NotFound) => {
                 let message =
                     format!("bucket {} does not exist at the endpoint; create it with versioning enabled", self.bucket);
-                return Err(Error::Unfit { reason: "TargetBucketNotFound", message });
+                return Err(UnfitCause::TargetBucketNotFound.error(message));
             }
             Err(Error::Refused(said) | Error::Denied(said)) => return Err(denied(&self.bucket, &said)),
             // Some servers answer in another format: the canary will show whether the bucket is versioned.
@@ -211,7 +211,7 @@ impl Target {
             "bucket {} at the endpoint is not versioned; enable versioning there (this can take 15 minutes to apply)",
             self.bucket
         );
-        Error::Unfit { reason: "TargetNotVersioned", message }
+        UnfitCause::TargetNotVersioned.error(message)
     }
 
     /// Probes the target again by writing and deleting a canary object, using the dialect already selected.
@@ -237,7 +237,7 @@ impl Target {
         let put = match self.put(&version, birth, &options, None).await {
             Ok(id) => id,
             Err(e) => {
-                if matches!(e, Error::Unfit { reason: "TargetNotVersioned", .. }) {
+                if UnfitCause::TargetNotVersioned.is_cause_of(&e) {
                     self.purge_quietly(&version, NULL).await;
                 }
                 return Err(self.may_not_write(e));
@@ -287,7 +287,9 @@ impl Target {
         let id = match self.put(&version, birth, &options, None).await {
             Err(Error::Refused(_)) => return Ok(false),
             // A proxy that cleans the path breaks the signature, or redirects.
-            Err(Error::Unfit { reason: "CredentialsInvalid" | "WrongRegion", .. }) => {
+            Err(error)
+                if matches!(UnfitCause::of(&error), Some(UnfitCause::CredentialsInvalid | UnfitCause::WrongRegion)) =>
+            {
                 return self.check().await.map(|_| false);
             }
             id => id?,
@@ -372,7 +374,7 @@ impl Target {
         let message = format!(
             "the credentials lack permission to {what} at the target ({said}); allow {right} (may take minutes to apply)"
         );
-        Error::Unfit { reason: "AccessDenied", message }
+        UnfitCause::AccessDenied.error(message)
     }
 }
 
@@ -396,5 +398,5 @@ fn denied(bucket: &str, said: &str) -> Error {
     let message = format!(
         "the credentials lack permission to read the versioning state of bucket {bucket} ({said}); allow s3:GetBucketVersioning"
     );
-    Error::Unfit { reason: "AccessDenied", message }
+    UnfitCause::AccessDenied.error(message)
 }

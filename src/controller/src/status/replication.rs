@@ -5,11 +5,12 @@
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
-use isthmus_report::cause::{Causes, PeerCause};
+use isthmus_report::cause::{Causes, ConditionCause, PeerCause};
 use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, WindowState};
-use isthmus_report::link::{BUCKET_RECREATED, is_standby};
+use isthmus_report::link::is_standby;
 use isthmus_report::redundancy::site_safety;
 use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
+use isthmus_rule::cause::ProblemCause;
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
@@ -20,10 +21,6 @@ use isthmus_support::words::utc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value as Json;
-
-/// Reasons of problems with something a document refers to; all others concern the document itself.
-const UNRESOLVED: [&str; 5] =
-    ["SiteNotFound", "PeerNotFound", "ResolvedNothing", "SecretNotFound", "ConfigMapNotFound"];
 
 /// The inputs from which resource statuses are computed.
 pub struct View<'a> {
@@ -124,7 +121,7 @@ impl View<'_> {
     /// The conditions Accepted and ResolvedRefs.
     pub(super) fn documents(&self, object: &Object) -> Vec<ConditionDraft> {
         let problems = self.problems_of(object);
-        let is_ref = |p: &&&Problem| UNRESOLVED.contains(&p.reason);
+        let is_ref = |p: &&&Problem| ProblemCause::of(p).is_some_and(ProblemCause::is_of_reference);
         let of = |kind, good: &str, problem: Option<&&Problem>| match problem {
             Some(p) => verdict(kind, "False", p.reason, format!("{}: {}", p.place, p.message)),
             None => verdict(kind, "True", good, ""),
@@ -297,13 +294,14 @@ impl View<'_> {
             let why = link.last_error.clone().unwrap_or_default();
             // A missing bucket here is a fault of the rule, one at the peer a fault of what the rule refers to.
             let is_at_peer = causes.missing_peer_buckets.contains(&(link.rule.clone(), link.peer.clone()));
-            match word == "BucketNotFound" && is_at_peer {
-                true => all[1] = verdict("ResolvedRefs", "False", word, why),
-                false => all[0] = verdict("Accepted", "False", word, why),
+            if ConditionCause::parse(word) == Some(ConditionCause::BucketNotFound) && is_at_peer {
+                all[1] = verdict("ResolvedRefs", "False", word, why);
+            } else {
+                all[0] = verdict("Accepted", "False", word, why);
             }
         }
-        let refused = links.iter().flat_map(|l| l.conditions.iter().map(|c| (l.peer.as_str(), c)));
-        if let Some((peer, c)) = refused.into_iter().find(|(_, c)| c.reason == "RefusedByPeer")
+        let refused = links.iter().find_map(|l| Some((&l.peer, ConditionCause::RefusedByPeer.find(&l.conditions)?)));
+        if let Some((peer, c)) = refused
             && all[1].is_true()
         {
             all[1] = verdict("ResolvedRefs", "False", &c.reason, format!("{peer}: {}", c.message));
@@ -414,9 +412,9 @@ fn existing(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
         Some(_) if links.iter().any(|l| l.is_of_remade_bucket()) => {
             let uncopied: Vec<_> = links.iter().filter(|l| l.is_of_remade_bucket()).collect();
             let peers: Vec<&str> = uncopied.iter().map(|l| l.peer.as_str()).collect();
-            let why = uncopied.iter().flat_map(|l| &l.conditions).find(|c| c.reason == BUCKET_RECREATED);
+            let why = uncopied.iter().find_map(|l| ConditionCause::BucketRecreated.find(&l.conditions));
             let why = why.map(|c| c.message.clone()).unwrap_or_default();
-            verdict(kind, "False", BUCKET_RECREATED, format!("to {}: {why}", peers.join(", ")))
+            verdict(kind, "False", ConditionCause::BucketRecreated.word(), format!("to {}: {why}", peers.join(", ")))
         }
         Some(_) if links.iter().any(|l| l.existing_versions.is_none()) || links.is_empty() => {
             verdict(kind, "Unknown", "Counting", "existing versions have not been counted yet")

@@ -24,7 +24,7 @@ use crate::sharing::members::clearance::Clearance;
 use crate::state::tasks::Tasks;
 use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::{self, Source};
-use isthmus_report::cause::{Causes, Failure, JournalCause, PeerCause};
+use isthmus_report::cause::{Causes, ConditionCause, Failure, JournalCause, PeerCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::link::{is_standby, starting_report};
 use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
@@ -106,7 +106,8 @@ impl LinkHandle {
         // A missing local bucket blocks the link before any condition does, and a gate has its own reason code for a
         // missing target bucket.
         let own = self.watch.report.borrow();
-        let is_missing = |condition: &ConditionReport| condition.reason == "BucketNotFound";
+        let is_missing =
+            |condition: &ConditionReport| ConditionCause::of(condition) == Some(ConditionCause::BucketNotFound);
         if self.gate.is_none() && own.blocked_reason.is_none() && self.watch.conditions.borrow().iter().any(is_missing)
         {
             causes.missing_peer_buckets.insert((own.rule.clone(), own.peer.clone()));

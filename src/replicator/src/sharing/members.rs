@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::clock::Clock;
-use storage_core::shared_buckets::standing::NOT_SELECTED;
+use storage_core::shared_buckets::standing::DeclineCause;
 use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, PeerStatus, Request, Response, Scope, Windows};
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -276,7 +276,7 @@ impl Members {
             let is_selected = member.buckets.contains(bucket);
             // A peer that receives nothing at all has not singled this bucket out.
             let is_excluded_there = known.contact.there.is_some_and(|there| there.receives)
-                && status.is_some_and(|status| status.detail.ends_with(NOT_SELECTED));
+                && status.is_some_and(|status| DeclineCause::of_detail(&status.detail) == DeclineCause::NotSelected);
             match status.map(|status| &status.state) {
                 Some(BucketState::Declined) if member.sends && is_excluded_there => Sharing::Excluded,
                 Some(BucketState::Declined | BucketState::Skipped) => Sharing::Unrelated,

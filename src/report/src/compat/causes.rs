@@ -2,8 +2,9 @@
 //!
 //! The code that detects a [`DestinationCause`] writes it as a fixed beginning of the message, which is part of those formats.
 //! The other phrases serve only released functions that take a report, and the errors of external S3 servers.
-use crate::cause::{Causes, DestinationCause, Failure, JournalCause, PeerCause};
-use crate::{LinkReport, SiteReport};
+use crate::cause::{Causes, ConditionCause, DestinationCause, Failure, JournalCause, MigrationCause, PeerCause};
+use crate::migration::Problem;
+use crate::{ConditionReport, LinkReport, SiteReport};
 use isthmus_link::{Reason, Why};
 
 impl Causes {
@@ -48,6 +49,35 @@ impl PeerCause {
             _ if mentions(message, &["certificate", "tls", "handshake", "pem"]) => PeerCause::Tls,
             _ => PeerCause::Unreachable,
         }
+    }
+}
+
+impl ConditionCause {
+    /// Reads a condition's reason code. Returns `None` for one on which no caller acts.
+    pub fn of(condition: &ConditionReport) -> Option<ConditionCause> {
+        Self::parse(&condition.reason)
+    }
+
+    /// Returns the first of these conditions that has this cause.
+    pub fn find(self, conditions: &[ConditionReport]) -> Option<&ConditionReport> {
+        conditions.iter().find(|condition| Self::of(condition) == Some(self))
+    }
+
+    /// Whether one of these conditions has this cause.
+    pub fn is_among(self, conditions: &[ConditionReport]) -> bool {
+        self.find(conditions).is_some()
+    }
+
+    /// Returns a condition with this cause. `holds` says whether it blocks the link.
+    pub fn condition(self, message: String, holds: bool) -> ConditionReport {
+        ConditionReport { reason: self.into(), message, holds }
+    }
+}
+
+impl MigrationCause {
+    /// Reads a problem's reason code. Returns `None` for one on which no caller acts.
+    pub fn of(problem: &Problem) -> Option<MigrationCause> {
+        Self::parse(&problem.reason)
     }
 }
 
@@ -119,6 +149,17 @@ mod tests {
             ("Connection refused (os error 111)", PeerCause::Unreachable),
         ] {
             assert_eq!(PeerCause::of_message(message), cause, "{message}");
+        }
+    }
+
+    #[test]
+    fn a_condition_has_the_reason_code_of_its_finding() {
+        for (cause, code) in [
+            (ConditionCause::PeerLostData, crate::Code::PeerLostData),
+            (ConditionCause::NotRelayed, crate::Code::NotRelayed),
+        ] {
+            let condition = cause.condition(String::new(), false);
+            assert_eq!((condition.reason.as_str(), ConditionCause::of(&condition)), (code.word(), Some(cause)));
         }
     }
 

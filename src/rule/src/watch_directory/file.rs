@@ -2,6 +2,7 @@
 use super::{read_text, shown};
 use crate::Problem;
 use crate::active::Active;
+use crate::cause::ProblemCause;
 use crate::judge::{Finding, Input};
 use crate::requested::Requested;
 use crate::validate::NAMESPACE;
@@ -45,8 +46,8 @@ impl<'a> Reader<'a> {
         let text = read_text(path);
         let (line, reason, message) = match text.as_ref().map(|text| self.parse(path, text, kept)) {
             Ok(Ok(file)) => return file,
-            Ok(Err(malformed)) => (malformed.line, "NotYaml", malformed.message),
-            Err(error) => (1, "FileUnreadable", format!("cannot be read: {error}")),
+            Ok(Err(malformed)) => (malformed.line, ProblemCause::NotYaml.word(), malformed.message),
+            Err(error) => (1, ProblemCause::FileUnreadable.word(), format!("cannot be read: {error}")),
         };
         let stays = if kept.is_empty() { "" } else { "; the file's last valid resources stay active" };
         let (document, message) = (shown(path), format!("{message}{stays}"));

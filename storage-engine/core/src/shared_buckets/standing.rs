@@ -5,7 +5,22 @@ use super::request::{Binding, BucketState};
 use super::scope::Rejection;
 
 /// The ending of the detail of a declined bucket that the peer's SiteReplication leaves out.
-pub const NOT_SELECTED: &str = "its SiteReplication does not select it in this direction";
+const NOT_SELECTED: &str = "its SiteReplication does not select it in this direction";
+
+/// Why a peer declines a bucket. The released status carries it only in its detail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeclineCause {
+    /// The peer's SiteReplication leaves the bucket out.
+    NotSelected,
+    Other,
+}
+
+impl DeclineCause {
+    /// Reads the explanation that [`state`] gives for a declined bucket.
+    pub fn of_detail(detail: &str) -> DeclineCause {
+        if detail.ends_with(NOT_SELECTED) { DeclineCause::NotSelected } else { DeclineCause::Other }
+    }
+}
 
 /// Returns the state of bucket `name` at `own_site` towards `peer` with its explanation, or `None` if there is nothing to report.
 /// `rival` is any peer that would send another bucket of this name.

@@ -15,7 +15,7 @@ mod storage;
 
 pub use incidents::{Incident, Incidents, Selection, Tally, later_changes};
 pub use local::{Amendment, Local, Locals};
-pub use machine::{Event, NEEDS_ACTION, Plan, Refusal};
+pub use machine::{Event, NEEDS_ACTION, Plan, Refusal, Remedy};
 pub use pause::SILENCE_MIN;
 pub use state::{Consent, EndedSwitch, Group, Outage, Patterns, Role, Switch, Term};
 pub use storage::{Fields, RoleStorage};

@@ -2,9 +2,10 @@
 use super::terms::Terms;
 use isthmus_report::LinkReport;
 use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
+use isthmus_report::cause::ConditionCause;
 use isthmus_report::link::is_standby;
 use isthmus_report::state::State;
-use isthmus_report::verdict::{NEEDS_ACTION, awaits_operator};
+use isthmus_report::verdict::{Remedy, awaits_operator};
 use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -178,15 +179,17 @@ fn applying(subject: &str, limits: impl IntoIterator<Item = (bool, String)>) -> 
 
 fn link_state(link: &LinkReport) -> LinkState {
     // A link that leaves out the objects of a recreated bucket still sends, but it does not replicate the whole bucket.
-    let is_blocking = |reason: &str| reason == isthmus_report::link::BUCKET_RECREATED;
+    let is_blocking = |cause| cause == ConditionCause::BucketRecreated;
     if link.parked_versions > 0 {
         LinkState::Parked
-    } else if let Some(condition) = link.conditions.iter().find(|it| it.holds || is_blocking(&it.reason)) {
+    } else if let Some(condition) =
+        link.conditions.iter().find(|it| it.holds || ConditionCause::of(it).is_some_and(is_blocking))
+    {
         LinkState::Blocked(condition.message.clone())
     } else if is_standby(link) {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
     } else if let Some(why) = awaits_operator(link) {
-        LinkState::Blocked(format!("{NEEDS_ACTION}: {why}"))
+        LinkState::Blocked(Remedy::ManualAction.mark(&why))
     } else if matches!(link.state(), PeerDown | Suspended | Blocked | Braked) {
         let state = if link.state() == PeerDown { State::Unreachable } else { State::Blocked };
         LinkState::Blocked(format!("the link is {state}: isthmus peer explain {}", link.peer))

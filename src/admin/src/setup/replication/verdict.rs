@@ -1,7 +1,7 @@
 //! Decides the result that `isthmus replicate` reports, from the replication state of both sites. It performs no I/O.
 use super::side::{LinkState, Remote, Side};
 use super::terms::{Copyable, Terms};
-use isthmus_report::verdict::{NEEDS_ACTION, at_site};
+use isthmus_report::verdict::{Remedy, at_site};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -32,6 +32,12 @@ pub enum Verdict {
     Blocked(String),
     /// Versions were refused and stay parked until an operator acts.
     Parked(String),
+}
+
+/// Reads what removes the obstacle of a [`Verdict::Blocked`], whose released form is text. It may begin with the peer's name.
+pub fn remedy_of(obstacle: &str) -> Remedy {
+    let at_peer = obstacle.strip_prefix("at ").and_then(|rest| rest.split_once(", "));
+    Remedy::read(at_peer.map_or(obstacle, |(_, obstacle)| obstacle)).0
 }
 
 /// How a setting at the peer compares with the one at this site.
@@ -84,7 +90,9 @@ impl ReadBack {
             return Verdict::Partial(limits);
         }
         if self.here.is_suspended {
-            return Verdict::Blocked(format!("{NEEDS_ACTION}: replication with {peer} is suspended at this site"));
+            return Verdict::Blocked(
+                Remedy::ManualAction.mark(&format!("replication with {peer} is suspended at this site")),
+            );
         }
         if !self.here.fulfils(terms) {
             return Verdict::Blocked(
@@ -102,7 +110,9 @@ impl ReadBack {
             }
             Remote::Unreachable(why) => return Verdict::Blocked(why.clone()),
             Remote::Shared(there) if there.is_suspended => {
-                return Verdict::Blocked(format!("{NEEDS_ACTION}: replication with this site is suspended at {peer}"));
+                return Verdict::Blocked(
+                    Remedy::ManualAction.mark(&format!("replication with this site is suspended at {peer}")),
+                );
             }
             Remote::Shared(there) if there.fulfils(&terms.mirrored()) => {
                 let theirs = there.rules.iter().filter(|_| terms.receive);
@@ -303,5 +313,13 @@ mod tests {
         assert!(matches!(verdict(Remote::Unreachable("down".into())), Verdict::Blocked(_)));
         let state = read(complete(), Remote::Shared(Box::new(complete())));
         assert!(matches!(state.verdict(&Terms { version_deletes: true, ..both_ways() }, SINCE), Verdict::Blocked(_)));
+    }
+
+    #[test]
+    fn an_obstacle_keeps_its_remedy_at_either_site() {
+        let braked = "manual action is needed: the link of logs to ams is braked";
+        assert_eq!(remedy_of(braked), Remedy::ManualAction);
+        assert_eq!(remedy_of(&format!("at ams, {braked}")), Remedy::ManualAction);
+        assert_eq!(remedy_of("at ams, rule logs has not started replicating yet"), Remedy::Waiting);
     }
 }

@@ -8,8 +8,8 @@ use super::{EventSettings, Events};
 use crate::external::arn;
 use crate::external::remote::Remote;
 use crate::external::xml::Element;
-use crate::s3::Error;
 use crate::s3::rest::{Request, Rest};
+use crate::s3::{Error, UnfitCause};
 use bytes::Bytes;
 use hyper::Method;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(super) async fn watch(rest: &Rest, events: &Events, destination: &Destinatio
             Err(Error::Denied(_) | Error::Refused(_) | Error::NotFound) => Route::Unknown,
             // The scans report an outage or a missing bucket.
             Err(error) => {
-                if matches!(error, Error::Unfit { reason: "TargetBucketNotFound", .. }) {
+                if UnfitCause::TargetBucketNotFound.is_cause_of(&error) {
                     changed_at = Some(Instant::now());
                 }
                 sleep(RECHECK_EVERY * events.slowdown()).await;

@@ -2,7 +2,7 @@
 use super::catch_up::Flow;
 use super::table::{Cause, Entry, Table};
 use isthmus_drill::is_canary;
-use isthmus_report::cause::DestinationCause;
+use isthmus_report::cause::{ConditionCause, DestinationCause};
 use isthmus_report::consistency::{Consistency, NOTABLE_MILLIS, ReplicaState};
 use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_report::{Code, LinkReport, LinkState};
@@ -169,7 +169,7 @@ fn waiting_for_operator(link: &LinkReport) -> u64 {
 
 fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause {
     // A link whose own bucket is missing has never started, and so has no traffic.
-    let lacks_bucket = link.traffic.is_some() && link.conditions.iter().any(|it| it.reason == "BucketNotFound");
+    let lacks_bucket = link.traffic.is_some() && ConditionCause::BucketNotFound.is_among(&link.conditions);
     match () {
         () if until.is_none() && (lacks_bucket || link.refills_peer()) => Cause::Lost,
         () if is_stopped(link) => Cause::Stopped,

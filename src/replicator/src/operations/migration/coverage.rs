@@ -3,7 +3,8 @@ use super::Migrations;
 use super::bucket::link_name;
 use super::old_store::OldStore;
 use isthmus_backend as store;
-use isthmus_report::coverage::{BUCKETS_UNKNOWN, Coverage};
+use isthmus_report::cause::MigrationCause;
+use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::Problem;
 use isthmus_rule::migration::MigrationDoc;
 use isthmus_support::words::count;
@@ -44,7 +45,11 @@ pub(super) async fn of(migrations: &Migrations, old: &OldStore, doc: &MigrationD
     let inventory = state.inventories.get(&doc.from.endpoint).cloned().unwrap_or_default();
     let mut add =
         |applies: bool, reason, message: &str| unchecked.extend(applies.then(|| Problem::new(reason, message)));
-    add(inventory.listed.is_none(), BUCKETS_UNKNOWN, "other buckets at the old store: allow s3:ListAllMyBuckets");
+    add(
+        inventory.listed.is_none(),
+        MigrationCause::BucketsUnknown.word(),
+        "other buckets at the old store: allow s3:ListAllMyBuckets",
+    );
     add(!doc.imports_accounts, "NoAccounts", "accounts: this migration imports none, so create them here");
     add(doc.iam_export.is_some(), "AccountsFromFile", "accounts that have changed since the IAM export");
     let incomplete = state.losses.incomplete.as_deref().unwrap_or_default();
@@ -53,7 +58,7 @@ pub(super) async fn of(migrations: &Migrations, old: &OldStore, doc: &MigrationD
                 its access log or `mc admin trace`";
     add(true, "RareClients", rare);
     let contents = "data that was damaged after it was copied; `cutover --compare-contents` reads it at both stores";
-    add(true, "Contents", contents);
+    add(true, MigrationCause::ContentsUnchecked.word(), contents);
     let forwarded = state.records.iter().filter(|record| record.phase != MigrationPhase::Completed);
     let forwarded: BTreeSet<&String> = forwarded.map(|record| &record.bucket).collect();
     let is_new = |bucket: &String| doc.buckets.contains_key(bucket) || !inventory.local_before.contains(bucket);

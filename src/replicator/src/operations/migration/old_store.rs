@@ -2,9 +2,10 @@
 use super::inventory::{self, Inventory};
 use super::{Migrations, Services, problem, store_problem};
 use crate::outbound::import;
-use isthmus_backend::migration::{self, accounts};
+use isthmus_backend::migration::{self, accounts, cause_of};
 use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::{self as store, ProvisionRequest, Store};
+use isthmus_report::cause::MigrationCause;
 use isthmus_report::migration::{AccountsReport, Problem};
 use isthmus_rule::FileRef;
 use isthmus_rule::migration::MigrationDoc;
@@ -58,7 +59,7 @@ impl OldStore {
     /// Returns a client with the keys that the Secret has now.
     pub async fn client(&self, doc: &MigrationDoc) -> Result<Rest, Problem> {
         let endpoint = import::endpoint(&self.services.refs, &doc.from).await;
-        let endpoint = endpoint.map_err(|why| Problem::new("SecretNotFound", why))?;
+        let endpoint = endpoint.map_err(|why| Problem::new(MigrationCause::SecretNotFound.word(), why))?;
         let mut client = self.client.lock().await;
         if let Some(same) = client.as_ref().filter(|rest| *rest.endpoint() == endpoint) {
             return Ok(same.clone());
@@ -120,7 +121,7 @@ impl OldStore {
     async fn read_accounts(&self, doc: &MigrationDoc, rest: &Rest) -> Result<Option<accounts::Export>, Problem> {
         let file = self.read_export(doc.iam_export.as_ref()).await?;
         accounts::read(rest, file.as_deref()).await.map_err(|mut error| {
-            if error.reason == "AccessDenied" {
+            if cause_of(&error) == Some(MigrationCause::AccessDenied) {
                 error.message += ", or start with --iam-export FILE or --no-accounts";
             }
             problem(error)
@@ -164,7 +165,10 @@ impl OldStore {
         let Some(file) = file else { return Ok(None) };
         let path = self.services.refs.file(file).map_err(|error| Problem::new("InvalidSpec", error))?;
         tokio::fs::read(path).await.map(Some).map_err(|error| {
-            Problem::new("SecretNotFound", format!("cannot read {} of Secret {}: {error}", file.key, file.name))
+            Problem::new(
+                MigrationCause::SecretNotFound.word(),
+                format!("cannot read {} of Secret {}: {error}", file.key, file.name),
+            )
         })
     }
 

@@ -2,8 +2,10 @@
 use super::old_store::{OldStore, Refreshed, warnings};
 use super::{Migrations, problem, store_problem};
 use isthmus_backend::forward::old_bucket;
+use isthmus_backend::migration::cause_of;
 use isthmus_backend::migration::settings::{self, Settings};
 use isthmus_backend::s3::rest::Rest;
+use isthmus_report::cause::MigrationCause;
 use isthmus_report::migration::Problem;
 use isthmus_rule::migration::MigrationDoc;
 use std::sync::Arc;
@@ -77,7 +79,7 @@ impl Setup {
             migrations.state().accounts.insert(doc.from.endpoint.clone(), accounts.clone());
         }
         let settings = settings.map_err(|mut error| {
-            if error.reason == "SourceBucketNotFound" && !starts {
+            if cause_of(&error) == Some(MigrationCause::SourceBucketNotFound) && !starts {
                 error.message =
                     "the old bucket is gone, so this site has the only copy; restore the old store, or serve \
                                  the copy with: isthmus migrate abandon"

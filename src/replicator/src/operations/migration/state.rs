@@ -1,7 +1,7 @@
 //! What a replicator knows about the site's migrations, and the rules and reports that follow from it. Pure.
 use super::inventory::Inventory;
 use super::losses::Losses;
-use isthmus_report::coverage::NOT_MIGRATED;
+use isthmus_report::cause::MigrationCause;
 use isthmus_report::migration::{AccountsReport, BucketMigration, MigrationReport, Phase, Problem};
 use isthmus_rule::RuleSet;
 use isthmus_rule::migration::MigrationDoc;
@@ -137,7 +137,7 @@ fn not_migrated(bucket: String) -> BucketMigration {
         "it is new at the old store; add it with `isthmus migrate start`, or leave it there with: isthmus migrate rollback \
          --bucket {bucket}"
     );
-    let problem = Some(Problem::new(NOT_MIGRATED, message));
+    let problem = Some(Problem::new(MigrationCause::NotMigrated.word(), message));
     BucketMigration { bucket, phase: Phase::Pending, problem, ..Default::default() }
 }
 

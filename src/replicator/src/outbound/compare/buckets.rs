@@ -17,7 +17,7 @@ use isthmus_peer::frame::bucket::{BucketAsk, BucketState};
 use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::frame::store::StoreNews;
 use isthmus_report::ConditionReport;
-use isthmus_report::link::PEER_LOST_DATA;
+use isthmus_report::cause::ConditionCause;
 use isthmus_rule::derived::is_derived;
 use isthmus_support::words::utc;
 use std::sync::Arc;
@@ -152,7 +152,7 @@ impl BucketWatcher {
             Answer::Bucket(there) => there,
             Answer::Refused(why) => {
                 worker::fail_quietly(format_args!("the peer refused the request: {why}"));
-                return Ok(Some(vec![condition("RefusedByPeer", why, false)]));
+                return Ok(Some(vec![ConditionCause::RefusedByPeer.condition(why, false)]));
             }
             // Also the answer of a peer that has suspended this site on purpose.
             Answer::Unavailable(why) => {
@@ -186,7 +186,7 @@ impl BucketWatcher {
         let carries_lock = link.settings.object_lock;
         let is_shared = is_derived(&route.id.rule);
         let mut conditions = judge(&own, there.as_deref(), carries_lock, is_shared, &link.peer, &link.peer_bucket);
-        conditions.extend(refused.map(|why| condition("DocumentsRefused", why, false)));
+        conditions.extend(refused.map(|why| ConditionCause::DocumentsRefused.condition(why, false)));
         let Some(there) = there else { return Ok(Some(conditions)) };
 
         let are_compatible = conditions.is_empty();
@@ -240,7 +240,7 @@ impl BucketWatcher {
             let (peer, at) = (&link.peer, utc(there));
             let message =
                 format!("{peer} lost data (detected {at}); comparing all keys and resending the missing versions");
-            condition(PEER_LOST_DATA, message, false)
+            ConditionCause::PeerLostData.condition(message, false)
         })
     }
 }
@@ -261,10 +261,6 @@ fn to_send(link: &Comparison, own: &BucketInfo) -> Vec<BucketDocument> {
     own.documents.iter().filter(|d| d.kind.is_replicated()).filter(is_ours).cloned().collect()
 }
 
-fn condition(reason: &str, message: String, holds: bool) -> ConditionReport {
-    ConditionReport { reason: reason.into(), message, holds }
-}
-
 /// Lists what does not fit between the two buckets. A destination may be stricter than its source. `is_shared` says
 /// whether the rule is derived, and so cannot be edited. A pure function.
 fn judge(
@@ -278,12 +274,12 @@ fn judge(
     let Some(there) = there else {
         let feature = if carries_lock && own.object_lock { "Object Lock" } else { "versioning" };
         let message = format!("bucket {bucket} does not exist at {peer}; create it there with {feature} enabled");
-        return vec![condition("BucketNotFound", message, true)];
+        return vec![ConditionCause::BucketNotFound.condition(message, true)];
     };
     let mut conditions = Vec::new();
     if !there.versioned {
         let message = format!("bucket {bucket} at {peer} is not versioned; enable versioning there");
-        conditions.push(condition("VersioningDisabled", message, true));
+        conditions.push(ConditionCause::VersioningDisabled.condition(message, true));
     }
     if carries_lock && own.object_lock && !there.object_lock {
         let remedy = if is_shared {
@@ -293,7 +289,7 @@ fn judge(
         };
         let message =
             format!("local bucket {} has Object Lock, but bucket {bucket} at {peer} lacks it; {remedy}", own.name);
-        conditions.push(condition("ObjectLockMismatch", message, true));
+        conditions.push(ConditionCause::ObjectLockMismatch.condition(message, true));
     }
     conditions
 }

@@ -25,7 +25,7 @@ use isthmus_backend::external::Freshness;
 use isthmus_link::Settings;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::project::Projection;
-use isthmus_report::link::PEER_LOST_DATA;
+use isthmus_report::cause::ConditionCause;
 use isthmus_report::{LinkReport, LinkState, LinkVerify, VerifyReport};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -160,7 +160,7 @@ impl Comparison {
     /// What is shown of the peer's store while that is being filled again.
     fn peer_loss(&self) -> Option<String> {
         let conditions = self.watch.conditions.borrow();
-        conditions.iter().find(|c| c.reason == PEER_LOST_DATA).map(|c| c.message.clone())
+        ConditionCause::PeerLostData.find(&conditions).map(|c| c.message.clone())
     }
 
     /// Waits until this process pushes the link, which may be just starting.

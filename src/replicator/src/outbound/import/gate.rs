@@ -1,12 +1,13 @@
 //! The health check of an import. It pauses the link while the source is unreachable or the two buckets do not match, and
 //! turns the source's errors into conditions. It never writes to the source.
 use crate::outbound::send::far_end::FarEnd;
-use crate::outbound::send::foreign::gate::cause_of;
+use crate::outbound::send::foreign::gate::{cause_of, condition_of};
 use crate::outbound::send::import::Importer;
 use isthmus_backend::external::{ExternalStore, Observer};
+use isthmus_backend::s3::UnfitCause;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, s3};
-use isthmus_report::cause::{Failure, PeerCause};
+use isthmus_report::cause::{ConditionCause, Failure, PeerCause};
 use isthmus_report::link::with_unknown_lag;
 use isthmus_report::{ConditionReport, LinkReport, LinkState};
 use isthmus_rule::plan::LinkView;
@@ -33,8 +34,56 @@ pub(crate) struct Gate {
     pub unfit: watch::Sender<Vec<ConditionReport>>,
 }
 
-/// Why a check failed. The message begins with a reason code if there is one.
-type Problem = Failure<PeerCause>;
+/// Why a check failed.
+struct Problem {
+    failure: Failure<PeerCause>,
+    /// The condition that holds the link, if an operator can remove the cause.
+    condition: Option<ConditionReport>,
+}
+
+impl Problem {
+    fn unreachable(message: impl ToString) -> Problem {
+        Problem { failure: Failure::new(PeerCause::Unreachable, message), condition: None }
+    }
+
+    fn holding(peer_cause: PeerCause, condition: ConditionReport) -> Problem {
+        let message = format!("{}: {}", condition.reason, condition.message);
+        Problem { failure: Failure::new(peer_cause, message), condition: Some(condition) }
+    }
+
+    /// The two buckets do not match.
+    fn mismatch(cause: ConditionCause, message: String) -> Problem {
+        Problem::holding(PeerCause::Unreachable, cause.condition(message, true))
+    }
+
+    fn of_catalog(error: store::Error) -> Problem {
+        let message = super::Error::Source(error).to_string();
+        Problem { condition: condition_in(&message, true), ..Problem::unreachable(&message) }
+    }
+
+    fn of_request(error: &s3::Error, bucket: &str) -> Problem {
+        let peer_cause = cause_of(error);
+        let is_missing = *error == s3::Error::NotFound || UnfitCause::TargetBucketNotFound.is_cause_of(error);
+        let (cause, message) = match error {
+            _ if is_missing => (
+                ConditionCause::SourceBucketNotFound,
+                format!("bucket {bucket} does not exist at the source; check its name and the endpoint"),
+            ),
+            s3::Error::Denied(_) => {
+                (ConditionCause::AccessDenied, format!("{error}; allow s3:GetBucketVersioning on bucket {bucket}"))
+            }
+            s3::Error::Busy(_) => {
+                (ConditionCause::EndpointBusy, format!("{error}; check the source's health and request limits"))
+            }
+            s3::Error::Unreadable(_) | s3::Error::Refused(_) => (
+                ConditionCause::InvalidResponse,
+                format!("{error}; the endpoint must be the S3 API, and not a console or a proxy's page"),
+            ),
+            _ => return Problem { failure: Failure::new(peer_cause, error), condition: condition_of(error) },
+        };
+        Problem::holding(peer_cause, cause.condition(message, true))
+    }
+}
 
 impl Gate {
     /// Runs the checks until the future is dropped.
@@ -56,10 +105,11 @@ impl Gate {
             let check = self.check(&view, answered_at.is_none());
             let checked = timeout(Duration::from_millis(doc.probe_timeout_millis) * REQUESTS, check).await;
             answered_at.get_or_insert_with(Instant::now);
-            let problem = checked.unwrap_or_else(|_| Err(problem("the source did not respond in time".into()))).err();
+            let problem =
+                checked.unwrap_or_else(|_| Err(Problem::unreachable("the source did not respond in time"))).err();
             failures = if problem.is_some() { failures.saturating_add(1) } else { 0 };
             // Rejected keys are not tried more often than usual, because some servers lock them.
-            let is_urgent = problem.as_ref().is_some_and(|problem| problem.cause != PeerCause::AccessDenied);
+            let is_urgent = problem.as_ref().is_some_and(|problem| problem.failure.cause != PeerCause::AccessDenied);
             if failures == 0 || failures >= doc.probe_failures || self.far.borrow().is_none() {
                 self.publish(&view, problem);
             }
@@ -76,11 +126,12 @@ impl Gate {
     }
 
     fn publish(&self, view: &LinkView, problem: Option<Problem>) {
+        let (problem, condition) = problem.map(|problem| (problem.failure, problem.condition)).unzip();
         if let Some(problem) = problem.as_ref().filter(|_| *self.failure.borrow() != problem) {
             storage_core::warn!(rule = %view.rule.name, peer = view.peer.name(), error = problem.message, "Cannot import from the external bucket; will retry.");
         }
         self.failure.send_replace(problem.clone());
-        self.unfit.send_replace(problem.iter().filter_map(|problem| condition(&problem.message, true)).collect());
+        self.unfit.send_replace(Vec::from_iter(condition.flatten()));
         // The link restarts its transfers whenever this channel is written.
         let was_open = self.far.borrow().is_some();
         if was_open != problem.is_none() {
@@ -90,18 +141,21 @@ impl Gate {
 
     async fn check(&self, view: &LinkView, asks_source: bool) -> Result<(), Problem> {
         let (rule, bucket) = (&view.rule, &self.importer.source_bucket);
-        let external = self.importer.remote.open().await.map_err(of_catalog)?;
+        let external = self.importer.remote.open().await.map_err(Problem::of_catalog)?;
         if asks_source {
-            let status =
-                Observer(&external).remote(bucket).versioning().await.map_err(|error| of_request(error, bucket))?;
+            let status = Observer(&external)
+                .remote(bucket)
+                .versioning()
+                .await
+                .map_err(|error| Problem::of_request(&error, bucket))?;
             self.importer.is_unversioned.store(status.is_empty(), Ordering::Relaxed);
         }
         let has_versions = !self.importer.is_unversioned.load(Ordering::Relaxed);
         let local = self.importer.bucket(&rule.bucket).await.map_err(|error| match error {
             store::Error::NoSuchBucket(name) => {
-                problem(format!("bucket {name} does not exist at this site; create it"))
+                Problem::unreachable(format!("bucket {name} does not exist at this site; create it"))
             }
-            error => problem(format!("local store: {error}")),
+            error => Problem::unreachable(format!("local store: {error}")),
         })?;
         // A migration copies the bucket's settings itself.
         if rule.direction == Direction::Mirror {
@@ -109,49 +163,27 @@ impl Gate {
         }
         let name = &rule.bucket;
         if has_versions && !local.versioned {
-            return Err(problem(format!(
-                "VersioningDisabled: the source bucket has versions; enable versioning on bucket {name} at this site"
-            )));
+            return Err(Problem::mismatch(
+                ConditionCause::VersioningDisabled,
+                format!("the source bucket has versions; enable versioning on bucket {name} at this site"),
+            ));
         }
         let may_lose_locks = has_versions && rule.replicate.object_lock && !local.object_lock;
-        if may_lose_locks && external.bucket(bucket).await.map_err(of_catalog)?.object_lock {
-            return Err(problem(format!(
-                "ObjectLockMismatch: the source bucket has Object Lock, so retention and legal holds would be lost; enable \
+        if may_lose_locks && external.bucket(bucket).await.map_err(Problem::of_catalog)?.object_lock {
+            return Err(Problem::mismatch(
+                ConditionCause::ObjectLockMismatch,
+                format!(
+                    "the source bucket has Object Lock, so retention and legal holds would be lost; enable \
                  Object Lock on bucket {name} at this site, or set replicate.objectLock: Disabled"
-            )));
+                ),
+            ));
         }
         Ok(())
     }
 }
 
-fn problem(message: String) -> Problem {
-    Problem { cause: PeerCause::Unreachable, message }
-}
-
-fn of_catalog(error: store::Error) -> Problem {
-    problem(super::Error::Source(error).to_string())
-}
-
-fn of_request(error: s3::Error, bucket: &str) -> Problem {
-    let cause = cause_of(&error);
-    let message = match error {
-        s3::Error::Unfit { reason: "TargetBucketNotFound", .. } | s3::Error::NotFound => {
-            format!(
-                "SourceBucketNotFound: bucket {bucket} does not exist at the source; check its name and the endpoint"
-            )
-        }
-        s3::Error::Denied(_) => format!("AccessDenied: {error}; allow s3:GetBucketVersioning on bucket {bucket}"),
-        s3::Error::Busy(_) => format!("EndpointBusy: {error}; check the source's health and request limits"),
-        s3::Error::Unreadable(_) | s3::Error::Refused(_) => {
-            format!("InvalidResponse: {error}; the endpoint must be the S3 API, and not a console or a proxy's page")
-        }
-        error => error.to_string(),
-    };
-    Problem { cause, message }
-}
-
-/// Converts a message of the form `ReasonCode: remedy`.
-fn condition(message: &str, holds: bool) -> Option<ConditionReport> {
+/// Reads a message of the form `ReasonCode: remedy`. The released errors of the store and a journal's rows hold no more than that.
+fn condition_in(message: &str, holds: bool) -> Option<ConditionReport> {
     let (reason, message) = message.split_once(": ")?;
     let is_code = reason.starts_with(char::is_uppercase) && reason.chars().all(char::is_alphanumeric);
     is_code.then(|| ConditionReport { reason: reason.into(), message: message.into(), holds })
@@ -161,9 +193,9 @@ fn condition(message: &str, holds: bool) -> Option<ConditionReport> {
 pub(crate) fn report(importer: &Importer, report: LinkReport, unfit: &[ConditionReport]) -> LinkReport {
     let mut report = LinkReport { is_import: true, ..report }.under(unfit);
     let state = importer.state();
-    let of_scan = state.as_ref().and_then(|state| condition(&state.error.as_ref()?.to_string(), false));
+    let of_scan = state.as_ref().and_then(|state| condition_in(&state.error.as_ref()?.to_string(), false));
     let has_failed = report.retry_versions + report.parked_versions > 0 || report.state() == LinkState::Blocked;
-    let of_link = report.last_error.as_deref().filter(|_| has_failed).and_then(|error| condition(error, false));
+    let of_link = report.last_error.as_deref().filter(|_| has_failed).and_then(|error| condition_in(error, false));
     if report.conditions.is_empty() {
         report.conditions.extend(unfit.first().cloned().or(of_scan).or(of_link));
     }

@@ -8,6 +8,7 @@ use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Cursor, Interest};
 use isthmus_journal::{self as journal, LinkId};
 use isthmus_link::{BrakeState, Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since, positions_to_commit};
+use isthmus_report::cause::ConditionCause;
 use isthmus_rule::FarDoc;
 use isthmus_rule::plan::LinkView;
 use std::time::Duration;
@@ -38,11 +39,11 @@ pub(super) enum Blocked {
 }
 
 impl Blocked {
-    /// The reason of the condition, if an operator must fix the rule or its bucket; `None`: it resolves itself.
-    pub(super) fn word(&self) -> Option<&'static str> {
+    /// The cause of the condition, if an operator must fix the rule or its bucket; `None`: it resolves itself.
+    pub(super) fn cause(&self) -> Option<ConditionCause> {
         match self {
-            Blocked::MissingBucket(_) | Blocked::MissingImportBucket(_) => Some("BucketNotFound"),
-            Blocked::Unversioned(_) => Some("VersioningDisabled"),
+            Blocked::MissingBucket(_) | Blocked::MissingImportBucket(_) => Some(ConditionCause::BucketNotFound),
+            Blocked::Unversioned(_) => Some(ConditionCause::VersioningDisabled),
             Blocked::SuspensionsUnknown | Blocked::Store(_) | Blocked::Journal(_) => None,
         }
     }

@@ -5,13 +5,13 @@
 use super::RunningLink;
 use super::batch::{BATCH, changes};
 use super::delete_search::{Input, Search};
+use super::obstacle::Blockage;
 use super::ordered::{Mark, OrderInput, send_mark};
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::push::{Pushed, Route};
 use futures::{FutureExt, StreamExt, stream};
 use isthmus_backend::{self as store, Cursor, FeedBatch};
 use isthmus_link::{Change, Event, Failure, Outcome, Settings};
-use isthmus_report::cause::DestinationCause;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -55,7 +55,7 @@ impl RunningLink<'_> {
             search.cursor = None;
             return;
         }
-        let is_full = self.link.blocking_error().and_then(DestinationCause::of_message) == Some(DestinationCause::Full);
+        let is_full = self.link.blocking_error().and_then(Blockage::of_error) == Some(Blockage::PeerFull);
         let is_connected_to_site = matches!(*self.far_end.borrow(), Some(FarEnd::Site(_)));
         if !is_full || !is_connected_to_site || self.link.held().deletes {
             return;

@@ -25,21 +25,25 @@ const ABANDON_AFTER: Duration = Duration::from_secs(30);
 
 /// Why retries alone will not get a change through.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Blockage {
+pub(super) enum Blockage {
     PeerFull,
     /// The version is parked, its data is lost, or the peer cannot encrypt it.
     NeedsOperator,
 }
 
 impl Blockage {
-    /// Reads the error of a retry row, whose released format is text. A temporary failure is no reason to break the commit
-    /// order, and gives `None`.
-    fn of(obstacle: Obstacle<'_>) -> Option<Blockage> {
-        match DestinationCause::of_message(obstacle.error) {
+    /// Reads the error of a retry row or of a peer, whose released formats are text. A temporary failure gives `None`.
+    pub(super) fn of_error(error: &str) -> Option<Blockage> {
+        match DestinationCause::of_message(error) {
             Some(DestinationCause::Full) => Some(Blockage::PeerFull),
-            Some(_) => Some(Blockage::NeedsOperator),
-            None => (obstacle.is_parked || obstacle.error == DATA_LOST).then_some(Blockage::NeedsOperator),
+            Some(DestinationCause::CannotEncrypt) => Some(Blockage::NeedsOperator),
+            None => (error == DATA_LOST).then_some(Blockage::NeedsOperator),
         }
+    }
+
+    /// A temporary failure is no reason to break the commit order, and gives `None`.
+    fn of(obstacle: Obstacle<'_>) -> Option<Blockage> {
+        Blockage::of_error(obstacle.error).or(obstacle.is_parked.then_some(Blockage::NeedsOperator))
     }
 }
 

@@ -25,7 +25,7 @@ use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, BucketInfo};
 use isthmus_journal::{Error, LinkId};
 use isthmus_link::{Holdback, Machine, Options, RelayedDeletes, positions_to_commit};
-use isthmus_report::cause::{Failure, JournalCause};
+use isthmus_report::cause::{ConditionCause, Failure, JournalCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport};
 use isthmus_rule::derived::is_derived_rule;
@@ -202,7 +202,7 @@ impl Owner {
                 self.turn_after(async move { claims.stand_by(id, by).await })
             }
             NotStarted::Blocked(blocked, _)
-                if is_one_of_many && mode == Mode::Following && blocked.word().is_some() =>
+                if is_one_of_many && mode == Mode::Following && blocked.cause().is_some() =>
             {
                 self.turn_after(async move { watch.signal().wait(|news| news.settings || news.anything).await })
             }
@@ -290,7 +290,7 @@ fn report_blocked(labels: &LinkLabels, now: u64, blocked: &Blocked, shown: &watc
     if shown.borrow().last_error.as_ref() != Some(&reason) {
         storage_core::warn!(rule = %labels.rule, peer = %labels.peer, reason, "Cannot start the replication link.");
     }
-    LinkReport::blocked(labels, now, reason, blocked.word())
+    LinkReport::blocked(labels, now, reason, blocked.cause().map(ConditionCause::word))
 }
 
 /// The labels that identify a link in status output and metrics.

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use isthmus_backend::{self as store, Cursor, Progress};
 use isthmus_drill::is_canary;
 use isthmus_link::{BrakeState, Machine};
+use isthmus_report::cause::ConditionCause;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +145,7 @@ impl RunningLink<'_> {
             start: self.reports.start.clone(),
             ..self.link.delivered(self.clock.now_millis())
         };
-        if self.awaits_resync() || self.conditions.borrow().iter().any(|c| c.reason == "BucketNotFound") {
+        if self.awaits_resync() || ConditionCause::BucketNotFound.is_among(&self.conditions.borrow()) {
             progress.through.clear();
         }
         progress

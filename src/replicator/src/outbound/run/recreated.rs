@@ -11,7 +11,7 @@ use isthmus_backend::{self as store, Cursor, Interest};
 use isthmus_journal::LinkId;
 use isthmus_link::{Checkpoint, Reach, Settings, Since};
 use isthmus_report::ConditionReport;
-use isthmus_report::link::BUCKET_RECREATED;
+use isthmus_report::cause::ConditionCause;
 use isthmus_rule::Rule;
 use isthmus_rule::plan::LinkView;
 use isthmus_support::words::utc;
@@ -47,7 +47,7 @@ pub(crate) fn condition(rule: &Rule, recreated: Option<u64>, at: Option<u64>) ->
          replicated, but later writes are. To replicate them, run a ReplicationJob of type Backfill (isthmus rule verify \
          {name} --repair --existing), or change the rule's spec"
     );
-    Some(ConditionReport { reason: BUCKET_RECREATED.into(), message, holds: false })
+    Some(ConditionCause::BucketRecreated.condition(message, false))
 }
 
 /// Returns the `BucketRecreated` condition, if any, for a link that another process owns, based on its checkpoint.

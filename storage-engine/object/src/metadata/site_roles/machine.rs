@@ -9,6 +9,31 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The beginning of an obstacle that no waiting can remove. As the `waits_for` of [`Event::Votes`], it undoes the switch at once.
 pub const NEEDS_ACTION: &str = "manual action is needed";
 
+/// What removes an obstacle. The released messages between sites, and to the store, carry it as the beginning of a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    Waiting,
+    ManualAction,
+}
+
+impl Remedy {
+    /// Returns the text for an obstacle with this remedy.
+    pub fn mark(self, obstacle: &str) -> String {
+        match self {
+            Remedy::Waiting => obstacle.to_owned(),
+            Remedy::ManualAction => format!("{NEEDS_ACTION}: {obstacle}"),
+        }
+    }
+
+    /// Splits a text into its remedy and the rest.
+    pub fn read(text: &str) -> (Remedy, &str) {
+        match text.strip_prefix(NEEDS_ACTION) {
+            Some(rest) => (Remedy::ManualAction, rest.trim_start_matches([':', ' '])),
+            None => (Remedy::Waiting, text),
+        }
+    }
+}
+
 /// An operator's request for a planned switch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
@@ -304,7 +329,9 @@ impl Group {
     fn count_votes(&mut self, ready: &BTreeMap<String, Switch>, waits_for: Option<String>, now: u64) {
         let Some(switch) = self.own_switch().cloned() else { return };
         match waits_for {
-            Some(obstacle) if obstacle.starts_with(NEEDS_ACTION) => return self.undo_switch(obstacle, now),
+            Some(obstacle) if Remedy::read(&obstacle).0 == Remedy::ManualAction => {
+                return self.undo_switch(obstacle, now);
+            }
             waits_for => self.waits_for = waits_for,
         }
 

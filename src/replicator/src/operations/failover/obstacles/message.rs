@@ -1,5 +1,5 @@
 //! Why a site is not ready for a switch, in parts that the coordinator can address to that site. Pure.
-use isthmus_report::verdict::{NEEDS_ACTION, at_site};
+use isthmus_report::verdict::{NEEDS_ACTION, Remedy, at_site};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -47,10 +47,8 @@ impl Obstacle {
 
     /// Reads the text that is all an earlier release sends.
     pub fn from_text(text: &str) -> Self {
-        match text.strip_prefix(NEEDS_ACTION).and_then(|rest| rest.strip_prefix(": ")) {
-            Some(what) => Obstacle::new(what).lasting(),
-            None => Obstacle::new(text),
-        }
+        let (remedy, what) = Remedy::read(text);
+        Obstacle::new(what).lasting_if(remedy == Remedy::ManualAction)
     }
 
     /// Limits what a peer can make this site save.
@@ -76,10 +74,8 @@ impl Obstacle {
 /// Writes the text that an earlier release reads.
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_lasting {
-            write!(f, "{NEEDS_ACTION}: ")?;
-        }
-        f.write_str(&self.what)?;
+        let remedy = if self.is_lasting { Remedy::ManualAction } else { Remedy::Waiting };
+        f.write_str(&remedy.mark(&self.what))?;
         if let Some(command) = &self.see {
             write!(f, "; see `{command}` there")?;
         }

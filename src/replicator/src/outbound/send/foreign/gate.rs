@@ -5,7 +5,7 @@ use super::End;
 use crate::outbound::send::endpoint::{dialect, endpoint};
 use crate::outbound::send::far_end::FarEnd;
 use isthmus_backend::s3::probe::{self, CANARY_MILLIS, Canary};
-use isthmus_backend::s3::{Endpoint, Error, is_about_credentials};
+use isthmus_backend::s3::{Endpoint, Error, UnfitCause, is_about_credentials};
 use isthmus_backend::{self as store, Store};
 use isthmus_journal::{Journal, LinkId};
 use isthmus_report::ConditionReport;
@@ -61,22 +61,21 @@ struct GateSettings {
 }
 
 /// The condition for a target that is unsuitable; `None` if it is merely unreachable.
-fn condition(last_error: &Error) -> Option<ConditionReport> {
+pub(crate) fn condition_of(last_error: &Error) -> Option<ConditionReport> {
     let Error::Unfit { reason, message } = last_error else { return None };
     Some(ConditionReport { reason: (*reason).into(), message: message.clone(), holds: true })
 }
 
 /// The cause to report for a failed health check.
 pub fn cause_of(error: &Error) -> PeerCause {
-    match error {
-        Error::Unfit { reason: "AccessDenied", .. } | Error::Denied(_) => PeerCause::AccessDenied,
-        Error::Unfit { .. } if is_about_credentials(error) => PeerCause::AccessDenied,
-        Error::Unfit { reason: "TargetNotVersioned", .. } => PeerCause::Unversioned,
-        Error::Unfit { reason: "ClockSkewed", .. } => PeerCause::ClockSkewed,
+    match (UnfitCause::of(error), error) {
+        (Some(UnfitCause::AccessDenied), _) | (_, Error::Denied(_)) => PeerCause::AccessDenied,
+        _ if is_about_credentials(error) => PeerCause::AccessDenied,
+        (Some(UnfitCause::TargetNotVersioned), _) => PeerCause::Unversioned,
+        (Some(UnfitCause::ClockSkewed), _) => PeerCause::ClockSkewed,
         // The server or the AWS SDK worded these, and the released error has no other place for a cause.
-        Error::Unfit { reason: "EndpointInvalid", message } | Error::Unreachable(message) | Error::Refused(message) => {
-            PeerCause::of_message(message)
-        }
+        (Some(UnfitCause::EndpointInvalid), Error::Unfit { message, .. })
+        | (_, Error::Unreachable(message) | Error::Refused(message)) => PeerCause::of_message(message),
         _ => PeerCause::Unreachable,
     }
 }
@@ -118,7 +117,7 @@ impl<E> Gate<E> {
                 storage_core::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
             }
             self.trouble.send_replace(failure);
-            self.unfit.send_replace(condition(&last_error).into_iter().collect());
+            self.unfit.send_replace(condition_of(&last_error).into_iter().collect());
             if !self.wait(&last_error, &options).await {
                 return;
             }
@@ -130,7 +129,7 @@ impl<E> Gate<E> {
         let pause = match last_error {
             _ if is_about_credentials(last_error) => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
-            Error::Unfit { reason: "AccessDenied", .. } => DENIED_PAUSE,
+            _ if UnfitCause::AccessDenied.is_cause_of(last_error) => DENIED_PAUSE,
             _ => PAUSE,
         };
         let tried = self.settings(options).await.ok();
@@ -156,11 +155,11 @@ impl<E> Gate<E> {
             Ok(bucket) => bucket,
             Err(store::Error::NoSuchBucket(name)) => {
                 let message = format!("bucket {name} does not exist at this site");
-                return Err(Error::Unfit { reason: "BucketNotFound", message });
+                return Err(UnfitCause::BucketNotFound.error(message));
             }
             Err(e) => return Err(Error::Body(e.to_string())),
         };
-        let missing = |message: String| Error::Unfit { reason: "CredentialsMissing", message };
+        let missing = |message: String| UnfitCause::CredentialsMissing.error(message);
         let kms_key = options.borrow().get(&view.rule.name).and_then(|it| it.kms_key.clone());
         Ok(GateSettings {
             kms_key,
@@ -205,7 +204,7 @@ impl<E> Gate<E> {
         }
         let message = "the local bucket has Object Lock but the target bucket does not, so retention and legal holds would \
                        be lost; use an S3 bucket with Object Lock, or set replicate.objectLock: Disabled";
-        Err(Error::Unfit { reason: "ObjectLockMismatch", message: message.into() })
+        Err(UnfitCause::ObjectLockMismatch.error(message))
     }
 
     /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).

@@ -68,13 +68,22 @@ impl End {
     /// Lets the next attempt for these parked versions delete the protected object that they could not overwrite. That
     /// takes an operator's request, because the target has no copy of the key until the upload ends.
     pub(crate) fn allow_replacing<'a>(&self, parked: impl Iterator<Item = &'a Row>) {
-        let is_protected = |row: &&Row| row.last_error.starts_with(LOCKED) || row.last_error.starts_with(ARCHIVED);
+        let is_protected = |row: &&Row| protection_of(row).is_some();
         self.refusals.replaceable.lock().extend(parked.filter(is_protected).map(|row| row.key.clone()));
     }
 
     /// Whether an operator has asked to replace the object of a key. A request counts once.
     pub(super) fn take_replaceable(&self, key: &str) -> bool {
         self.refusals.replaceable.lock().remove(key)
+    }
+}
+
+/// Reads the protection that [`advice`] has named in the error of a retry row, whose released format is text.
+fn protection_of(row: &Row) -> Option<Protection> {
+    match row.last_error.split_once(':')?.0 {
+        LOCKED => Some(Protection::Locked),
+        ARCHIVED => Some(Protection::Archived),
+        _ => None,
     }
 }
 
