@@ -1,7 +1,7 @@
 //! The supported items of `isthmus_replicator`.
 pub use isthmus_replicator::Replicator;
 pub mod accepted_documents {
-    pub use isthmus_replicator::state::accepted_documents::{AcceptedDocuments, restore};
+    pub use isthmus_replicator::state::accepted_documents::{AcceptedDocuments, load as restore};
 }
 pub mod admin {
     pub use isthmus_replicator::admin::{PAGE, VerifyQuery, VersionQuery, local, public};

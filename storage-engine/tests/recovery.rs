@@ -27,7 +27,7 @@ const IN_FILES: u64 = INLINE | LARGE;
 
 macro_rules! ask {
     ($rig:expr, $name:ident $($arguments:tt)?) => {
-        match storage_object::execute_recovery(&$rig.objects, Request::$name $($arguments)?).await.unwrap() {
+        match storage_object::execute_recovery_window(&$rig.objects, Request::$name $($arguments)?).await.unwrap() {
             Response::$name(response) => response,
             other => panic!("{other:?}"),
         }

@@ -14,7 +14,7 @@ use crate::shared::output::say_files;
 use crate::shared::{output, socket, target};
 use anyhow::anyhow;
 use clap::ArgGroup;
-use isthmus_admin::setup::replication::finish::{BucketReach, history_change, recovery_change};
+use isthmus_admin::setup::replication::finish::{BucketReach, history_change, recovery_window_change};
 use isthmus_admin::setup::replication::terms::{Copyable, Terms, copyable};
 use isthmus_admin::setup::replication::verdict::{ReadBack, Verdict, remedy_of};
 use isthmus_admin::setup::requests::Replicated;
@@ -226,7 +226,7 @@ async fn change_bucket(args: &Args) -> Result<u8, socket::Error> {
 
 /// Sets up all peers before it waits for any, and returns the highest of their exit codes.
 async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket::Error> {
-    let mut bucket_notes = windows::check_recovery(args).await?;
+    let mut bucket_notes = windows::check_recovery_window(args).await?;
 
     let mut code = exit::OK;
     let mut started = Vec::new();
@@ -293,7 +293,7 @@ fn further_notes(args: &Args, target: &SitePeer, done: &Replicated, reach: &Buck
     }
     if let Some(days) = args.recovery_days() {
         notes.push(format!("This site can undo overwrites and deletes for {days}d."));
-        if !done.there.contains(&recovery_change(bucket)) {
+        if !done.there.contains(&recovery_window_change(bucket)) {
             let command = format!("isthmus replicate {bucket} --recovery-window {days}d");
             notes.push(format!("{peer} needs a window of its own. Unless it has one, run there: {command}"));
         }
@@ -383,7 +383,7 @@ async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
         version_deletes: args.options.version_deletes,
         dry_run: true,
     };
-    let mut notes = windows::check_recovery(args).await?;
+    let mut notes = windows::check_recovery_window(args).await?;
     let days = args.recovery_days().map(|days| days.to_string());
     let query = Vec::from_iter(days.as_deref().map(|days| ("recovery_days", days)));
     let outcome = call(&args.request.socket, api::CREATE_RULE).query(&query).json(&rule).within(TIMEOUT).send().await?;

@@ -51,7 +51,7 @@ pub(super) async fn serve(
         // The working copy may have the last valid version of a Site that is invalid now.
         let local = SqliteJournal::open(&path).await.ok().map(Arc::new);
         let earlier: Arc<dyn Journal> = match &local {
-            Some(local) if accepted_documents::restore(&**local).await.is_ok() => local.clone(),
+            Some(local) if accepted_documents::load(&**local).await.is_ok() => local.clone(),
             _ => Arc::new(sqlite::placeholder().await.context("cannot create a journal").map_err(Internal)?),
         };
         let Some(opened) = stop.run_until_cancelled(open(earlier)).await else { break };

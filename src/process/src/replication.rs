@@ -110,15 +110,15 @@ impl Replication {
     pub(super) async fn with_journal(settings: config::Replicator, journal: Arc<dyn Journal>) -> Result<Self, Failed> {
         let refs = Refs::new(&settings.refs_dir);
         let workers = Workers::new(Arc::new(SystemClock));
-        let restored =
-            accepted_documents::restore(&*journal).await.context("cannot read the journal").map_err(Internal)?;
+        let accepted =
+            accepted_documents::load(&*journal).await.context("cannot read the journal").map_err(Internal)?;
         let (site, identity, source) = if let Some(server) = &settings.kubernetes {
-            let watching = workers.scope(Watching::begin(server, &settings.journal, restored, refs.clone())).await?;
+            let watching = workers.scope(Watching::begin(server, &settings.journal, accepted, refs.clone())).await?;
             let (site, identity) = watching.own_site(&settings, &refs).await;
             (site, identity, Source::Kubernetes(watching))
         } else {
-            let restored = LoadedFolder::restore(restored).moved_to(&settings.rules_dir);
-            let loaded = watch_directory::read(&settings.rules_dir, Some(&restored));
+            let accepted = LoadedFolder::of_rows(accepted).moved_to(&settings.rules_dir);
+            let loaded = watch_directory::read(&settings.rules_dir, Some(&accepted));
             let site = own_site(&loaded.snapshot, &settings).map_err(Configuration)?;
             let identity = identity(&site, &refs).await.context("cannot read the site's certificate");
             (site, identity.map_err(Configuration)?, Source::Folder(Box::new(loaded)))
@@ -136,13 +136,13 @@ impl Replication {
     }
 
     /// Tells a store in this process about the site's failover groups. Call it before the store serves clients.
-    pub(super) async fn restore_roles(&self, store: &dyn Store) {
+    pub(super) async fn declare_groups(&self, store: &dyn Store) {
         let consents = match &self.source {
             Source::Folder(loaded) => failover::consents(&loaded.snapshot, &self.site.name),
             Source::Kubernetes(watching) => failover::consents(&watching.tell.borrow(), &self.site.name),
         };
         // A store that cannot save this accepts no other write either.
-        if let Err(error) = failover::restore(store, consents).await {
+        if let Err(error) = failover::declare_groups(store, consents).await {
             storage_core::warn!(%error, "Cannot apply the failover groups; will retry.");
         }
     }

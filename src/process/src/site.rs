@@ -80,7 +80,7 @@ async fn serve(
     let mut node = node.reading_again(file, Arc::new(config::store_again(file, config::Role::Site)));
     super::apply_file(&node, file, settings.minio_compatibility).await;
     attach_services(&mut node, &settings.store).await.map_err(Configuration)?;
-    replication.restore_roles(&BundledStore(node.objects())).await;
+    replication.declare_groups(&BundledStore(node.objects())).await;
 
     if let Some(listener) = take_reserved(&mut reserved, settings.store.s3_listen) {
         node.use_s3_listener(listener);

@@ -54,7 +54,7 @@ pub struct Watching {
 }
 
 impl Watching {
-    /// Waits for the API server, checks the CRDs and permissions, and starts watching resources. `restored` holds the
+    /// Waits for the API server, checks the CRDs and permissions, and starts watching resources. `accepted` holds the
     /// resources saved in the journal.
     ///
     /// # Errors
@@ -62,7 +62,7 @@ impl Watching {
     pub(super) async fn begin(
         settings: &config::Kubernetes,
         journal: &journal::Settings,
-        restored: Vec<(u64, String)>,
+        accepted: Vec<(u64, String)>,
         refs: Refs,
     ) -> Result<Watching, Failed> {
         let cluster = Cluster::connect(settings).await.map_err(|e| Configuration(e.into()))?;
@@ -96,7 +96,7 @@ impl Watching {
             tokio::spawn(stop.clone().run_until_cancelled_owned(following));
         }
         let outputs = Outputs { objects: tell_objects, rules: tell.clone() };
-        let judged = Judge::restore(restored);
+        let judged = Judge::restore(accepted);
         let watched = watched_refs(refs, settings.watches_secrets);
         let watching = watch_kube::watch(cluster.clone(), judged, watched, Some(secrets), outputs, stop.clone());
         tokio::spawn(worker::inherit(watching));

@@ -423,7 +423,7 @@ impl Replicator {
             self.links.options.send_replace(rule_options);
             self.migrations.lay_over(&mut set);
             self.copies.lay_over(&mut set);
-            let has_all_suspensions = self.suspensions.is_restored();
+            let has_all_suspensions = self.suspensions.is_complete();
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
             let applied = self.ready.load(Ordering::Relaxed).then(|| self.links.applied());

@@ -131,7 +131,7 @@ impl<'a> Names<'a> {
     }
 
     /// Returns the command with which one site fetches what it lacks.
-    pub fn restore(self, side: Side) -> String {
+    pub fn fetch_command(self, side: Side) -> String {
         let [Place { bucket, run, .. }, other] = self.places(side);
         format!("{run} peer restore {} --bucket {bucket}", other.site)
     }
@@ -139,7 +139,7 @@ impl<'a> Names<'a> {
     /// Explains a difference. The text names the key only if it `may_name_key`.
     fn explain(self, first: &Mismatch, objects: u64, may_name_key: bool) -> String {
         let [Place { site, .. }, Place { site: other, bucket, run }] = self.places(first.side);
-        let (rule, restore) = (shell_word(first.rule.as_deref().unwrap_or_default()), self.restore(first.side));
+        let (rule, restore) = (shell_word(first.rule.as_deref().unwrap_or_default()), self.fetch_command(first.side));
         let repair = format!("{run} rule verify {rule} --repair");
         let why = match first.cause {
             Cause::Pending => format!("{site} has not received a change from {other} yet; if that lasts, {repair}"),

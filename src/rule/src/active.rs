@@ -51,7 +51,7 @@ impl Active {
     }
 
     /// Reads a row of the journal, and returns the resource with its file, or `None` if this release cannot read it.
-    pub fn restore((generation, spec): (u64, String)) -> Option<(PathBuf, Active)> {
+    pub fn of_row((generation, spec): (u64, String)) -> Option<(PathBuf, Active)> {
         let (file, document, input) = StoredDocument::decode_with(generation, &spec)?;
         Some((file, Active::new(document, spec, input)))
     }
@@ -59,7 +59,7 @@ impl Active {
     /// Returns the same resource as a part of another file.
     pub fn moved_to(&self, file: &Path) -> Option<Active> {
         let stored = StoredDocument { file: file.into(), ..serde_json::from_str(&self.stored.spec).ok()? };
-        Active::restore((self.stored.generation, serde_json::to_string(&stored).ok()?)).map(|(_, active)| active)
+        Active::of_row((self.stored.generation, serde_json::to_string(&stored).ok()?)).map(|(_, active)| active)
     }
 
     /// Whether an API server gave the resource this UID.

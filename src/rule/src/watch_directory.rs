@@ -188,9 +188,9 @@ pub fn read_text(path: &Path) -> std::io::Result<String> {
 impl LoadedFolder {
     /// Restores the resources that were active before a restart from the journal's rows. Resources that this release
     /// cannot read are skipped.
-    pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> LoadedFolder {
+    pub fn of_rows(rows: impl IntoIterator<Item = (u64, String)>) -> LoadedFolder {
         let mut files = Files::new();
-        for (file, document) in rows.into_iter().filter_map(Active::restore) {
+        for (file, document) in rows.into_iter().filter_map(Active::of_row) {
             files.entry(file.into_os_string()).or_default().documents.push(Arc::new(document));
         }
         LoadedFolder::of(files, &Snapshot::default())

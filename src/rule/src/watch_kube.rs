@@ -136,7 +136,7 @@ impl Judge {
     /// Restores the resources that were active before a restart from the journal's rows.
     pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> Judge {
         let mut judge = Judge::default();
-        for (_, document) in rows.into_iter().filter_map(Active::restore) {
+        for (_, document) in rows.into_iter().filter_map(Active::of_row) {
             let (kind, name) = document.id();
             let id = (kind, name.to_owned());
             judge.verdicts.insert(id, Verdict { in_force: Some(Box::new(document)), ..Verdict::default() });

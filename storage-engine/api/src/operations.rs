@@ -309,7 +309,7 @@ operations! {
             wire: json(recovery_window::OPERATION),
             send: Repeated(BRIEF),
             if_unknown: Ok(None),
-            run: storage_object::execute_recovery(objects, request).await.map(Some),
+            run: storage_object::execute_recovery_window(objects, request).await.map(Some),
         }
 
         /// Executes a request about the roles in failover groups.

@@ -70,7 +70,7 @@ pub use metadata::tier::{ColdCopy, Restore, Tier};
 pub use metadata::upload::{PartRef, Upload, UploadChecksum};
 pub use metadata::{audit, bucket, cluster, freshness, holds, journal, locations, passes, system};
 pub use objects::Objects;
-pub use objects::recovery_window::execute_recovery;
+pub use objects::recovery_window::execute_recovery_window;
 pub use objects::services::{ObjectServices, refuses_reads};
 pub use objects::term::Term;
 pub use request::operation::delete::Deleted;

@@ -54,7 +54,7 @@ pub fn upload<'a>(
     Box::pin(async move {
         let (mut head, body) = request.into_parts();
         auth::note_session_token(&mut head);
-        dropped::restore(&mut head, true);
+        dropped::put_back(&mut head, true);
         let (verified, mut receive) = mpsc::channel(1);
         let mut service = S3ServiceBuilder::new(NoOperations);
         service.set_host(Domains::new(domains));

@@ -15,7 +15,7 @@ use storage_engine::drive::memory::{Loss, MemoryDisk};
 use storage_engine::feed::Cursor;
 use storage_engine::object::{Collector, Expirer, Versioning};
 use storage_model::version::{Hlc, Origin, Stamp, Tags, Version, VersionId, merge};
-use storage_object::execute_recovery;
+use storage_object::execute_recovery_window;
 use storage_object::ordered::{OrderedBatch, Setting};
 use storage_object::recovery_window::{Request, Response, WITH_KEPT, source_id};
 use storage_test_support::Dice;
@@ -49,7 +49,7 @@ impl World {
         rig.objects.register(VERSIONED, CONSUMER, false).await.unwrap();
         let order =
             Request::SetOrder { bucket: VERSIONED.into(), consumer: CONSUMER.into(), setting: Setting::Ordered };
-        execute_recovery(&rig.objects, order).await.unwrap();
+        execute_recovery_window(&rig.objects, order).await.unwrap();
         World {
             cursor: rig.objects.end().into(),
             rig,
@@ -110,7 +110,7 @@ impl World {
             return OrderedBatch { batch, cuts, ordered_from: Hlc::ZERO };
         }
         let request = Request::Changes { bucket: VERSIONED.into(), consumer: CONSUMER.into(), cursor, limit };
-        let Response::Changes(read) = execute_recovery(&self.rig.objects, request).await.unwrap() else {
+        let Response::Changes(read) = execute_recovery_window(&self.rig.objects, request).await.unwrap() else {
             panic!("no changes")
         };
         read

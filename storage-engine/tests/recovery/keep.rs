@@ -3,7 +3,7 @@ use super::*;
 use base64::Engine as _;
 use futures::future::join_all;
 use storage_model::version::Encryption;
-use storage_object::execute_recovery;
+use storage_object::execute_recovery_window;
 use storage_object::{Conditions, ObjectServices, Quota};
 
 #[test]
@@ -116,13 +116,13 @@ fn a_deleted_bucket_frees_its_name_and_returns_with_its_settings_and_encrypted_d
         assert_eq!(Vec::from_iter(all.iter().map(|it| it.deleted_millis.is_some())), [true, false]);
         let revive =
             Request::Revive { bucket: VERSIONED.into(), incarnation: all[0].id.clone(), as_of_millis: u64::MAX };
-        assert!(matches!(execute_recovery(&rig.objects, revive.clone()).await, Err(Error::BucketExists)));
+        assert!(matches!(execute_recovery_window(&rig.objects, revive.clone()).await, Err(Error::BucketExists)));
 
         rig.objects.delete_bucket(VERSIONED).await.unwrap();
         rig.pass_days(DAYS - 1).await;
         rig.collect().await;
         assert!(rig.recoverable(VERSIONED).await.unwrap().is_deleted);
-        execute_recovery(&rig.objects, revive).await.unwrap();
+        execute_recovery_window(&rig.objects, revive).await.unwrap();
         assert_eq!(rig.objects.bucket_document(VERSIONED, DocumentKind::Policy).await.unwrap().as_deref(), Some("{}"));
         assert_eq!(rig.kept(VERSIONED).await, [3]);
 

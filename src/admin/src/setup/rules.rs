@@ -105,7 +105,7 @@ impl RuleEditor<'_> {
         }
         // The window comes before the consent, with which the peer can begin to send permanent deletes.
         if let Some(days) = recovery_days {
-            self.local.replication().set_recovery(&bucket, days, false).await?;
+            self.local.replication().set_recovery_window(&bucket, days, false).await?;
         }
         let applied = match command.run().await {
             Ok(()) => true,

@@ -61,7 +61,9 @@ pub fn merge(rows: &mut Rows, entries: &[Entry], gone: &BTreeSet<String>, contex
         } else if let Some(identity) = lost_replica(rows, entry, context) {
             has_unknown_replica = true;
             add_replica(rows, entry, identity, context)
-        } else if let Some(identity) = identity_of(entry).filter(|it| is_restorable(rows, it, entry, context)) {
+        } else if let Some(identity) =
+            identity_of(entry).filter(|it| stands_for_named_version(rows, it, entry, context))
+        {
             add_original(rows, entry, identity, context)
         } else if let Some(identity) = identity_of(entry).filter(|identity| is_credible(identity, entry, context)) {
             has_unknown_replica |=
@@ -313,7 +315,7 @@ fn is_dated_plausibly(identity: &Identity, context: &Context) -> bool {
 
 /// Whether an object in a copy stands for the version that its metadata names. If an older one with other data does already,
 /// a client of that store has written this one and kept the metadata.
-fn is_restorable(rows: &Rows, identity: &Identity, entry: &Entry, context: &Context) -> bool {
+fn stands_for_named_version(rows: &Rows, identity: &Identity, entry: &Entry, context: &Context) -> bool {
     if !context.is_copy || !is_dated_plausibly(identity, context) {
         return false;
     }

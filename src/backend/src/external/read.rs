@@ -181,7 +181,7 @@ async fn complete(bucket: &Bucket<'_>, row: &Row, headers: &Headers, sizes: Vec<
 
 /// Turns the record of a replica in a copy into that of its original, with the ETag and the CRC that the data must match.
 fn describe_original(birth: &mut Birth, headers: &Headers, cloud: Option<Cloud>, sizes: &[u64]) -> Result<(), Error> {
-    s3::record::restore(birth, cloud);
+    s3::record::describe_original(birth, cloud);
 
     // An S3 store has checked the upload, and no client can change a version's data. The original's ETag need not be an MD5.
     if cloud.is_none() {

@@ -42,7 +42,7 @@ pub(super) fn encode(birth: &Birth, cloud: Cloud) -> String {
 }
 
 /// Turns the description of a replica into that of its original. The CRC becomes the recorded one, or 0 if there is none.
-pub(crate) fn restore(birth: &mut Birth, cloud: Option<Cloud>) {
+pub(crate) fn describe_original(birth: &mut Birth, cloud: Option<Cloud>) {
     birth.crc64nvme = 0;
     if Identity::of_copy(&birth.metadata).is_none() {
         return;
@@ -51,7 +51,7 @@ pub(crate) fn restore(birth: &mut Birth, cloud: Option<Cloud>) {
     birth.metadata.retain(|name, _| !Identity::is_part(name));
     match record {
         Some(record) => record.split('&').filter_map(|field| field.split_once('=')).for_each(|it| apply(birth, it)),
-        None if cloud == Some(Cloud::Azure) => restore_known_names(birth),
+        None if cloud == Some(Cloud::Azure) => correct_known_names(birth),
         None => {}
     }
 }
@@ -73,8 +73,8 @@ fn apply(birth: &mut Birth, (field, value): (&str, &str)) {
     }
 }
 
-/// Restores the names that s3cmd and AWS's encryption clients use, in a blob that an earlier release wrote without a record.
-fn restore_known_names(birth: &mut Birth) {
+/// Corrects the names that s3cmd and AWS's encryption clients use, in a blob that an earlier release wrote without a record.
+fn correct_known_names(birth: &mut Birth) {
     let known = birth.metadata.keys().filter(|name| name.starts_with("x_amz_") || *name == "s3cmd_attrs");
     for name in Vec::from_iter(known.map(|name| name.replace('_', "-"))) {
         rename(birth, name);
@@ -117,7 +117,7 @@ mod tests {
         let mut blob = birth(&[("content-disposition", "inline"), ("content-type", "a/b")], &metadata);
         let marks = Identity::of(&blob).to_metadata(&[], false).into_iter().chain(record.map(|it| (NAME, it.into())));
         blob.metadata.extend(marks.map(|(name, value)| (name.to_owned(), value)));
-        restore(&mut blob, Some(Cloud::Azure));
+        describe_original(&mut blob, Some(Cloud::Azure));
         blob
     }
 

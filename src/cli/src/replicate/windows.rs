@@ -9,7 +9,7 @@ use storage_object::LifecycleQuestion;
 /// Checks that the site can set the recovery window, and returns the notes on what that will change.
 ///
 /// A process of an earlier version would ignore the window, and replicate permanent deletes. It refuses this request.
-pub(super) async fn check_recovery(args: &Args) -> Result<Vec<WindowNote>, socket::Error> {
+pub(super) async fn check_recovery_window(args: &Args) -> Result<Vec<WindowNote>, socket::Error> {
     let Some(days) = args.recovery_days() else { return Ok(Vec::new()) };
     let request = SiteRequest { dry_run: true, ..SiteRequest::for_window(args.bucket.clone(), Some(days)) };
     let SiteOutcome { bucket_notes, rule_notes, .. } = all::submit(&args.request, &request).await?;

@@ -6,7 +6,7 @@ use isthmus_report::consistency::{self, Consistency, ReplicaState, WindowState};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::protection::ProtectionReport;
 use isthmus_report::sites::{Flow, Health, SiteView, SitesReport};
-use isthmus_report::view::protection::{delete_notes, gap_notes, recovery_notes};
+use isthmus_report::view::protection::{delete_notes, gap_notes, recovery_window_notes};
 use isthmus_report::view::sites::{FlowRow, SiteRow};
 use isthmus_rule::site_replication::is_generated;
 use isthmus_support::exit;
@@ -93,7 +93,7 @@ pub(super) fn details(view: &SitesReport, sent: &[Consistency], format: Format) 
         replicas(sent, format),
         long_list::notes(format, gap_notes(view, list)),
         long_list::notes(format, delete_notes(view)),
-        long_list::notes(format, recovery_notes(&view.recoverable, now_millis)),
+        long_list::notes(format, recovery_window_notes(&view.recoverable, now_millis)),
     ];
     blocks.iter().filter(|block| !block.is_empty()).map(|block| format!("\n{block}")).collect()
 }

@@ -16,15 +16,15 @@ use tokio::sync::watch;
 const WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
-struct RecoveryQuery {
+struct ContentsQuery {
     peer: String,
     bucket: Option<String>,
     #[serde(default)]
     restore: bool,
 }
 
-impl From<RecoveryQuery> for Request {
-    fn from(RecoveryQuery { peer, bucket, restore }: RecoveryQuery) -> Self {
+impl From<ContentsQuery> for Request {
+    fn from(ContentsQuery { peer, bucket, restore }: ContentsQuery) -> Self {
         Request { peer, bucket, purpose: if restore { Purpose::Restore } else { Purpose::Repair } }
     }
 }
@@ -33,7 +33,7 @@ pub(super) fn routes() -> Router<Arc<Replicator>> {
     Router::new().serve(api::START_RECOVERY, start).serve(api::GET_RECOVERY, get)
 }
 
-async fn start(State(replicator): State<Arc<Replicator>>, Query(query): Query<RecoveryQuery>) -> Response {
+async fn start(State(replicator): State<Arc<Replicator>>, Query(query): Query<ContentsQuery>) -> Response {
     let kind = if query.restore { "site or external target" } else { "site" };
     let unknown = format!("no other {kind} is a peer named {}; run `isthmus peer list`", query.peer);
     let set = replicator.links.applied();
@@ -41,7 +41,7 @@ async fn start(State(replicator): State<Arc<Replicator>>, Query(query): Query<Re
     respond(is_known.then(|| replicator.pulls.start(query.into())).ok_or(AdminError::NotFound(unknown))).await
 }
 
-async fn get(State(replicator): State<Arc<Replicator>>, Query(query): Query<RecoveryQuery>) -> Response {
+async fn get(State(replicator): State<Arc<Replicator>>, Query(query): Query<ContentsQuery>) -> Response {
     let forgotten = || AdminError::NotFound("this process has not started that work; repeat the command".into());
     respond(replicator.pulls.report(&query.into()).ok_or_else(forgotten)).await
 }

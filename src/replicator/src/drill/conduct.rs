@@ -192,8 +192,8 @@ impl Conductor {
                 self.verify().await
             }
             Step::CleanUp => {
-                let restored = Box::pin(self.restore_roles()).await;
-                restored.and(self.clean_up().await)
+                let returned = Box::pin(self.return_roles()).await;
+                returned.and(self.clean_up().await)
             }
         }
     }

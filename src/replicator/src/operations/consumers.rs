@@ -230,7 +230,7 @@ impl Consumers {
         let links: Vec<LinkId> = journal.links(None).await?.into_iter().map(|(link, _)| link).collect();
         // A link that had nothing to send has no row, but the journal still has the last form of its rule.
         let accepted = journal.accepted_specs().await?.into_iter().map(|(_, generation, spec)| (generation, spec));
-        let former = LoadedFolder::restore(accepted).snapshot.rules;
+        let former = LoadedFolder::of_rows(accepted).snapshot.rules;
         let known = links.iter().map(|link| &link.rule).chain(former.rules.values().map(|rule| &rule.uid));
         let known: BTreeSet<&String> = known.collect();
         let active = by_uid(&snapshot.rules);

@@ -18,7 +18,7 @@ mod scanning;
 mod votes;
 
 pub(crate) use groups::Groups;
-pub use groups::{consents, restore};
+pub use groups::{consents, declare_groups};
 pub(crate) use late::{Purpose, Query, Review, write_again};
 pub(crate) use reconciling::Collect;
 pub(crate) use votes::Votes;

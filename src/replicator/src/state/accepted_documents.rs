@@ -15,7 +15,7 @@ const WRITES_AT_ONCE: usize = 64;
 ///
 /// # Errors
 /// Returns the journal's errors.
-pub async fn restore(journal: &dyn Journal) -> Result<Vec<(u64, String)>, Error> {
+pub async fn load(journal: &dyn Journal) -> Result<Vec<(u64, String)>, Error> {
     let stored = journal.accepted_specs().await?;
     Ok(stored.into_iter().map(|(_, generation, spec)| (generation, spec)).collect())
 }

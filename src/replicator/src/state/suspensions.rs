@@ -157,7 +157,7 @@ pub(crate) struct SuspensionStore {
     /// A copy of `stored` that reports can read without waiting for the journal.
     current: Mutex<Suspensions>,
     /// Whether the journal has been compared with the store's copy since the start.
-    is_restored: AtomicBool,
+    is_complete: AtomicBool,
     /// The journal's revision at the last such comparison.
     revision: AtomicU64,
     /// Held during a comparison. It is taken before `stored`.
@@ -168,13 +168,13 @@ pub(crate) struct SuspensionStore {
 impl SuspensionStore {
     /// Creates a store without suspensions. [`SuspensionStore::begin_reload`] loads them.
     pub fn new(journal: Arc<dyn Journal>, store: Arc<dyn Store>, replan: Arc<Notify>) -> Self {
-        let (stored, current, is_restored, revision, backup_turn, backup_due) = Default::default();
-        SuspensionStore { journal, store, replan, stored, current, is_restored, revision, backup_turn, backup_due }
+        let (stored, current, is_complete, revision, backup_turn, backup_due) = Default::default();
+        SuspensionStore { journal, store, replan, stored, current, is_complete, revision, backup_turn, backup_due }
     }
 
     /// Whether [`Self::current`] includes the suspensions that the journal may have lost before the start.
-    pub fn is_restored(&self) -> bool {
-        self.is_restored.load(Ordering::SeqCst)
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::SeqCst)
     }
 
     /// Returns the suspensions as last read from or written to the journal.

@@ -87,7 +87,7 @@ pub fn delete_notes(sites: &SitesReport) -> [Note; 2] {
 }
 
 /// Returns what the site stores, and what it keeps for each recovery window.
-pub fn recovery_notes(report: &RecoverableReport, now_millis: u64) -> [Note; 2] {
+pub fn recovery_window_notes(report: &RecoverableReport, now_millis: u64) -> [Note; 2] {
     let stored = report.space.iter().filter(|all| !all.is_empty()).map(|all| space::summary(all, now_millis));
 
     let mut lines = Vec::from_iter(report.unknown.iter().map(|why| format!("unknown: {why}")));

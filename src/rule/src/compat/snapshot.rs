@@ -126,7 +126,7 @@ impl LoadedFolder {
     /// Restores the resources that were active before a restart from the journal's rows. Resources that this release
     /// cannot read are skipped.
     pub fn restore(rows: impl IntoIterator<Item = (u64, String)>) -> LoadedFolder {
-        LoadedFolder::of(watch_directory::LoadedFolder::restore(rows))
+        LoadedFolder::of(watch_directory::LoadedFolder::of_rows(rows))
     }
 
     fn of(own: watch_directory::LoadedFolder) -> LoadedFolder {

@@ -274,7 +274,7 @@ async fn changes_of_the_folder_take_effect_live() {
 
 /// What the next process restores from the journal.
 fn restarted(loaded: &LoadedFolder) -> LoadedFolder {
-    LoadedFolder::restore(loaded.snapshot.accepted.values().map(|a| (a.generation, a.spec.clone())))
+    LoadedFolder::of_rows(loaded.snapshot.accepted.values().map(|a| (a.generation, a.spec.clone())))
 }
 
 #[test]

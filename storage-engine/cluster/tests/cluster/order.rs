@@ -6,14 +6,15 @@ use serde_json::{Value as Json, json};
 use std::cell::RefCell;
 use storage_engine::object::{Objects, Versioning};
 use storage_engine::version::Version;
-use storage_object::execute_recovery;
+use storage_object::execute_recovery_window;
 use storage_test_support::s3::Call;
 
 /// Sends a request about the ordered feed to the primary.
 async fn ask(cluster: &Cluster, name: &str, arguments: Json) -> Json {
     let answer = RefCell::new(Json::Null);
     let succeeds = async |objects: Objects| {
-        let response = execute_recovery(&objects, serde_json::from_value(json!({name: arguments})).unwrap()).await;
+        let response =
+            execute_recovery_window(&objects, serde_json::from_value(json!({name: arguments})).unwrap()).await;
         response.map(|response| answer.replace(json!(response))).is_ok()
     };
     tokio::time::timeout(DEADLINE, cluster.until_primary(name, succeeds)).await.expect("the primary answers");

@@ -1,5 +1,5 @@
 //! Hidden methods of [`Objects`] that were released. The product calls the services, through [`ObjectServices`].
-use super::recovery_window::execute_recovery;
+use super::recovery_window::execute_recovery_window;
 use super::services::{ObjectServices, refuses_reads};
 use crate::background::recovery_window;
 use crate::direct::{ReadOrder, WriteOrder, WrittenBody};
@@ -173,7 +173,7 @@ impl Objects {
         &self,
         request: recovery_window::Request,
     ) -> BoxFuture<'_, Result<recovery_window::Response, Error>> {
-        execute_recovery(self, request)
+        execute_recovery_window(self, request)
     }
 
     pub async fn deleted_buckets(&self, name: &str) -> Result<Vec<StoredBucket>, Error> {

@@ -9,7 +9,7 @@ use storage_core::with_clones;
 use storage_model::version::VersionId;
 
 /// Executes a request about recoverable data or the ordered change feed.
-pub fn execute_recovery(objects: &Objects, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
+pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
     let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*objects.0;
     Box::pin(async move {
         Ok(match request {

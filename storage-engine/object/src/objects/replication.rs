@@ -139,7 +139,7 @@ impl Objects {
         /// - [`Error::Invalid`]: the data is in a storage tier.
         /// - [`Error::Keys`]: the version's master key is missing.
         /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
-        pub async fn restore_data(bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
+        pub async fn restore_data(bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> = repair_data;
     }
 
     forward! { packs:

@@ -1,6 +1,6 @@
 //! Tests of versions that are made from stored data: by a restore, or from the references of a replica.
 use super::encryption::with_keys;
-use super::restore::{LARGE, bytes, plain_and_encrypted, upload};
+use super::repair::{LARGE, bytes, plain_and_encrypted, upload};
 use super::*;
 use crate::copies::{Chunk, References, ReplicaCopy, Restore, RestoreSource, Restored};
 use crate::metadata::bucket::state::DefaultEncryption;

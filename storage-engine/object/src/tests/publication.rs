@@ -1,6 +1,6 @@
 //! Tests of staged replicas and their publication, judged by what a client reads.
 use super::encryption::with_keys;
-use super::restore::bytes;
+use super::repair::bytes;
 use super::*;
 use crate::copies::{ReplicaCopy, Restore, RestoreSource};
 use crate::publication::{BATCH_TORN, Poll, Progress, Slot, Stage, Ticket};

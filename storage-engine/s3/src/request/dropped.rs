@@ -7,8 +7,8 @@ use super::text::query_pairs;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HeaderValue, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 
-/// Restores the headers that the signature of a request names, and whose values follow from the request.
-pub fn restore(parts: &mut Parts, has_body: bool) {
+/// Puts back the headers that the signature of a request names, and whose values follow from the request.
+pub fn put_back(parts: &mut Parts, has_body: bool) {
     let presigned = signed_in_query(parts);
     let Some(signed) = signed_in_header(parts).or(presigned.as_deref()) else { return };
 

@@ -11,7 +11,7 @@ use storage_core::shared_buckets::{Request, Response};
 /// The field of an offer that has the history window in days. Earlier releases ignore it.
 pub(in crate::setup) const HISTORY_FIELD: &str = "history_days";
 /// The same for the recovery window.
-pub(in crate::setup) const RECOVERY_FIELD: &str = "recovery_days";
+pub(in crate::setup) const RECOVERY_WINDOW_FIELD: &str = "recovery_days";
 
 /// What is left to say about a bucket once its peers are set up.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -68,13 +68,13 @@ pub fn history_change(bucket: &str) -> String {
 }
 
 /// Returns how a list of changes names a bucket's recovery window.
-pub fn recovery_change(bucket: &str) -> String {
+pub fn recovery_window_change(bucket: &str) -> String {
     format!("recovery window of bucket {bucket}")
 }
 
 impl Replication<'_> {
     /// Sets a bucket's window, and changes no rule. With `is_minimum`, a longer window of the site wins.
-    pub(in crate::setup) async fn set_recovery(
+    pub(in crate::setup) async fn set_recovery_window(
         self,
         bucket: &str,
         days: u32,
@@ -150,11 +150,11 @@ impl Replication<'_> {
         if let Some(days) = days(HISTORY_FIELD) {
             files.extend(self.set_history(bucket, Some(days)).await.ok());
         }
-        if let Some(days) = days(RECOVERY_FIELD) {
+        if let Some(days) = days(RECOVERY_WINDOW_FIELD) {
             // A peer's choice must never win over a window that this site has, or gets later.
             let has_window = || self.local.site_replication().windows().recovery_days(bucket, None).is_some();
-            if has_window() || self.set_recovery(bucket, days, true).await.is_ok() && has_window() {
-                files.push(recovery_change(bucket));
+            if has_window() || self.set_recovery_window(bucket, days, true).await.is_ok() && has_window() {
+                files.push(recovery_window_change(bucket));
             }
         }
         let relays = self.complete_relays(bucket).await;

@@ -10,7 +10,7 @@
 use super::Replication;
 use super::consent::VALID_MILLIS;
 use super::decide::{check_compatible, to_copy, with_texts};
-use super::finish::{HISTORY_FIELD, RECOVERY_FIELD, creation_change, versioning_change};
+use super::finish::{HISTORY_FIELD, RECOVERY_WINDOW_FIELD, creation_change, versioning_change};
 use super::half::Half;
 use super::side::{Remote, Side};
 use super::terms::{Copyable, Terms};
@@ -69,7 +69,7 @@ impl Replication<'_> {
         // The window comes before the consent, with which the peer can begin to send permanent deletes.
         if let Some(days) = recovery_days {
             command.check_buckets()?;
-            command.done.files.extend(self.set_recovery(bucket, days, false).await?);
+            command.done.files.extend(self.set_recovery_window(bucket, days, false).await?);
         }
         // Resources that cover only a part are an administrator's decision. The read-back reports them.
         if state.limits(terms).is_empty() {
@@ -218,7 +218,7 @@ impl<'a> Command<'a> {
             offer["offer"][HISTORY_FIELD] = days.into();
         }
         if let Some(days) = self.recovery_days {
-            offer["offer"][RECOVERY_FIELD] = days.into();
+            offer["offer"][RECOVERY_WINDOW_FIELD] = days.into();
         }
         match read(&local.exchange(peer, offer.to_string().into_bytes()).await?, &peer.name)? {
             Answer::Done { files } => self.done.there = files,

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 /// How long the client may take to finish its last call and to list its writes.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cleanup waits for a switch in progress, and for the one that undoes it.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(70);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Why a drill that has been prepared injects no fault.
 #[derive(Debug, thiserror::Error)]
@@ -81,14 +81,14 @@ impl Conductor {
     }
 
     /// Gives the sites the roles that they had before the drill. The group of a canary ends with its bucket.
-    pub(super) async fn restore_roles(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn return_roles(&mut self) -> anyhow::Result<()> {
         let Some(switching) = self.switching.as_ref().filter(|_| self.extent != Extent::Plan) else { return Ok(()) };
         // A drill that has not begun to switch must not undo an operator's switch.
         if switching.id.is_none() {
             return Ok(());
         }
         let before = switching.before.clone();
-        let restore = async {
+        let returning = async {
             // A switch that has failed has undone itself.
             _ = self.switched().await;
             if self.active_site() == before {
@@ -97,8 +97,8 @@ impl Conductor {
             self.start_switch(before).await?;
             self.switched().await
         };
-        let restored = timeout(RESTORE_TIMEOUT, restore).await.unwrap_or_else(|_| Err(anyhow!("it took too long")));
-        restored.map_err(|why| anyhow!("cannot restore the roles of the sites: {why}; see isthmus failover status"))
+        let returned = timeout(RETURN_TIMEOUT, returning).await.unwrap_or_else(|_| Err(anyhow!("it took too long")));
+        returned.map_err(|why| anyhow!("cannot restore the roles of the sites: {why}; see isthmus failover status"))
     }
 
     /// Says how to restore the present roles by hand, if the drill moves those of the whole site.

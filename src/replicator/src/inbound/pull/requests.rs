@@ -202,7 +202,7 @@ impl Run {
             if bucket.is_none() {
                 refill.set_fetched(&begun, since).await;
             }
-            self.restore_buckets().await?;
+            self.copy_archived_buckets().await?;
         }
         // The archive may have revealed the loss only now.
         let since = since.max(refill.last_loss().load(Ordering::Relaxed));
@@ -318,7 +318,7 @@ impl Run {
     }
 
     /// Makes each local bucket a copy of the archive's, and waits for their links.
-    async fn restore_buckets(&self) -> anyhow::Result<()> {
+    async fn copy_archived_buckets(&self) -> anyhow::Result<()> {
         let (site, peer) = (&self.fetcher.site, &self.request.peer);
         let Some(origin) = site.members.with(peer, |member, _| member.site_id.clone()) else { return Ok(()) };
         let mut awaited = BTreeSet::new();
@@ -374,7 +374,7 @@ impl Run {
         };
         if *purpose == Purpose::Restore {
             let loss = site.comparer.refill.last_loss().load(Ordering::Relaxed);
-            self.restore(&source, &progress).await?;
+            self.fetch_with_retries(&source, &progress).await?;
             if let Pair::Sent(link) = &pair {
                 site.comparer.refill.set_fetched(&link_mark(link), loss).await;
             }
@@ -415,7 +415,7 @@ impl Run {
     }
 
     /// Fetches everything, and tries again after an error: a connection may break, and a new grant takes a moment.
-    async fn restore(&self, source: &Source, progress: Progress<'_>) -> anyhow::Result<()> {
+    async fn fetch_with_retries(&self, source: &Source, progress: Progress<'_>) -> anyhow::Result<()> {
         let mut failures = 0;
         loop {
             let before = self.show.borrow().fetched_versions;

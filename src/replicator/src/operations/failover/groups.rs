@@ -37,7 +37,7 @@ pub fn consents(snapshot: &Snapshot, site: &str) -> BTreeMap<String, Consent> {
 }
 
 /// Tells a store about the groups before it serves clients. If it has lost its roles, it then waits for its peers.
-pub async fn restore(store: &dyn Store, consents: BTreeMap<String, Consent>) -> Result<(), store::Error> {
+pub async fn declare_groups(store: &dyn Store, consents: BTreeMap<String, Consent>) -> Result<(), store::Error> {
     for (group, consent) in consents {
         store.failover(Request::Step { group, event: Event::Configure { consent, is_new: false, loss: 0 } }).await?;
     }

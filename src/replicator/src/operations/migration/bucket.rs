@@ -27,7 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause between two checks of a finished migration.
 const PAUSE_FINISHED: Duration = Duration::from_secs(600);
 /// How long the link's errors are not reported after a new request, which may have come with the remedy.
-const RECOVERY: Duration = Duration::from_secs(10);
+const REMEDY_GRACE: Duration = Duration::from_secs(10);
 /// The largest backlog that is measured at every step, so that its end is noticed at once.
 const SMALL_BACKLOG: u64 = 2_000;
 /// The longest time that one step spends on the receipts of forwarded writes.
@@ -231,7 +231,7 @@ impl BucketTask {
         let Some(link) = link else { return refreshed.map(|()| self.start_copying(doc)) };
         self.report.phase = Phase::Copying;
         refreshed?;
-        let may_recover = self.asked_at.elapsed() < RECOVERY;
+        let may_recover = self.asked_at.elapsed() < REMEDY_GRACE;
         let unless_early = |problem: Option<Problem>| problem.filter(|_| !may_recover).map_or(Ok(()), Err);
         if let obstacle @ Some(_) = progress::obstacle(&link) {
             return unless_early(obstacle);

@@ -58,14 +58,14 @@ impl SuspensionStore {
         // The store is read before the journal and written after it, so an intact journal knows every listed revision.
         let Some(listed) = self.store.holds(Request::List { prefix: PREFIX.into() }).await? else {
             self.revision.store(0, Ordering::SeqCst);
-            self.note_restored(false);
+            self.note_complete(false);
             return Ok(());
         };
         let parse = |(name, text): (String, String)| {
             Some((Subject::parse(name.strip_prefix(PREFIX)?)?, serde_json::from_str::<Saved>(&text).ok()?))
         };
         let copies: BTreeMap<Subject, Saved> = listed.into_iter().filter_map(parse).collect();
-        let (active, revision) = self.restore(&copies).await?;
+        let (active, revision) = self.add_lost(&copies).await?;
         let set = |subject: &Subject, text| Request::Set { name: format!("{PREFIX}{}", subject.text()), text };
         for (subject, &suspended_at) in &active.0 {
             if !copies.contains_key(subject) {
@@ -81,7 +81,7 @@ impl SuspensionStore {
     }
 
     /// Adds the suspensions that the journal has lost. Returns all suspensions, and the revision for those without a copy.
-    async fn restore(&self, copies: &BTreeMap<Subject, Saved>) -> anyhow::Result<(Suspensions, u64)> {
+    async fn add_lost(&self, copies: &BTreeMap<Subject, Saved>) -> anyhow::Result<(Suspensions, u64)> {
         let mut stored = self.stored.lock().await;
         let states = self.journal.verb_states().await?;
         let known = revision_in(&states);
@@ -100,13 +100,13 @@ impl SuspensionStore {
         self.revision.store(revision, Ordering::SeqCst);
         let has_changed = std::mem::replace(&mut *stored, active.clone()) != active;
         self.publish(&stored);
-        self.note_restored(has_changed);
+        self.note_complete(has_changed);
         Ok((active, revision))
     }
 
     /// Records that no suspension is missing any more, and has the links planned again if that is news.
-    fn note_restored(&self, has_changed: bool) {
-        if !self.is_restored.swap(true, Ordering::SeqCst) || has_changed {
+    fn note_complete(&self, has_changed: bool) {
+        if !self.is_complete.swap(true, Ordering::SeqCst) || has_changed {
             self.replan.notify_one();
         }
     }

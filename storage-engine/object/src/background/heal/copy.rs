@@ -113,7 +113,7 @@ impl Copier {
         }
         if to.verifies_shards && has_shard && record.version.is_live() && !planted::has(Planted::ShardsForgotten) {
             let _turn = to.turn_to_decode(record).await;
-            self.restore_absent_shards(record, drive).await?;
+            self.rebuild_absent_shards(record, drive).await?;
         }
         Ok(())
     }
@@ -165,7 +165,7 @@ impl Copier {
 
     /// Writes the shards that a drive lacks although its record says otherwise. Their files may have been deleted, or
     /// the record may share the data of a version that the drive never received.
-    async fn restore_absent_shards(&self, record: &Record, drive: &dyn StoreDrive) -> Result<(), CopyError> {
+    async fn rebuild_absent_shards(&self, record: &Record, drive: &dyn StoreDrive) -> Result<(), CopyError> {
         for blob in &record.blobs {
             if self.set.shard_repair().has_shard(blob, drive).await? {
                 continue;

@@ -38,7 +38,7 @@ impl PoolAdmin {
         // The map is stored last, so that an interruption never leaves a store without its buckets.
         sets.publish(|view| view.with_map(map));
         let stored = async {
-            self.system.restore_from_spares().await?;
+            self.system.copy_from_spares().await?;
             sets.change_map(|_| Ok(())).await
         };
         stored.await.inspect_err(|_| sets.publish(|view| View::new(view.attached.clone(), before)))?;

@@ -112,7 +112,7 @@ impl SystemObjects {
     }
 
     /// Writes each system object whose copy is the latest that the remaining pools have. Nothing else may use the store meanwhile.
-    pub(crate) async fn restore_from_spares(&self) -> Result<(), Error> {
+    pub(crate) async fn copy_from_spares(&self) -> Result<(), Error> {
         let mut newest: BTreeMap<String, SystemDocument> = BTreeMap::new();
         for set in self.first_sets().await? {
             let prefix = prefix_in(&set);

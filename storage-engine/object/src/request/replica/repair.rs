@@ -25,7 +25,7 @@ impl Replicas {
     /// SSE-C data stays encrypted. On return, a write quorum of drives has synced all its shards.
     ///
     /// The call is idempotent, and may run several times at once. It needs free space for a second copy of the data.
-    pub async fn restore_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
+    pub async fn repair_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
         let opened = self.reader.read_version(bucket, key, id).await?;
         if opened.cold.is_some() {
             return Err(Error::Invalid("the version's data is in a storage tier, not on the drives".into()));

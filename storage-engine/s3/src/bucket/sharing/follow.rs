@@ -327,7 +327,7 @@ impl Case {
     }
 
     /// Makes the bucket a copy of an archive's. Returns whether the archive has one for this site.
-    pub async fn restore(&self, handler: &S3Handler, archive: &str, origin: &str) -> Result<bool, Error> {
+    pub async fn copy_from_archive(&self, handler: &S3Handler, archive: &str, origin: &str) -> Result<bool, Error> {
         let wanted = self.peers.iter().find(|peer| peer.name == archive).and_then(|peer| {
             merge::restored(&self.notice(peer), &local::translated(handler, peer.theirs.as_ref()?), origin)
         });

@@ -95,8 +95,8 @@ impl Rounds {
                 Input::Restore { bucket, peer, origin } => {
                     name::check(&bucket)?;
                     let case = self.case(Local::read(&self.handler, &bucket).await?);
-                    let is_restored = case.restore(&self.handler, &peer, &origin).await?;
-                    response = Response::Buckets(Vec::from_iter(is_restored.then_some(bucket)));
+                    let is_copied = case.copy_from_archive(&self.handler, &peer, &origin).await?;
+                    response = Response::Buckets(Vec::from_iter(is_copied.then_some(bucket)));
                 }
                 Input::Resolve { bucket, merge_with } => {
                     name::check(&bucket)?;

@@ -124,7 +124,7 @@ impl Comparison {
                 return Ok(Fate::Covered);
             }
             let is_site = matches!(*self.watch.far_end.borrow(), Some(FarEnd::Site(_)));
-            let remedy = (self.repair && is_site && !is_gone).then(|| self.names().restore(Side::Here));
+            let remedy = (self.repair && is_site && !is_gone).then(|| self.names().fetch_command(Side::Here));
             return Ok(Fate::Stands(difference, remedy));
         }
 

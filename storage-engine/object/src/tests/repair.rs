@@ -1,4 +1,4 @@
-//! Tests of restoring the data of a version whose shards are lost.
+//! Tests of repairing the data of a version whose shards are lost.
 use super::encryption::with_keys;
 use super::*;
 use crate::fixture::eventful;
@@ -50,7 +50,7 @@ async fn lose(set: &Set, objects: &Objects) -> (Record, Vec<u8>) {
 }
 
 /// Loses and restores the latest version. Checks that every drive has its shard again and that nothing else changed.
-async fn lose_and_restore(set: &Set, objects: &Objects) {
+async fn lose_and_repair(set: &Set, objects: &Objects) {
     let (lost, data) = lose(set, objects).await;
     let feed = async |slot: usize| {
         let changes = set.drives[slot].tail(lost.bucket, 0, 100).await.expect("the drive is online");
@@ -93,7 +93,7 @@ async fn small_and_large_versions_are_restored_under_every_kind_of_encryption() 
     for size in [1_000, LARGE] {
         for new in plain_and_encrypted() {
             objects.put("bucket", "k", new, body(bytes(size))).await.expect("the store has a key");
-            lose_and_restore(&set, &objects).await;
+            lose_and_repair(&set, &objects).await;
         }
     }
 }
@@ -103,7 +103,7 @@ async fn multipart_objects_are_restored_under_every_kind_of_encryption() {
     let (set, objects) = store_with_keys().await;
     for new in plain_and_encrypted() {
         upload(&objects, new, &[bytes((5 << 20) + 3), vec![9; 70_000]]).await;
-        lose_and_restore(&set, &objects).await;
+        lose_and_repair(&set, &objects).await;
     }
 }
 
@@ -115,7 +115,7 @@ async fn replicas_under_default_encryption_are_restored_whether_they_arrived_who
     objects.set_encryption("bucket", Some(default)).await.expect("the store has a key");
     let small = put(&origin, b"small").await;
     objects.apply("bucket", small, Some(body("small")), None).await.expect("the data is right");
-    lose_and_restore(&set, &objects).await;
+    lose_and_repair(&set, &objects).await;
 
     let data = bytes((16 << 20) + 5);
     let large = put(&origin, &data).await;
@@ -125,7 +125,7 @@ async fn replicas_under_default_encryption_are_restored_whether_they_arrived_who
         objects.put_piece("bucket", large.id, layout, number, crc, body(chunk.to_vec())).await.expect("it is valid");
     }
     objects.apply_pieces("bucket", large, layout, None).await.expect("all chunks are stored");
-    lose_and_restore(&set, &objects).await;
+    lose_and_repair(&set, &objects).await;
     assert!(record(&objects).await.blobs.iter().all(|blob| blob.seal.is_some()));
 }
 
@@ -134,7 +134,7 @@ async fn a_tagged_null_version_and_a_locked_version_keep_their_state() {
     let (set, objects) = store(Versioning::Unversioned).await;
     put(&objects, b"null").await;
     objects.set_tags("bucket", "k", None, [("a".into(), "b".into())].into()).await.expect("the version exists");
-    lose_and_restore(&set, &objects).await;
+    lose_and_repair(&set, &objects).await;
 
     let set = Set::new();
     let objects = set.start();
@@ -142,7 +142,7 @@ async fn a_tagged_null_version_and_a_locked_version_keep_their_state() {
     let retention = Retention { mode: RetentionMode::Compliance, until_millis: objects.now_millis() + 86_400_000 };
     let protection = Protection { retention: Some(retention), legal_hold: true };
     objects.put("bucket", "k", NewObject { protection, ..NewObject::default() }, body("locked")).await.unwrap();
-    lose_and_restore(&set, &objects).await;
+    lose_and_repair(&set, &objects).await;
 }
 
 /// Writes a version of `key` with this birth and data, without checking that they match.
@@ -162,7 +162,7 @@ async fn a_version_that_shares_the_blobs_becomes_readable_too() {
     let birth = put(&objects, &bytes(LARGE)).await.birth.expect("it was written");
     let first = record(&objects).await;
     write_as(&objects, &first, "k", birth, BlobSet::of(&first)).await;
-    lose_and_restore(&set, &objects).await;
+    lose_and_repair(&set, &objects).await;
     assert!(get(&objects, Some(first.id())).await.expect("its blobs are restored") == bytes(LARGE));
 }
 
