@@ -346,7 +346,7 @@ pub type Coded = EncodedRecord;
 struct SharedRecord {
     record: Record,
     bytes: OnceLock<Bytes>,
-    /// The same record, flagged acked.
+    /// A cached copy of the record with its `acked` flag set.
     flagged: OnceLock<EncodedRecord>,
 }
 

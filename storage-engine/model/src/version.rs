@@ -121,7 +121,8 @@ const HIDES_NOTHING: u32 = 15;
 // Field 16 names the sources of a copy. The object layer reads and writes it.
 /// The optional field of a [`Birth`] that names the version which a restore has brought back. Earlier releases pass it on too.
 const RESTORED_FROM: u32 = 17;
-/// The optional field of a [`Birth`] that marks the cover of a late write. Earlier releases pass it on too.
+/// The optional field of a [`Birth`] that marks a version which only hides a lost site's late write. Earlier releases
+/// pass it on too.
 const IS_COVER: u32 = 20;
 
 impl Birth {
@@ -168,7 +169,7 @@ impl Birth {
         self.unknown.put(IS_COVER, &true);
     }
 
-    /// Whether the version is known to cover a late write. Release 0.3 does not record it.
+    /// Whether the version is known to exist only to hide a lost site's late write. Release 0.3 does not record this.
     #[doc(hidden)]
     pub fn is_cover(&self) -> bool {
         self.has_flag(IS_COVER)

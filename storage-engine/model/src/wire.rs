@@ -18,8 +18,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
-/// Most fields of one map; a record has some thirty. Millions of empty fields would take far more memory than their
-/// bytes, before anything else could refuse them.
+/// The most fields in one map. A record has about thirty. Without a limit, millions of empty fields would take far more
+/// memory than their encoding, before any other check could refuse them.
 const FIELDS_MAX: usize = 4096;
 
 /// The initial capacity of a map, chosen so that most maps never grow.
@@ -239,8 +239,8 @@ fn decode<'b, T: Decode<'b, ()>>(key: u32, raw: &'b [u8]) -> Result<T, Error> {
     minicbor::decode(raw).map_err(|e| Error::Malformed(format!("field {key}: {e}")))
 }
 
-/// Passes over one value. Most have a length that their first byte tells (RFC 8949, appendix B), which is much faster
-/// than the decoder's way for any value.
+/// Skips one CBOR value. The first byte gives the length of most values (RFC 8949, appendix B), which is much faster
+/// than the decoder's general method.
 fn skip(d: &mut Decoder<'_>) -> Result<(), Error> {
     let length = match d.input().get(d.position()) {
         // Small numbers, the empty map, false and true.

@@ -28,7 +28,7 @@ pub enum Error {
 pub struct Code {
     k: usize,
     m: usize,
-    /// Absent for m = 0: there is nothing to compute.
+    /// The Reed-Solomon coder. It is absent for m = 0, because there is no parity to compute.
     coder: Option<Coder>,
 }
 
@@ -95,7 +95,7 @@ impl Code {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        // With m = 0 all shards are data and present, so nothing can be wanted that is not there.
+        // With m = 0, all shards are data shards and are present, so a request to rebuild one is invalid.
         let Some(coder) = &self.coder else { return Err(Error::Shape) };
         let mut out = vec![vec![0u8; shard_bytes]; wanted.len()];
         let mut into: Vec<&mut [u8]> = out.iter_mut().map(Vec::as_mut_slice).collect();

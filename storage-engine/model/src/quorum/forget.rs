@@ -34,7 +34,7 @@ impl KeyView {
         let held = || self.records.iter().filter(|r| r.id() == id);
         let is_low = self.gc_floor >= floor
             && held().all(|r| r.ballot <= floor && r.version.max_hlc() <= floor)
-            // A change with an old date may have come from another site just now.
+            // A change with an old timestamp may have arrived from another site just now.
 && held().all(|r| r.pending_since <= floor.millis())
 && self.aborts.iter().all(|(of, ballot)| *of != id || *ballot <= floor);
         // A permanent delete applies to all write attempts of its version. Each null version is checked separately.

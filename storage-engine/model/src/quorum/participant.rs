@@ -134,7 +134,7 @@ pub struct RestOfKey {
     pub below: Option<Order>,
 }
 
-/// Ballot of a record that has components but no birth.
+/// The ballot of a record that has only later changes of a version, such as tags, because its birth has not arrived.
 const NO_BIRTH: Ballot = Ballot::ZERO;
 
 /// The state, other than the key's records, that a drive needs to evaluate a request.
@@ -251,7 +251,8 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
             let mut record = Record::new(request.bucket, components(version), NO_BIRTH);
             (record.pending_since, record.traceparent) = (*pending_since, traceparent.clone());
             if context.place > *passed && !view.records.iter().any(|r| r.id() == version.id && r.is_moved()) {
-                // The version waits for a consumer already: it keeps its age, and its trace if the change has none.
+                // The version has a change that a feed consumer has not processed yet. It keeps the age of that change,
+                // and its traceparent if the new change has none.
                 let since = view.pending_since(version.id);
                 record.pending_since = since.map_or(*pending_since, |since| since.min(*pending_since));
                 if let (at, None) = reading::split(traceparent.as_deref()) {
@@ -264,7 +265,7 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
         DriveOp::Ack { version, ballot } => match view.held(*version, *ballot) {
             Some(held) if !held.acked => Decision::change(Effect::Ack { version: *version, ballot: *ballot }),
             Some(_) => Decision::answer(DriveVerdict::Ok),
-            // A later write was acked first and has replaced it (rule 17), so the drive lacks nothing.
+            // A later null version was acked first and has replaced this attempt (rule 17), so the drive lacks nothing.
             None if version.is_null() && view.has_acked_null_above(*ballot) => Decision::answer(DriveVerdict::Ok),
             None => Decision::answer(DriveVerdict::Gone),
         },
@@ -273,7 +274,7 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
     }
 }
 
-/// Rule 3.
+/// Evaluates [`DriveOp::Accept`], which stores a write attempt unless the drive must refuse it (rule 3).
 fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Decision {
     let (id, ballot) = (record.id(), record.ballot);
     if view.aborted(id, ballot) {
@@ -283,7 +284,7 @@ fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards
         if held.is_staged() && ballot < context.promise.max(context.ceiling_at_start) {
             return Decision::answer(DriveVerdict::Stale { max: floor(view, context) }); // rule 43
         }
-        // A reader may have forwarded it without the shard that comes with it here.
+        // A reader may have forwarded the record without the shard that this request brings.
         return complete(view, held, record, shards).unwrap_or_else(|| Decision::answer(DriveVerdict::Ok));
     }
     if view.has_forgotten(id, ballot) {
@@ -299,7 +300,7 @@ fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards
     put(view, record, shards)
 }
 
-/// Rule 4.
+/// Evaluates [`DriveOp::Prepare`], which promises to refuse lower ballots and returns the key's state (rule 4).
 fn prepare(view: &KeyView, context: &DriveContext, ballot: Ballot, version: VersionId) -> Decision {
     let floor = floor(view, context);
     if ballot < floor {
@@ -309,7 +310,8 @@ fn prepare(view: &KeyView, context: &DriveContext, ballot: Ballot, version: Vers
     Decision { verdict: DriveVerdict::State(shown), effect: None, promise: raised(context, ballot) }
 }
 
-/// Rule 5. A denial is only useful with the promise: without it the drive could still accept the attempt later.
+/// Evaluates [`DriveOp::Fence`] (rule 5). A denial comes with a promise, or the drive could still accept the attempt
+/// later.
 fn fence(view: &KeyView, context: &DriveContext, id: VersionId, ballot: Ballot) -> Decision {
     let held = view.held(id, ballot);
     if held.is_some_and(|r| r.acked) {
@@ -330,9 +332,10 @@ fn fence(view: &KeyView, context: &DriveContext, id: VersionId, ballot: Ballot) 
     Decision { verdict: DriveVerdict::Denied, effect: None, promise: raised(context, ballot.next()) }
 }
 
-/// Rule 6. `Held { acked: true }` is a refusal that must never happen; the caller raises an alarm.
+/// Evaluates [`DriveOp::Abort`] (rule 6). The reply `Held { acked: true }` refuses to abort a committed attempt. That
+/// must never happen, so the caller raises an alarm.
 fn abort(view: &KeyView, id: VersionId, ballot: Ballot) -> Decision {
-    // What is forgotten is refused for ever, so there is nothing to note.
+    // An attempt at or below the garbage collection floor is always refused, so its abort need not be stored.
     if view.aborted(id, ballot) || view.has_forgotten(id, ballot) {
         return Decision::answer(DriveVerdict::Ok);
     }
@@ -342,8 +345,9 @@ fn abort(view: &KeyView, id: VersionId, ballot: Ballot) -> Decision {
     Decision::change(Effect::Abort { version: id, ballot })
 }
 
-/// Rule 7, for every later component. Null versions have none, because they are rewritten as a whole: `Gone`. A drive
-/// that lacks the birth takes them as well, but does not answer `Ok`.
+/// Evaluates [`DriveOp::Join`], which merges tags, locks and purges into a version (rule 7). The reply is `Gone` for a
+/// null version, which is rewritten as a whole. A drive that lacks the birth stores the changes too, but does not
+/// answer `Ok`.
 fn join(view: &KeyView, record: Record) -> Decision {
     let id = record.id();
     if id.is_null() {
@@ -359,7 +363,8 @@ fn join(view: &KeyView, record: Record) -> Decision {
     Decision { verdict, effect: learns.then(|| Effect::Join { record: record.into() }), promise: None }
 }
 
-/// Rule 7. The flag is only set if exactly these components are held: some may have arrived since, or be missing here.
+/// Evaluates [`DriveOp::Settle`] (rule 7). The `settled` flag is only set if the drive has exactly these components:
+/// others may have arrived since, or some may be missing here.
 fn settle(view: &KeyView, bucket: BucketId, version: &Version) -> Decision {
     let version = components(version);
     let records = || view.records.iter().filter(|r| r.id() == version.id);
@@ -374,7 +379,8 @@ fn settle(view: &KeyView, bucket: BucketId, version: &Version) -> Decision {
     Decision::change(Effect::Join { record: record.into() })
 }
 
-/// Rule 8: a decided record needs no promise. A held record gets what it lacks: the flag, components, shards.
+/// Evaluates [`DriveOp::Insert`], which stores a committed record regardless of promises (rule 8). A record that is
+/// already stored gets the flag, components and shards that it lacks.
 fn insert(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Decision {
     let (id, ballot) = (record.id(), record.ballot);
     if view.tombstoned_with(id, &record.version.guards()) && record.version.purges.is_empty() {
@@ -399,7 +405,8 @@ fn insert(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> D
     }
 }
 
-/// Gives a held record the shards and components that it lacks, but no description that was erased. `None`: it lacks none.
+/// Gives a stored record the shards and components that it lacks, but no description that was erased. Returns `None` if
+/// it lacks nothing.
 fn complete(view: &KeyView, held: &Record, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Option<Decision> {
     let is_erased = !held.has_description() && record.has_description() && view.tombstoned(held.id());
     let erased = is_erased.then(|| EncodedRecord::from(record.without_description()));
@@ -413,7 +420,7 @@ fn complete(view: &KeyView, held: &Record, record: &EncodedRecord, shards: &[(Uu
     })
 }
 
-/// Stores a record, joined with every later component the drive has of its version, unless a guard forbids it.
+/// Stores a record, merged with the later components that the drive has of its version, unless Object Lock forbids it.
 fn put(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Decision {
     let record = joined(view, record);
     if view.forbids(&record) {
@@ -424,7 +431,7 @@ fn put(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Deci
 
 fn joined(view: &KeyView, record: &EncodedRecord) -> EncodedRecord {
     let id = record.id();
-    // The sender's flag says nothing about the components that are joined here.
+    // The sender's `settled` flag does not cover the components that are merged here.
     let mut joined = record.settled.then(|| Record { settled: false, ..(**record).clone() });
     for held in view.records.iter().filter(|r| r.id() == id && !id.is_null()) {
         let joined = joined.get_or_insert_with(|| (**record).clone());
@@ -436,8 +443,8 @@ fn joined(view: &KeyView, record: &EncodedRecord) -> EncodedRecord {
     joined.map_or_else(|| record.clone(), EncodedRecord::from)
 }
 
-/// The lowest ballot the drive accepts for this key. Aborted attempts count too: a STALE that was answered because of
-/// a record must remain true after the record is aborted, or the denial would be no promise.
+/// Returns the lowest ballot that the drive accepts for this key. Aborted attempts count too: a STALE reply that a
+/// record has caused must remain true after the record is aborted, because the reply counts as a promise.
 fn floor(view: &KeyView, context: &DriveContext) -> Ballot {
     view.highest().next().max(context.promise).max(context.ceiling_at_start)
 }
@@ -459,7 +466,7 @@ pub fn later_components(version: &Version) -> Version {
     rest
 }
 
-/// The version without its birth.
+/// Returns the version without its birth, which leaves its tags, ACL, later Object Lock changes and purges.
 fn components(version: &Version) -> Version {
     Version {
         key: version.key.clone(),
@@ -564,7 +571,8 @@ impl KeyView {
         purges.effective(&guards).is_some()
     }
 
-    /// Whether a committed null version above this null version is held (rule 17): nobody will ever ask for it.
+    /// Whether a committed record on the drive has replaced `record`, so that no reader will ask for it. That is a
+    /// newer null version (rule 17), or a later move of the version between pools.
     fn hides(&self, record: &Record) -> bool {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
         let is_above =
@@ -572,15 +580,15 @@ impl KeyView {
         self.records.iter().any(|r| record.id().is_null() && is_above(&r) || r.acked && r.replaces_by_move(record))
     }
 
-    /// Whether storing `record` would drop guards that protect a version held here: by another birth with the same id
-    /// or, for the null version, by a newer null while the guards are in force and no displaced copy has them.
+    /// Whether storing `record` would drop the Object Lock state of a committed version. Another record with the same
+    /// ID must include that state. A newer null version may only replace a locked one that has a displaced copy.
     fn forbids(&self, record: &Record) -> bool {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
         let binding =
             |held: &&EncodedRecord| held.id() == record.id() && held.acked && !held.version.guards().is_empty();
         self.records.iter().filter(binding).any(|held| {
-            // Guards that a later write of the same version set or lifted count too; that write may still get its
-            // flag.
+            // Locks that a later write of the same version has set or removed count too, because that write may still
+            // be acked.
             let mut guards = Guards::default();
             let same = |r: &&EncodedRecord| r.id() == held.id() && order(r) == order(held);
             self.records.iter().filter(same).for_each(|r| guards.join(&r.version.guards()));
@@ -600,7 +608,8 @@ impl KeyView {
         })
     }
 
-    /// Whether the displaced form of a null version is held with all of these guards, or is deleted in spite of them.
+    /// Whether the drive has the displaced copy of a null version with all of these `guards`, or a delete of the copy
+    /// that is valid in spite of them.
     fn keeps_displaced(&self, null: &Version, guards: &Guards) -> bool {
         let is_copy = |copy: &Version| copy.birth.is_some() && copy.guards().contains_all(guards);
         null.displaced_id().is_some_and(|id| {

@@ -57,8 +57,8 @@ pub enum ReadStep {
 #[derive(Clone, Debug)]
 pub struct KeyReader {
     scope: ReadScope,
-    /// All replies, old and fresh. What a drive once reported stays true (holds, acks, aborts and purges only
-    /// accumulate), and a conditional write needs the replies its promises came with.
+    /// All replies of the drives, old and new. An old reply stays true, because records, acks, aborts and purges only
+    /// accumulate. A conditional write also needs the replies that came with its promises.
     views: Vec<KeyView>,
     /// Components that this read wrote to a write quorum.
     written_forward: BTreeMap<VersionId, Version>,
@@ -68,7 +68,7 @@ pub struct KeyReader {
 impl KeyReader {
     /// Starts a quorum read from the replies of a read quorum of drives.
     pub fn new(scope: ReadScope, mut views: Vec<KeyView>) -> Self {
-        // No step counts replies, and they are usually equal.
+        // Equal replies are the usual case, and one of them is enough because no step counts replies.
         views.dedup();
         KeyReader { scope, views, written_forward: BTreeMap::new(), fates: BTreeMap::new() }
     }
@@ -121,7 +121,8 @@ impl KeyReader {
         self.decide(later)
     }
 
-    /// By version, the components that joined it after its birth, from all replies. Null versions have none.
+    /// Returns each version's later components, such as tags and purges, merged from all replies. Null versions have
+    /// none.
     fn components(&self) -> BTreeMap<VersionId, Version> {
         let mut joined: BTreeMap<VersionId, Version> = self.written_forward.clone();
         for record in self.views.iter().flat_map(|v| &v.records).filter(|r| !r.id().is_null()) {
@@ -144,7 +145,8 @@ impl KeyReader {
         })
     }
 
-    /// Rules 18, 20 and 21, newest first.
+    /// Goes through the attempts newest first, and returns the next one to resolve, or else the committed records
+    /// (rules 18, 20 and 21).
     fn decide(&self, mut later: BTreeMap<VersionId, Version>) -> ReadStep {
         let mut done: Vec<Record> = Vec::new();
         let mut seen: BTreeSet<VersionId> = BTreeSet::new();
@@ -182,7 +184,7 @@ impl KeyReader {
         ReadStep::Done(done)
     }
 
-    /// Attempts that are not aborted, greatest (order, ballot) first, one record each.
+    /// Returns one record of each attempt that is not aborted, with the greatest (order, ballot) first.
     fn candidates(&self) -> BTreeMap<(Reverse<Order>, Reverse<Ballot>), &EncodedRecord> {
         let mut found: BTreeMap<_, &EncodedRecord> = BTreeMap::new();
         for record in self.views.iter().flat_map(|v| &v.records) {
@@ -203,7 +205,8 @@ impl KeyReader {
         }
     }
 
-    /// Rules 20 and 21: if a drive may have deleted the attempt, the flag of another drive is no proof.
+    /// Whether the attempt is known to be committed (rules 20 and 21). If one drive may have garbage-collected it, the
+    /// `acked` flag of another drive is no proof.
     fn committed(&self, attempt: AttemptId, record: &Record) -> bool {
         if self.fates.get(&attempt) == Some(&AttemptFate::Committed) {
             return true;
@@ -245,18 +248,18 @@ pub struct AttemptResolver {
     quorum: SetQuorum,
     epoch: u64,
     attempt: AttemptId,
-    /// Order of the attempt if it is a null version.
+    /// The order of the attempt's version, if that is a null version.
     null_order: Option<Order>,
-    /// Drives that must hold record and shard before the record may be written forward.
+    /// How many drives must have the record and their shard before the record may be forwarded to the others.
     holders_needed: usize,
     has_bytes: bool,
     held: u64,
-    /// Holders that have their shard, according to their own record.
+    /// A bitmask of the drives that store the attempt and, according to their own record, their shard.
     with_shard: u64,
     denied: u64,
     /// Drives with the attempt's withdrawal mark. They deny it even if they hold it (rule 32).
     withdrawn: u64,
-    /// Drives that do not hold it, but were put in the place of others that may have.
+    /// A bitmask of the non-voting drives that lack the attempt. They have replaced drives that may have stored it.
     replaced: u64,
     fate: Option<AttemptFate>,
 }
@@ -356,7 +359,7 @@ impl AttemptResolver {
         match reply.verdict {
             DriveVerdict::Held { acked: true } => self.fate = Some(AttemptFate::Committed),
             DriveVerdict::Ok | DriveVerdict::Held { acked: false } => self.held |= (1 << slot) & !self.withdrawn,
-            // The drive has deleted it: the version was purged and its purge collected (rule 20).
+            // `Gone` means that the version was permanently deleted, and its tombstone garbage-collected (rule 20).
             DriveVerdict::Gone | DriveVerdict::Aborted => self.fate = Some(AttemptFate::Aborted),
             DriveVerdict::Tombstoned => self.fate = Some(AttemptFate::Tombstoned),
             DriveVerdict::Denied | DriveVerdict::Stale { .. } if reply.voting => self.denied |= 1 << slot,

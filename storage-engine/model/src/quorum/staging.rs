@@ -15,7 +15,7 @@ pub const STAGED: u32 = 1 << 31;
 impl Record {
     /// Whether the drive only keeps the attempt's shards, and has not accepted the attempt.
     pub fn is_staged(&self) -> bool {
-        // In a code with 32 shards, the bit stands for a drive.
+        // In an erasure code with 32 shards, the `STAGED` bit marks a missing shard like the other bits.
         let is_spare_bit = || self.blobs.iter().all(|blob| u32::from(blob.k) + u32::from(blob.m) < u32::BITS);
         self.missing & STAGED != 0 && !self.acked && is_spare_bit()
     }

@@ -26,14 +26,14 @@ pub struct Tally {
     quorum: SetQuorum,
     epoch: u64,
     held: u64,
-    /// Holders that said that they have no flag for it.
+    /// A bitmask of the drives that store the write, and have replied that it is not flagged as committed.
     unflagged: u64,
     denied: u64,
     silent: u64,
-    /// A reply was GONE, tombstoned, guarded or of another epoch: neither success nor denial may be concluded (rule
-    /// 11).
+    /// Whether a reply was `Gone`, `Tombstoned`, `Guarded` or from another epoch. The write then counts as neither
+    /// committed nor denied (rule 11).
     broken: bool,
-    /// A drive has seen a newer epoch: the operation may begin again in that one.
+    /// Whether a drive has seen a newer epoch, in which the operation may start again.
     is_outdated: bool,
     max: Ballot,
 }

@@ -32,7 +32,7 @@ pub fn add(reading: Hlc, stored: Option<&str>) -> Option<String> {
     Some(format!("{SIGN}{:016x}{}", reading.bits(), traceparent.unwrap_or_default()))
 }
 
-/// Returns the reading under which the record got its present state.
+/// Returns the clock reading at which this store last wrote or changed the record.
 pub fn of(record: &Record) -> Hlc {
     split(record.traceparent.as_deref()).0.max(record.ballot)
 }

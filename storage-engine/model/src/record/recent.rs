@@ -8,11 +8,11 @@ use crate::wire;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Records remembered: a few pages of the feed with 256 changes each. A usual record takes some 2 KiB here, and twice
-/// that with a flagged copy.
+/// The number of records in the cache, enough for a few change feed pages of 256 changes each. A usual record takes
+/// about 2 KiB here, and twice that with a copy that is flagged as acked.
 const PLACES: usize = 1_024;
-/// Longer records are decoded every time. This bounds the memory, and keeps each lock for tens of microseconds at
-/// most.
+/// The size of the largest record that is cached. This bounds the memory, and keeps each lock for tens of microseconds
+/// at most.
 const BYTES_MAX: usize = 4 << 10;
 
 /// A direct-mapped cache of decoded records, indexed by the hash of their bytes.
@@ -24,7 +24,7 @@ pub struct Recent(Arc<[Mutex<Option<Decoded>>]>);
 pub struct Decoded {
     pub record: EncodedRecord,
     pub bytes: Bytes,
-    /// The record was flagged acked after it was decoded.
+    /// Whether the record's `acked` flag was set after decoding.
     is_flagged: bool,
 }
 

@@ -14,7 +14,7 @@ use uuid::Uuid;
 /// The first byte of a short-form record. Tagged fields begin with a CBOR map header, which is 0xa0 or higher.
 pub const TAG: u8 = 1;
 
-/// The stripes of its blob; part of this format, whatever new blobs get.
+/// The stripe size of a short-form record's blob. It is part of the format, even if new blobs get another size.
 const STRIPE_BYTES: u32 = 1 << 20;
 
 const ACKED: u64 = 1;
@@ -50,7 +50,7 @@ pub fn write(record: &Record) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(160 + version.key.len());
     out.push(TAG);
     put_number(&mut out, flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum());
-    // What neighbours in the index have in common comes first, because the index stores a common beginning once.
+    // Fields that adjacent index rows have in common come first, because the index stores a shared prefix once.
     out.extend_from_slice(record.bucket.0.as_bytes());
     put_sized(&mut out, birth.order.origin.as_str().as_bytes());
     [blob.k.into(), blob.m.into(), record.missing].into_iter().for_each(|n| put_number(&mut out, n.into()));
@@ -76,8 +76,8 @@ pub fn write(record: &Record) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Whether all that the short form leaves out is as [`read`] makes it. The patterns name every field, so that a new one cannot be
-/// overlooked.
+/// Whether every field that the short form omits has the value that [`read`] fills in. The patterns name every field,
+/// so that a new one cannot be overlooked.
 fn fits(record: &Record, birth: &Birth, blob: &Blob) -> bool {
     let Record {
         bucket: _,
@@ -181,7 +181,7 @@ fn md5(etag: &str) -> Option<[u8; 16]> {
     Some(u128::from_str_radix(etag, 16).ok().filter(|_| is_md5)?.to_be_bytes())
 }
 
-/// Not by `hex`, whose length is open: that costs each key of a list 5 % more.
+/// Formats an MD5 as an ETag. The `hex` crate takes any length, which makes each key of a listing 5 % slower.
 fn etag(md5: [u8; 16]) -> String {
     let digits = md5.map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
     str::from_utf8(digits.as_flattened()).expect("digits are ASCII").to_owned()

@@ -6,7 +6,7 @@
 use super::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
 use sha2::{Digest as _, Sha256};
 
-/// No site has this name: it is too odd for one.
+/// The origin of lifecycle deletes. The parentheses keep it apart from the names of sites.
 const LIFECYCLE: &str = "(lifecycle)";
 
 impl Origin {
@@ -48,7 +48,7 @@ impl Version {
     }
 }
 
-/// The id of the marker above an expired version: the first half of a SHA-256.
+/// Derives the ID of the delete marker for an expired version, which is the first half of a SHA-256.
 fn marker_id(key: &str, expired: &Order, at: Hlc) -> VersionId {
     let mut hash = Sha256::new();
     hash.update(b"expired");

@@ -79,7 +79,7 @@ pub struct Guards {
     compliance: Compliance,
     governance: BTreeMap<Origin, Governance>,
     holds: BTreeMap<Origin, LegalHold>,
-    /// Fields of a later format.
+    /// Unknown fields from a newer release, which are preserved.
     unknown: Fields,
 }
 
@@ -175,7 +175,8 @@ impl Guards {
             return Err(GuardRefusal::Compliance { until_millis: self.compliance.until_millis });
         }
         let standing = self.standing_governance().filter(|until| *until > now);
-        // Compliance can never be lifted again, so it is no mere extension.
+        // Compliance retention can never be removed, so a change from governance to compliance does not count as an
+        // extension.
         if let Some(until_millis) = standing.filter(|_| is_compliance && !bypass && self.compliance.until_millis <= now)
         {
             return Err(GuardRefusal::Governance { until_millis });
@@ -333,7 +334,8 @@ impl Guards {
     }
 }
 
-/// Origin, time it was set (HLC bits), end (Unix ms; 0 for a hold), newest setting lifted (HLC bits).
+/// One site's encoded retention or legal hold: the origin, when it was set (HLC bits), when it ends (Unix ms, or 0 for
+/// a hold), and the newest setting that was removed (HLC bits).
 type GuardRow = (String, u64, u64, u64);
 
 /// An encoded permanent delete: the Object Lock state that its author had seen, and its stamp.

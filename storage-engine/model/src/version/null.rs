@@ -108,7 +108,8 @@ impl Version {
     }
 }
 
-/// The first half of a SHA-256 of the key and of when and where the version was written. Part of the replication protocol.
+/// Returns the ID of a displaced null version: the first half of a SHA-256 of the key and of when and where the version
+/// was written. Part of the replication protocol.
 fn derived_id(key: &str, order: &Order) -> VersionId {
     let mut hash = Sha256::new();
     hash.update(b"displaced");

@@ -4,13 +4,13 @@ use super::{Error, Fields, byte_string, decode, visit};
 use minicbor::Decode;
 use minicbor::bytes::ByteSlice;
 
-/// Fields with numbers below this can be taken; the others are unknown.
+/// The limit on the field numbers that a decoder can take. Fields from this number on are treated as unknown.
 const KNOWN: usize = 14;
 
 /// A map of tagged fields that borrows its input. Its methods behave like those of [`Fields`].
 pub struct Borrowed<'a> {
     bytes: &'a [u8],
-    /// By number, where each value begins and ends.
+    /// The start and end offsets of each field's value, indexed by field number.
     places: [(u32, u32); KNOWN],
     /// One bit for each field that is there and was not taken yet.
     left: u16,
