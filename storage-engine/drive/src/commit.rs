@@ -32,20 +32,21 @@ use storage_model::record::{BucketId, EncodedRecord};
 use storage_model::version::{Ballot, Hlc, VersionId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// Most requests in one batch; bounds the time until the first of them is answered.
+/// The most requests in one batch. It bounds the time until the first of them is answered.
 const BATCH_MAX: usize = 512;
 /// Bytes of inline shards after which a batch is closed.
 const BATCH_BYTES: usize = 4 << 20;
-/// Bytes of a usual entry of the log without its shards, rounded up.
+/// The size of a usual log entry without its shards, rounded up.
 const ENTRY_BYTES: usize = 320;
-/// Rows that a usual entry changes, at most.
+/// The most index rows that a usual log entry changes.
 const ENTRY_ROWS: usize = 6;
-/// Bytes of log after which the index is saved, however few rows they made. So a start replays about this much at most.
+/// The bytes of log after which the index is checkpointed, however few rows have changed. It bounds the replay at
+/// startup.
 const CHECKPOINT_BYTES: usize = 64 << 20;
 /// An ack flag is durable at most this long after it was answered.
 const ACK_FLUSH: Duration = Duration::from_millis(100);
-/// The ceiling is persisted this far above a promise, so that it costs at most one superblock write in this time.
-/// After a crash the clock of the drive starts up to this far ahead.
+/// The ballot ceiling is persisted this far above a promise, so that it costs at most one superblock write in this
+/// time. After a crash the clock of the drive starts up to this far ahead.
 const HEADROOM_MILLIS: u64 = 3_000;
 /// How often the committer checks that the directory still contains the drive, even when there are no requests.
 const FOLDER_CHECK: Duration = Duration::from_secs(2);
@@ -53,7 +54,8 @@ const FOLDER_CHECK: Duration = Duration::from_secs(2);
 const CACHED_RECORDS: usize = 512;
 /// Versions of one key that are kept decoded.
 const CACHED_VERSIONS: usize = 16;
-/// Promises remembered per key. Beyond this number all keys promise the highest ballot, which is always safe.
+/// The most keys with a promise of their own. Beyond this number, all keys promise the highest ballot, which is always
+/// safe.
 const PROMISES_MAX: usize = 16_384;
 
 /// A request that is queued for the committer.
@@ -115,7 +117,7 @@ pub struct Committer {
 struct EncodedChange {
     entry: LogEntry,
     placed: ShardPlaces,
-    /// Its length without shards.
+    /// The size of the log entry without its shards.
     bytes: u64,
     staged: Staged,
 }
@@ -156,7 +158,8 @@ impl Committer {
         let mut patience = ACK_FLUSH;
         loop {
             let unsynced = self.state.offline().is_none() && self.log.synced() + 1 < self.log.next();
-            // Halved with each batch of acks alone, so that a flag never waits longer than [`ACK_FLUSH`] in total.
+            // The timeout is halved with each batch that has only acks, so that a flag never waits longer than
+            // [`ACK_FLUSH`] in total.
             patience = if unsynced { patience / 2 } else { ACK_FLUSH };
             let closing = match queue.wait(if unsynced { patience } else { FOLDER_CHECK }) {
                 Ok(CommitMessage::Call(job)) => self.drain(job, queue),
@@ -223,7 +226,7 @@ impl Committer {
         drop(answer.send(stored));
     }
 
-    /// Whether the drive is online. Now and then this looks at the directory first.
+    /// Whether the drive is online. If a check of its directory is due, that runs first.
     fn is_usable(&mut self) -> bool {
         self.state.offline().is_none() && (self.checked_at.elapsed() < FOLDER_CHECK || self.check_folder().is_ok())
     }
@@ -381,7 +384,8 @@ impl Committer {
             batch.changes.iter().for_each(|change| self.uncache(change, at));
         }
         self.unannounced.extend(batch.changes.iter().map(|change| change.entry.bucket));
-        // A batch of acks alone is applied before its sync: the flag only says what other logs hold durably.
+        // A batch with only acks is applied before its sync, because the flag only repeats what other logs hold
+        // durably.
         let mut rows = std::mem::take(&mut batch.rows);
         for change in &batch.changes {
             Index::stage_shards(&change.entry, &change.placed, at, &mut rows);
@@ -408,7 +412,8 @@ impl Committer {
         }
     }
 
-    /// Before the first record that earlier programs would misread, makes them refuse the drive.
+    /// Raises the format version before the first record that earlier releases would misread, so that they refuse the
+    /// drive.
     fn raise_format(&mut self, batch: &CommitBatch) -> Result<(), Error> {
         let Superblock { is_encrypted, has_stand_ins, has_short_records, has_pools, .. } = &mut self.superblock;
         let kinds: [(&mut bool, fn(&EncodedRecord) -> bool); 4] = [
@@ -434,7 +439,8 @@ impl Committer {
         applied.map_err(|e| self.state.lose_folder(&format!("cannot update the index: {e}")))
     }
 
-    /// Moves the head to the last durable record and notifies the readers of the buckets it passes.
+    /// Advances the log's head to the last durable record, and notifies the change feed readers of the buckets that
+    /// have changed.
     fn announce(&mut self) {
         let synced = self.log.synced();
         if self.state.head.send_if_modified(|head| std::mem::replace(head, synced) != synced) {
@@ -461,7 +467,8 @@ impl Committer {
         }
     }
 
-    /// After a failure nothing is written any more: what is on the disk is unknown.
+    /// Syncs and saves the drive's state for a clean shutdown. After a failure it writes nothing, because the disk's
+    /// contents are unknown.
     fn close(&mut self) {
         let exact = self.promises.highest.max(self.promises.floor);
         if self.state.offline().is_none() && self.check_folder().is_ok() {
@@ -617,7 +624,7 @@ impl KeyCache {
     /// Evicts keys that were not used recently, after `changes` were written. Do not call it in the middle of a batch,
     /// because the batch's changes exist only in this cache.
     pub fn trim(&mut self, changes: usize) {
-        // Of a hot key more and more versions would be kept.
+        // Without this, the cache would keep more and more versions of a hot key.
         for key in std::mem::take(&mut self.spread) {
             if self.young.get(&key).is_some_and(|held| held.read.len() > CACHED_VERSIONS) {
                 self.young.remove(&key);

@@ -25,10 +25,10 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-/// Bytes of a segment that are logged again at a time.
+/// How many bytes of a segment one step of compaction rewrites.
 const STEP_BYTES: u64 = 512 << 10;
-/// Bytes of old segments that are compacted for each byte that forgets a version. Such entries then take about an eighth of the
-/// log at most.
+/// How many bytes of old segments are compacted for each byte of log entries that garbage-collect a version. Such
+/// entries then take about an eighth of the log at most.
 const COPIED_PER_FORGOTTEN_BYTE: u64 = 8;
 
 /// A version with entries in the log segment that is being compacted. Its state is rewritten at the end of the log.
@@ -46,20 +46,20 @@ impl RestatedVersion {
     }
 }
 
-/// What those entries hold.
+/// A summary of one version's entries in the segment that is being compacted.
 #[derive(Default)]
 struct Entries {
     shards: Vec<(Uuid, Bytes)>,
-    /// One says that the version was forgotten.
+    /// Whether one of the entries says that the version was garbage-collected.
     was_forgotten: bool,
-    /// The highest attempt that they name.
+    /// The highest ballot among the write attempts that the entries refer to.
     highest: Option<Ballot>,
     last: Lsn,
 }
 
 impl Entries {
-    /// Whether a later write of a null version has replaced all that they say. Its ack then does the same in a rebuild (rule 17).
-    /// Logging them again would keep one entry for every overwrite.
+    /// Whether a later write of a null version has superseded these entries. Its ack also supersedes them when the
+    /// index is rebuilt (rule 17). Rewriting them would keep one entry for every overwrite.
     fn are_overwritten(&self, state: &VersionState) -> bool {
         let [(newest, is_flagged)] = &state.records[..] else { return false };
         // Only a version that is dated by its ballot is newer than all attempts below it.
@@ -127,7 +127,8 @@ impl Compaction {
             }
             Step::Free => {
                 drive.reclaim(|answer| ReclaimMessage::Free(segment, answer)).await?;
-                // Not by the committer: a file system takes milliseconds for it. If this is cut off, the next open does it.
+                // The committer does not delete the file, because that takes milliseconds. If this is interrupted, the
+                // next open deletes it.
                 let removed = drive.files().blocking(move |files| files.disk.remove(&log::name(segment))).await;
                 removed.map_err(|e| drive.state().write_failed("cannot delete a compacted log segment", e.into()))?;
                 return Ok(None);
@@ -173,8 +174,9 @@ impl LocalDrive {
         Ok(true)
     }
 
-    /// Returns the oldest segment if enough versions were forgotten since the last time. The entries that forget them can only
-    /// be dropped from the oldest segment, so one with long-lived data would otherwise keep them all.
+    /// Returns the oldest segment if enough versions were garbage-collected since the last time. The log entries that
+    /// record this can only be dropped from the oldest segment, so one with long-lived data would otherwise keep them
+    /// all.
     fn oldest_if_due(&self) -> Option<u64> {
         let (oldest, records) = self.usage().first_from(0)?;
         let price = self.shared().segment_bytes.div_ceil(COPIED_PER_FORGOTTEN_BYTE);
@@ -248,7 +250,7 @@ impl LocalDrive {
     }
 }
 
-/// The versions that these entries are about, each once, with all small shards of the entries.
+/// Returns each version that these log entries refer to, once, with all inline shards of its entries.
 fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
     let mut versions: BTreeMap<(BucketId, String, VersionId), Entries> = BTreeMap::new();
     for ReplayedRecord { lsn, entry: LogEntry { bucket, key, effect }, .. } in found {
@@ -256,7 +258,7 @@ fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
         let (highest, shards) = match effect {
             Effect::Put { record, shards } => (Some(record.ballot), shards),
             Effect::Abort { ballot, .. } | Effect::Ack { ballot, .. } => (Some(ballot), Vec::new()),
-            // It changes every attempt.
+            // A merged change affects every write attempt of the version.
             Effect::Join { .. } => (Some(Ballot::from_bits(u64::MAX)), Vec::new()),
             Effect::Restate { state, shards } => {
                 entries.was_forgotten |= state.is_empty();
@@ -291,7 +293,8 @@ impl Committer {
 
         let mut batch = CommitBatch::with_room_for(versions.len(), STEP_BYTES as usize);
         batch.needs_sync = true;
-        // Earlier segments may still have entries of what was forgotten; a rebuild must not take those for its state.
+        // Earlier segments may still have entries of a garbage-collected version, which an index rebuild must not take
+        // for its state.
         let is_oldest = self.log.usage().is_oldest(segment);
         let wanted: Vec<_> = versions.iter().map(|version| (version.bucket, &*version.key, version.id)).collect();
         let states = self.index.versions(&wanted).map_err(|e| self.damaged(&e))?;
@@ -302,7 +305,7 @@ impl Committer {
         for (RestatedVersion { bucket, key, entries, .. }, state) in versions.into_iter().zip(states) {
             let Some(mut entries) = entries else { continue };
             entries.shards.retain(|(blob, _)| live.contains(blob));
-            // If this segment does not say that it was forgotten, a later one does.
+            // If this segment does not record the version's garbage collection, a later one does.
             let is_forgotten = state.is_empty() && (is_oldest || !entries.was_forgotten);
             if entries.shards.is_empty() && (is_forgotten || entries.are_overwritten(&state)) {
                 continue;

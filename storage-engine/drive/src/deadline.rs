@@ -25,7 +25,7 @@ const REQUEST_TICKS: u32 = 600;
 const RELEASE_TICKS: u32 = 30;
 /// The memory that the writes to an avoided drive may hold, in KiB. Further writes fail, and healing copies them later.
 const BACKLOG_KIB: usize = 16 << 10;
-/// What one write counts besides its shards, in KiB.
+/// The memory that each write to an avoided drive is charged besides its shards, in KiB.
 const WRITE_KIB: usize = 4;
 
 /// How a drive responds, compared with the other drives.
@@ -59,7 +59,7 @@ pub(crate) enum Kind {
     Write,
     /// A request that may succeed without any I/O.
     Other,
-    /// The closing of a drive that has failed, which the watchdog no longer judges.
+    /// The closing of a drive that has failed, which the watchdog no longer evaluates.
     Release,
     /// Work that may take minutes. It only fails once the drive is hung.
     Long,
@@ -165,7 +165,7 @@ impl Monitor {
         let mut waiting = Waiting { monitor: self, kind, ticks: 0 };
         loop {
             tokio::select! {
-                // A reply always wins, however late its caller comes for it.
+                // A reply takes precedence over the deadline, however late the caller polls for it.
                 biased;
                 reply = &mut request => {
                     waiting.ticks = 0;

@@ -160,7 +160,7 @@ fn is_fuse(_: &Path) -> bool {
 #[cfg(target_os = "linux")]
 const BLIND_READ_BYTES: usize = 8 << 10;
 
-/// Zeros written at once.
+/// A buffer of zeros, with which files are preallocated.
 static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 256 << 10]);
 
 /// Writes zeros. The first write into space that is only allocated changes the extents of the file, and every sync
@@ -174,8 +174,8 @@ fn write_zeros(file: &File, mut from: u64, to: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// How many names a file has. Asks for nothing else: once somebody has seen the time of a file, Linux 6.13 and later write its
-/// inode with the next sync, which is one more trip to the disk.
+/// Returns a file's number of hard links. It requests no other attribute: once a file's timestamps have been read,
+/// Linux 6.13 and later write its inode with the next sync, which costs another disk write.
 fn links(file: &File) -> io::Result<u64> {
     #[cfg(target_os = "linux")]
     if let Ok(found) = rustix::fs::statx(file, "", rustix::fs::AtFlags::EMPTY_PATH, rustix::fs::StatxFlags::NLINK) {
@@ -322,11 +322,11 @@ impl Directory {
         }
         let open = &mut files.by_name;
         while open.len() >= descriptors::of_one_cache(self.process_files_max) {
-            // Any will do, as long as it is not always the same.
+            // Any file can be evicted, as long as it is not always the same one.
             let victim = open.keys().nth(crc_fast::crc32_iscsi(name.as_bytes()) as usize % open.len()).cloned();
             evicted.extend(victim.and_then(|victim| open.remove(&victim)));
         }
-        // If it was removed meanwhile, an open handle would keep its space.
+        // If the file was removed meanwhile, an open handle would keep its space allocated.
         if links(&file)? > 0 {
             open.insert(name.to_owned(), file.clone());
         }
@@ -363,7 +363,7 @@ impl Disk for Directory {
             self.forget(name);
             file = self.handle(name, false)?;
         }
-        // Not filled with zeros first: that would cost about as much as the read.
+        // The buffer is not zeroed first, because that would cost about as much as the read.
         let mut bytes = Vec::with_capacity(len);
         while bytes.len() < len {
             let at = offset + bytes.len() as u64;
@@ -466,8 +466,9 @@ impl Disk for Directory {
         check_linked(&file, name)
     }
 
-    /// POSIX asks for a sync of each directory. But ext4 and XFS journal a new file in the same transaction as its name, and
-    /// after its directories, so that `fsync` of the file commits them all.
+    /// Makes a new file and its name durable. POSIX asks for a sync of each directory. But ext4 and XFS journal a new
+    /// file in the same transaction as its name, and after its directories, so that `fsync` of the file commits them
+    /// all.
     fn seal(&self, name: &str) -> io::Result<()> {
         let file = self.handle(name, false)?;
         match self.driver.as_deref() {
@@ -510,7 +511,7 @@ impl Disk for Directory {
 
     fn space(&self) -> io::Result<(u64, u64)> {
         let space = match &self.anchor {
-            // Every batch asks, and an open file saves the walk along its path.
+            // Every batch measures the space, and using an open file saves resolving its path.
             Some(_) => free_and_total(&rustix::fs::fstatvfs(&*self.anchor_file()?)?, &self.root),
             None => space(&self.root)?,
         };

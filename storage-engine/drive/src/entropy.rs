@@ -11,7 +11,7 @@ thread_local! {
     static POOL: RefCell<([u8; POOL_BYTES], usize)> = const { RefCell::new(([0; POOL_BYTES], 0)) };
 }
 
-/// Random bytes that are no secret. Each is used once.
+/// Returns random bytes from the thread's buffer, for values that are not secret. Each byte is used once.
 fn pooled<const N: usize>() -> [u8; N] {
     POOL.with_borrow_mut(|(bytes, left)| {
         if *left < N {

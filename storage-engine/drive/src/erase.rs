@@ -1,6 +1,7 @@
 //! Removes from a drive's files what is left of erased keys: first from the commit log, and then from the index.
 //!
-//! The store has deleted the versions and freed their shards before. Each step is short, and returns the place of the next.
+//! The store has deleted the versions and freed their shards before. Each step is short, and returns the position of
+//! the next.
 use super::Error;
 use super::commit::{CommitBatch, Committer, KeyCache};
 use super::compaction::RestatedVersion;
@@ -17,9 +18,9 @@ use storage_model::record::BucketId;
 use storage_model::record::description::ErasedKeys;
 use storage_model::version::{Ballot, VersionId};
 
-/// The first number that stands for [`Place::Index`]. Lower numbers are those of segments.
+/// The first number that encodes [`Place::Index`]. Lower numbers are those of log segments.
 const INDEX: u64 = 1 << 62;
-/// The number that stands for [`Place::Files`].
+/// The number that encodes [`Place::Files`].
 const FILES: u64 = 2 << 62;
 /// How long a step waits for the rewrite of the index.
 const INDEX_POLL: Duration = Duration::from_millis(100);
@@ -103,8 +104,8 @@ impl LocalDrive {
         Ok(if ticket.is_some() { Place::Index { ticket } } else { Place::Files })
     }
 
-    /// Removes the descriptions of the erased versions that these entries of a segment name. Returns whether the entries
-    /// themselves have something that must leave the drive.
+    /// Removes the descriptions of the erased versions that these entries of a log segment refer to. Returns whether
+    /// the entries themselves contain something that must be erased.
     pub(super) async fn erase_entries(
         &self,
         segment: u64,

@@ -13,7 +13,7 @@ use storage_model::quorum::participant::{Effect, KeyView, VersionState};
 use storage_model::version::{Ballot, VersionId};
 use tokio::sync::oneshot;
 
-/// About the size of a log entry that forgets a version, without its key.
+/// The approximate size of a log entry that garbage-collects a version, without its key.
 const ENTRY_BYTES: u64 = 80;
 
 /// Estimates the size of a version's log entries, without its shards.
@@ -55,7 +55,7 @@ impl Committer {
 
     fn refuse_through(&mut self, ballot: Ballot) -> Result<(), Error> {
         self.state.check_online()?;
-        // A restart promises the ceiling to every key, so that has to be above it.
+        // After a restart, the ballot ceiling counts as promised for every key, so it must be above `ballot`.
         let mut batch = CommitBatch::default();
         batch.raised = ballot.next();
         self.write(&mut batch)?;
@@ -63,8 +63,8 @@ impl Committer {
         Ok(())
     }
 
-    /// The superblock also says how far the logs of all drives are by then. So a copy of a drive that was made before a
-    /// version was deleted is known to be old once the version is forgotten.
+    /// Durably raises the garbage collection floor. The same superblock write records the log positions of all drives,
+    /// so that a copy of a drive from before a version's delete is recognized as outdated once the tombstone is gone.
     fn raise_floor(&mut self, floor: Ballot) -> Result<(), Error> {
         self.state.check_online()?;
         self.superblock.gc_floor = self.superblock.gc_floor.max(floor);
@@ -76,7 +76,8 @@ impl Committer {
     fn forget_versions(&mut self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, Error> {
         self.state.check_online()?;
         if !self.superblock.is_compacted {
-            // Earlier programs do not know the entries that say it.
+            // Earlier releases do not know the log entries that garbage-collect versions, so they must refuse the
+            // drive.
             self.superblock.is_compacted = true;
             self.store_superblock()?;
         }

@@ -26,12 +26,13 @@ const LOG_TARGET: &str = "storage_engine::drive::folder";
 pub(crate) const LOCK: &str = "lock";
 /// The subdirectory that keeps the files of a damaged drive until its replacement has been rebuilt.
 const SET_ASIDE: &str = "replaced";
-/// What a drive consists of. Its superblocks come last, so that files which are set aside halfway are still a drive.
+/// The files and directories that make up a drive. The superblocks come last, so that a drive that was only partly
+/// moved aside is still recognized.
 const FILES: [&str; 5] = ["index", "data", "log", "superblock.a", "superblock.b"];
 
 /// The subdirectory in which a node of a cluster keeps its Raft state.
 pub const CLUSTER: &str = "cluster";
-/// What a directory may hold and still be empty.
+/// The entries that a directory may contain and still count as empty.
 const NOTHING: [&str; 3] = [LOCK, SET_ASIDE, CLUSTER];
 
 /// The store ID and erasure code layout that all drives of a set share.
@@ -105,14 +106,14 @@ impl DriveFolder {
         let disk = Arc::new(Directory::anchored(dir, LOCK, lock.clone()));
         let home = IndexHome::claim(dir, &lock, &block)?;
         let table = |fresh: bool| -> Result<Arc<dyn RowTable>, index::Error> {
-            // With open files of its own, so that those of shards do not push them out.
+            // The index has its own cache of open files, so that shard files do not evict its SSTables.
             Ok(Arc::new(LsmTree::open(Arc::new(home.open(fresh)?), slot)?))
         };
         let started = LocalDrive::start(dir, disk, block, &table, &self.shared, Some(lock.clone()));
         started.map_err(|error| OpenError::at(dir, error))
     }
 
-    /// Whether the disk of an empty directory is mounted, as far as anybody can know.
+    /// Checks that the disk of an empty directory is mounted, as far as that can be determined.
     fn check_mount(&self) -> Result<(), OpenError> {
         let dir = self.dir();
         mounts::check(dir)?;
@@ -267,7 +268,7 @@ pub(crate) fn holds_drive(dir: &Path) -> bool {
 pub fn find(dir: &Path) -> Result<FoundDrive, OpenError> {
     inspect(dir)?;
     let lock = lock(dir)?;
-    // Read again: until it was locked, another process may have written it.
+    // The superblock is read again, because another process may have written it before the lock was taken.
     Ok(FoundDrive { block: inspect(dir)?, lock })
 }
 

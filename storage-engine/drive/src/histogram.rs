@@ -11,7 +11,7 @@ pub const GROUP_BOUNDS: [f64; 9] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0,
 pub struct Histogram {
     bounds: &'static [f64],
     counts: Box<[AtomicU64]>,
-    /// Sum in millionths: the values are seconds or small counts.
+    /// The sum of all observations, in millionths. The values are seconds or small counts.
     sum: AtomicU64,
 }
 

@@ -37,14 +37,14 @@ use storage_model::version::{Hlc, VersionId, VersionKind};
 use table::{RowChanges, RowTable, RowValue};
 use uuid::Uuid;
 
-/// Rows read at a time to find the newest version of a key: usually the first two are enough.
+/// How many rows are read at a time to find the newest version of a key. The first two are usually enough.
 const BIRTHS_AT_ONCE: usize = 8;
 
 /// A drive's index, stored in a [`RowTable`].
 #[derive(Clone)]
 pub struct Index {
     pub(crate) table: Arc<dyn RowTable>,
-    /// Shared by all drives of the process, since they hold the same records.
+    /// The cache of decoded records. All drives of the process share it, because they store the same records.
     recent: Recent,
 }
 
@@ -191,7 +191,7 @@ impl Index {
         Ok(held.view)
     }
 
-    /// What a head contains or, for a spread key, what its rows contain.
+    /// Loads the full state of a key from its head entry or, for a key with many versions, from its separate rows.
     fn behind(&self, prefix: &[u8], head: &[u8]) -> Result<IndexedKey, Error> {
         let held =
             key::read_head(head, &self.recent).ok_or_else(|| Error::Damaged("the head entry of a key".into()))?;
@@ -264,10 +264,10 @@ impl Index {
         Ok(self.newest(bucket, key, version, lsn)?.map(|record| Logged { lsn, record }))
     }
 
-    /// The newest attempt at one version, in the state it has at `lsn` in the feed. `None`: the version has moved on
-    /// since that entry was read, and the reader finds it at its new place. Showing the newer state at the old place
-    /// would be wrong: readers that had seen only the old state there would count as having seen the new one. Of a
-    /// spread key only the rows of that version are read.
+    /// Returns the newest write attempt of a version, in the state that it has at `lsn` in the change feed. Returns
+    /// `None` if the version has changed since that entry was read; the reader then finds it at its new position.
+    /// Returning the newer state would be wrong, because readers that saw only the old state at `lsn` would count as
+    /// having seen the new one. For a key with many versions, only that version's rows are read.
     fn newest(
         &self,
         bucket: BucketId,
@@ -289,7 +289,7 @@ impl Index {
         let Some((_, last)) = found.last() else { return Ok(None) };
         let record = self.recent.read(last, false).map_err(|_| damaged())?.record;
         let acked = self.table.get(&rows::name(&prefix, IndexRow::Ack(version, record.ballot)))?.is_some();
-        // Checked last: a move deletes this row in the commit that changes the record.
+        // This is checked last, because the commit that changes the record also deletes this feed row.
         let stands = self.table.get(&rows::feed(bucket, lsn))?.is_some();
         Ok(stands.then(|| if acked { record.flagged() } else { record }))
     }
@@ -329,7 +329,7 @@ impl Index {
             out.extend(was.map(|old| (rows::feed(entry.bucket, old), None)));
             out.extend(place.map(|new| (rows::feed(entry.bucket, new), Some(rows::feed_value(&entry.key, id)))));
         }
-        // The flag of a version with an id changes nothing else.
+        // The `acked` flag of a non-null version changes neither its blobs nor the bucket's usage.
         let is_only_flag =
             matches!(&entry.effect, Effect::Ack { version, .. } if !version.is_null()) && !has_stub(&held.view);
         let measure = |view: &KeyView| match is_only_flag {
@@ -338,7 +338,7 @@ impl Index {
         };
         let (needed_before, count_before) = measure(&held.view);
         if key::forgets(&entry.effect) {
-            // The version is forgotten, so bytes that the object lock of its bucket kept can go too.
+            // The version is garbage-collected, so the data that Object Lock has kept for it can be freed too.
             let blobs = held.view.records.iter().filter(|r| r.id() == id).flat_map(|r| &r.blobs);
             out.extend(blobs.map(|blob| (rows::dropped(lsn, blob.id), Some(BucketId::SYSTEM.0.as_bytes().to_vec()))));
         }
@@ -352,7 +352,8 @@ impl Index {
         }
         out.extend(needed.difference(&needed_before).map(|blob| (rows::owner(*blob, &prefix, id), Some(Vec::new()))));
         let grown = Count { versions: count.versions - count_before.versions, bytes: count.bytes - count_before.bytes };
-        // A deleted version's entry is needed until it is forgotten, so compaction would only copy it before then.
+        // A deleted version's entry is needed until it is garbage-collected, so compaction would only copy it before
+        // then.
         let is_deleted = matches!(entry.effect, Effect::Join { .. }) && held.view.tombstoned(id);
         Staged { replaced: was.filter(|_| place != was && !is_deleted), grown }
     }
@@ -367,7 +368,7 @@ impl Index {
         let shards = entry.effect.shards();
         let blobs = key::as_they_came(&entry.effect).flat_map(|record| &record.blobs);
         for blob in blobs.filter(|b| shards.iter().all(|(id, _)| *id != b.id)) {
-            // A second attempt with the same bytes names a blob whose shard may be in the log already.
+            // A second attempt with the same data references a blob whose shard may be in the log already.
             out.push((rows::shard_file(blob.id), Some(rows::write_locator(&Locator::File))));
         }
     }
@@ -462,7 +463,7 @@ impl Index {
         }
     }
 
-    /// The state of one version, from the head entry of its key or, for a spread key, from its own rows.
+    /// Loads the state of one version from its key's head entry or, for a key with many versions, from its own rows.
     fn version_behind(
         &self,
         prefix: &[u8],
@@ -477,13 +478,13 @@ impl Index {
         }
     }
 
-    /// Everything held of one version of a spread key.
+    /// Loads the full state of one version of a key whose records are stored in separate rows.
     fn spread_version(&self, prefix: &[u8], id: VersionId) -> Result<VersionState, Error> {
         let found = self.versions_below(prefix, &rows::version(prefix, id))?;
         Ok(found.into_iter().next().unwrap_or(VersionState::empty(id)))
     }
 
-    /// The versions of a spread key whose rows begin with `start`.
+    /// Loads the versions whose row keys begin with `start`, for a key whose records are stored in separate rows.
     fn versions_below(&self, prefix: &[u8], start: &[u8]) -> Result<Vec<VersionState>, Error> {
         let found = self.table.range(start, &rows::after_prefix(start), usize::MAX)?;
         let rest = found.iter().map(|(name, value)| (&name[prefix.len()..], &value[..]));
@@ -515,7 +516,7 @@ pub struct Staged {
     pub grown: Count,
 }
 
-/// What a version counts for in its bucket.
+/// Returns what a version adds to its bucket's number of versions and bytes.
 fn counted(view: &KeyView, id: VersionId) -> Count {
     let records = view.records.iter().filter(|r| r.id() == id && (!id.is_null() || r.version.is_live()));
     let newest = records

@@ -275,8 +275,8 @@ pub trait DriveMaintenance: Send + Sync + 'static {
     async fn erase_from_log(&self, _prefix: &str, _segment: u64) -> Result<Option<u64>, Error> {
         Err(Error::Offline { slot: 0, why: "this kind of drive cannot erase data from its log".into() })
     }
-    /// Runs one step that removes the freed inline shards, the metadata and the tags of deleted versions from the log and the
-    /// index. Begin at place 0, and repeat it with each result until there is none. After the last step,
+    /// Runs one step that removes the freed inline shards, the metadata and the tags of deleted versions from the log
+    /// and the index. Begin with `place` 0, and repeat it with each result until there is none. After the last step,
     /// [`unnamed_blobs`](Self::unnamed_blobs) knows every file.
     ///
     /// # Errors

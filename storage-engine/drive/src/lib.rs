@@ -82,7 +82,8 @@ use uuid::Uuid;
 /// starts again when the drive is formatted.
 pub type Lsn = u64;
 
-/// Limits a rest that is a multiple of a step's time. One stalled step could otherwise stop background work for hours.
+/// The longest pause of background work, whose pauses are a multiple of a step's duration. One stalled step could
+/// otherwise stop it for hours.
 #[doc(hidden)]
 pub const REST_MAX: std::time::Duration = std::time::Duration::from_secs(60);
 

@@ -50,8 +50,8 @@ const ROOM_BYTES: usize = 4 << 10;
 /// Reads up to this size run on the async thread if the kernel has the bytes in memory: a piece of a stripe over four data
 /// drives is copied in less time than a hop to another thread takes. Longer ones would hold the thread up.
 const READ_INLINE: usize = 260 << 10;
-/// How often a short read looks into memory before it moves to another thread. The first look makes the kernel fetch the bytes, and
-/// on a busy store they have often come once the other tasks had their turn.
+/// How often a short read tries the page cache before it moves to another thread. The first try makes the kernel fetch
+/// the bytes, and on a busy store they have often arrived once the other tasks have run.
 const LOOKS_IN_MEMORY: usize = 4;
 /// A reader of the feed that is at most this many log records behind reads on the async thread: such recent changes
 /// are usually in memory, and a hop to another thread for each drive would cost more. So does the reader of a quiet bucket.
@@ -65,19 +65,19 @@ pub struct LocalDrive(Arc<OpenDrive>);
 
 struct OpenDrive {
     incarnation: Uuid,
-    /// The epoch when it was opened.
+    /// The drive's epoch when it was opened.
     epoch: u64,
     standing: Mutex<Membership>,
     files: ShardFiles,
     orphans: Arc<Mutex<OrphanSearch>>,
     index: Index,
-    /// The index as far as it is in memory.
+    /// A view of the index whose reads fail instead of blocking on the disk.
     cached: Index,
     usage: SegmentUsage,
     shared: SharedByDrives,
     /// Held during a compaction, so that an erasure does not read a segment that is being deleted.
     compacting: tokio::sync::Mutex<()>,
-    /// How many drives its set has.
+    /// The number of drives in this drive's erasure set.
     drives_in_set: u8,
     buckets: BucketCounts,
     queue: Queue,
@@ -122,7 +122,7 @@ pub enum DriveStartError {
     Io(#[from] io::Error),
 }
 
-/// Opens the table of the index; `true` deletes what is there first.
+/// A function that opens the index's table. With `true`, it first deletes the existing index.
 type OpenTable<'a> = &'a dyn Fn(bool) -> Result<Arc<dyn RowTable>, index::Error>;
 
 impl LocalDrive {
@@ -182,7 +182,8 @@ impl LocalDrive {
             has_news: false,
             unsaved_bytes: 0,
         };
-        // A thread of its own: it blocks in fdatasync most of the time, for as long as the drive lives.
+        // The committer has its own thread, because it blocks in fdatasync most of the time, for as long as the drive
+        // is open.
         #[allow(clippy::disallowed_methods)]
         std::thread::Builder::new().name(format!("drive-{slot}")).spawn(move || {
             committer.run(&waiting);
@@ -254,7 +255,7 @@ impl LocalDrive {
         self.0.files.blocking(move |_| read(&index)).await.map_err(|e| self.corrupt(&e))
     }
 
-    /// The file that holds part of a shard, and where in the file.
+    /// Returns the file that holds a byte range of a shard, and that range's position in the file.
     async fn locate(&self, blob: Uuid, range: Range<u64>) -> Result<(String, Range<u64>), Error> {
         match self.look_up(move |index| index.locate(blob)).await? {
             None => Err(Error::NoShard { slot: self.slot(), blob }),
@@ -273,7 +274,7 @@ impl LocalDrive {
     }
 }
 
-/// The log, and what follows from it.
+/// The commit log after its replay, with the state that is derived from it.
 struct Replayed {
     index: Index,
     log: CommitLog,
@@ -302,7 +303,7 @@ fn replay(
     Ok(rebuilt.expect("an empty index is not ahead of a log"))
 }
 
-/// Applies the records that the index lacks. `None`: the index is ahead of the log, or too far behind.
+/// Applies the log records that the index lacks. Returns `None` if the index is ahead of the log, or too far behind.
 fn catch_up(
     dir: &Path,
     disk: &Arc<dyn Disk>,
@@ -348,14 +349,15 @@ fn catch_up(
         rows.extend(unfinished.map(|_| (index::rows::REPLAYING.to_vec(), None)));
         Index::stage_counts(&usage, &buckets, &mut rows);
         index.commit(rows, last)?;
-        // So that a process which is killed again does not replay the same.
+        // A checkpoint keeps a process that is killed again from replaying the same records.
         index.save_soon();
     }
     Ok(Some(Replayed { index, log, buckets }))
 }
 
 impl LocalDrive {
-    /// Adds the floor to what was read before: whatever was forgotten by then is at or below it.
+    /// Adds the garbage collection floor to a view that was read earlier. Everything that was dropped by then is at or
+    /// below it.
     fn above_floor(&self, view: KeyView) -> KeyView {
         KeyView { gc_floor: self.state().gc_floor(), ..view }
     }
@@ -414,7 +416,7 @@ impl DriveRequests for LocalDrive {
             place => place?,
         };
         let read = match self.read_at(blob, &place).await {
-            // Its segment was freed a moment ago, so it is somewhere else.
+            // Compaction has just freed the shard's segment, so the shard has moved.
             Err(Error::NoShard { .. }) if self.locate(blob, range.clone()).await? != place => {
                 self.read_at(blob, &self.locate(blob, range).await?).await
             }
@@ -440,7 +442,7 @@ impl DriveRequests for LocalDrive {
         if newest.rest.is_none() {
             return Ok(newest);
         }
-        // A history of any length would hold the async thread up.
+        // A key can have any number of versions, so this read could block the async thread for long.
         let key = key.to_owned();
         Ok(self.above_floor(self.wait_for_index(move |index| index.load(bucket, &key)).await?.view))
     }

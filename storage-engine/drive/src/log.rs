@@ -31,13 +31,14 @@ pub struct LogLayout {
     /// The maximum size of a segment.
     pub segment_bytes: u64,
 }
-/// Space is allocated in steps of this size, so that a full disk shows before a batch is written, and a small store
-/// stays small. The sync after a step also writes its zeros, which takes some milliseconds.
+/// Space for the log is preallocated in steps of up to this size, so that a full disk shows before a batch is written,
+/// and a small store stays small. The sync after a step also writes its zeros, which takes some milliseconds.
 const RESERVE_STEP: u64 = 1 << 20;
 
 /// A batch of this size allocates just the pages that it needs. The rest of the last one usually takes its acks.
 const LARGE_BATCH_BYTES: u64 = RESERVE_STEP / 4;
-/// The first step after a large batch. The next large one may come soon, and all its bytes would be written twice.
+/// The first preallocation step after a large batch. It is small because the next large batch may come soon, and would
+/// overwrite the zeros.
 const FIRST_STEP: u64 = RESERVE_STEP / 16;
 
 /// An error from writing to the commit log.
@@ -60,7 +61,7 @@ pub struct CommitLog {
     segment: u64,
     offset: u64,
     reserved: u64,
-    /// The next step of allocation.
+    /// The size of the next preallocation of the segment file. It doubles up to [`RESERVE_STEP`].
     step: u64,
     next: Lsn,
     synced: Lsn,
@@ -110,7 +111,7 @@ impl CommitLog {
         }
         let end = self.offset + len;
         if end > self.reserved {
-            // Zeros only pay for the many small batches that follow; a large one would overwrite them at once.
+            // Preallocated zeros only help the small batches that follow. A large batch would overwrite them at once.
             let upto;
             (upto, self.step) = match len >= LARGE_BATCH_BYTES {
                 true => (end.next_multiple_of(PAGE_BYTES as u64), FIRST_STEP),

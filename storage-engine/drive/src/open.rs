@@ -123,7 +123,7 @@ impl OpenError {
     pub fn can_be_filled(&self) -> bool {
         use OpenError::{Damaged, Empty, Log, Replaced};
         match self {
-            // A record of a later format is no damage.
+            // A record in a newer format does not count as damage.
             Log { source, .. } => matches!(source, recover::Error::Fault { .. }),
             OpenError::OnNode { can_be_filled, .. } => *can_be_filled,
             _ => matches!(self, Empty { .. } | Replaced { .. } | Damaged { .. }),
@@ -305,7 +305,8 @@ fn folders(dirs: &[PathBuf], layout: SetLayout, shared: &SharedByDrives) -> Vec<
     (0..dirs.len()).map(folder).collect()
 }
 
-/// The error to refuse a store with: a wrong configuration first, an empty directory last.
+/// Picks the error with which a store refuses to start. A configuration mismatch ranks first, and an empty directory
+/// last.
 fn most_telling<T>(found: Vec<Result<T, OpenError>>) -> OpenError {
     let rank = |error: &OpenError| match error {
         error if error.is_mismatch() => 0,
@@ -315,7 +316,7 @@ fn most_telling<T>(found: Vec<Result<T, OpenError>>) -> OpenError {
     found.into_iter().filter_map(Result::err).min_by_key(rank).expect("a store is refused for at least one drive")
 }
 
-/// The superblock whose store most of the drives belong to; of equally many the first.
+/// Returns a superblock of the store that most of the drives belong to. In a tie, it is the first one.
 fn typical(found: &[Result<FoundDrive, OpenError>]) -> Option<Superblock> {
     let blocks = || found.iter().flatten().map(|drive| &drive.block);
     let alike = |block: &Superblock| blocks().filter(|other| other.store == block.store).count();

@@ -1,4 +1,4 @@
-//! Reports how far the drives are that take long to open.
+//! Reports the progress of the drives that take long to open.
 use crate::sync::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -14,7 +14,7 @@ pub struct Ended;
 
 /// The sending side of a committer's message queue.
 pub struct Queue {
-    /// `None` while it is dropped.
+    /// The channel to the committer. It is only `None` while the queue is being dropped.
     messages: Option<Sender<CommitMessage>>,
     bell: Arc<Bell>,
 }
@@ -59,7 +59,7 @@ impl Queue {
 impl Drop for Queue {
     fn drop(&mut self) {
         self.messages = None;
-        // The committer is not between its look at the queue and its sleep once the lock was free.
+        // Taking the lock ensures that the committer is not between checking the queue and going to sleep.
         drop(self.bell.needs_ringing.lock());
         self.bell.rung.notify_one();
     }

@@ -115,8 +115,8 @@ impl Committer {
         for blob in &record.blobs {
             if self.index.is_needed(blob.id).map_err(|e| self.damaged(&e))? {
                 rows.push((rows::owner(blob.id, &prefix, record.id()), None));
-                // At the next place of the log, so that readers get their full grace. Not in the name of the bucket:
-                // its object lock needs no shards while a tier has the bytes.
+                // The reference is dropped at the next LSN, so that readers get their full grace period. It is not
+                // attributed to the bucket, because Object Lock needs no shards while a tier has the data.
                 rows.push((rows::dropped(self.log.next(), blob.id), Some(BucketId::SYSTEM.0.as_bytes().to_vec())));
             }
         }

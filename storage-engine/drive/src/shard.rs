@@ -72,7 +72,7 @@ impl ShardFiles {
     /// Writes and syncs one block, and reads it back after evicting it from the page cache.
     pub(crate) fn probe(&self) -> io::Result<()> {
         match self.disk.write_at(LOCK, 0, &[0; DIRECT_BYTES]).and_then(|()| self.disk.sync(LOCK)) {
-            // A full disk has answered.
+            // A disk that reports that it is full is responding.
             Err(error) if disk::is_full(&error) => return Ok(()),
             written => written?,
         }

@@ -126,9 +126,9 @@ pub struct DriveSlot {
     /// Held while a thread uses the source, so that a hung directory takes only one thread.
     source_lock: Arc<Mutex<()>>,
     content: RwLock<Content>,
-    /// Writes that its drives missed, or may have.
+    /// The number of writes that the drives in this slot have missed, or may have missed.
     missed: AtomicU64,
-    /// Followed by readers while no drive votes here; it never moves.
+    /// The log head that readers watch while the slot has no voting drive. It never changes.
     idle: watch::Sender<Lsn>,
     check_requested: Notify,
 }

@@ -4,7 +4,7 @@ use super::log::SEGMENT_BYTES;
 use std::ops::Range;
 
 const MIB: u64 = 1 << 20;
-/// The least and the most space that objects cannot use.
+/// The lower and upper bounds of the reserve, which is the space that objects cannot use.
 const RESERVE: (u64, u64) = (64 * MIB, 512 * MIB);
 /// The least and the most free space over which writes slow down. It spans at least eight log segments, so that freeing
 /// one changes the pace only a little.
@@ -24,7 +24,8 @@ impl From<(u64, u64)> for Space {
 }
 
 impl Space {
-    /// Space that objects cannot use. Deletes need it, and so do log and index, which both copy before they free.
+    /// Returns the space that objects cannot use. Deletes need it, and so do the log and the index, whose compactions
+    /// copy before they free.
     fn reserve(self) -> u64 {
         (self.total / 32).clamp(RESERVE.0, RESERVE.1)
     }
@@ -34,7 +35,7 @@ impl Space {
         self.free.saturating_sub(self.reserve())
     }
 
-    /// The part of the disk that objects can still use.
+    /// Returns the fraction of the disk that objects can still use.
     fn room(self) -> f64 {
         self.room_bytes() as f64 / self.total.max(1) as f64
     }

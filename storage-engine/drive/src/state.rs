@@ -30,7 +30,7 @@ pub struct DriveState {
     /// Identifies the drive in the log, because every erasure set has the same slots.
     dir: PathBuf,
     offline: OnceLock<String>,
-    /// Whether it is offline for a reason that opening it again may cure.
+    /// Whether the drive is offline for a reason that reopening it may cure.
     folder_lost: AtomicBool,
     /// Publishes the LSN of the last log record that is durable and indexed.
     pub head: watch::Sender<Lsn>,
@@ -44,11 +44,11 @@ pub struct DriveState {
     pub threads: Arc<Semaphore>,
     /// Limits the threads that write this drive's shard files.
     pub(crate) writers: Arc<Semaphore>,
-    /// Bits of the persisted ceiling.
+    /// The saved ballot ceiling, as the bits of an HLC value.
     ceiling: AtomicU64,
-    /// Bits of the floor of what may be forgotten.
+    /// The garbage collection floor, as the bits of an HLC value.
     gc_floor: AtomicU64,
-    /// The size of the log entries that forget versions, and for which no old segment has been compacted yet.
+    /// The size of the log entries that garbage-collect versions, and for which no old segment has been compacted yet.
     pub(crate) forgotten_bytes: AtomicU64,
     /// The histogram of log sync durations, in seconds.
     pub fsync_seconds: Histogram,

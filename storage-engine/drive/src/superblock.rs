@@ -18,24 +18,24 @@ const FORMAT_VERSION: u32 = 1;
 /// The format version of a drive that is being rebuilt. The layout is unchanged, but releases that only know version 1
 /// would count the drive towards quorum.
 const JOINING_VERSION: u32 = 2;
-/// The format of a drive whose log was compacted: earlier programs would miss the segments that were freed.
+/// The format of a drive whose log was compacted: earlier releases would miss the segments that were freed.
 const COMPACTED_VERSION: u32 = 3;
-/// The format of a drive that may hold encrypted versions: earlier programs would take their bytes for plain ones.
+/// The format of a drive that may hold encrypted versions: earlier releases would mistake their data for plaintext.
 const ENCRYPTED_VERSION: u32 = 4;
-/// The format of a drive whose store uses tiers or packs tombstones: earlier programs would miss bytes and deletes.
+/// The format of a drive whose store uses tiers or packs tombstones: earlier releases would miss data and deletes.
 const STAND_IN_VERSION: u32 = 5;
-/// The format of a drive with records in their short form, which earlier programs cannot read.
+/// The format of a drive with records in their short form, which earlier releases cannot read.
 const SHORT_VERSION: u32 = 6;
-/// The format of a drive whose store spans several nodes. Earlier programs would use it with a smaller write quorum.
+/// The format of a drive whose store spans several nodes. Earlier releases would use it with a smaller write quorum.
 const CLUSTER_VERSION: u32 = 7;
-/// The format of a drive whose store has or had several erasure sets. Earlier programs would serve only a part of it.
+/// The format of a drive whose store has or had several erasure sets. Earlier releases would serve only a part of it.
 const POOLS_VERSION: u32 = 8;
 /// The lowest epoch of a store that spans several nodes. The bits from this one upwards hold the primary's term.
 pub const FIRST_CLUSTER_EPOCH: u64 = 1 << 32;
 /// The newest drive format that this release can read.
 pub const NEWEST_VERSION: u32 = POOLS_VERSION;
 const MAGIC: [u8; 8] = *b"ISTHMSUP";
-/// Bytes of a superblock: one page, so that it is torn at few places.
+/// The size of a superblock. It is one page, so that a write can tear at few places.
 const BLOCK: usize = 4096;
 const NAMES: [&str; 2] = ["superblock.a", "superblock.b"];
 
@@ -210,7 +210,7 @@ impl Superblock {
                     whole_millis,
                 }),
             },
-            // Programs that know this format know the earlier ones too.
+            // Releases that know this format also know the earlier ones.
             is_compacted: version >= COMPACTED_VERSION,
             is_encrypted: version >= ENCRYPTED_VERSION,
             has_stand_ins: version >= STAND_IN_VERSION,

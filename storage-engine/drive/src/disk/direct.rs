@@ -49,7 +49,7 @@ fn aligned(parts: &[Bytes]) -> Vec<Bytes> {
     runs
 }
 
-/// `None`: there are no bytes.
+/// Copies the parts into one aligned buffer. Returns `None` if they are empty.
 fn aligned_copy(parts: &[&[u8]]) -> Option<Bytes> {
     let len = Some(parts.iter().map(|part| part.len()).sum::<usize>()).filter(|len| *len > 0)?;
     let mut buffer = Vec::<u8>::with_capacity(DIRECT_BYTES + len);

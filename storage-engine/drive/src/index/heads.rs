@@ -9,9 +9,9 @@ use storage_model::version::Ballot;
 /// A sorted page of keys, each with its newest versions in encoded form.
 #[derive(Clone, Debug, Default)]
 pub struct Heads {
-    /// The name and the attempts of each key, one after another.
+    /// The row key and the encoded write attempts of each key, one after another.
     bytes: Vec<u8>,
-    /// Where the name of each key ends, and where its attempts do.
+    /// For each key, the offsets in `bytes` at which its row key and its write attempts end.
     ends: Vec<(usize, usize)>,
     /// The drive's garbage collection floor. Write attempts at or below this ballot may have been dropped.
     pub gc_floor: Ballot,

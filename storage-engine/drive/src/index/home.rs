@@ -19,9 +19,10 @@ use std::sync::Arc;
 
 /// The target of this module's log lines: its public path.
 const LOG_TARGET: &str = "storage_engine::drive::index::home";
-/// On the drive: its token, and then the directory that has its index.
+/// The file on the drive that holds its token, followed by the path of the directory with its index.
 const POINTER: &str = "index/elsewhere";
-/// Beside the index: the two tokens of which the drive has one. They differ only while the token is being replaced.
+/// The file beside the index that holds two tokens, of which the drive has one. They differ only while the token is
+/// being replaced.
 pub(super) const OWNER: &str = "index/owner";
 
 type Token = [u8; 16];
@@ -43,7 +44,7 @@ pub(crate) struct IndexHome<'a> {
 }
 
 impl<'a> IndexHome<'a> {
-    /// Locks the place for a drive's index. `held` is the drive's own lock.
+    /// Locks the directory for a drive's index. `held` is the drive's own lock.
     pub(crate) fn claim(drive: &'a Path, held: &Arc<File>, block: &Superblock) -> Result<Self, OpenError> {
         let configured = CONFIGURED.lock().clone();
         let root = configured.unwrap_or_else(|| Some(read_pointer(drive)?.1.parent()?.parent()?.to_owned()));

@@ -111,13 +111,14 @@ impl IndexedKey {
         self.read.insert(id);
     }
 
-    /// What was read has the newest version, so what was not is older.
+    /// Updates the summary of the versions that were not loaded. They are all older, because the newest version is
+    /// loaded.
     fn note_rest(&mut self) {
         let below = self.view.newest().map(|(order, _)| order.clone());
         self.view.rest = Some(RestOfKey { highest: self.view.highest(), below });
     }
 
-    /// Moves everything from the head into rows of its own.
+    /// Moves all of the key's records out of its head entry, into separate rows.
     fn spread(&mut self, prefix: &[u8], out: &mut RowChanges) {
         self.read.extend(self.view.versions());
         self.note_rest();
@@ -202,7 +203,7 @@ pub(crate) fn as_they_came(effect: &Effect) -> impl Iterator<Item = &EncodedReco
     put.into_iter().chain(restated.iter().map(|(record, _)| record))
 }
 
-/// Attempts of one version, before a change.
+/// The write attempts of one version before a change.
 struct AttemptsBefore {
     records: Vec<(Ballot, bool)>,
     aborts: Vec<Ballot>,
@@ -261,7 +262,7 @@ fn born(view: &KeyView, id: VersionId) -> BTreeSet<Hlc> {
     if born.is_empty() || !view.tombstoned(id) || !is_settled() { born } else { BTreeSet::new() }
 }
 
-/// First byte of a head that contains all that is held of the key.
+/// The first byte of a head entry that contains the key's whole state.
 const WHOLE: u8 = 1;
 /// First byte of the head of a key whose records have rows of their own. The highest ballot of the key follows, and all
 /// that is held of its newest version and of its null version.
@@ -408,7 +409,7 @@ fn read_attempts(rest: &mut &[u8], decode: impl Fn(&[u8], bool) -> Option<Decode
     Some(held)
 }
 
-/// Reads the kind of a head: that of a spread key has its highest ballot.
+/// Decodes the start of a head entry. The inner value is the key's highest ballot if its records are in separate rows.
 fn highest(rest: &mut &[u8]) -> Option<Option<Ballot>> {
     match take(rest, 1)? {
         [WHOLE] => Some(None),
@@ -421,7 +422,7 @@ fn count(rest: &mut &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes(take(rest, 2)?.try_into().ok()?))
 }
 
-/// Whether a record is acked, and its bytes.
+/// Decodes one write attempt of a head entry: whether its record is acked, and the record's bytes.
 fn attempt<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
     let acked = take(rest, 1)? == [1];
     let len = u32::from_be_bytes(take(rest, 4)?.try_into().ok()?);

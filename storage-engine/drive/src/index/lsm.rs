@@ -42,10 +42,10 @@ pub struct Sizes {
     pub file_bytes: usize,
 }
 
-/// At most two memtables exist, one taking rows and one being written, so eight drives whose disks have room hold at most
-/// 64 MiB of memtable rows. A merge needs free space for about one file of each of its runs.
+/// The default sizes. At most two memtables exist, one taking rows and one being written, so eight drives whose disks
+/// have room hold at most 64 MiB of memtable rows. A merge needs free space for about one file of each of its runs.
 const SIZES: Sizes = Sizes { layer_bytes: 4 << 20, file_bytes: 8 << 20 };
-/// Drives that take turns in writing their memtables instead of all writing at the same moment.
+/// The number of drives whose memtable flushes are staggered, so that they do not all write at the same moment.
 const STAGGERED: usize = 8;
 /// How many times its target size a memtable may reach while the disk is too full to flush the previous one.
 const OVERFULL: usize = 8;
@@ -55,9 +55,10 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// A size-tiered LSM tree: memtables on top of sorted runs of SSTables.
 pub struct LsmTree {
     shared: Arc<SharedRows>,
-    /// How it reads.
+    /// The access to the SSTable files, which determines whether reads may block.
     files: SsTables,
-    /// `None`: it is closed, or only [another way to read](RowTable::cached) an index.
+    /// The writer thread. It is `None` if the tree is closed, or is only a [non-blocking view](RowTable::cached) of an
+    /// index.
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -65,24 +66,24 @@ pub struct LsmTree {
 #[deprecated(note = "renamed to `LsmTree`")]
 pub type Layers = LsmTree;
 
-/// What readers, the committer and the writer share.
+/// The state that an index's readers, the committer and the writer thread share.
 struct SharedRows {
     sizes: Sizes,
     state: Mutex<RowState>,
-    /// A memtable was frozen or written, or the index has ended.
+    /// Notified when a memtable was frozen or flushed, or the index was closed or has failed.
     changed: Condvar,
 }
 
 struct RowState {
     memtable: Memtable,
-    /// Full and being written.
+    /// The full memtable that is being flushed, if there is one.
     frozen: Option<Arc<Memtable>>,
-    /// The newest first.
+    /// The sorted runs, newest first.
     runs: Arc<[Run]>,
     memtables_flushed: u64,
-    /// The disk is full, and the writer keeps retrying.
+    /// Whether the disk is full, so that the writer keeps retrying.
     is_full: bool,
-    /// The last step of a merge could not be written. It is tried again after the next memtable.
+    /// Whether the last compaction step could not be written. It is retried after the next memtable flush.
     is_stuck: bool,
     /// The tickets of the last merge of all runs that was asked for, and of the last that has ended.
     rewrite_wanted: u64,
@@ -123,7 +124,7 @@ impl LsmTree {
         };
         let shared = Arc::new(SharedRows { sizes, state: Mutex::new(state), changed: Condvar::new() });
         let writer = IndexWriter::new(shared.clone(), files.clone(), manifest, runs);
-        // A thread of its own: it blocks while it writes whole files, and the committer goes on.
+        // The writer has its own thread, so that the committer continues while whole files are written.
         #[allow(clippy::disallowed_methods)]
         let writer = std::thread::Builder::new().name("index".into()).spawn(move || writer.run())?;
         Ok(LsmTree { shared, files, writer: Mutex::new(Some(writer)) })
@@ -142,7 +143,7 @@ impl LsmTree {
         Ok(state)
     }
 
-    /// The newest row with this name in these runs.
+    /// Looks up the newest row with this key in the SSTables of `runs`.
     fn in_files(&self, runs: &[Run], name: &[u8], stem: Option<StemHash>) -> Result<Option<Vec<u8>>, Error> {
         let found = runs.iter().find_map(|run| run.get(&self.files, name, stem).transpose());
         self.noting_damage(found.unwrap_or(Ok(None)))
@@ -150,7 +151,8 @@ impl LsmTree {
 
     /// Visits at most `most` rows from one snapshot. Returns how many, and where to resume if there may be more.
     fn page(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(usize, Option<Vec<u8>>), Error> {
-        // Only those memtables and runs are read that may have the stem, if all the names have the same.
+        // If all keys in the range have the same Bloom filter prefix, only the memtables and runs that may contain it
+        // are read.
         let stem = rows::stem_of_range(from, to).map(|stem| (stem, StemHash::of(stem)));
         let (memtable, runs) = {
             let state = self.shared.state.lock();
@@ -158,7 +160,7 @@ impl LsmTree {
             (MemtablePage::copy(newer, older, from, to, most), state.runs.clone())
         };
         let files = &self.files;
-        // A run whose filter cannot be read is asked, which tells the error.
+        // A run whose filter cannot be read is searched anyway, so that the search reports the error.
         let may_have = |run: &&Run| stem.is_none_or(|(stem, hash)| run.may_have(files, stem, hash).unwrap_or(true));
         let mut old = Merged::seek(files, runs.iter().filter(may_have), from)?;
         let (end, mut shown) = (memtable.next.as_deref().unwrap_or(to), 0);
@@ -180,7 +182,8 @@ impl LsmTree {
         Ok((shown, memtable.next))
     }
 
-    /// Corruption makes the index fail, so that the drive goes offline and rebuilds the index when it is reopened.
+    /// Passes the result of a read through. Corruption makes the index fail, so that the drive goes offline and
+    /// rebuilds the index when it is reopened.
     fn noting_damage<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
         if let Err(damaged @ Error::Damaged(_)) = &read {
             self.shared.fail(damaged.clone());
@@ -190,7 +193,7 @@ impl LsmTree {
 }
 
 impl SharedRows {
-    /// Waits for a change, or for a moment only.
+    /// Waits for the state to change. With `for_a_moment`, it waits at most [`LOOK_AGAIN`].
     fn wait<'a>(&self, state: MutexGuard<'a, RowState>, for_a_moment: bool) -> MutexGuard<'a, RowState> {
         match for_a_moment {
             true => self.changed.wait_timeout(state, LOOK_AGAIN).unwrap_or_else(PoisonError::into_inner).0,
@@ -211,7 +214,7 @@ impl RowState {
             .map(|memtable| memtable.filter(|memtable| memtable.may_have(stem)))
     }
 
-    /// Whether it makes sense to wait for the writer.
+    /// Fails if waiting for the writer is pointless, because the index has failed or the disk is full.
     fn check_writer(&self) -> Result<(), Error> {
         self.failed.clone().or(self.is_full.then_some(Error::Full)).map_or(Ok(()), Err)
     }
@@ -276,7 +279,7 @@ impl RowTable for LsmTree {
         state.check_open()?;
         if state.memtable.bytes >= self.shared.sizes.layer_bytes {
             state = match self.freeze(state) {
-                // Freeing space changes rows too, so they are taken for a while longer.
+                // Freeing space changes rows too, so the memtable accepts them for a while longer.
                 Err(Error::Full) => self.shared.state.lock(),
                 frozen => frozen?,
             };
@@ -295,7 +298,7 @@ impl RowTable for LsmTree {
 
     fn save_soon(&self) -> bool {
         let state = self.shared.state.lock();
-        // The next commit tells an error.
+        // If this fails, the next commit reports the error.
         state.frozen.is_none() && self.freeze(state).is_ok()
     }
 

@@ -187,7 +187,8 @@ pub fn stem_of_range<'a>(from: &'a [u8], to: &[u8]) -> Option<&'a [u8]> {
     shared_stem(from).filter(|stem| to.starts_with(stem) || to == after_prefix(stem))
 }
 
-/// The rows of one blob share a stem, and so do those of one version of a spread key.
+/// Returns the Bloom filter prefix that the rows of one blob share, or those of one version of a key with many
+/// versions.
 fn shared_stem(name: &[u8]) -> Option<&[u8]> {
     match name.first()? {
         b's' => name.get(..17),

@@ -10,7 +10,8 @@ use std::ops::Range;
 use uuid::Uuid;
 
 const MAGIC: [u8; 8] = *b"ISTHMGAP";
-/// Magic number, incarnation, first lsn, lsn after it, first segment, segment after it, checksum.
+/// The size of a gap file: magic number, incarnation, the start and end of the LSN range and of the segment range, and
+/// a checksum.
 const GAP_BYTES: usize = 60;
 
 /// A range of consecutive log segments that compaction has freed.
@@ -63,7 +64,7 @@ impl Gaps {
             if let Some(gap) = known.in_file(file) {
                 gaps.push(gap.clone());
             } else {
-                // One that cannot be read was about to be written, or the log has a hole without it.
+                // An invalid gap file is ignored. Either its write was interrupted, or the log has a hole without it.
                 gaps.extend(Gap::from_bytes(&disk.read_at(&format!("log/{file}"), 0, GAP_BYTES)?, incarnation));
                 reads += 1;
             }
@@ -159,7 +160,7 @@ impl Gap {
         bytes
     }
 
-    /// `None`: it is damaged or of another incarnation.
+    /// Decodes a gap file. Returns `None` if it is damaged or belongs to another incarnation of the drive.
     fn from_bytes(bytes: &[u8], incarnation: Uuid) -> Option<Gap> {
         let (body, crc) = bytes.split_at_checked(GAP_BYTES - 4)?;
         let is_whole = body[..8] == MAGIC

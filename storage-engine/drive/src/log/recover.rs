@@ -137,7 +137,7 @@ pub(crate) fn replay<E: From<Error>>(
 pub struct SegmentReader {
     segment: u64,
     offset: u64,
-    /// Its records that are left.
+    /// The LSNs of the segment's records that have not been read yet.
     records: Range<Lsn>,
 }
 
@@ -157,7 +157,7 @@ impl SegmentReader {
     /// # Errors
     /// [`Error::Fault`]: a record is damaged.
     pub fn read(&mut self, disk: &dyn Disk, incarnation: Uuid, bytes: u64) -> Result<Vec<ReplayedRecord>, Error> {
-        // Little is read beyond this part, since the next one opens a window of its own.
+        // The read-ahead is small, because the next call opens a window of its own.
         let mut window = LogWindow { ahead: bytes as usize / 4, ..LogWindow::open(disk, self.segment, incarnation)? };
         let (mut found, begun) = (Vec::new(), self.offset);
         while self.offset - begun < bytes && !self.records.is_empty() {
@@ -173,7 +173,7 @@ impl SegmentReader {
     }
 }
 
-/// Checks of a segment that compaction may disturb before it is left to the next pass.
+/// How often the check of a segment is repeated when compaction disturbs it, before it is left to the next pass.
 const CHECKS_MAX: usize = 8;
 
 /// Checks the log segment that contains LSN `after + 1` for corruption, and returns the segment's last LSN. The segment
@@ -186,7 +186,7 @@ pub fn check(disk: &dyn Disk, incarnation: Uuid, after: Lsn, through: Lsn) -> Re
         let (files, usage) = (disk.list("log")?, SegmentUsage::default());
         let listed = Catalog::read(disk, incarnation, &files, &mut Progress::new("log")).map(|it| it.fill(&usage));
         let checked = listed.and_then(|()| check_open(disk, incarnation, &usage, after, through));
-        // A file that goes during a look seems lost.
+        // A file that is deleted during the check looks lost, so the check is repeated if the directory has changed.
         if checked.is_ok() || disk.list("log")? == files {
             return checked;
         }
@@ -210,7 +210,7 @@ pub(crate) fn check_open(
         return Ok(None);
     }
     let look = || check_segment(disk, incarnation, segment, records.clone());
-    // Damage shows twice, in a segment that compaction has not freed meanwhile.
+    // Damage only counts if it is found twice, in a segment that compaction has not freed meanwhile.
     match look().or_else(|_| look()) {
         Err(error) if usage.records(segment).is_some() => Err(error),
         _ => Ok(Some(records.end - 1)),
@@ -267,7 +267,7 @@ struct LogWindow<'a> {
     incarnation: Uuid,
     name: String,
     len: u64,
-    /// Least bytes of a read.
+    /// The fewest bytes that one read fetches.
     ahead: usize,
     start: u64,
     bytes: Bytes,
@@ -292,7 +292,7 @@ impl<'a> LogWindow<'a> {
         Ok(&self.bytes[from..(from + len).min(self.bytes.len())])
     }
 
-    /// The header and payload of the record with this lsn at `offset`; `None`: there is no intact one.
+    /// Returns the header and payload of the record with this LSN at `offset`, or `None` if there is no intact one.
     fn record(&mut self, offset: u64, lsn: Lsn) -> io::Result<Option<(RecordHeader, Bytes)>> {
         let Some(header) = RecordHeader::read(self.at(offset, HEADER)?) else { return Ok(None) };
         if header.lsn != lsn {

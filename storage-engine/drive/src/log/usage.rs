@@ -16,7 +16,8 @@ pub struct SegmentUsage(Arc<Mutex<Segments>>);
 struct Segments {
     /// By number, the records of each segment; the newest has no end yet.
     records: BTreeMap<u64, Range<Lsn>>,
-    /// The segment that has the records from each of these on. For a freed one, where most of them were logged again.
+    /// The segment for each range of LSNs, by the range's first LSN. A freed range maps to the segment in which most of
+    /// its records were rewritten.
     beginning: BTreeMap<Lsn, u64>,
     dead: BTreeMap<u64, u64>,
     /// Segments whose dead bytes are not in the index yet.
@@ -26,9 +27,10 @@ struct Segments {
     /// The sum of the bytes in `ranked`.
     ranked_bytes: u64,
     newest: u64,
-    /// The bytes of tombstones by segment. They die when the drive forgets those. They are not saved.
+    /// The bytes of tombstones in each segment. They become dead bytes when the drive garbage-collects the tombstones.
+    /// This count is not saved.
     deleted: BTreeMap<u64, u64>,
-    /// The number of those tombstones. Compaction may have left several copies of each.
+    /// The number of tombstones that `deleted` counts. Compaction may have left several copies of each.
     tombstones: u64,
 }
 
@@ -87,8 +89,9 @@ impl SegmentUsage {
         segments.tombstones += 1;
     }
 
-    /// Counts the share of `count` forgotten tombstones as dead, and returns how many of them were noted. The index does not
-    /// say where their copies are, but tombstones are forgotten in about the order of the log.
+    /// Counts the bytes of `count` garbage-collected tombstones as dead, and returns how many of them were being
+    /// tracked. The index does not say where their copies are, but tombstones are collected in about the order of the
+    /// log.
     pub(crate) fn forget_tombstones(&self, count: usize) -> usize {
         let mut segments = self.0.lock();
         let noted = segments.tombstones.min(count as u64);
@@ -190,7 +193,7 @@ impl SegmentUsage {
         segments.records.remove(&segment);
         if let Some(newest) = segments.records.keys().next_back().copied() {
             segments.beginning.values_mut().filter(|has| **has == segment).for_each(|has| *has = newest);
-            // Neighbours that lead to the same segment are one range.
+            // Adjacent LSN ranges that map to the same segment are joined.
             let mut before = None;
             segments.beginning.retain(|_, has| before.replace(*has) != Some(*has));
         }

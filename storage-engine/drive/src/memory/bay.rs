@@ -27,7 +27,7 @@ pub struct MemoryBay {
 
 struct Plugged {
     disk: Arc<MemoryDisk>,
-    /// The drive that runs on it.
+    /// The drive that is running on the disk.
     running: Option<LocalDrive>,
 }
 

@@ -53,7 +53,7 @@ struct FileState {
     now: Vec<u8>,
     unsynced: Vec<(u64, Vec<u8>)>,
     named: bool,
-    /// Bytes it takes on the disk, reserved ones included.
+    /// The space that the file takes on the disk, including what is preallocated.
     taken: u64,
 }
 

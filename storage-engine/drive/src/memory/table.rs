@@ -6,7 +6,7 @@ use crate::index::lsm::{FOLDER, LsmTree, Sizes};
 use crate::index::table::{MemoryTable, RowTable};
 use std::sync::Arc;
 
-/// Small, so that a few dozen objects make checkpoints and merges.
+/// The index sizes of a simulated drive. They are small, so that a few dozen objects cause checkpoints and compactions.
 const SIZES: Sizes = Sizes { layer_bytes: 32 << 10, file_bytes: 8 << 10 };
 
 /// Where a simulated drive stores its index. A real drive can rebuild its index from the log or resume from a

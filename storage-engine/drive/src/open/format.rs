@@ -83,7 +83,7 @@ fn claim(dir: &Path) -> Result<Arc<File>, OpenError> {
     let io = |source| OpenError::Io { dir: dir.to_path_buf(), source };
     std::fs::create_dir_all(dir).map_err(io)?;
     let lock = lock(dir)?;
-    // Somebody else may have made a store here until the lock was taken.
+    // Another process may have created a store here before the lock was taken.
     if !is_unused(dir, inspect(dir).as_ref()) {
         return Err(OpenError::Busy { dir: dir.to_path_buf() });
     }

@@ -15,15 +15,16 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, spawn_blocking};
 use uuid::Uuid;
 
-/// After how many bytes a write and a sync are started. The syncs leave little for the seal, which has a time limit.
+/// After how many buffered bytes a write and a sync are started. The early syncs leave little for the final one, which
+/// has a deadline.
 struct Pace {
     write_bytes: usize,
     sync_bytes: u64,
 }
 
-/// At most 8 MiB of a shard are in the kernel's cache only.
+/// The pace of writes through the page cache. At most 8 MiB of a shard are unsynced.
 const CACHED: Pace = Pace { write_bytes: 256 << 10, sync_bytes: 4 << 20 };
-/// Each write is a trip to the disk, and leaves nothing in the kernel's cache.
+/// The pace of direct I/O, where each write goes to the disk and leaves nothing in the page cache.
 const DIRECT: Pace = Pace { write_bytes: 512 << 10, sync_bytes: 32 << 20 };
 /// Space that is allocated ahead of direct writes, so that files which grow side by side are not cut into small pieces. A client
 /// that announces more than it sends holds no more than this.
@@ -34,7 +35,7 @@ pub(super) const UNCHECKED_MAX: usize = 1 << 16;
 
 pub struct ShardWriter {
     file: Arc<NewFile>,
-    /// Its least length, if it is written past the kernel's cache.
+    /// A lower bound on the shard's length if it is written with direct I/O, and otherwise `None`.
     direct: Option<u64>,
     waiting: Vec<Bytes>,
     /// How far the file is allocated, written and synced once the jobs have ended.
@@ -54,7 +55,8 @@ struct NewFile {
     is_partial: AtomicBool,
 }
 
-/// Work on the file that may be under way. Its error must be read: a later sync would not report it again.
+/// A write or sync of the file that may be in progress. Its error must be read, because a later sync would not report
+/// it again.
 #[derive(Default)]
 struct Job(Option<JoinHandle<io::Result<()>>>);
 
@@ -80,7 +82,8 @@ impl Job {
 
 impl ShardWriter {
     pub async fn new(files: ShardFiles, blob: Uuid) -> ShardWriter {
-        // Healing may begin a shard again while the jobs of its last try still run, after which that removes the file.
+        // Healing may start a shard again while the jobs of its last attempt still run. That attempt then removes the
+        // file, so this writer waits.
         while !files.state.new_shards.send_if_modified(|blobs| blobs.insert(blob)) {
             files.until_unwritten(blob).await;
         }
@@ -93,7 +96,7 @@ impl ShardWriter {
         self.waiting.iter().map(Bytes::len).sum()
     }
 
-    /// Starts to write what waits.
+    /// Starts writing the buffered bytes.
     async fn start_write(&mut self) {
         let (at, len, mut parts) = (self.written, self.waiting_bytes(), std::mem::take(&mut self.waiting));
         if self.direct.is_none() {
@@ -114,7 +117,8 @@ impl ShardWriter {
         .await;
     }
 
-    /// The space to allocate before a direct write that begins here. `None`: it has its space, or nothing follows it.
+    /// Returns the range to preallocate before a direct write at `at`, or `None` if it has its space or nothing follows
+    /// it.
     fn allocate_from(&mut self, at: u64) -> Option<Range<u64>> {
         let end = self.direct?.min(at + AHEAD_BYTES);
         if self.written <= self.allocated || end <= self.written {
@@ -157,7 +161,8 @@ impl ShardStream for ShardWriter {
         self.direct = Some(least_bytes);
     }
 
-    /// The shard is durable on return, so that the commit of one record does not wait for the shards of others.
+    /// Finishes the shard. It is durable on return, so that the commit of one record does not wait for the shards of
+    /// others.
     async fn seal(mut self: Box<Self>) -> Result<(), RequestError> {
         self.writing.end(&self.file.files).await?;
         if self.direct.is_some() && self.waiting_bytes() >= DIRECT_BYTES {

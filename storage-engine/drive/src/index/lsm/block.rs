@@ -61,7 +61,7 @@ pub fn common(a: &[u8], b: &[u8]) -> usize {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Malformed;
 
-/// A row as it is stored. Name and value each have the length of their shared beginning, and their end.
+/// A row as it is stored. Its key and its value each consist of the length of a shared prefix, and the remaining bytes.
 struct StoredRow<'a> {
     name: (usize, &'a [u8]),
     value: Option<(usize, &'a [u8])>,
@@ -98,7 +98,8 @@ impl BlockReader {
         let first = StoredRow::read(&mut rest).ok_or(Malformed)?;
         let end = block.len() - rest.0.len();
         self.first_value = end - first.value.map_or(0, |(_, value)| value.len())..end;
-        // Names are not put together on the way. The name before is below `from` and has `matched` bytes in common with it.
+        // The search does not reassemble the keys that it passes. The previous key is below `from`, and shares
+        // `matched` bytes with it.
         let (mut rest, mut matched) = (Plain(&block), 0);
         while !rest.0.is_empty() {
             let mut after = rest;

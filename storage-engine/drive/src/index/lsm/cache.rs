@@ -6,7 +6,8 @@ use std::sync::{Arc, MutexGuard};
 /// A cache key: the file number of an SSTable, and the number of a block or index page in that file.
 pub type PieceId = (u64, u64);
 
-/// Entries in a set. With only one, collisions would keep a quarter of the pages out of a cache that has room for all.
+/// The number of entries in one set of the cache. With only one, collisions would keep a quarter of the pages out of a
+/// cache that has room for all.
 const WAYS: usize = 8;
 
 pub struct Cache<T> {
@@ -16,7 +17,7 @@ pub struct Cache<T> {
 struct Set<T> {
     /// An entry moves forward by one place with each hit, and the last one is evicted.
     held: [Option<(PieceId, Arc<T>)>; WAYS],
-    /// The last piece that was read for this set and not kept.
+    /// The last block or page that was read for this set and not cached.
     passed: Option<PieceId>,
 }
 

@@ -16,12 +16,12 @@ pub struct Place {
 /// Every lookup searches two of these indexes per sorted run, and CPU cache misses dominate the cost. A search
 /// therefore compares a dense array of 8 bytes per key, and only compares full keys on a tie.
 pub struct Contents {
-    /// How many bytes all names begin with.
+    /// The length of the prefix that all keys share.
     shared: usize,
-    /// The bytes of each name after those.
+    /// For each key, the first eight bytes after the shared prefix, as a number.
     hints: Vec<u64>,
     names: Vec<u8>,
-    /// Where each name ends, and the piece.
+    /// For each block or page, the offset at which its last key ends, and its location in the file.
     pieces: Vec<(u32, Place)>,
 }
 
@@ -53,7 +53,7 @@ impl Contents {
         Some(Contents { shared, hints, names, pieces })
     }
 
-    /// The name of a piece without what all have in common.
+    /// Returns the last key of a block or page, without the prefix that all keys share.
     fn end_of_name(&self, piece: usize) -> &[u8] {
         let start = piece.checked_sub(1).map_or(self.shared, |before| self.pieces[before].0 as usize);
         &self.names[start..self.pieces[piece].0 as usize]
@@ -87,7 +87,7 @@ impl Contents {
     }
 }
 
-/// The first 8 bytes as a number. Of two names, the lower never has the greater one.
+/// Returns the first 8 bytes of a key as a number. A lower key never has a greater number.
 fn hint(name: &[u8]) -> u64 {
     match name.first_chunk() {
         Some(first) => u64::from_be_bytes(*first),

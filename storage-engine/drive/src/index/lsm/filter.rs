@@ -1,7 +1,7 @@
 //! [`Filter`]: a blocked Bloom filter over key prefixes (stems). Lookups use it to skip memtables and SSTable pages
 //! that cannot contain a key.
 
-/// With so many bits for each stem, about one absent stem in a hundred passes.
+/// The filter's bits per key prefix. With this many, about one absent prefix in a hundred is a false positive.
 const STEM_BITS: usize = 12;
 
 /// The hash of a key prefix (stem), for Bloom filters. Filters are stored on disk, so the hash function must never
@@ -21,7 +21,7 @@ impl StemHash {
         StemHash(mix(mix(hash, last), 0))
     }
 
-    /// Which of so many words has its bits, and the bits.
+    /// Returns the index of this hash's word in a filter of `words` words, and the bits that it sets there.
     fn bits(self, words: usize) -> (usize, u64) {
         let word = ((self.0 >> 32) * words as u64) >> 32;
         (word as usize, (0..5).fold(0, |bits, n| bits | 1 << (self.0 >> (6 * n) & 63)))

@@ -41,13 +41,14 @@ pub fn load(files: &SsTables) -> Result<(u64, Vec<Run>), Error> {
     if left.is_empty() {
         return Ok((0, Vec::new()));
     }
-    // Another program has kept its index here since, and may have freed what ours would have to replay.
+    // Another release has kept its index here since, and may have freed log records that this index would have to
+    // replay.
     if let Some(foreign) = left.iter().find(|name| !name.ends_with(".rows") && !name.ends_with(".runs")) {
         return Err(Error::Damaged(foreign.clone()));
     }
     let number_of = |name: &String| name[FOLDER.len() + 1..].strip_suffix(".runs")?.parse().ok();
     let numbers: BTreeSet<u64> = left.iter().filter_map(number_of).collect();
-    // A power cut may have torn the newest; the files of the one before are then still there.
+    // A power loss may have torn the newest manifest. The files of the previous one then still exist.
     let newest = numbers.into_iter().rev().find_map(|number| Some((number, read(files, number)?)));
     let (number, runs) = newest.ok_or_else(|| Error::Damaged("the manifest".into()))?;
     left.remove(&name(number));
@@ -56,7 +57,7 @@ pub fn load(files: &SsTables) -> Result<(u64, Vec<Run>), Error> {
     Ok((number, runs))
 }
 
-/// `None`: it or one of its files cannot be read.
+/// Reads the manifest with this number. Returns `None` if it or one of its SSTables cannot be read.
 fn read(files: &SsTables, number: u64) -> Option<Vec<Run>> {
     let len = files.disk.len(&name(number)).ok()??.checked_sub(4)?.try_into().ok()?;
     let bytes = files.read(number, &name(number), Place { offset: 0, len }).ok()?;

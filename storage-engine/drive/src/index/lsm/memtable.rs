@@ -4,7 +4,7 @@ use crate::index::rows;
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
-/// Overhead of a row in the tree, roughly.
+/// The approximate memory that a memtable row takes besides its key and value.
 const ROW_BYTES: usize = 128;
 
 /// A sorted in-memory map of rows. A value of `None` marks a deleted row.
@@ -15,8 +15,8 @@ pub struct Memtable {
     pub bytes: usize,
 }
 
-/// A name with a copy of its first bytes, which decide most comparisons. A search in the tree then reads only its nodes,
-/// and does not miss the processor's cache for every name.
+/// A row key with a copy of its first bytes, which decide most comparisons. A search in the tree then reads only its
+/// nodes, and does not miss the processor's cache for every name.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Name {
     start: [u64; 4],
@@ -69,7 +69,7 @@ impl Memtable {
 #[derive(Default)]
 pub struct MemtablePage {
     bytes: Vec<u8>,
-    /// Where the name and the value of each row are; without a value it was removed.
+    /// The byte ranges of each row's key and value. A deleted row has no value.
     rows: Vec<(Range<usize>, Option<Range<usize>>)>,
     /// The key of the first memtable row after this page.
     pub next: Option<Vec<u8>>,

@@ -9,7 +9,7 @@ use crate::index::Error;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// About what the smallest rows take in a file.
+/// The approximate size of the smallest rows in an SSTable.
 const LEAST_ROW_BYTES: usize = 16;
 
 /// A compaction in progress: the positions of its input runs, counted from the oldest. The output run directly follows
@@ -40,14 +40,14 @@ impl Merge {
     /// number `number` and holds about `file_bytes`. Returns `true` once the compaction is complete and the input runs
     /// are removed. After an error, the runs are unchanged.
     pub fn step(&self, runs: &mut Vec<Run>, files: &SsTables, number: u64, file_bytes: usize) -> Result<bool, Error> {
-        // Nothing older is left to hide.
+        // If the oldest run takes part, deletion markers have no older rows to hide, and can be dropped.
         let drops_removed = self.0.start == 0;
         let mut old = Merged::seek(files, runs[self.0.clone()].iter().rev(), &[])?;
         let (mut new, mut kept) = (SsTableWriter::new(files, number), Vec::new());
         // Rows that are dropped count too, or a step could keep the next memtable waiting for long.
         let mut rows_left = file_bytes / LEAST_ROW_BYTES;
         while let Some((name, value)) = old.row() {
-            // Many names rise with time, so large files often stay as they are.
+            // Many keys rise with time, so large SSTables often overlap no other run and can be kept as they are.
             let stays = old
                 .lone_file()
                 .filter(|file| file.top.offset as usize >= file_bytes / 2 && !(drops_removed && file.removed > 0));
@@ -75,7 +75,8 @@ impl Merge {
     }
 }
 
-/// The oldest run from position `first` on that is to be merged with all newer ones. `rows`: of each run, the oldest first.
+/// Returns the position of the oldest run, from `first` on, that is due to be merged with all newer ones. `rows` has
+/// the row count of each run, oldest first.
 ///
 /// About four runs of one size make one of the next, so a row is written again each time the index has grown fourfold. The
 /// oldest run joins much sooner: only then replaced and removed rows go, which so take a third of it at most.

@@ -33,7 +33,7 @@ impl Run {
         self.files.iter().map(|file| file.rows).sum()
     }
 
-    /// Its files from the first on that has a name which is not below `from`.
+    /// Returns the run's SSTables, beginning with the first that has a key at or above `from`.
     fn files_from(&self, from: &[u8]) -> &[Arc<SsTable>] {
         &self.files[self.files.partition_point(|file| *file.last_name < *from)..]
     }
@@ -89,7 +89,7 @@ impl Run {
 
 /// A cursor over the rows of one run.
 struct RunReader<'a> {
-    /// Of two rows with one name, that with the lower age counts.
+    /// The age of the run. Of two rows with the same key, the one from the run with the lower age counts.
     age: usize,
     /// The file that is being read, and those after it.
     files: &'a [Arc<SsTable>],

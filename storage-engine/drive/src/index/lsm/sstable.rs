@@ -22,12 +22,14 @@ use storage_model::wire::plain::Plain;
 
 /// The drive's subdirectory that contains the index.
 pub const FOLDER: &str = "index";
-/// The memory for one cached block and four pages. Pages save more reads, and the kernel has the other blocks.
+/// The memory for one cached block and four index pages. Pages save more reads, and the page cache has the other
+/// blocks.
 const CACHE_UNIT_BYTES: usize = 18 << 10;
-/// Longer blocks are not kept: one with the record of an upload in thousands of parts has a megabyte.
+/// The size of the largest block that is cached. A block with the record of an upload in thousands of parts has a
+/// megabyte.
 const CACHED_BYTES_MAX: u32 = 8 << 10;
 
-/// The cache of one index. By default its pages list the keys and shards of a million objects.
+/// The size of each index's cache. By default its pages list the keys and shards of a million objects.
 static CACHE_BYTES: AtomicUsize = AtomicUsize::new(9 << 20);
 
 /// Sets the size of the cache of each index that this process opens from now on.
@@ -75,7 +77,8 @@ impl SsTables {
     }
 }
 
-/// A bad sector stays bad; other errors, such as too many open files, may pass.
+/// Converts the error of a read. A bad sector counts as permanent damage, while other errors, such as too many open
+/// files, may pass.
 fn unreadable(name: &str, error: io::Error) -> Error {
     let is_bad = matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG));
     if is_bad || error.kind() == io::ErrorKind::NotFound { Error::Damaged(name.to_owned()) } else { error.into() }
@@ -90,7 +93,7 @@ pub fn file_name(number: u64) -> String {
     format!("{FOLDER}/{number:08}.rows")
 }
 
-/// Some blocks, and the stems in them.
+/// An index page of an SSTable: the locations of several blocks, and a Bloom filter of their key prefixes.
 struct Page {
     stems: Filter,
     blocks: Contents,

@@ -12,9 +12,11 @@ use std::sync::Arc;
 /// The target of this module's log lines: its public path.
 const LOG_TARGET: &str = "storage_engine::drive::index::lsm::writer";
 
-/// With so many runs merges go first, and the committer waits: every read asks every run.
+/// The number of sorted runs at which compaction takes priority and the committer waits, because every read searches
+/// every run.
 const RUNS_MAX: usize = 32;
-/// Priority that this thread gives up: a burst of merges on few cores would otherwise be felt as a pause.
+/// How much the writer thread lowers its scheduling priority. Otherwise a burst of compactions on few cores would stall
+/// requests.
 const NICE: i32 = 5;
 
 /// A change of the sorted runs, which takes effect when a manifest lists it.
@@ -29,9 +31,9 @@ enum RunChange {
 pub struct IndexWriter {
     shared: Arc<SharedRows>,
     files: SsTables,
-    /// The oldest first.
+    /// The sorted runs, oldest first.
     runs: Vec<Run>,
-    /// The number of the manifest that counts; zero: there is none.
+    /// The number of the current manifest, or zero if there is none.
     manifest: u64,
     /// The last number that a file or a manifest got.
     number: u64,
@@ -41,7 +43,7 @@ pub struct IndexWriter {
     rewriting: Option<u64>,
     /// The change of the runs that could not be stored in a manifest yet. No other change starts until it is.
     unpublished: Option<RunChange>,
-    /// Files that no run has any more, and that somebody may still read.
+    /// The SSTables that belong to no run any more, but that a reader may still use.
     replaced: Vec<Arc<SsTable>>,
 }
 

@@ -7,11 +7,12 @@ use crate::index::rows;
 use std::io;
 use storage_model::wire::plain::{put_number, put_sized};
 
-/// Bytes at which a block is full: a dozen keys. Reading one row copies and checks all of them.
+/// The size at which a block is full, which is about a dozen keys. Reading one row copies and verifies the whole block.
 const BLOCK_BYTES: usize = 2 << 10;
-/// Bytes at which a page is full, its filter included.
+/// The size at which an index page is full, including its Bloom filter.
 const PAGE_BYTES: usize = 3 << 10;
-/// Fewest blocks of a page, however long their names are: the top has a name of each page, and stays in memory.
+/// The fewest blocks in an index page, however long their keys are. It bounds the top-level index, which has one key
+/// per page and stays in memory.
 const PAGE_BLOCKS_MIN: usize = 8;
 /// Bytes that are written to a file at a time.
 const WRITE_BYTES: usize = 256 << 10;
@@ -42,10 +43,11 @@ impl<'a> SsTableWriter<'a> {
         if self.rows == 0 {
             self.first_name = name.to_vec();
         }
-        // A start reads the dead bytes of all segments, and nobody reads those of one.
+        // The rows with the segments' dead bytes get larger blocks, because they are only read all together, at
+        // startup.
         let len = self.block.bytes().len();
         let is_full = len >= BLOCK_BYTES && (name.first() != Some(&b'g') || len >= 8 * BLOCK_BYTES);
-        // Rows of different kinds have nothing in common to be stored once.
+        // Each kind of row starts a new block, because different kinds share no prefix.
         if is_full || name.first() != self.block.last_name().first() {
             self.end_block()?;
             if self.block_count >= PAGE_BLOCKS_MIN && self.blocks.len() + self.stems.len() * 3 / 2 >= PAGE_BYTES {
@@ -100,7 +102,7 @@ impl<'a> SsTableWriter<'a> {
     }
 }
 
-/// The pieces of a new file, each with its checksum.
+/// The output of a new SSTable, which appends each section with its checksum.
 struct Pieces<'a> {
     disk: &'a dyn Disk,
     number: u64,
