@@ -73,12 +73,12 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 use withdraw::SharedOutcomes;
 
-/// Bytes that answered requests may still keep in memory for slow drives, in KiB: a drive that hangs costs this much
-/// and no more. What does not fit is dropped; readers and healing catch up on it.
+/// The memory that answered requests may still hold for slow drives, in KiB, which bounds the cost of a hung drive.
+/// Work that exceeds it is dropped, and read repair and healing make up for that.
 const STRAGGLERS_KIB: usize = 64 * 1024;
-/// What one such request counts besides its shards.
+/// The memory that each background request to a slow drive is charged besides its shards, in KiB.
 const STRAGGLER_KIB: usize = 4;
-/// How long a stop waits for slow drives.
+/// How long a shutdown waits for the requests to slow drives.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 /// The longest wait for slow drives before an exact count. A drive that takes longer is outvoted by the others.
 const COUNT_WAIT_MAX_MILLIS: u64 = 250;
@@ -86,7 +86,7 @@ const COUNT_WAIT_MAX_MILLIS: u64 = 250;
 /// The drives that share one erasure code and one quorum, and the state of the operations that are in flight on them.
 pub struct ErasureSet {
     pub id: SetId,
-    /// The drives again, if they can be replaced and healed. Otherwise it is empty.
+    /// The slots that hold the set's drives, if the drives can be replaced and healed. Otherwise it is empty.
     pub slots: Vec<Arc<DriveSlot>>,
     /// The set's drives, indexed by slot.
     pub(super) drives: Vec<Arc<dyn StoreDrive>>,
@@ -96,7 +96,7 @@ pub struct ErasureSet {
     /// The store's clock, from which all ballots come.
     pub(super) clock: HlcClock,
     pub(super) metrics: Arc<Metrics>,
-    /// Map epoch that new operations carry. It rises when a new drive joins.
+    /// The drive set's epoch, which new operations send with their requests. It rises when a new drive joins.
     epoch: AtomicU64,
     /// The number of client reads and writes since startup.
     requests: AtomicU64,
@@ -176,7 +176,7 @@ impl ErasureSet {
         ErasureSet { slots, ..ErasureSet::new(drives, parity, clock, metrics) }
     }
 
-    /// Gives the set its place in a store, and the state that all of the store's sets share.
+    /// Gives the set its ID in a store, and the state that all of the store's sets share.
     pub(super) fn in_pool(self, id: SetId, pins: Pins, activity: Arc<ActivityLog>, skipped: Arc<QuietRanges>) -> Self {
         ErasureSet { id, pins, activity, skipped, ..self }
     }

@@ -19,7 +19,7 @@ use storage_model::version::{Ballot, Order, VersionId};
 #[derive(Default)]
 pub(crate) struct Elsewhere {
     pub(super) sets: Vec<Arc<ErasureSet>>,
-    /// The newest version and the highest ballot that were seen there.
+    /// The order of the newest version, and the highest ballot, that were seen in the other sets.
     base: Option<(Order, Ballot)>,
 }
 
@@ -45,8 +45,8 @@ impl Elsewhere {
 }
 
 impl ErasureSet {
-    /// Returns the newest versions that one drive knows. If the drive is behind, a write can report a conflict too many or need
-    /// a second attempt, but nothing is ever hidden.
+    /// Returns the newest versions of a key that one drive knows, without a quorum. If the drive is behind, a write can
+    /// report a false conflict or need a second attempt, but no version is ever hidden.
     pub(crate) async fn glance(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error> {
         ask_one(self.drives_from(key), |drive| view_of(drive, bucket, key, Extent::Newest(Vec::new()))).await
     }

@@ -84,7 +84,7 @@ impl Admission<'_> {
             if pressure > 0.0 {
                 pressures.push(pressure);
             } else if needed == 1 {
-                // Each further drive would cost a system call.
+                // Stop early, because measuring each further drive costs a system call.
                 return 0.0;
             } else {
                 needed -= 1;

@@ -9,20 +9,21 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The longest wait of a write.
+/// The longest time that backpressure delays a write.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// The pace at a pressure of one half. It is nine times as fast at 0.1, and a ninth at 0.9.
+/// The write rate at a space pressure of 0.5. It is nine times as high at 0.1, and a ninth at 0.9.
 const BYTES_PER_SECOND: f64 = 8e6;
-/// The least and the most bytes that a write counts for. Even an empty object has records, and a large one must not hold
-/// up the line: its shards are files, which need no compaction.
+/// The least and the most bytes that a write counts for. Even an empty object has records, and a large one must not
+/// hold up the queue: its shards are files, which need no compaction.
 const COUNTED_BYTES: (u64, u64) = (4 << 10, 1 << 20);
 
 #[derive(Default)]
 pub(crate) struct Backpressure {
-    /// Has one more owner for each drive on which space is being freed.
+    /// The guard that [`Backpressure::freeing`] hands out. It has one more owner for each drive on which space is being
+    /// freed.
     freeing: Arc<()>,
-    /// Writes wait in line, and only the first one looks at the disks. The value is when the last one was due.
+    /// When the last write was due. Writes queue for this lock, so only the first one measures the disks.
     line: Mutex<Option<Instant>>,
 }
 

@@ -32,8 +32,8 @@ use storage_model::quorum::writer::{Tally, TallyState};
 use storage_model::record::{BucketId, EncodedRecord, MOVED, Record};
 use storage_model::version::{Ballot, Hlc, Order, Version, VersionId};
 
-/// Attempts of one write before its client is told to try again. With a pause that doubles up to [`PAUSE_MAX_MILLIS`]
-/// this is about two seconds of contention on one key.
+/// The most attempts of one write before its client is told to retry. With a pause that doubles up to
+/// [`PAUSE_MAX_MILLIS`], this is about two seconds of contention on one key.
 const ATTEMPTS_MAX: u32 = 40;
 const PAUSE_MAX_MILLIS: u64 = 64;
 
@@ -88,7 +88,7 @@ impl ErasureSet {
             NewId::Given(id) => id,
         };
         self.requests.fetch_add(1, Ordering::Relaxed);
-        // Other keys that name these bytes may be deleted meanwhile.
+        // The pin keeps the blobs, because the other records that reference them may be deleted meanwhile.
         let _pin = self.pins.keep_all(&draft.data.blobs);
         let traced = trace::commit(id, draft.traceparent.as_deref());
         let written = self.write_version(id, draft, elsewhere, traced.as_deref()).await;
@@ -112,7 +112,7 @@ impl ErasureSet {
         for attempt in 0..ATTEMPTS_MAX {
             let data = recoded.as_ref().map_or(&draft.data, |recoded| &recoded.data);
             self.pause(attempt, floor).await;
-            // The promises of a preparation hold only within its epoch.
+            // The promises from the prepare phase hold only within its epoch.
             let epoch = self.epoch();
             let asks_first = !is_dated && self.clock.runs_ahead();
             let (ballot, date, base, tested) = match draft.test.or(asks_first.then_some(&always as Test<'_>)) {
@@ -130,7 +130,8 @@ impl ErasureSet {
                     Prepared::Promised { ballot, records } => {
                         test(&records)?;
                         let tested = newest(&records).map_or(Ballot::ZERO, |r| r.ballot);
-                        // By order, not by ballot: a replica that arrived late has the highest ballot but may be old.
+                        // The base is chosen by order and not by ballot, because a replica that arrived late has the
+                        // highest ballot but may be old.
                         let births = records.iter().filter_map(|r| r.version.birth.as_ref());
                         let base = births.map(|b| b.order.clone()).max();
                         let date = self.clock.date(ballot, base.as_ref().map_or(Hlc::ZERO, |order| order.hlc));
@@ -185,8 +186,8 @@ impl ErasureSet {
         Ok(self.stager().slots_in(missing))
     }
 
-    /// Sends one attempt to all drives. `None`: it is committed. `Some(max)`: it is aborted; an attempt with a ballot
-    /// above `max` may follow.
+    /// Sends one attempt to all drives. Returns `None` if it is committed, and `Some(max)` if it is aborted and an
+    /// attempt with a ballot above `max` may follow.
     ///
     /// A drive that lacks its shard is fenced instead: it cannot confirm the bytes, but its promise may help to abort
     /// the attempt. It gets the record, marked as missing its shard, once that is committed.
@@ -249,8 +250,8 @@ impl ErasureSet {
         }
     }
 
-    /// An attempt that was committed as by a reader went to some drives without their small shards. Only its writer has
-    /// those, and must not ack before a write quorum has them.
+    /// Stores an attempt's inline shards on a write quorum. An attempt that was resolved as a reader would has reached
+    /// some drives without them. Only the writer has these shards, so it must not acknowledge the write earlier.
     async fn deliver_shards(&self, record: &EncodedRecord, data: &BlobSet) -> Result<(), Error> {
         if data.shards.iter().all(Vec::is_empty) {
             return Ok(());
@@ -266,10 +267,10 @@ impl ErasureSet {
         }
     }
 
-    /// Rule 12: a denied attempt must be aborted on W drives before the next one begins, or it could still win. If
-    /// that fails, it is resolved as a reader would.
+    /// Aborts a denied attempt on W drives before the next one begins, or it could still be committed (rule 12). If the
+    /// abort fails, the attempt is resolved as a reader would resolve it.
     async fn abort_denied(&self, record: &Record, asked: &mut Fanout) -> Result<AttemptFate, Error> {
-        // The drives usually agree, and a few more denials save the mark.
+        // The drives usually agree, and with a few more denials the abort needs no mark (rule 37).
         let needs_more = |tally: &Tally| tally.denials() + tally.holders() < self.quorum.write();
         while self.nodes.is_some() && needs_more(&asked.tally) && asked.next().await.is_some() {}
         self.adopter().mark_before_abort(record, asked.tally.denials()).await?;
@@ -303,7 +304,8 @@ impl ErasureSet {
         }
     }
 
-    /// Rule 13: promises of N-W+1 drives and the decided state under them.
+    /// Runs the Paxos prepare phase (rule 13): collects the promises of a read quorum, and resolves the key's state
+    /// under them.
     async fn prepare(
         &self,
         draft: &RecordDraft<'_>,
@@ -349,15 +351,16 @@ impl ErasureSet {
             }
         }
         let records = self.decide_promised(draft, views).await?;
-        // A new version must sort above those it was tested on.
+        // A new version must sort above the versions on which its condition was tested.
         match records.iter().filter_map(|r| r.version.birth.as_ref()).map(|b| b.order.hlc).max() {
             Some(top) if top >= ballot => Ok(Prepared::Stale { max: top }),
             _ => Ok(Prepared::Promised { ballot, records }),
         }
     }
 
-    /// What the drives held when they promised. Of a key with many versions they returned only the newest ones and this one;
-    /// where that is not enough they are asked for the rest, which no lower ballot has changed since.
+    /// Resolves the committed records from the views that came with the promises. For a key with many versions, the
+    /// views have only the newest ones and the one being written. If that is not enough, the drives are asked for the
+    /// rest, which no lower ballot has changed since.
     async fn decide_promised(
         &self,
         draft: &RecordDraft<'_>,
@@ -378,8 +381,8 @@ impl ErasureSet {
         self.decide_views_for(KeyQuery::exact(ReadScope::All), draft.bucket, draft.key, views).await
     }
 
-    /// After the ack: slow drives finish, all drives get the flag, and a drive that refused the record because of a
-    /// concurrent write gets it by insert, which needs no promise (rule 8).
+    /// Completes a write after its acknowledgement: slow drives finish, and all drives get the `acked` flag. A drive
+    /// that refused the record because of a concurrent write gets it by `Insert`, which needs no promise (rule 8).
     fn finish_in_background(&self, asked: Fanout, record: &EncodedRecord, data: &BlobSet, watch: WriteWatch) {
         let acks =
             self.ask_all(record.bucket, record.key(), |_| DriveOp::Ack { version: record.id(), ballot: record.ballot });
@@ -503,11 +506,11 @@ pub(crate) struct Fanout {
     calls: FuturesUnordered<DriveCall>,
     epoch: u64,
     pub(crate) tally: Tally,
-    /// Drives that were full.
+    /// The number of drives that refused the request because they were full.
     full: usize,
-    /// The request is an abort: then "held and acked" is no success but the alarm of rule 6.
+    /// Whether the request is an abort. The reply `Held { acked: true }` is then a violation of rule 6, and no success.
     refuse_held: bool,
-    /// That alarm was raised.
+    /// Whether a drive has refused the abort because the attempt is committed, which must never happen (rule 6).
     is_abort_refused: bool,
     why: Option<String>,
 }

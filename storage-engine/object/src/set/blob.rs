@@ -69,7 +69,7 @@ impl BlobState {
     }
 }
 
-/// Whether the shards of so many bytes over `k` data drives are files.
+/// Whether a blob of `size_bytes` with `k` data shards has shards that are too large to be stored inline.
 fn needs_files(size_bytes: u64, k: usize) -> bool {
     size_bytes > (INLINE_SHARD_BYTES * k) as u64
 }
@@ -173,7 +173,8 @@ pub(crate) fn read_error(error: std::io::Error) -> Error {
     error.downcast().unwrap_or_else(|error| Error::Unavailable(error.to_string()))
 }
 
-/// These tasks only end early when they panic, which continues here, or when the runtime shuts down.
+/// Converts the error of a spawned task. A task only ends early if it panics, and the panic is then resumed here, or if
+/// the runtime shuts down.
 pub(crate) fn task_error(err: JoinError) -> Error {
     match err.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),

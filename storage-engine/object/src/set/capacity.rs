@@ -7,7 +7,7 @@ use storage_drive::sync::Mutex;
 use storage_model::quorum::SetQuorum;
 use tokio::time::Instant;
 
-/// How long placement uses a measurement, which costs a system call for each drive.
+/// How long the placement of new data reuses a capacity measurement, which costs a system call for each drive.
 const RECENT: Duration = Duration::from_millis(100);
 
 /// Bytes of object data, without parity and without the drives' reserves.
@@ -62,15 +62,16 @@ impl CapacityMeter<'_> {
         capacity
     }
 
-    /// Returns the capacity of a moment ago.
+    /// Returns a recent measurement of the capacity, which may be cached.
     pub(crate) fn recent(self) -> Capacity {
         let last = *self.set.last_capacity.measured.lock();
         last.filter(|(at, _)| at.elapsed() < RECENT).map_or_else(|| self.measure(), |(_, capacity)| capacity)
     }
 }
 
-/// Returns how much data fits on drives with this much room. They fill evenly until fewer than a write quorum have room left, and
-/// with low parity each full drive costs a data shard. A drive whose room is unknown is assumed to be as small as the smallest.
+/// Returns how much object data fits on drives that have `room` bytes free. They fill evenly until fewer than a write
+/// quorum have space left, and with low parity each full drive costs a data shard. A drive whose free space is unknown
+/// is assumed to be as small as the smallest.
 fn data_bytes(quorum: SetQuorum, mut room: Vec<u64>) -> u64 {
     room.resize(quorum.n, room.iter().copied().min().unwrap_or(0));
     room.sort_unstable();

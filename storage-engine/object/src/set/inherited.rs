@@ -26,7 +26,7 @@ const PROMISE_GRACE: Duration = Duration::from_millis(100);
 /// How often an adoption starts again, with a higher ballot or after deciding a rival.
 const ROUNDS_MAX: usize = 16;
 
-/// The result of one round of adoption.
+/// The result of one round of adopting an earlier primary's write attempt.
 enum Adoption {
     Decided(AttemptFate),
     /// This conditional write has to be decided first.
@@ -91,7 +91,8 @@ impl<'s> Adopter<'s> {
         })
     }
 
-    /// `gone` has the ballots of the rivals that were deleted before anybody flagged them, and so prove nothing.
+    /// Runs one round of adopting an attempt. `gone` has the ballots of the rival conditional writes that were deleted
+    /// before anybody flagged them, and so prove nothing.
     async fn try_adoption(self, record: &Record, floor: Ballot, gone: &[Ballot]) -> Result<Adoption, Error> {
         let nodes = self.set.nodes.as_ref().filter(|_| !planted::has(Planted::NeverAdopted)).ok_or_else(busy)?;
         let mut adoptions = timeout(LOCK_WAIT_MAX, nodes.adoptions.0.write()).await.map_err(|_| busy())?;

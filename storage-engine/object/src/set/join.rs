@@ -55,10 +55,11 @@ impl ErasureSet {
                         self.ask_all(bucket, &version.key, |_| DriveOp::Settle { version: Box::new(version.clone()) });
                     self.background(0, async move {
                         let (joined, settled) = futures::join!(asked.drain_and_count(), settles.drain_and_count());
-                        // If no drive has the birth, there is none yet.
+                        // A drive without the birth only needs healing if another drive has it.
                         let is_born = (joined.unflagged().count_ones() as usize) < joined.holders();
                         let unborn = if is_born { joined.unflagged() } else { 0 };
-                        // Where something else joined the version meanwhile, nobody has flagged both.
+                        // If another change was merged into the version meanwhile, no request has flagged both as
+                        // `settled`.
                         let half = if planted::has(Planted::HalfJoined) { 0 } else { unborn | settled.unflagged() };
                         watch.done(joined.lacking() | settled.lacking() | half);
                     });

@@ -20,7 +20,7 @@ use storage_model::record::{BucketId, EncodedRecord};
 use storage_model::version::Version;
 use uuid::Uuid;
 
-/// Attempts resolved at the same time.
+/// How many undecided write attempts are resolved concurrently.
 const RESOLVES_AT_ONCE: usize = 16;
 /// How often the logs are read again because attempts in them were aborted meanwhile.
 const READS_MAX: usize = 8;

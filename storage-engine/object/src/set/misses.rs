@@ -39,7 +39,7 @@ pub(crate) struct DriveLag {
 pub(crate) struct Misses {
     resets: AtomicU64,
     drives: Arc<LaggingDrives>,
-    /// Shared by the writes that began since the last period was closed.
+    /// The current period, which the writes that began since the last one was closed share.
     period: Mutex<Arc<Period>>,
     /// The closed periods whose writes may not be over, oldest first, with the time at which each was closed.
     closed: Mutex<Vec<(Instant, Weak<Period>)>>,
@@ -83,7 +83,7 @@ impl Misses {
         let begun = self.close_period();
         while self.oldest_write().is_some_and(|oldest| oldest <= begun) {
             if begun.elapsed() > WRITE_TIMEOUT {
-                // The misses come first, so that these writes are always counted in one of the two ways.
+                // The misses are recorded first, so that these writes always count as either in flight or missed.
                 self.drives.note(u64::MAX, HealingStage::Compared, begun);
                 self.closed.lock().retain(|(closed, _)| *closed > begun);
                 break;

@@ -26,7 +26,8 @@ pub(super) struct AcrossNodes {
     /// The orders in which reads ask the drives. Each begins with the local ones, and goes on node by node.
     orders: Vec<Vec<Arc<dyn StoreDrive>>>,
     local: Range<usize>,
-    /// The primary's slots, as its last order to read has named them.
+    /// The primary's slots, as named by its last read order. Large reads avoid their data shards where local parity can
+    /// replace them.
     spared: Mutex<Range<usize>>,
     sending: [Mutex<()>; SEND_LOCKS],
     pub(super) adoptions: Adoptions,

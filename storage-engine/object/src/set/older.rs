@@ -41,7 +41,7 @@ impl ErasureSet {
         let wanted = self.quorum.read();
         let older = async |drive: Arc<dyn StoreDrive>| (drive.slot(), drive.read_older(bucket, key, from, limit).await);
         let pages: Vec<(usize, OlderVersions)> = ask_some(self.drives_from(key), wanted, older).await?;
-        // A page says nothing about versions before its last one.
+        // A drive's page does not cover the versions that are older than its last one.
         let through = pages.iter().filter_map(|(_, page)| page.through).max();
         let is_covered = |at: Hlc| through.is_none_or(|through| at >= through) && from.is_none_or(|from| at <= from);
         let born = |view: &KeyView| {

@@ -17,11 +17,12 @@ const BYTES_MAX: usize = 32 << 20;
 const RANGE_BYTES: usize = 128;
 /// The fewest keys that are worth a range, unless it adjoins another. Reading them costs about as much as a drive's seek.
 pub(crate) const KEYS_MIN: usize = 2;
-/// A range with this many keys is long: it outlasts the short ones in a full cache, and is searched again when it is dropped.
+/// The number of keys from which a range counts as long. Such a range outlasts the short ones in a full cache, and is
+/// searched again when it is dropped.
 const LONG_KEYS_MIN: usize = KEYS_MAX / 8;
 /// Adjoining ranges are joined up to this many keys, which a single write makes the next scan read again.
 const KEYS_MAX: usize = 1_024;
-/// One in so many deletes is sampled, so that long runs of deleted keys are found before a client lists them.
+/// One delete in this many is sampled, so that long runs of deleted keys are found before a client lists them.
 const SAMPLE_EVERY: u64 = 256;
 const SAMPLES_MAX: usize = 1_024;
 
@@ -34,18 +35,19 @@ pub(crate) enum Sought {
     DueUnder(Hlc),
 }
 
-/// A range without anything that is sought. It is stored under its first key.
+/// A key range in which a scan has found nothing that it looks for. It is stored under its first key.
 #[derive(Clone)]
 pub(crate) struct Quiet {
     /// The first key after the range.
     pub(crate) end: String,
     /// How many keys the scan has read in it.
     pub(crate) keys: usize,
-    /// When it ceases to be quiet even without a write.
+    /// When the range expires even without a write, in Unix milliseconds.
     pub(crate) until_millis: u64,
 }
 
-/// The quiet ranges of all buckets. The sets of a store share them, because a key can have versions in several.
+/// The key ranges of all buckets that scans can skip. The sets of a store share them, because a key can have versions
+/// in several.
 #[derive(Default)]
 pub(crate) struct QuietRanges(Mutex<State>);
 
@@ -74,7 +76,7 @@ pub(crate) struct ScanWatch<'a> {
 }
 
 impl QuietRanges {
-    /// Drops what is known about a key that may change.
+    /// Invalidates the cached ranges that contain a key which may change.
     pub(crate) fn touch(&self, bucket: BucketId, key: &str) {
         let state = &mut *self.0.lock();
         for scan in state.scans.values_mut() {

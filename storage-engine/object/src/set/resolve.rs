@@ -29,7 +29,7 @@ use storage_model::quorum::writer::TallyState;
 use storage_model::record::{BucketId, EncodedRecord, Record};
 use storage_model::version::{Version, VersionId};
 
-/// How often a read starts over because new components arrive; each time it writes some forward.
+/// The most rounds of one read. It starts again whenever new tag, lock or delete changes need a read repair.
 const ROUNDS_MAX: usize = 32;
 
 /// How long a reader waits for a recent undecided write attempt before forcing a decision. The writer is probably about
@@ -62,7 +62,7 @@ pub(super) fn cover(views: &[(usize, KeyView)], decided: &[Record]) -> bool {
     views.iter().all(|(_, view)| view.covers(order))
 }
 
-/// The versions of which some of these views have something.
+/// Returns the IDs of all versions that appear in any of the views.
 fn versions_in(views: &[(usize, KeyView)]) -> BTreeSet<VersionId> {
     views.iter().flat_map(|(_, view)| view.versions()).collect()
 }
@@ -147,7 +147,7 @@ impl ErasureSet {
         bucket: BucketId,
         key: &str,
     ) -> Result<Vec<EncodedRecord>, Error> {
-        // The store reads its own documents without any client, too.
+        // Reads of system objects do not count, because the store also makes them without any client.
         self.requests.fetch_add(u64::from(bucket != BucketId::SYSTEM), Ordering::Relaxed);
         let extent = match query.scope {
             ReadScope::All => Extent::All,
@@ -173,7 +173,8 @@ impl ErasureSet {
     ) -> Result<Vec<Record>, Error> {
         let shown = versions_in(&views);
         if views.iter().any(|(_, view)| view.rest.is_some() && view.versions() != shown) {
-            // The drives differ about the newest version: each says what it has of the others' as well.
+            // The drives disagree about the newest version, so each is asked about the versions that the others have
+            // returned.
             views = self.views(bucket, key, self.quorum.read(), &Extent::Newest(shown.into_iter().collect())).await?;
         }
         self.decide_newest(query, bucket, key, views).await
@@ -213,7 +214,7 @@ impl ErasureSet {
         if views.len() < read {
             return Err(Error::Unavailable(format!("too few drives answered ({} of the {read} needed)", views.len())));
         }
-        // Of a key with many versions, fresh replies are about those that are being decided.
+        // For a key with many versions, later requests only ask for the versions that are being resolved.
         let extent = match views.iter().any(|(_, view)| view.rest.is_some()) {
             true => Extent::Newest(versions_in(&views).into_iter().collect()),
             false => Extent::All,
@@ -275,7 +276,7 @@ impl ErasureSet {
         Ok(views.into_iter().map(|(_, view)| view).collect())
     }
 
-    /// The views of all drives that answer: a purge that did not reach W drives may be on any of them.
+    /// Returns the views of all drives that answer, because a purge that did not reach W drives may be on any of them.
     async fn all_views(&self, bucket: BucketId, key: &str, extent: &Extent) -> Result<Vec<KeyView>, Error> {
         let answers =
             ask_every(&self.drives, self.quorum.write(), |d| view_of(d, bucket, key, extent.clone())).all().await;
@@ -421,7 +422,7 @@ impl ErasureSet {
             }
         }
         if ask == Challenge::Forward && matches!(fate, Err(Error::Full)) {
-            // A full drive can still deny it.
+            // A full drive cannot store the attempt, but can still deny it.
             fate = self.challenge(&mut resolver, Challenge::Fence, &forward, askable).await;
         }
         match (fate, resolver.after_loss()) {
@@ -484,13 +485,13 @@ impl ErasureSet {
         if is_marked_absent(record, &views) {
             return self.conclude(record, AttemptFate::Aborted).await;
         }
-        // Conditional writes that were made only because this attempt was not there.
+        // Rivals are conditional writes that could only succeed because this attempt was absent.
         let rivals = views.iter().flat_map(|view| &view.records).filter(|rival| {
             let has_tested_below = rival.tested.is_some_and(|tested| tested < record.ballot);
             // A move changes nothing that a condition could test.
             has_tested_below && record.ballot < rival.ballot && !record.is_moved()
         });
-        // Not every drive has the flag of one that was acked.
+        // One `acked` flag proves that a rival is committed, because not every drive gets the flag.
         match rivals.map(|rival| rival.acked).max() {
             Some(true) => return self.conclude(record, AttemptFate::Aborted).await,
             Some(false) => {

@@ -16,7 +16,7 @@ use storage_model::quorum::participant::KeyView;
 use storage_model::quorum::reader::{ReadScope, is_decided};
 use storage_model::record::{BucketId, Record};
 
-/// Keys decided at the same time: enough to hide the latency of the few that need more requests.
+/// How many keys a scan resolves concurrently. It is enough to hide the latency of the few that need more requests.
 const SETTLES_AT_ONCE: usize = 16;
 
 /// Which versions of each key a scan reads.
@@ -106,8 +106,8 @@ impl ErasureSet {
 /// A key that has to be decided: its position in the scan, and the view of every drive.
 type OpenKey = (usize, String, Vec<(usize, KeyView)>);
 
-/// Merges the pages of drives, of at most `limit` keys each. The places of open keys are left empty. `None`: a page is
-/// damaged.
+/// Merges the pages of drives, of at most `limit` keys each. A key that must still be resolved gets an empty entry.
+/// Returns `None` if a page is damaged.
 ///
 /// A full page says nothing about keys after its last one, so the merge ends with the first full page that ends.
 fn merge(

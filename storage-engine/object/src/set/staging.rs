@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 /// How long a writer waits for the remaining drives once a write quorum has staged its data.
 const STRAGGLER_WAIT_MAX: Duration = Duration::from_secs(3);
-/// How often it checks meanwhile whether the watchdog has found them slow.
+/// How often a writer that waits for the remaining drives checks whether the watchdog has found them slow.
 const STRAGGLER_CHECK: Duration = Duration::from_millis(50);
 /// How long other requests wait for a writer that is staging. After that they may abort its attempt.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -36,9 +36,9 @@ const RECODINGS_MAX: u32 = 3;
 /// The attempts that a primary is staging, and the drives that have recently failed to take part.
 #[derive(Default)]
 pub(super) struct Staging {
-    /// Each token is cancelled when the staging ends.
+    /// The attempts that are being staged, by ballot. Each token is cancelled when its staging ends.
     running: Mutex<BTreeMap<Ballot, (EncodedRecord, CancellationToken)>>,
-    /// By slot.
+    /// When each drive last failed to stage an attempt, by slot.
     failed_at: Mutex<BTreeMap<usize, Instant>>,
 }
 
@@ -230,7 +230,7 @@ impl<'s> Stager<'s> {
             return false;
         }
         let needed = if may_have_hidden_attempt {
-            // A drive that is being rebuilt has lost what it hid.
+            // A drive that is being rebuilt has lost any hidden attempt that it had.
             let is_rebuilt = |drive: &&Arc<dyn StoreDrive>| drive.takes_writes() && drive.incarnation().is_none();
             let hiding_nothing =
                 self.set.drives.iter().filter(is_rebuilt).count() + self.set.offline_since_before(blob);

@@ -11,7 +11,8 @@ pub(super) struct SystemReads {
     answered: u64,
     /// By attempt, its holders before its adoption began. The inserts of an adoption that has failed may still arrive.
     adopting: BTreeMap<Ballot, u64>,
-    /// The same for the adoptions that have ended, in that order.
+    /// The holders of each attempt whose adoption has ended, from before it began, in the order in which the adoptions
+    /// ended.
     adopted: Vec<u64>,
     has_missed_attempt: bool,
 }

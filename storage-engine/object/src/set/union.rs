@@ -10,12 +10,13 @@ pub(crate) fn order(record: &Record) -> Option<&Order> {
     record.version.birth.as_ref().map(|birth| &birth.order)
 }
 
-/// Of the records of one version that are no stubs, the one with the highest rank counts.
+/// Returns the rank of a record. Of the records of one version that are not stubs, the one with the highest rank
+/// counts.
 pub(crate) fn rank(record: &Record) -> (Option<&Order>, Ballot) {
     (order(record), record.ballot)
 }
 
-/// Returns the records as one set would that had them all: one for each version, newest first, and no stubs.
+/// Merges the records of several sets as if one set had them all: one for each version, newest first, and no stubs.
 pub(crate) fn union(parts: &[Vec<Record>]) -> Vec<Record> {
     let mut versions: BTreeMap<VersionId, Vec<&Record>> = BTreeMap::new();
     parts.iter().flatten().for_each(|record| versions.entry(record.id()).or_default().push(record));
@@ -34,7 +35,8 @@ pub(crate) fn merge_version(records: &[&Record]) -> Option<Record> {
     Some(merged)
 }
 
-/// Whether some set's latest version was deleted in another set. The first one may have left out the version below it.
+/// Whether some set's latest version was deleted in another set. The set that returned it may have omitted the next
+/// older version.
 pub(crate) fn hides_latest(parts: &[Vec<Record>], merged: &[Record]) -> bool {
     parts.iter().filter_map(newest).any(|latest| order(latest) > newest(merged).and_then(order))
 }

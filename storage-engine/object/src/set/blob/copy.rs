@@ -76,7 +76,8 @@ impl Blobs<'_> {
         self.read_blobs(&Record { blobs: vec![blob.clone()], missing: of.missing, ..record }, 0..blob.size_bytes)
     }
 
-    /// Returns those of the slots in the bitmask `suspected` that may lack their shard. It can have bits of other sets' blobs.
+    /// Returns a bitmask of the `suspected` drives that cannot show their shard of `blob`. `suspected` is a bitmask of
+    /// slots, and can have bits that stem from other sets' blobs.
     async fn drives_without(self, blob: &Blob, suspected: u32) -> u32 {
         let mut missing = 0;
         for drive in &self.set.drives {

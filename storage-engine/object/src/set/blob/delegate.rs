@@ -24,7 +24,7 @@ use uuid::Uuid;
 /// An upload must be larger than this to be worth shard files, which cost more syncs than shards in the commit log. It is less
 /// than the smallest part that S3 allows.
 pub const DIRECT_BYTES_MIN: u64 = 4 << 20;
-/// A download of this size is worth an order.
+/// The smallest download that the primary delegates to the node with the client's connection.
 pub const DIRECT_RANGE_BYTES_MIN: u64 = 1 << 20;
 
 /// The node that has forwarded the current request. If it declines an order, the primary transfers the body itself.
@@ -41,7 +41,7 @@ pub trait BodyDelegate: Send + Sync + 'static {
         false
     }
 
-    /// Makes the transfer keep to the bandwidth limits of a user and a bucket. Returns `false` if the node cannot do that.
+    /// Makes the transfer obey the bandwidth limits of a user and a bucket. Returns `false` if the node cannot do that.
     fn keep_to_limits(&self, _user: Option<&str>, _bucket: Option<&str>) -> bool {
         false
     }
@@ -130,7 +130,8 @@ pub fn note_upload() {
     _ = DELEGATE.try_with(|(_, is_upload)| is_upload.set(true));
 }
 
-/// Notes that bandwidth limits apply to this request. If the delegate cannot keep to them, the primary transfers the body itself.
+/// Notes that bandwidth limits apply to this request. If the delegate cannot enforce them, the primary transfers the
+/// body itself.
 pub fn note_limits(user: Option<&str>, bucket: Option<&str>) {
     _ = DELEGATE.try_with(|(delegate, _)| delegate.borrow_mut().take_if(|node| !node.keep_to_limits(user, bucket)));
 }
@@ -220,7 +221,7 @@ impl Blobs<'_> {
         }))
     }
 
-    /// Has the delegate store the request's body. Returns `None` if there is none, or if it declines.
+    /// Asks the delegate to store the request's body. Returns `None` if there is no delegate, or if it declines.
     pub(super) async fn delegate_write(self, order: WriteOrder) -> Option<Result<StoredBody, Error>> {
         let delegate = DELEGATE
             .try_with(|(delegate, is_upload)| delegate.borrow().clone().filter(|_| is_upload.take()))

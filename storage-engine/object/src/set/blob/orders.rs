@@ -31,11 +31,12 @@ pub(super) enum Order {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
-    /// The node has not done the work, for this reason.
+    /// The node has not executed the order. The string is the reason.
     Declined(String),
     Scrubbed(PageReport),
     Verified(ShardDamage),
-    /// `bad_slots` is a bitmask of the other drives that returned no shard or a corrupt one.
+    /// The node has reconstructed the shard from the other drives. `bad_slots` is a bitmask of those that returned no
+    /// shard or a corrupt one.
     Reconstructed {
         bad_slots: u64,
     },
@@ -72,12 +73,14 @@ impl OrderedShard {
 pub(super) struct AvoidedSlots {
     /// A bitmask of the slots whose drives lack their shard.
     pub(super) missing: u32,
-    /// The slots of the primary, whose link every request needs.
+    /// The slots of the primary node. They are read last, because every client request needs the primary's network
+    /// link.
     pub(super) primary: Range<usize>,
 }
 
 impl Order {
-    /// Has the drive's node carry out the order. Returns `None` if the caller must do the work itself.
+    /// Sends the order to the drive's node, and waits for its outcome. Returns `None` if the caller must do the work
+    /// itself.
     pub(super) async fn send(self, to: &dyn StoreDrive) -> Result<Option<(Outcome, OrderLease)>, RequestError> {
         let order = serde_json::to_vec(&self).expect("an order has no map");
         let Some((outcome, lease)) = to.order(order.into()).await? else { return Ok(None) };

@@ -21,7 +21,7 @@ use storage_model::erasure::{self, Slice, piece_bytes};
 use storage_model::record::{Blob, Record};
 use tokio::task::spawn_blocking;
 
-/// Stripes read at the same time per reader: the one it takes and the next.
+/// How many stripes a reader fetches at a time: the current one and the next.
 const STRIPES_AT_ONCE: usize = 2;
 
 impl Blobs<'_> {
@@ -88,13 +88,13 @@ impl Blobs<'_> {
 pub(super) struct BlobReader {
     drives: Vec<Arc<dyn StoreDrive>>,
     blob: Blob,
-    /// One bit per shard that its drive did not return; it is asked again only when nothing else is left.
+    /// A bitmask of the shards that their drives did not return. They are only requested again if no others are left.
     absent: AtomicU32,
     faults: Option<FaultReporter>,
     /// A bitmask of the slots whose drives returned no shard or a corrupt one.
     bad_slots: AtomicU64,
     preferred_slots: Option<Range<usize>>,
-    /// The slots whose reads say nothing about how long a remote one should take.
+    /// The slots of this node's drives. Hedging does not compare remote reads with reads of these.
     local_slots: Range<usize>,
     /// The slots whose data shards are the first that local parity replaces.
     spared_slots: Range<usize>,
@@ -105,7 +105,7 @@ pub(super) struct BlobReader {
 /// Why shards of a stripe could not be read.
 #[derive(Default)]
 struct ShardLosses {
-    /// Shards whose drive did not answer.
+    /// The number of shards whose drive did not answer.
     unreachable: usize,
 }
 
@@ -302,7 +302,8 @@ impl ShardLosses {
     fn count(&mut self, err: &RequestError) {
         self.unreachable += usize::from(!err.is_data_loss());
     }
-    /// Unreachable is not lost: if the drives that did not answer could make up k shards, a later try can succeed.
+    /// Returns the error for a stripe of which only `have` shards were read. It is `Unavailable` instead of `Corrupt`
+    /// if the drives that did not answer could make up k shards, because a retry can then succeed.
     fn error(&self, blob: &Blob, have: usize) -> Error {
         match have + self.unreachable >= usize::from(blob.k) {
             true => Error::Unavailable(format!(
@@ -331,7 +332,8 @@ fn data_blocks(code: &Code, found: Vec<(usize, Vec<Bytes>)>) -> Result<Vec<Bytes
     Ok(shards.into_iter().take(code.k()).flatten().collect())
 }
 
-/// The part `within` of blocks that begin at `start`.
+/// Returns the byte range `within` of consecutive blocks, of which the first begins at offset `start`. No data is
+/// copied.
 fn trimmed(blocks: Vec<Bytes>, start: usize, within: Range<usize>) -> Vec<Bytes> {
     let mut at = start;
     let mut out = Vec::with_capacity(blocks.len());
@@ -346,7 +348,7 @@ fn trimmed(blocks: Vec<Bytes>, start: usize, within: Range<usize>) -> Vec<Bytes>
     out
 }
 
-/// Joins small results, so that a small object is sent in one write; large ones stay uncopied.
+/// Concatenates the blocks if they are small, so that a small object is sent in one write. Large ones are not copied.
 fn gathered(blocks: Vec<Bytes>, bytes: usize) -> Vec<Bytes> {
     if bytes <= INLINE_WORK_BYTES { vec![joined(blocks)] } else { blocks }
 }

@@ -20,7 +20,7 @@ use uuid::Uuid;
 pub(crate) struct InlineShards {
     /// The shards that this process has rebuilt.
     pub(crate) here: Vec<(Uuid, Bytes)>,
-    /// The orders for those that the drive's node has rebuilt, and keeps.
+    /// The orders for the shards that the drive's node has rebuilt, and keeps until it gets the record.
     pub(crate) at_node: Vec<OrderLease>,
 }
 

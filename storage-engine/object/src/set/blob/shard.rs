@@ -129,7 +129,7 @@ impl<'a> Shard<'a> {
         }
 
         let mut file = self.drive.create_shard(self.blob.id).await.map_err(RebuildError::Target)?;
-        // What is healed would push what is used out of memory.
+        // Rebuilt shards bypass the page cache, or they would evict data that clients use.
         file.skip_cache(shard_bytes(self.blob));
         while let Some(piece) = pieces.next().await {
             file.write(piece.map_err(RebuildError::Source)?).await.map_err(RebuildError::Target)?;
@@ -212,7 +212,7 @@ async fn check_against_parity(parity: Shard<'_>, slice: &Slice, computed: &Bytes
     let place = place_of(parity.blob, slice);
     let Ok(held) = parity.drive.read_shard(blob, place.on_drive.clone()).await else { return Ok(()) };
 
-    // A bad block there says nothing about the coding.
+    // A corrupt block in the stored parity does not show that the computation is wrong.
     let id = ShardId { blob, index: parity.index };
     if held != *computed && id.verify(&place, &held).is_ok() {
         return Err(Error::Corrupt(format!("blob {blob}: parity does not match the data shards")));

@@ -16,7 +16,7 @@ pub(crate) const PAGE: usize = 100;
 pub(crate) struct ScrubPage {
     pub(crate) bucket: Uuid,
     pub(crate) start: PageStart,
-    /// Whether the data of purged versions counts.
+    /// Whether the shards of permanently deleted versions are verified too.
     pub(crate) keeps_purged: bool,
     /// The number of drives in the erasure set.
     pub(crate) drives: usize,

@@ -36,7 +36,7 @@ use tokio::task::spawn_blocking;
 use turns::UploadTurns;
 use uuid::Uuid;
 
-/// Sealed blocks in a stripe.
+/// The number of encrypted blocks in a stripe.
 const BLOCKS: usize = STRIPE_BYTES as usize / SEALED_BYTES;
 
 /// Object data that has been written to the drives, but that no record references yet.
@@ -84,7 +84,7 @@ impl Blobs<'_> {
         expect: BodyClaims,
         cipher: Option<&BodyCipher>,
     ) -> Result<StoredBody, Error> {
-        // Nobody waits for a replica.
+        // No client waits to read a replica, so its shards bypass the page cache.
         let skips_cache = expect.is_replica || !self.set.blob_state.unread.expects_reader();
         let order = self.write_order(&expect, cipher, skips_cache);
         // An announced size counts at once, or any number of concurrent uploads would all be cached.
@@ -102,7 +102,7 @@ impl Blobs<'_> {
         self.store_body_as(self.new_blob_id(), body, expect, cipher, skips_cache).await
     }
 
-    /// IDs that rise with time put new rows of the index side by side, so its older files are not written again.
+    /// Generates a blob ID that rises with time. New index rows are then adjacent, so older SSTables are not rewritten.
     pub(super) fn new_blob_id(self) -> Uuid {
         self.set.id.mark_blob(entropy::id_at(self.set.clock.now_millis()))
     }
@@ -211,7 +211,7 @@ impl Blobs<'_> {
 struct Hashes {
     md5: Option<Md5>,
     sums: Checksums,
-    /// Of the sealed bytes, if other sites get them so.
+    /// The checksum of the ciphertext, if other sites receive the data in encrypted form.
     sealed: Option<crc_fast::Digest>,
 }
 
@@ -228,19 +228,19 @@ struct BlobWriter<'a> {
     drives: &'a [Arc<dyn StoreDrive>],
     write_quorum: usize,
     code: Arc<Code>,
-    /// Seals the bytes; `None`: they are stored as they come.
+    /// The data key that encrypts the blob, or `None` if it is stored unencrypted.
     key: Option<Arc<DataKey>>,
     blob: Blob,
     stripes: u64,
-    /// Each shard will have at least so many bytes.
+    /// A lower bound on the final size of each shard, in bytes.
     least_shard_bytes: u64,
-    /// How many shards go through the kernel's cache if they are files; data comes first.
+    /// How many of the shards are written through the page cache if they are files, beginning with the data shards.
     cached: usize,
     pin: Pin,
     /// How often drives had been reopened when the blob was begun.
     resets: u64,
     output: ShardOutput,
-    /// Some drive was full.
+    /// Whether some drive has refused its shard because it was full.
     is_full: bool,
 }
 
@@ -278,7 +278,7 @@ impl<'a> BlobWriter<'a> {
         Ok(writer)
     }
 
-    /// Hashes, codes and writes one stripe.
+    /// Hashes, erasure-codes and writes one stripe, and returns the updated checksums.
     async fn take(&mut self, mut hashes: Hashes, data: Bytes) -> Result<Hashes, Error> {
         let code = self.code.clone();
         let key = self.key.clone();
@@ -334,7 +334,7 @@ impl<'a> BlobWriter<'a> {
         self.write_files(vec![Bytes::new(); self.drives.len()]).await
     }
 
-    /// From now on the shards are files; what was collected in memory is written first.
+    /// Switches the blob to shard files, and writes what has been collected in memory to them.
     async fn open_files(&mut self) -> Result<(), Error> {
         let drives = self.drives;
         let id = self.blob.id;
@@ -378,7 +378,7 @@ impl<'a> BlobWriter<'a> {
         self.check_files()
     }
 
-    /// Completes the shards; from now on a record can name the blob.
+    /// Completes the shards, after which a record may reference the blob.
     async fn finish(mut self, size_bytes: u64) -> Result<BlobSet, Error> {
         let n = self.drives.len();
         if size_bytes == 0 {
@@ -449,7 +449,7 @@ impl<'a> BlobWriter<'a> {
     }
 }
 
-/// The pieces of one stripe in the layout of the drives, sealed first if there is a key.
+/// Encodes one stripe into one piece per shard, in the on-disk layout. With a `key`, the data is encrypted first.
 fn pieces(
     code: &Code,
     key: Option<&DataKey>,

@@ -83,7 +83,7 @@ impl Spool {
         let lengths: Vec<usize> = sealed.chunks(SEALED_BYTES).map(<[u8]>::len).collect();
         let offset = self.blocks.iter().sum::<usize>() as u64;
         let directory = spool.directory.clone();
-        // The upload may have a turn until its first write has ended.
+        // The first write is urgent, because the upload may hold memory until that has ended.
         directory.run(offset == 0, move || spool.file.write_all_at(&sealed, offset)).await?;
         self.blocks.extend(lengths);
         Ok(())

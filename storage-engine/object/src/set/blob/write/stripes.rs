@@ -4,14 +4,15 @@ use bytes::{Bytes, BytesMut};
 use futures::stream::{Fuse, StreamExt};
 use std::io;
 
-/// Until a client has sent more than this, no more is allocated for it, whatever size it has announced.
+/// The most memory that is allocated for a body until its client has sent more than this, whatever size it has
+/// announced.
 pub(super) const UNPROVEN_BYTES: usize = 32 << 10;
 
 pub(in crate::set::blob) struct StripeReader {
     body: Fuse<Body>,
     /// The part of the next stripe that has been collected.
     pub(super) collected: BytesMut,
-    /// Bytes received after those.
+    /// The bytes that were received beyond those in `collected`.
     rest: Bytes,
     pub(super) received: u64,
     size_bytes: Option<u64>,

@@ -17,9 +17,10 @@ use tokio::time::{Instant, timeout};
 
 /// How long an upload may wait for the rest of a stripe while other requests wait for memory.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// The same while memory is scarce but nobody waits. An upload that takes longer for a stripe counts as slow.
+/// How long an upload may wait for the rest of a stripe while memory is scarce but no request waits for it. An upload
+/// that takes longer counts as slow.
 const LONG_PATIENCE: Duration = Duration::from_millis(500);
-/// How long a fast upload keeps its turn while other requests wait.
+/// How long a fast upload keeps its memory reservation while other requests wait.
 const TIME_SLICE: Duration = Duration::from_millis(500);
 /// How long a new upload waits for a turn before it begins to spool. This keeps a burst of slow clients out of the queue.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -71,7 +72,8 @@ pub(super) struct UploadTurns {
 }
 
 impl UploadTurns {
-    /// Returns `None` unless this task is about to store a large body from its client.
+    /// Returns the memory scheduling for the current request, or `None` unless it is about to store a large body from
+    /// its client.
     pub(super) fn of_request() -> Option<UploadTurns> {
         let memory = MEMORY.try_with(|memory| memory.claim_upload().then(|| memory.clone())).ok()??;
         Some(UploadTurns { memory, held: None })
