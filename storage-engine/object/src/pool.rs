@@ -118,7 +118,8 @@ impl Sets {
         sets
     }
 
-    /// Returns the current view, even if it cannot serve requests. A change of the map waits until it is dropped.
+    /// Returns the current pool map with its sets, even if it cannot serve requests. A change of the map waits until it
+    /// is dropped.
     pub(crate) fn view(&self) -> Arc<View> {
         self.view.borrow().clone()
     }
@@ -148,11 +149,11 @@ impl Sets {
             earlier.push(Arc::downgrade(view));
             *view = Arc::new(change(view));
         });
-        // Versions come and go with their pools.
+        // Adding or removing a pool changes which versions exist, so the cached ranges that scans skip are invalid.
         self.skipped.clear();
     }
 
-    /// Waits until no operation uses an earlier view.
+    /// Waits until no operation uses an earlier view of the pools.
     pub(crate) async fn quiesce(&self) {
         let earlier = self.earlier.lock().clone();
         while earlier.iter().any(|view| view.strong_count() > 0) {

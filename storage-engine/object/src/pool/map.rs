@@ -43,7 +43,8 @@ impl fmt::Display for PoolState {
 /// The pools that a store has ever had. It is stored as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PoolMap {
-    /// A reading of the store's clock. The highest generation is current, and 0 means that the map was never stored.
+    /// The generation of the map, which is a reading of the store's clock. The highest one is current, and 0 means that
+    /// the map was never stored.
     pub(crate) generation: u64,
     pub(crate) pools: BTreeMap<PoolId, PoolEntry>,
     /// Whether some set was found with an older generation, so that the map must be stored again.

@@ -54,7 +54,7 @@ impl KeyHash {
     }
 }
 
-/// A set that could take the data.
+/// An erasure set that could store new data, with the facts that placement compares.
 #[derive(Clone, Copy)]
 struct Offer {
     pool: PoolId,

@@ -22,7 +22,8 @@ const LOG_TARGET: &str = "storage_engine::object::pools::relocate";
 const LOCKS: usize = 4_096;
 const CHANGED: &str = "version unchanged since it was read for a move";
 
-/// Keeps a version from being changed while it moves. Tags, locks and deletes have no ballots that would order them.
+/// Locks that keep a version from being changed while it moves between sets. Tag, lock and delete changes have no
+/// ballots that would order them.
 #[derive(Default)]
 pub(super) struct VersionLocks(OnceLock<Box<[Mutex<()>]>>);
 
@@ -51,7 +52,7 @@ pub(super) struct VersionAt<'a> {
 pub(super) struct Consolidated {
     /// The set whose record counts.
     home: Option<Holder>,
-    /// Whether anything had to be written.
+    /// Whether the consolidation had to write anything.
     was_split: bool,
 }
 
@@ -130,7 +131,7 @@ impl<'a> VersionAt<'a> {
         Ok(Consolidated { home: Some((home.clone(), kept)), was_split })
     }
 
-    /// Consolidates after a write that is committed either way. If that fails, the keeper tries again.
+    /// Consolidates after a write that is committed either way. If that fails, the version is queued for a retry.
     pub(super) async fn consolidate_or_queue(self, queue: &SplitVersions) {
         if let Err(error) = Box::pin(self.consolidate()).await {
             tracing::debug!(target: LOG_TARGET, key = self.key, %error, "Cannot free a replaced version in another pool yet.");
@@ -192,8 +193,8 @@ pub(crate) enum Cargo {
 }
 
 impl Sets {
-    /// Whether a set may drop its tombstone or stub of a version, because no other set has a record that it hides or lacks a
-    /// change that it has. Otherwise this call arranges that for the next time.
+    /// Whether a set may drop its tombstone or stub of a version, because no other set has a record that it hides or
+    /// lacks a change that it has. Otherwise this call consolidates the version, so that a later call can succeed.
     pub(crate) async fn may_forget(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<bool, Error> {
         let view = self.ready().await?;
         if view.for_key(bucket, key).len() == 1 || planted::has(Planted::ForgetsAlone) {

@@ -13,13 +13,13 @@ use uuid::Uuid;
 const WITH_OBJECT_DATA: [&str; 3] = ["upload/", "part/", "piece/"];
 
 pub struct View {
-    /// Sorted by ID, and never empty.
+    /// The pools whose drives this process has. The list is sorted by ID, and never empty.
     pub(crate) attached: Vec<Pool<Arc<ErasureSet>>>,
-    /// `None` until it has been read.
+    /// The pool map, or `None` until it has been read.
     pub(crate) map: Option<PoolMap>,
     /// Why requests must be refused.
     pub(crate) problem: Option<String>,
-    /// Set if only one set holds data.
+    /// The store's only erasure set with data, or `None` if there are several.
     pub(crate) only: Option<Arc<ErasureSet>>,
 }
 
