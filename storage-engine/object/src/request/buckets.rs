@@ -173,7 +173,7 @@ fn check_unlocked(bucket: &Bucket) -> Result<(), Error> {
     Ok(())
 }
 
-/// Documents that name deleted buckets with something left to forget.
+/// The key prefix of the system objects that list deleted buckets whose tombstones are not garbage-collected yet.
 pub(crate) const FORMER: &str = "former-bucket/";
 
 /// Records that the bucket is being deleted, so that its remaining tombstones can be garbage-collected.

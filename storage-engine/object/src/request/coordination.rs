@@ -48,7 +48,8 @@ tokio::task_local! {
     static IS_EXEMPT: ();
 }
 
-/// Runs writes without the options of their bucket. A drill uses it to clean up while it has cut the links.
+/// Runs writes without their bucket's deciding site and synchronous replication. A drill uses it to clean up while it
+/// has cut the links.
 pub async fn exempt<T>(writes: impl Future<Output = T>) -> T {
     IS_EXEMPT.scope((), writes).await
 }
@@ -119,7 +120,7 @@ impl Coordinator {
         Ok((reply, None))
     }
 
-    /// Returns the options of a bucket's destinations, or `None` if no destination has one.
+    /// Returns a bucket's deciding sites and synchronous rules, or `None` if its destinations have neither.
     pub(crate) async fn policy(&self, bucket: &str) -> Result<Option<Policy>, Error> {
         let destinations = self.feed.destinations_and_placeholders(bucket).await?;
         let policy = destinations.and_then(|destinations| Policy::of(bucket, destinations));

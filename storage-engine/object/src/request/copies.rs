@@ -28,7 +28,8 @@ pub const RESTORE_OPERATION: &str = "RestoreVersion";
 /// The operation of the private API that takes a [`ReplicaCopy`].
 pub const REPLICA_OPERATION: &str = "CopyReplica";
 
-/// A larger replica is only copied in chunks, so that the work resumes after an interruption.
+/// The largest replica that is copied in one step. A larger one is copied in chunks, so that the work resumes after an
+/// interruption.
 const WHOLE_BYTES_MAX: u64 = 16 << 20;
 /// The bytes of replicas that are copied at once. No flow control limits them, because they do not cross the network.
 const COPYING_BYTES_MAX: usize = 48 << 20;

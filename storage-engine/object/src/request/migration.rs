@@ -51,7 +51,7 @@ pub struct Migrations {
     pub(crate) connector: OnceLock<Arc<dyn OldConnector>>,
     /// The setting `minio_compatibility`, if the configuration has it.
     pub(crate) is_like_minio: OnceLock<bool>,
-    /// What migrations have made of that setting, and when that was read.
+    /// The cached MinIO compatibility state that migrations have saved, and when it was read.
     compatibility: Mutex<Option<(Instant, Compatibility)>>,
     traffic: Mutex<BTreeMap<BucketId, Arc<Traffic>>>,
 }

@@ -32,14 +32,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Data up to this size stays in memory, because writing it twice costs less than a holder.
+/// Staged data up to this size stays in memory, because writing it twice costs less than a system object that holds it.
 const BUFFERED_BYTES_MAX: u64 = 128 << 10;
 /// The data that one run, and all runs together, keep in memory. Parity comes on top.
 const RUN_BUFFER_BYTES: usize = 16 << 20;
 const BUFFER_BYTES: usize = 48 << 20;
 /// The most changes of all runs that are staged far ahead of publication. Their records stay in memory.
 const DISTANT_CHANGES_MAX: usize = 49_152;
-/// A run may stage one part in this many of the free space.
+/// The divisor of the free space that gives the most data that one run may stage.
 const FREE_SPACE_PARTS: u64 = 4;
 /// The most conflicts that wait for a poll.
 const CONFLICTS_MAX: usize = 4_096;
@@ -53,7 +53,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long a store that is stopping waits for its batches.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
-/// The name of a run. A greater one replaces a lesser one, and the link's epoch counts first.
+/// The ID of a run. A greater one replaces a lesser one, and the link's epoch is compared first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RunId {
     epoch: u64,
@@ -68,7 +68,7 @@ enum Trigger {
     Polled,
 }
 
-/// One numbering of a link's changes.
+/// A sequence of changes that an ordered link has numbered consecutively.
 struct Run {
     id: RunId,
     target: Target,
@@ -251,7 +251,7 @@ impl Publisher {
         let has_news = |state: &RunState| state.queue.published > poll.published || is_lost(state);
         run.wait_if(|state| !has_news(state)).await;
 
-        // A link learns of a torn batch only once, so that goes before an error, which the next poll repeats.
+        // A link learns of a torn batch only once, so it is reported instead of an error, which the next poll repeats.
         let is_torn = self.batches.torn.tell(&run.target.name, &poll.link);
         let mut state = run.state.lock();
         let progress = Progress {

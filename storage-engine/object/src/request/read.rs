@@ -105,14 +105,14 @@ impl Reader {
     ) -> Result<OpenedVersion, Error> {
         let missing = match self.open(bucket, key, version).await {
             Err(missing @ (Error::NoSuchKey | Error::NoSuchVersion)) => missing,
-            // What was written after the deletion may be among what the store has lost.
+            // A version that was written after the delete marker may be among the data that this store has lost.
             Err(deleted @ Error::DeleteMarker { .. }) if version.is_none() && self.is_incomplete() => deleted,
             opened => return opened,
         };
         Box::pin(self.open_at_neighbour(bucket, key, version, missing)).await
     }
 
-    /// `missing`: what this store would answer.
+    /// Opens a version at another site. `missing` is the error that this store would return by itself.
     async fn open_at_neighbour(
         self: &Arc<Self>,
         bucket: &str,
@@ -268,7 +268,7 @@ impl Reader {
         let Some(since) = since else { return self.versions(bucket, key).await };
         let (bucket, mut from, mut found) = (self.buckets.bucket_by_name(bucket).await?.id, None, Vec::new());
         loop {
-            // Usually there are two; each page is as long as all before it.
+            // There are usually two versions. Each page is as long as all earlier pages together.
             let page = self.sets.older_versions(bucket, key, from, found.len().max(4)).await?;
             found.extend(page.records.into_iter().map(|record| record.version).filter(Version::is_live));
             from = page.next.filter(|next| *next >= since);

@@ -37,7 +37,7 @@ pub(super) struct Candidate {
 
 /// The result of evaluating a write's conditions.
 enum Verdict {
-    /// The version exists with this order and base.
+    /// The version has been created already, with this order and base.
     Made(Order, Option<Order>),
     /// This condition did not hold for the latest version.
     Refused(Option<&'static str>, Option<Order>),
@@ -57,8 +57,8 @@ pub(super) fn restamped(proposed: &Version, order: Order, base: Option<Order>) -
     version
 }
 
-/// Returns the ID that a proposal gets. After a forced takeover, the old site may have created a version from the same
-/// proposal without this site's knowledge, and two versions must not share an ID.
+/// Returns the version ID for a forwarded conditional write. After a forced takeover, the old site may have created a
+/// version from the same proposal without this site's knowledge, and two versions must not share an ID.
 fn id_after(proposed: VersionId, takeovers: u32) -> VersionId {
     VersionId::from_bytes((u128::from_be_bytes(*proposed.as_bytes()) ^ u128::from(takeovers)).to_be_bytes())
 }
@@ -147,7 +147,8 @@ impl Coordinator {
             return Ok(self.not_deciding());
         }
         let takeovers = takeovers(&role);
-        // On its own task, so that a client that disconnects cannot release the role while the write is in doubt.
+        // The commit runs on its own task, so that a client that disconnects cannot release the role while the write is
+        // in doubt.
         let commit = self.clone().commit_decision(role, bucket.clone(), candidate, terms.conditions.clone());
         let (order, base) = match tokio::spawn(commit).await.map_err(task_error)?? {
             Verdict::Made(order, base) => (order, base),

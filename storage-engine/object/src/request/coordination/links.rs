@@ -65,7 +65,7 @@ impl Links {
         self.read(destination, |state| state.lag_millis).is_some_and(|lag| lag > millis)
     }
 
-    /// The newest barrier of this process that the link has passed.
+    /// Returns the newest barrier of this process that the link to `destination` has passed.
     pub(super) fn passed(&self, destination: &str) -> Option<Barrier> {
         self.read(destination, |state| state.passed.filter(|barrier| Some(&barrier.session) == self.session.get()))
     }

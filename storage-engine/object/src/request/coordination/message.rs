@@ -14,8 +14,9 @@ pub enum Request {
     Receipt(Box<Receipt>),
     /// Asks what this site knows about the deciding site of a prefix.
     View { bucket: String, prefix: String },
-    /// Passes on what `site` knows, and asks what this site knows afterwards. `view` is absent if that site has no deciding
-    /// site for the prefix. `is_complete` is false while this store may have lost data.
+    /// Passes on what `site` knows about the deciding site of a prefix, and asks what this site knows afterwards.
+    /// `view` is absent if that site has no deciding site for the prefix. `is_complete` is false while this store may
+    /// have lost data.
     Hear { bucket: String, prefix: String, site: String, view: Option<RoleView>, is_complete: bool },
     /// Makes `to` the deciding site. A forced move does not wait for the sites that have stopped answering.
     Move { bucket: String, prefix: String, to: String, is_forced: bool },
@@ -136,9 +137,10 @@ pub enum Outcome {
         #[serde(with = "encoded::order")]
         latest: Option<Order>,
     },
-    /// The site does not decide at the moment, for this reason. Nothing was written, so the write can be sent again.
+    /// The site is not deciding conditional writes at the moment, and the string says why. Nothing was written, so the
+    /// write can be sent again.
     NotDeciding(String),
-    /// The write failed for this reason, and may still take effect.
+    /// The write failed, but may still take effect. The string is the error.
     Failed(String),
 }
 
@@ -179,7 +181,7 @@ pub struct RoleView {
     pub unserved: BTreeSet<String>,
 }
 
-/// The state of the options of all buckets.
+/// The state of the deciding sites and synchronous rules of all buckets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// A new barrier for the links to pass.

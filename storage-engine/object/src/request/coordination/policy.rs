@@ -5,7 +5,7 @@ use std::sync::Arc;
 use storage_core::feed::delivery::{Destination, Guarantees, Synchronous};
 use storage_model::version::Version;
 
-/// The destinations of a bucket of which at least one has an option.
+/// The replication destinations of a bucket, of which at least one has a deciding site or is synchronous.
 #[derive(Clone)]
 pub(crate) struct Policy {
     pub(super) bucket: String,
@@ -27,7 +27,7 @@ pub(crate) enum Change {
     Lock,
 }
 
-/// A destination with an option.
+/// A replication destination that has a deciding site or is synchronous.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     /// The ID of the destination.

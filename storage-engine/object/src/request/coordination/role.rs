@@ -42,11 +42,12 @@ pub(super) struct Durable {
 #[derive(Clone, Debug)]
 pub(super) struct Role {
     pub(super) durable: Durable,
-    /// It is not durable, so a restarted site asks the others whether it has been replaced before it decides again.
+    /// Whether this site decides now. This is not saved, so a restarted site asks the others whether it has been
+    /// replaced before it decides again.
     pub(super) is_deciding: bool,
-    /// When each site last answered, and its view if it has the option.
+    /// When each site last answered, and its view if it has a deciding site for the prefix.
     heard: BTreeMap<String, (u64, Option<RoleView>)>,
-    /// When this process began to listen.
+    /// When this process began to receive the views of other sites.
     since: u64,
 }
 
@@ -55,7 +56,8 @@ impl Role {
         Role { durable, is_deciding: false, heard: BTreeMap::new(), since: now }
     }
 
-    /// Forgets what does not hold after a time without the option, in which this site decided conditional writes itself.
+    /// Drops the state that is invalid after a time without a deciding site, in which this site decided conditional
+    /// writes itself.
     pub(super) fn resume(&mut self, now: u64) {
         *self = Role::new(Durable { is_drained: false, ..self.durable.clone() }, now);
     }

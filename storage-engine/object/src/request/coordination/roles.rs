@@ -29,7 +29,8 @@ pub(super) struct Loaded {
     pub(super) role: Role,
     /// The position after the last write that this site made before it adopted the term.
     adopted: Mark,
-    /// The zero of the times that the role gets. They are monotonic, so a step of the clock makes no site look silent.
+    /// The instant from which the role's times are measured. They are monotonic, so a step of the clock makes no site
+    /// look unreachable.
     began: Instant,
 }
 
@@ -81,7 +82,7 @@ impl Coordinator {
         let result = change(&mut next, &self.members(scope), &loaded)?;
         let (bucket, prefix) = (&scope.bucket, &scope.prefix);
         let was_deciding = loaded.role.is_deciding;
-        // Stopping is always safe, so it does not wait for the drives.
+        // It is always safe to stop deciding, so that takes effect before the role is saved.
         loaded.role.is_deciding &= next.is_deciding && next.durable.term == loaded.role.durable.term;
         if next.durable != loaded.role.durable {
             let text = serde_json::to_string(&next.durable).expect("all map keys are strings");

@@ -40,7 +40,8 @@ pub(super) struct Waiters {
     confirmed_past: Mutex<BTreeSet<Name>>,
     /// When a committed write of each rule last failed for lack of confirmations.
     timed_out: Mutex<BTreeMap<Name, Instant>>,
-    /// The new versions whose clients are waiting or got an error. A drill does not count them as lost.
+    /// The new versions of synchronous rules whose clients are waiting or got an error. A drill does not count them as
+    /// lost.
     unacknowledged: Mutex<BTreeSet<VersionId>>,
 }
 
@@ -86,7 +87,7 @@ pub(crate) enum Expected {
     Birth(VersionId),
     /// This change of an existing version.
     Change(Box<Version>),
-    /// Everything that is committed. It is for writes that no receipt identifies.
+    /// Every change that is committed so far. This is for writes that no receipt identifies.
     Everything,
 }
 
@@ -181,7 +182,7 @@ impl Coordinator {
         Ok(false)
     }
 
-    /// Whether a rule currently continues without waiting.
+    /// Whether a synchronous rule has fallen back to asynchronous replication, so that writes do not wait for it.
     fn skips(&self, bucket: &str, requirement: &Requirement) -> bool {
         requirement.settings.continues && self.waiters.is_bypassed(bucket, &requirement.rule)
     }

@@ -105,7 +105,7 @@ async fn execute(seen: Upstream, request: MigrationRequest) -> Result<MigrationS
         current = Box::pin(current.save(next)).await?;
     }
     for upload in left_open {
-        // A record that stays is never read again.
+        // If this fails, the upload's record stays, but is never read again.
         _ = current.forget_upload(&upload.key, &upload.upload_id).await;
     }
     let since = if let MigrationRequest::Written { since } = &request { Some(since) } else { None };

@@ -71,7 +71,8 @@ pub struct MigrationStatus {
 pub struct WrittenKeys {
     /// The keys, sorted and without duplicates.
     pub keys: Vec<String>,
-    /// Those of `keys` with a write that the old store never answered. Its client got an error, but it may still take effect.
+    /// The entries of `keys` that have a write that the old store never answered. Its client got an error, but it may
+    /// still take effect.
     pub unknown: Vec<String>,
     /// Whether keys are missing, because there were too many or the mark belongs to another log.
     pub has_overflowed: bool,

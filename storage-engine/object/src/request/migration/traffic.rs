@@ -15,7 +15,7 @@ const LOG_TARGET: &str = "storage_engine::object::migration::traffic";
 
 /// The most bytes of keys in a write log. Even if every byte is escaped and listed twice, they fit in one API message.
 const LOG_BYTES_MAX: usize = 512 << 10;
-/// What each key adds to its length, so that short keys are bounded too.
+/// The bytes that each logged key is charged besides its length, so that the number of short keys is bounded too.
 const ENTRY_BYTES: usize = 8;
 /// How long an error is reported, and how often one is logged.
 const ERROR_LIFETIME: Duration = Duration::from_secs(60);

@@ -122,7 +122,7 @@ impl Upstream {
                 return Ok(Ok(None));
             }
             if !current.state.holds(begins_upload) {
-                // The write is counted before the second look, so a hold either stops it or waits for it.
+                // The write is counted before the state is read again, so a hold either stops it or waits for it.
                 let mut write = WriteInFlight::begin(&current.traffic);
                 if self.reload().await?.state.revision == current.state.revision {
                     write.keys = keys.to_vec();

@@ -87,7 +87,7 @@ impl Operations {
     async fn admit_purge(&self, bucket: &Bucket, key: &str, id: VersionId) -> Result<Option<Box<Admitted>>, Error> {
         let Some(policy) = self.coordinator.policy(&bucket.name).await? else { return Ok(None) };
         let Some((record, _)) = self.sets.read_one(bucket.id, key, id).await? else { return Ok(None) };
-        // A repeated delete is judged like the first one, whose confirmation may still be missing.
+        // A repeated delete is treated like the first one, whose confirmation may still be missing.
         let version = Version { purges: Purges::default(), ..record.into_record().version };
         self.coordinator.admit_under(&policy, &version, Change::Purge, None).await
     }
@@ -179,7 +179,8 @@ impl VersionWriter {
         }
     }
 
-    /// Hides the null version and every null version below it. `named`: the request named the version.
+    /// Permanently deletes the null version, by a record that hides it and all older null versions. `named` tells
+    /// whether the request gave the version ID.
     async fn purge_null(
         &self,
         bucket: &Bucket,
@@ -252,7 +253,8 @@ impl VersionWriter {
     }
 }
 
-/// The guards to lift so that a purge at `at` is in effect, and all guards it will have seen.
+/// Returns the Object Lock change that a permanent delete at `at` needs first, and the whole state that the delete will
+/// have seen.
 ///
 /// # Errors
 /// [`Error::Guarded`]: a guard forbids the purge.

@@ -36,7 +36,7 @@ impl Operations {
         Ok(self.has_too_many(&held.bucket, 0).await? || held.quota().objects.is_some_and(|limit| versions >= limit))
     }
 
-    /// Judges the last count, and starts another one if that is due.
+    /// Whether the last count of the bucket's entries has reached the limit. Starts another count if one is due.
     async fn has_too_many(&self, bucket: &Bucket, adds: u64) -> Result<bool, Error> {
         let Some(limit) = self.buckets.stored_bucket(&bucket.name).await?.entries_max() else { return Ok(false) };
         let entries = self.quotas.of(bucket.id).entries.clone();

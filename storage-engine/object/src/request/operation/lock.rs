@@ -59,11 +59,11 @@ impl Operations {
                 // The wait may have been long, and the change must be checked against the current state.
                 opened = self.reader.open(&bucket.name, key, Some(opened.version().id)).await?;
             }
-            // The guard voids a delete that overtakes it, and then the bytes are needed.
+            // The new lock cancels a concurrent permanent delete, and the version then needs its data.
             let _pin = self.sets.pins.keep_all(&opened.record.blobs);
             let (id, guards) = (opened.version().id, opened.version().guards());
             let stamp = self.writer.stamp(self.sets.clock.stamp(opened.version().max_hlc()));
-            // What is allowed depends on the time it is now, even if the version is dated later.
+            // The change is checked against the current time, even if the version's timestamp is later.
             change(&guards, &self.writer.stamp(self.sets.clock.present()))?;
             let later_guards = change(&guards, &stamp)?;
             let done = if id.is_null() {

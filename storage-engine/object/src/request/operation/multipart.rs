@@ -47,7 +47,7 @@ use storage_model::record::Record;
 use storage_model::version::{Birth, Encryption, EncryptionMethod, Hlc, Order, Part, Version, VersionId};
 use storage_model::wire::Fields;
 
-/// Part numbers S3 allows.
+/// The part numbers that S3 allows.
 const PARTS: std::ops::RangeInclusive<u16> = 1..=10_000;
 
 /// A part that has been uploaded to an incomplete multipart upload.
@@ -197,7 +197,7 @@ impl Operations {
             self.system.put_document(&document, &part).await?
         };
         if read_upload(&self.system, bucket.id, key, upload).await?.1.state != UploadState::Open {
-            // It ended while the bytes came, and its parts may be deleted already.
+            // The upload has ended while the part was being received, and its other parts may be deleted already.
             let content = DocumentContent::default();
             self.system.delete_document(&SystemDocument { key: document, order, content }).await?;
             return Err(Error::NoSuchUpload);
@@ -285,7 +285,7 @@ impl Operations {
                 }
                 UploadState::Completing(_) => match self.finish_completing(&bucket, &order, &found).await {
                     Err(err @ (Error::Unavailable(_) | Error::Replication(_))) => return Err(err),
-                    // It was completed or has failed: in both cases the upload is no longer open.
+                    // The upload was completed or has failed, so it is no longer open.
                     _ => return Err(Error::NoSuchUpload),
                 },
                 UploadState::Completed(_) | UploadState::Aborted | UploadState::Failed => {
@@ -357,7 +357,7 @@ impl Operations {
         }
     }
 
-    /// Decides what the object will be, and writes that into the document of the open upload.
+    /// Fixes the ID, order and parts of the new object, and saves them in the system object of the open upload.
     async fn begin_completing(
         &self,
         bucket: &Bucket,
@@ -376,7 +376,7 @@ impl Operations {
         if is_decided_here {
             conditions_hold(&records, conditions)?;
         }
-        // Above everything that is there, whatever the clocks of its writers said.
+        // The object must sort above all existing versions, whatever the clocks of their writers said.
         let newest = records.iter().filter_map(|r| r.version.birth.as_ref()).map(|b| b.order.clone()).max();
         let above = records.iter().map(|r| r.version.max_hlc()).max().unwrap_or(Hlc::ZERO);
         let hlc = self.sets.clock.stamp(above);
@@ -423,7 +423,7 @@ impl Operations {
         let ended = self.system.swap_document(&key, Some(seen), Some(&end.to_content())).await;
         self.leftovers.push(Leftover::Upload(key));
         match (made, ended) {
-            // The object is what counts; the next request updates the document.
+            // The object is committed, which is what matters. The next request updates the upload's system object.
             (Ok(version), _) => self.buckets.confirm_bucket(bucket).await.map(|()| version),
             (Err(_), Err(err)) if !is_race(&err) => Err(err),
             (Err(err), _) => Err(err),
@@ -454,7 +454,7 @@ impl Operations {
             if is_made(records, &whole.order) {
                 return Ok(());
             }
-            // With a newer version above it, nobody has tested the condition at the place of this one.
+            // A newer version exists, so the condition cannot be tested at this version's position in the order.
             if records.iter().any(|r| r.version.birth.as_ref().is_some_and(|b| b.order > whole.order)) {
                 return Err(Error::Conflict(
                     "the object was overwritten during the conditional completion; start a new upload".into(),

@@ -46,7 +46,7 @@ pub(crate) struct NewVersion<'a> {
     pub(crate) make: Make<'a>,
     pub(crate) data: BlobSet,
     pub(crate) conditions: &'a Conditions,
-    /// Replaces `conditions`, unless the key has a deciding site.
+    /// A custom precondition that replaces `conditions`, unless the key has a deciding site.
     pub(crate) test: Option<Test<'a>>,
     pub(crate) traceparent: Option<String>,
 }

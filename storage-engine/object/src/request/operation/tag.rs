@@ -66,7 +66,7 @@ impl Operations {
             let opened = self.reader.open(name, key, version).await?;
             let id = opened.record.id();
             let stamp = self.writer.stamp(self.sets.clock.stamp(opened.version().max_hlc()));
-            // The new tags can bring the version under a rule.
+            // With the new tags, the version may match another replication rule.
             let mut changed = opened.version().clone();
             set(stamp.clone(), &mut changed);
             let admitted = self.coordinator.admit(name, &changed, change).await?;

@@ -26,9 +26,10 @@ use storage_model::version::{Ballot, Hlc, Version, VersionId, merge};
 const KEYS_AT_ONCE: usize = 256;
 /// A batch is only decided if this multiple of its log is free, because its keys would stay closed on full drives.
 const SPACE_FACTOR: u64 = 4;
-/// A log of this size gets shard files. For a smaller one, they would cost more than its garbage in the commit log.
+/// The smallest redo log that is stored in shard files. For a smaller one, files would cost more than its garbage in
+/// the commit log.
 const FILE_BYTES_MIN: usize = 64 << 10;
-/// The fields of a log: the bucket's name, and a clock reading from before the batch's first write.
+/// The names of a redo log's fields: the bucket's name, and a clock reading from before the batch's first write.
 const BUCKET: &str = "bucket";
 const BEGUN: &str = "begun";
 
@@ -42,7 +43,7 @@ pub(super) struct Target {
 pub(super) struct Batches {
     replicas: Arc<Replicas>,
     feed: Arc<Feed>,
-    /// A bucket has one log, so its batches take turns.
+    /// The locks that serialize the batches of each bucket, because a bucket has only one redo log.
     turns: BucketLocks,
     pub(super) torn: Torn,
 }

@@ -25,7 +25,8 @@ const DELETES_AT_ONCE: usize = 64;
 pub(super) struct Change {
     pub(super) version: Version,
     pub(super) traceparent: Option<String>,
-    /// `None` if the store needs no data. With a holder, the blobs are read from that.
+    /// The version's data, or `None` if the store needs none. With a holder, the blobs are read from the holder
+    /// instead.
     pub(super) data: Option<BlobSet>,
     pub(super) holder: Option<Holder>,
     /// Whether the version's transfer chunks must be deleted once it is published.
@@ -48,7 +49,7 @@ impl Change {
     }
 }
 
-/// Where there is room for the data of a change.
+/// Where the data of a staged change is kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Storage {
     Memory,
@@ -63,7 +64,8 @@ pub(super) enum Prepared {
     NeedsData,
 }
 
-/// The key of a holder. If it has an owner, dropping it queues the holder for deletion.
+/// The key of a holder: the system object that references staged data. If this has an owner, dropping it queues the
+/// holder for deletion.
 pub(super) struct Holder {
     pub(super) key: String,
     pub(super) owner: Option<Arc<Holders>>,
@@ -78,7 +80,7 @@ impl Drop for Holder {
     }
 }
 
-/// Creates and deletes holders.
+/// Creates and deletes holders, the system objects that reference the data of staged changes.
 pub(super) struct Holders {
     replicas: Arc<Replicas>,
     /// Set once the holders of earlier processes are in `released`.

@@ -42,7 +42,7 @@ impl Refusal {
     }
 }
 
-/// The place of a change in its link's order.
+/// The position of a change in its link's order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
     /// Identifies the numbering. A higher epoch or run discards what a lower one has staged.
@@ -64,7 +64,7 @@ pub struct Ticket {
     pub slot: Slot,
 }
 
-/// A request to keep a replica out of sight until its batch is published.
+/// A request to store a replica, which stays invisible until its batch is published.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stage {
     pub ticket: Ticket,

@@ -8,18 +8,19 @@ pub const STAGED_CHANGES_MAX: u64 = 16_384;
 const BATCH_CHANGES_MAX: u64 = 100_000;
 /// Waiting batches are joined until they have this many changes.
 pub const JOINED_CHANGES: u64 = 1_000;
-/// The same for the changes of one key, which are applied one after another while readers wait.
+/// Waiting batches are joined until they have this many changes of one key. Those are applied one after another while
+/// readers wait.
 const JOINED_PER_KEY: usize = 32;
 
 /// What to do with an arriving change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// It has room, and is to be prepared and staged.
+    /// The change is within the limits, and is to be prepared and staged.
     Take,
-    /// An earlier transfer has staged it.
+    /// An earlier transfer has staged the change.
     Staged,
     Published,
-    /// It must be sent again after more has been published.
+    /// The change must be sent again after more has been published.
     Full,
 }
 
@@ -99,14 +100,14 @@ impl<C: Clone> Queue<C> {
     }
 
     fn fill(&mut self, number: u64, content: Content<C>) {
-        // The place is gone if it was published or cleared during the transfer.
+        // The entry is gone if it was published or cleared during the transfer.
         if let Some(place) = self.places.get_mut(&number) {
             place.content = content;
         }
         self.find_gap();
     }
 
-    /// Moves `first_gap` past the places that are filled, and `complete` past the batches that end there.
+    /// Moves `first_gap` past the changes that are staged or skipped, and `complete` past the batches that end there.
     fn find_gap(&mut self) {
         while let Some(place) = self.places.get(&self.first_gap)
             && !matches!(place.content, Content::Awaited)

@@ -17,7 +17,7 @@ struct Tear {
     told_at: Option<Instant>,
 }
 
-/// The torn buckets, by name.
+/// The buckets that show only a part of a batch, by name.
 #[derive(Default)]
 pub(super) struct Torn(Mutex<BTreeMap<String, Tear>>);
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, Version, VersionId};
 
-/// The most keys in a page.
+/// The most keys in a page of a bucket's history.
 pub(crate) const PAGE_MAX: usize = 1_000;
 /// About the most versions of one key that a page takes from each bucket.
 const VERSIONS_MAX: usize = 128;
@@ -21,7 +21,7 @@ const VERSIONS_MAX: usize = 128;
 const SPARSE_KEYS: usize = 16;
 /// A page ends with the key at which its versions reach this size.
 const PAGE_BYTES: usize = 1 << 20;
-/// Follows a bucket name in a request for a byte range, to ask for a live or kept version by its source ID.
+/// The suffix of a bucket name with which a range read asks for a live or kept version by its source ID.
 pub const WITH_KEPT: &str = "@recoverable";
 
 /// Asks for one page of a history.
@@ -34,7 +34,7 @@ pub struct HistoryQuery {
     pub limit: usize,
 }
 
-/// The place at which a page ends.
+/// The position in a bucket's history at which a page ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub key: String,
@@ -137,7 +137,7 @@ pub(crate) fn entries_of(records: Vec<Record>) -> Result<Vec<Entry>, Error> {
     Ok(held_of(records)?.into_iter().map(|held| held.entry).collect())
 }
 
-/// Like [`entries_of`], with the record of each entry.
+/// Returns the same entries as [`entries_of`], each with its record.
 pub(super) fn held_of(records: Vec<Record>) -> Result<Vec<Held>, Error> {
     let mut all = Vec::with_capacity(records.len());
     let mut earlier_tags = BTreeMap::new();

@@ -21,17 +21,17 @@ use tokio::time::Instant;
 /// The maximum number of entries and common prefixes in one page of a listing, as in S3.
 pub const PAGE_MAX: usize = 1_000;
 
-/// Keys read first when there is a delimiter: the next key is often under a prefix that is listed already, and then
-/// the rest of a large page would be thrown away.
+/// How many keys a listing with a delimiter reads first. The next key is often under a common prefix that is listed
+/// already, and the rest of a large page would then be discarded.
 const KEYS_AT_FIRST: usize = 32;
 
-/// Most keys read at a time: so many fit into the cache of a processor, and other requests wait little for them.
+/// The most keys that a listing reads at a time. That many fit into a CPU cache, and delay other requests little.
 const KEYS_AT_ONCE: usize = PAGE_MAX / 4 + 1;
 
-/// A scan that takes this long for [`KEYS_AT_FIRST`] keys has probably passed many forgotten ones, whose rows an index drops only
-/// in its next full merge.
+/// A scan that takes this long for [`KEYS_AT_FIRST`] keys has probably passed many garbage-collected ones, whose rows
+/// an index drops only in its next full merge.
 const SLOW_SCAN: Duration = Duration::from_millis(5);
-/// A drive with fewer log records than this cannot have that many.
+/// A drive with fewer log records than this cannot have enough garbage-collected keys to explain a [`SLOW_SCAN`].
 const SLOW_SCAN_RECORDS: u64 = 100_000;
 
 /// The maximum length of an object key in S3, in bytes of UTF-8.
@@ -155,7 +155,8 @@ pub(crate) async fn pass_deleted_keys(sets: &Sets, from: Vec<(BucketId, String)>
     Ok(())
 }
 
-/// `time` is the limit of a client's listing. Without it, the listing reads every key, and fails if a write is in doubt.
+/// Returns one page of a listing. `time` is the limit of a client's listing. Without it, the listing reads every key,
+/// and fails if a write is in doubt.
 async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, time: Option<Duration>) -> Result<ListPage, Error> {
     let presumed = if list.versions { InDoubt::ListVersions } else { InDoubt::ListObjects };
     let in_doubt = time.map_or(InDoubt::Fail, |_| presumed);
@@ -228,7 +229,7 @@ async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, time: Option<
     Ok(walk.end())
 }
 
-/// Shows the versions of a key below this one, as far as the page has room.
+/// Adds the older versions of a key to the page, until it is full.
 async fn take_versions(
     sets: &Sets,
     bucket: BucketId,
@@ -255,7 +256,7 @@ async fn take_versions(
     }
 }
 
-/// A list in progress. Pure.
+/// The state of a listing that is filling one page. It does no I/O.
 struct ListWalk {
     list: ListQuery,
     page: ListPage,
@@ -263,7 +264,7 @@ struct ListWalk {
     last: Option<ListMarker>,
     /// The common prefix listed last; nothing under it is shown again.
     under: Option<String>,
-    /// The page is full and there is more to show.
+    /// Whether the page is full and more entries follow.
     more: bool,
 }
 
@@ -306,13 +307,13 @@ impl ListWalk {
         newest(records).is_some_and(|latest| self.list.versions || is_object(latest))
     }
 
-    /// Takes the next key.
+    /// Adds the next key to the page, as entries or as a common prefix.
     fn take(&mut self, key: &str, records: Vec<Record>) {
         let latest = newest(&records).map(Record::id);
         self.take_some(key, records, latest);
     }
 
-    /// Takes some records of a key. `latest`: the newest live version of the key, which may not be among them.
+    /// Adds some records of a key to the page. `latest` is the key's newest live version, which may not be among them.
     fn take_some(&mut self, key: &str, mut shown: Vec<Record>, latest: Option<VersionId>) {
         if self.more || self.has_listed_prefix_of(key) || !key.starts_with(&self.list.prefix) {
             return;

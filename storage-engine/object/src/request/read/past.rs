@@ -25,7 +25,7 @@ pub struct PastBucket {
     pub(super) reader: Arc<Reader>,
 }
 
-/// A version as it was.
+/// A version as it was at an earlier time.
 pub struct PastVersion {
     pub opened: OpenedVersion,
     /// Whether this store has the version's data.
@@ -125,7 +125,7 @@ impl PastBucket {
         Hlc::from_millis(self.at_millis + 1).before()
     }
 
-    /// Returns the versions that existed, of the live records of one key. The newest comes first.
+    /// Returns the versions that existed at the view's time, newest first, given the live records of one key.
     pub(super) fn existing(&self, records: Vec<Record>) -> Result<Vec<Existing>, Error> {
         Ok(held_of(records)?.into_iter().filter_map(|held| self.as_it_was(held)).collect())
     }

@@ -112,7 +112,7 @@ impl Replicas {
         source: BytesSource,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
-        // Ballots rise above its date, so that a later write here sorts above it.
+        // Ballots rise above the replica's timestamp, so that a later local write sorts above it.
         let latest = Hlc::from_millis(self.sets.clock.now_millis().saturating_add(DATE_AHEAD_MAX_MILLIS));
         self.sets.clock.observe(version.max_hlc().min(latest));
         if version.id.is_null() {
@@ -146,7 +146,8 @@ impl Replicas {
         if held.birth.is_none()
             && let Some(packed) = self.packs.packed(bucket, &version.key, version.id, born).await?
         {
-            // Without its birth: if a guard makes the purge void, the bytes must come again.
+            // The tombstone is merged without its birth, because the data must be sent again if a lock cancels the
+            // delete.
             merge::join(&mut held, &Version { birth: None, ..packed });
         }
         let superseded = held.purged().is_some();
@@ -165,7 +166,7 @@ impl Replicas {
             let Some(data) = self.take_bytes(bucket, &version, birth, source).await? else {
                 return Ok(Applied::NeedsBody);
             };
-            // The bytes may have taken so long that the version was purged and packed meanwhile.
+            // The transfer may have taken so long that the version was deleted, and its tombstone archived, meanwhile.
             if held.purges.is_empty() && self.packs.packed(bucket, &version.key, version.id, born).await?.is_some() {
                 return Err(Error::Unavailable("the version was deleted while it was being received".into()));
             }
@@ -276,7 +277,7 @@ impl Replicas {
         encryption: Option<&Encryption>,
         (bucket, key): (BucketId, &str),
     ) -> Result<StoredBody, Error> {
-        // What only a client can open is stored as it comes.
+        // SSE-C data is stored as it arrives, because only a client can decrypt it.
         let expect = BodyClaims { size_bytes: Some(birth.sent_bytes()), is_replica: true, ..BodyClaims::default() };
         let sealing = self.encryptor.sealing(encryption, Owner::Key(bucket, key)).await?;
         let set = self.sets.place(bucket, key, expect.size_bytes).await?;

@@ -62,7 +62,7 @@ impl Replicas {
             };
             let Some(data) = data else { return Ok(Applied::NeedsBody) };
             source = BytesSource::Stored(data.clone());
-            // The bytes may have taken so long that a delete has arrived and was packed meanwhile.
+            // The transfer may have taken so long that a delete has arrived, and its tombstone was archived, meanwhile.
             if held.is_none() && read_packed().await? != packed {
                 continue;
             }
@@ -85,7 +85,7 @@ impl Replicas {
         Err(Error::Unavailable("the null version is being modified concurrently; retry the request".into()))
     }
 
-    /// Copies the null version to its displaced form. `false`: somebody replaced the null version in the meantime.
+    /// Copies the null version to its displaced form. Returns `false` if it was replaced meanwhile.
     ///
     /// The bytes are copied and not shared, because a tier knows them by the version ID.
     async fn keep_displaced(&self, bucket: &Bucket, displaced: Version) -> Result<bool, Error> {
@@ -105,7 +105,7 @@ impl Replicas {
 }
 
 impl VersionWriter {
-    /// Joins a change into the null version that was read as `held`. `None`: somebody wrote it in the meantime.
+    /// Merges a change into the null version that was read as `held`. Returns `None` if that was written meanwhile.
     async fn join_null(
         &self,
         bucket: &Bucket,

@@ -105,18 +105,19 @@ fn transfer_id(version: &Version) -> VersionId {
     version.displaced_id().unwrap_or(version.id)
 }
 
-/// The layout as this bucket stores it: with a default encryption, no piece reaches a drive unencrypted.
+/// Returns the layout in which this bucket stores the chunks. With default encryption, no chunk reaches a drive
+/// unencrypted.
 fn stored_in(bucket: &Bucket, layout: PieceLayout) -> PieceLayout {
     layout.encrypted(layout.is_encrypted || bucket.encryption.is_some())
 }
 
-/// The bucket and the version that a piece belongs to, from its key.
+/// Returns the bucket and the version that a transfer chunk belongs to, from the chunk's key.
 fn version_of(document: &SystemDocument) -> Option<(BucketId, &str)> {
     let (bucket, rest) = document.key.strip_prefix(PREFIX)?.split_once('/')?;
     Some((BucketId(Uuid::try_parse(bucket).ok()?), rest.split('/').next()?))
 }
 
-/// Set on the first piece of a version before it is applied.
+/// The field that is set on a version's first transfer chunk before the version is committed.
 const APPLIED: &str = "applied";
 /// How long applying a version may take.
 const APPLY_MILLIS_MAX: u64 = 10 * 60_000;
@@ -176,7 +177,7 @@ pub(super) async fn hold_temporarily(
     system.delete_document(&SystemDocument { key, order, content }).await
 }
 
-/// Deletes the pieces below a prefix of each version for which `is_over` holds; returns how many.
+/// Deletes the transfer chunks under a key prefix, for each version for which `is_over` holds. Returns how many.
 async fn forget_where(
     system: &SystemObjects,
     prefix: &str,
@@ -228,7 +229,8 @@ async fn held_pieces(
         let number: u32 = number.ok_or_else(|| {
             Error::Corrupt(format!("a stored transfer chunk of version {version} has an invalid number"))
         })?;
-        // A piece of another size belongs to another layout and does not count, nor does a plain one of an encrypted version.
+        // A chunk of another size belongs to another layout and does not count. Neither does a plaintext chunk of an
+        // encrypted version.
         let bytes = layout.range(number).map(|range| range.end - range.start);
         let is_encrypted = document.content.data.blobs.iter().all(|blob| blob.seal.is_some());
         if bytes == Some(document.content.size_bytes) && is_encrypted == layout.is_encrypted {
@@ -275,7 +277,7 @@ pub(super) async fn gather_pieces(
     let of_transfer = Owner::Version(bucket, version);
     let owner = if whole.id.is_null() { Owner::Key(bucket, &whole.key) } else { of_transfer };
     if let Some(EncryptionMethod::Named(name)) = encryption.map(|encryption| &encryption.method) {
-        // The pieces came before it was known under which key.
+        // The chunks arrived before the version's master key was known.
         encryptor.admit_master_key(name).await?;
         for blob in &mut data.blobs {
             encryptor.seal_again(blob, Some(name.as_str()), of_transfer, owner)?;
@@ -291,7 +293,8 @@ pub(super) async fn gather_pieces(
         }
         return Err(Error::BadDigest("crc64nvme of the assembled chunks".into()));
     }
-    // Marked before the version names their blobs; from then on they are deleted only when it surely does.
+    // The chunks are marked before the version references their blobs. From then on, they are only deleted once it is
+    // known to do so.
     let first = held.values().next().expect("a transfer has at least one chunk");
     let mut content = first.content.clone();
     content.fields.insert(APPLIED.into(), "yes".into());

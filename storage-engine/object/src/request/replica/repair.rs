@@ -118,7 +118,7 @@ struct PartDigests {
 }
 
 impl PartDigests {
-    /// SSE-C parts are not checked, because their MD5 is that of the plaintext.
+    /// Starts checking the parts of a version. SSE-C parts are left out, because their MD5 is that of the plaintext.
     fn of(birth: &Birth) -> Self {
         let parts = birth.parts.iter().filter(|part| part.seal.is_none() && part.size_bytes > 0);
         let parts = parts.map(|part| (part.number, part.size_bytes, part.etag.clone())).collect();

@@ -20,9 +20,10 @@ const SUCCESSORS_MAX: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Keeping {
     FromNow,
-    /// From when it stopped being current, because it has been recoverable since. A newer version has about this date.
+    /// The window counts from when the version stopped being current, because it has been recoverable since. A newer
+    /// version has about this timestamp.
     SinceHidden(Hlc),
-    /// An administrator frees it.
+    /// The version is not kept, because an administrator is freeing it.
     Never,
 }
 

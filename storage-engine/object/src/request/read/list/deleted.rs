@@ -34,7 +34,8 @@ pub(super) fn runs(scan: &Scan, skipped: &[Range<String>], shows: impl Fn(&[Reco
     found
 }
 
-/// Returns the range up to the first key that a slow scan shows. It has probably passed many forgotten keys there.
+/// Returns the range up to the first key that a slow scan shows. The scan has probably passed many garbage-collected
+/// keys there.
 pub(super) fn leading_gap(
     scan: &Scan,
     skipped: &[Range<String>],

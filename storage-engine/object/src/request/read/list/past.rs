@@ -84,7 +84,7 @@ impl PastBucket {
         Ok(())
     }
 
-    /// Shows the versions of a key that are older than `marker`, as far as the page has room.
+    /// Adds the versions of a key that are older than `marker` to the page, until it is full.
     async fn take_versions(&self, key: &str, marker: Option<VersionId>, walk: &mut ListWalk) -> Result<(), Error> {
         let latest = self.current_version(key).await?.map(|it| it.record.id());
 

@@ -15,7 +15,7 @@ pub struct PieceLayout {
     piece_bytes: u64,
     /// Whether the store must encrypt the version, and therefore its chunks.
     pub is_encrypted: bool,
-    /// Without it, the chunks may have to be copied to the erasure set of their key.
+    /// The hash of the object's key. Without it, the chunks may have to be copied to the key's erasure set.
     #[doc(hidden)]
     pub key_hash: Option<KeyHash>,
 }
