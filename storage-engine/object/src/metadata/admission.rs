@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep, timeout};
 pub const FENCE_MAX: Duration = Duration::from_secs(3600);
 /// How long a write waits for the site's role to be decided. Clients have few retries, but long timeouts.
 const HOLD_MAX: Duration = Duration::from_secs(5);
-/// How often a held write looks again if its fence has no known expiry.
+/// How often a held write checks its fence again if that has no known expiry.
 const HOLD_POLL: Duration = Duration::from_millis(100);
 /// A new standby delays its refusals, so that clients do not use up their retries before their balancer has noticed.
 const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 /// How long to wait for writes that began before a fence, and how often to look.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 const DRAIN_POLL: Duration = Duration::from_millis(5);
-/// Buckets remembered before those without writes under way are forgotten.
+/// The number of buckets that are tracked before those without writes in flight are dropped.
 const BUCKETS_MAX: usize = 256;
 
 /// A block on the requests of clients to a bucket.
@@ -102,11 +102,12 @@ struct State {
 /// The writes in flight to one bucket.
 #[derive(Debug, Default)]
 struct Writes {
-    /// Those that began since the last call of [`Fences::drain_writes`].
+    /// The writes that began since the last call of [`Fences::drain_writes`].
     begun: Counter,
-    /// Those that began before it. A call that times out or is cancelled leaves them for the next one.
+    /// The writes that began before the last call of [`Fences::drain_writes`]. A call that times out or is cancelled
+    /// leaves them for the next one.
     earlier: Vec<Weak<()>>,
-    /// Those that the site's role has admitted, and that may commit without asking again.
+    /// The writes that the site's role has admitted, and that may commit without asking again.
     tickets: Counter,
 }
 

@@ -283,10 +283,10 @@ impl Buckets {
         }
     }
 
-    /// From the drives, into the cache.
+    /// Reads a bucket from the drives, and caches it.
     async fn read_bucket(&self, name: &str, generation: u64) -> Result<StoredBucket, Error> {
         let absent = || Error::NoSuchBucket(name.to_owned());
-        // An invalid name must not become a key.
+        // An invalid name must not become the key of a system object.
         name::check(name).map_err(|_| absent())?;
         let document = self.system.document(&document_key(name)).await?.ok_or_else(absent)?;
         let held = from_document(&document)?;
@@ -302,7 +302,7 @@ impl Buckets {
         seen: Option<&Order>,
         content: Option<&DocumentContent>,
     ) -> Result<Order, Error> {
-        // A change that fails keeps the bucket out of the cache, which a refused one need not.
+        // A failed change keeps the bucket out of the cache, so a read-only store refuses the change before it begins.
         self.system.sets.check_writable()?;
         // Declared first, so that readers hear of the change after the cache has dropped the bucket.
         let _changing = self.system.sets.activity.changing(name);
@@ -334,12 +334,12 @@ impl Buckets {
     }
 }
 
-/// A shorter list of buckets is cheap to read from the drives.
+/// The number of buckets from which their list is cached. A shorter list is cheap to read from the drives.
 const CACHED_LIST_MIN: usize = 32;
 /// Reading one bucket from the drives costs about as much as scanning this many.
 const SCANNED_PER_READ: usize = 8;
 const PREFIX: &str = "bucket/";
-/// Fields of the document.
+/// The names of the fields in a bucket's system object.
 const ID: &str = "id";
 const VERSIONING: &str = "versioning";
 const CREATED: &str = "created_millis";

@@ -26,7 +26,7 @@ use storage_model::quorum::forget::DeletedVersion;
 use storage_model::record::{BucketId, PACKS, Record};
 use storage_model::version::{Hlc, Order, Version, VersionId, VersionKind, merge};
 
-/// The field of the document with the beginning of its range.
+/// The field of a pack's system object that holds the start of its range.
 const FROM: &str = "from";
 /// The fewest new tombstones for which a pack, which has some hundreds, is rewritten.
 const GAIN_MIN: usize = 8;
@@ -37,7 +37,7 @@ const SMALL_GAINS_MAX: usize = 16;
 struct StoredPack {
     pack: Pack,
     range: Range<String>,
-    /// For compare-and-set; `None`: the document does not exist.
+    /// The state of the pack's system object for compare-and-set, or `None` if it does not exist.
     seen: Option<Order>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn joined(held: Option<Version>, packed: Option<Version>) -> Option<V
     match (held, packed) {
         (Some(held), Some(mut packed)) if held.birth.is_none() => {
             merge::join(&mut packed, &held);
-            // A guard has made the purge void, but the bytes are gone: the version has yet to arrive again.
+            // A lock has cancelled the delete, but the data is gone, so the version has to arrive again.
             if packed.purged().is_none() {
                 packed.birth = None;
             }
@@ -146,7 +146,7 @@ impl Packs {
                 return Ok(StoredPack { pack: Pack::default(), range: String::new()..END.to_owned(), seen: None });
             };
             let range = content.fields.remove(FROM).unwrap_or_default()..key[documents_of(bucket).len()..].to_owned();
-            // Otherwise it was split while it was looked for.
+            // Otherwise the pack was split during the lookup.
             if range.start.as_str() <= place {
                 let read: Result<Vec<Bytes>, _> =
                     self.sets.read_blobs(&record, 0..content.size_bytes).try_collect().await;

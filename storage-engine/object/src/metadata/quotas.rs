@@ -58,9 +58,9 @@ pub(crate) struct Ledger {
 #[derive(Default)]
 pub(crate) struct EntryCount {
     pub(crate) counted: AtomicU64,
-    /// How many were asked for since the last count began.
+    /// How many entries were requested since the last count began.
     pub(crate) added: AtomicU64,
-    /// Locked during a count.
+    /// The earliest time for the next count of a bucket at its limit. It is locked during a count.
     pub(crate) pause_until: Arc<tokio::sync::Mutex<Option<tokio::time::Instant>>>,
 }
 

@@ -32,7 +32,7 @@ pub struct Redundancy {
     /// How many more drives may fail before an acknowledged version is lost, or `None` if that is not known. It is 0
     /// while a version is lost.
     pub tolerated_failures: Option<u32>,
-    /// The same number for a store with full redundancy.
+    /// How many drives may fail in a store with full redundancy.
     pub parity: u32,
     /// The number of versions that the drives cannot reconstruct any more.
     pub lost_versions: u64,
@@ -71,12 +71,12 @@ const REASONS: [(Content, &str, &str); 6] = [
     (Content::Unchecked, "has not been compared with the others yet", "have not been compared with the others yet"),
 ];
 
-/// Everything from which the redundancy follows.
+/// The facts about one erasure set from which its redundancy is computed.
 struct Evidence {
     /// The number of the drive in slot 0.
     first_drive: usize,
     quorum: SetQuorum,
-    /// Indexed by slot.
+    /// What is known about each drive's content, indexed by slot.
     drives: Vec<Content>,
     /// `None` if the list of damaged versions has not been read yet.
     damage: Option<DamageCounts>,

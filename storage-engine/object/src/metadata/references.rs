@@ -12,9 +12,9 @@ use storage_model::wire::Fields;
 pub const REFERENCED_BYTES_MIN: u64 = 4 << 10;
 /// The most references of one version, which bounds its record. Data from further sources is sent.
 const REFERENCES_MAX: usize = 32;
-/// The optional field of a birth. Earlier releases keep it and pass it on.
+/// The optional field of a birth that holds its references. Earlier releases keep it and pass it on.
 const BIRTH_FIELD: u32 = 16;
-/// The field of the system object of a part or an upload.
+/// The field that holds the references in the system object of a part or an upload.
 const DOCUMENT_FIELD: &str = "references";
 
 /// Names a live or recoverable version.

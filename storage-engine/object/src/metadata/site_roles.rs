@@ -76,9 +76,9 @@ pub type Groups = BTreeMap<String, (Group, Role)>;
 pub struct FailoverRoles {
     storage: Box<dyn RoleStorage>,
     fences: Arc<Fences>,
-    /// `None` for an external store.
+    /// The store's buckets, or `None` for an external store.
     buckets: Option<Arc<Buckets>>,
-    /// `None` until the groups have been read.
+    /// The state of each failover group, or `None` until the groups have been read.
     saved: watch::Sender<Option<BTreeMap<String, Saved>>>,
     /// Held during a change. A state whose write failed may be on the drives, so it stays here and is written before any other.
     unsaved: Mutex<Option<(String, Group)>>,
@@ -324,7 +324,7 @@ impl FailoverRoles {
                 return Err(Error::Invalid(why));
             }
             self.change(name, |saved| {
-                // These debts end at once, or listings would fail until the replicator has noticed.
+                // These backlogs count as delivered at once, or listings would fail until the replicator has noticed.
                 saved.local.owing.retain(|site| !local::has_delivered(site, &before, &next));
                 saved.local.limit_to_consent(&before, &next);
             });

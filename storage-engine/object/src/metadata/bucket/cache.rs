@@ -67,7 +67,7 @@ impl CachedBuckets {
 pub(super) struct CachedList {
     /// Sorted by name.
     pub current: Vec<Bucket>,
-    /// The names of the others, which must be read from the drives.
+    /// The names of the buckets that are not cached, and must be read from the drives.
     pub to_read: BTreeSet<String>,
 }
 

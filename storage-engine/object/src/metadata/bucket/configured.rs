@@ -11,7 +11,7 @@ use uuid::Uuid;
 pub(super) const PREFIX: &str = "bucket-document/";
 /// Configurations read at a time. One can have 512 KiB.
 const PAGE: usize = 16;
-/// Up to this many buckets are not worth a scan.
+/// The number of buckets up to which a scan for their configurations is not worthwhile.
 const FEW_BUCKETS: usize = 64;
 
 /// The buckets on which no replicated configuration was ever set. It relies on all changes going through this process.
@@ -23,7 +23,8 @@ impl Unconfigured {
         self.0.lock().get(&bucket) == Some(&true)
     }
 
-    /// Records what a read has found, or with `false` that a write begins. That is final, so a slow read cannot undo it.
+    /// Records whether a read has found the bucket unconfigured, or with `false` that a write begins. `false` is final,
+    /// so a slow read cannot undo it.
     pub fn set(&self, bucket: BucketId, is_unconfigured: bool) {
         let mut known = self.0.lock();
         if known.len() < CACHED_BUCKETS_MAX || known.contains_key(&bucket) {

@@ -61,7 +61,7 @@ pub struct BucketDocument {
 }
 
 impl BucketDocument {
-    /// Whether this one wins over `other`, by (HLC, site, text).
+    /// Whether this configuration wins over `other`, by comparing (HLC, site, text).
     fn wins_over(&self, other: &BucketDocument) -> bool {
         let rank = |d: &BucketDocument| (d.stamp.hlc, d.stamp.origin.clone(), d.text.clone());
         rank(self) > rank(other)
@@ -85,7 +85,7 @@ impl StoredDocument {
     }
 }
 
-/// Fields of a document.
+/// The names of the fields in a configuration's system object.
 const AS_SENT: &str = "as_sent";
 const TEXT: &str = "text";
 const HLC: &str = "hlc";
@@ -162,7 +162,8 @@ impl Buckets {
         self.change_document(bucket, document.kind, &write).await
     }
 
-    /// Replaces the document by the result of `change`; `None` leaves it. Returns whether it was written.
+    /// Replaces a bucket configuration with the result of `change`, unless that is `None`. Returns whether it was
+    /// written.
     async fn change_document(
         &self,
         name: &str,

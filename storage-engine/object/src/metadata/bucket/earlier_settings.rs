@@ -12,7 +12,7 @@ use storage_core::shared_buckets::entry::Setting;
 use storage_model::version::Hlc;
 
 pub(crate) const PREFIX: &str = "earlier-setting/";
-/// Stands for the settings in the bucket's own system object.
+/// The setting name that stands for all settings in the bucket's own system object.
 const OWN: &str = "bucket";
 /// The field of a copy with the time at which this store made it.
 const KEPT: &str = "kept_millis";
@@ -43,9 +43,9 @@ pub struct SettingChange {
 pub enum Revival {
     /// The value of that time.
     Earlier,
-    /// None, because it had none.
+    /// The setting is not set, because it was not set at that time.
     Unset,
-    /// None, because its earlier value is unknown and the last one may do harm.
+    /// The setting is left out, because its earlier value is unknown and the last one may do harm.
     LeftOut,
     /// The last value, because the earlier one is unknown.
     Last,

@@ -54,7 +54,7 @@ pub struct EarlierTags {
 pub struct Past {
     /// The entry, whose version has the tags of that time.
     pub entry: Entry,
-    /// Whether the stored data shows that. Otherwise the entry is the best guess.
+    /// Whether the stored data proves that the version existed in this state. Otherwise the entry is the best guess.
     pub is_certain: bool,
 }
 
@@ -90,7 +90,7 @@ impl Entry {
         source_id(&self.version)
     }
 
-    /// Returns the version's place among those of its key.
+    /// Returns the version's position among those of its key.
     pub fn order(&self) -> Option<&Order> {
         self.version.birth.as_ref().map(|birth| &birth.order)
     }
@@ -138,7 +138,7 @@ impl Entry {
         if self.existed_at(time) { self.clone().into_past(time) } else { None }
     }
 
-    /// Like [`Entry::at`], without a copy.
+    /// Returns the version as it was at this time, like [`Entry::at`], but consumes the entry instead of copying it.
     pub(crate) fn into_past(mut self, time: u64) -> Option<Past> {
         if !self.existed_at(time) {
             return None;

@@ -12,7 +12,7 @@ use storage_core::seal::keyring::{HeldKeys, hold_loaded};
 use storage_core::seal::service::{self, Unopened};
 
 const PREFIX: &str = "master-key/";
-/// Field of the document.
+/// The field of the system object that holds a master key's fingerprint.
 const FINGERPRINT: &str = "fingerprint";
 
 impl Encryptor {
@@ -131,7 +131,7 @@ impl Encryptor {
             let content = DocumentContent { fields, ..DocumentContent::default() };
             match self.system.swap_document(&format!("{PREFIX}{}", key.name), None, Some(&content)).await {
                 Err(error) if !is_race(&error) => return Err(error),
-                // Read again: another process may have been first.
+                // The loop reads again, because another process may have been first.
                 _ => {}
             }
         }

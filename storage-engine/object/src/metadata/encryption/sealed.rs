@@ -17,9 +17,9 @@ use storage_model::record::{Blob, BucketId, Record};
 use storage_model::version::{Part, Version, VersionId};
 use tokio::task::spawn_blocking;
 
-/// Sealed blocks that are opened together: a stripe.
+/// How many encrypted blocks are decrypted together, which is one stripe.
 const BLOCKS_TOGETHER: usize = 16;
-/// Such groups at the same time: the one that the reader takes, and the next.
+/// How many groups of blocks are decrypted at a time: the current one and the next.
 const GROUPS_AT_ONCE: usize = 2;
 
 /// The object that an encrypted blob belongs to. The blob's data key can only be unwrapped for that object.
@@ -83,7 +83,7 @@ struct Stretch {
     extent: usize,
     /// Where the extent begins among all stored bytes.
     begins: u64,
-    /// All of its plain bytes.
+    /// The plaintext size of the whole extent.
     plain: u64,
     /// Wanted bytes, within the extent.
     wanted: Range<u64>,
@@ -122,8 +122,8 @@ pub(crate) fn read_parts(version: &Version, range: Range<u64>, sent: ReadRange, 
     read_extents(&extents, range, sent, key)
 }
 
-/// The plain bytes `range` of all extents together. `stored` reads the bytes as they are stored, `key` gives the key of an
-/// extent; `None`: it is plain.
+/// Streams the plaintext bytes `range` of consecutive extents. `stored` reads the bytes as they are stored, and `key`
+/// returns an extent's data key, or `None` if it is unencrypted.
 fn read_extents(
     extents: &[Extent],
     range: Range<u64>,
@@ -174,7 +174,7 @@ impl Stretch {
     }
 }
 
-/// Leaves out what lies before and behind the wanted bytes: so many to skip, and so many to keep.
+/// Cuts a block to the wanted bytes. `skip` and `keep` are the bytes still to skip and to keep, and are updated.
 fn trimmed(mut bytes: Bytes, (skip, keep): &mut (usize, u64)) -> Bytes {
     drop(bytes.split_to(std::mem::take(skip).min(bytes.len())));
     bytes.truncate(usize::try_from(*keep).unwrap_or(usize::MAX));
@@ -186,7 +186,7 @@ fn failed(error: Error) -> Body {
     stream::once(ready(Err(io::Error::other(error)))).boxed()
 }
 
-/// Sealed bytes, gathered block by block.
+/// A stream of ciphertext, which is split into encrypted blocks.
 struct SealedBlocks {
     body: Body,
     /// Bytes still to come.
@@ -198,7 +198,7 @@ struct SealedBlocks {
 }
 
 impl SealedBlocks {
-    /// The next blocks, with the number of the first; `None` after the last one.
+    /// Returns the next group of blocks with the number of its first one, or `None` after the last group.
     async fn next_group(mut self) -> io::Result<Option<((u64, Vec<Bytes>), Self)>> {
         let (first, mut group) = (self.next, Vec::new());
         while self.left > 0 && group.len() < BLOCKS_TOGETHER {
@@ -210,7 +210,7 @@ impl SealedBlocks {
         Ok((!group.is_empty()).then_some(((first, group), self)))
     }
 
-    /// Exactly `size` bytes; not copied if they came in one piece.
+    /// Returns exactly `size` bytes. They are not copied if they arrived in one buffer.
     async fn gather(&mut self, size: usize) -> io::Result<Bytes> {
         if self.rest.is_empty() {
             self.rest = self.body.try_next().await?.unwrap_or_default();

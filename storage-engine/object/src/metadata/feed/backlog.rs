@@ -17,11 +17,11 @@ use storage_core::feed::{Backlog, Cursor, Interest};
 use storage_model::record::{BucketId, Record};
 use tokio::time::Instant;
 
-/// Entries of each drive's log that are counted one by one; the rest is estimated, so that measuring a long backlog
-/// does not slow down working it off. As many as a link reads at once.
+/// How many entries of each drive's log are counted exactly, which is as many as a link reads at once. The rest is
+/// estimated, so that measuring a long backlog does not slow down its replication.
 const ENTRIES_MAX: usize = 256;
 
-/// How long "nothing waits" is answered from memory before the drives are asked again whether enough of them answer.
+/// How long an empty backlog is reported from memory before the drives are checked for a read quorum again.
 const RECHECK: Duration = Duration::from_secs(5);
 
 impl Feed {

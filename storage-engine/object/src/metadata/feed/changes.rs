@@ -163,7 +163,7 @@ impl Feed {
     }
 }
 
-/// A reader's place in all erasure sets.
+/// A change feed reader's position in all erasure sets.
 pub(super) struct Reader {
     pub(super) sets: Vec<Follower>,
     /// The cursor's other fields.
@@ -174,7 +174,7 @@ pub(super) struct Reader {
     pub(super) has_more: bool,
     /// Where the events of the last ordered read may be divided.
     pub(super) cuts: Vec<usize>,
-    /// Whether such a read had to use a rebuilt log.
+    /// Whether an ordered read had to use the log of a rebuilt drive.
     pub(super) has_read_copies: bool,
 }
 
@@ -189,7 +189,7 @@ impl Reader {
     }
 }
 
-/// Waits until a drive has something new of the bucket; `false`: `patience` ended first.
+/// Waits until a drive has a new change of the bucket. Returns `false` if the timeout `patience` passed first.
 async fn wait_for_change(sets: &mut [Follower], patience: Duration) -> bool {
     // A closed drive notifies no more.
     let open = sets.iter_mut().flat_map(|set| &mut set.notices).filter(|m| m.has_changed().is_ok());

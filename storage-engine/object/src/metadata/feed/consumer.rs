@@ -223,8 +223,8 @@ impl Feed {
 
     /// Deletes the change feed consumers of buckets that no longer exist.
     pub(crate) async fn clean_consumers(&self) -> Result<(), Error> {
-        // A consumer is registered after its bucket was made. So whoever is found before the buckets are has one, or
-        // had one.
+        // Consumers are read before buckets. A consumer is registered after its bucket is created, so if that is not
+        // listed, it was deleted.
         let documents = self.system.documents(PREFIX).await?;
         let kept: BTreeSet<String> = self.buckets.list().await?.into_iter().map(|bucket| prefix(bucket.id)).collect();
         for document in documents {
@@ -302,7 +302,7 @@ impl Feed {
     }
 }
 
-/// Maps a consumer to its new state; `None`: it is not, or no longer, registered.
+/// A function that maps a consumer to its new state. `None` means that it is not, or no longer, registered.
 type ConsumerChange<'a> = &'a (dyn Fn(Option<Consumer>) -> Result<Option<Consumer>, Error> + Sync);
 
 const PREFIX: &str = "consumer/";

@@ -36,7 +36,7 @@ const LOCATE_TIMEOUT: Duration = Duration::from_millis(100);
 /// A cache of replication destinations and consumer progress.
 #[derive(Default)]
 pub(crate) struct DeliveryCache {
-    /// By bucket name; `None`: not read yet.
+    /// The destinations by bucket name, or `None` if they have not been read yet.
     destinations: Mutex<Option<BTreeMap<String, Arc<[Destination]>>>>,
     /// Held while the destinations are read from the drives.
     loading: tokio::sync::Mutex<()>,
@@ -47,7 +47,7 @@ pub(crate) struct DeliveryCache {
 
 #[derive(Default)]
 struct BucketProgress {
-    /// The registrations on the drives were read.
+    /// Whether the registrations have been read from the drives.
     is_loaded: bool,
     /// By consumer. `None` stands for a report that was withdrawn, so that a slow load cannot bring it back.
     consumers: BTreeMap<String, Option<Arc<Progress>>>,

@@ -1,4 +1,4 @@
-//! [`Follower`]: one reader's place in the logs of one erasure set, during one request for changes.
+//! [`Follower`]: one reader's position in the logs of one erasure set, during one request for changes.
 use super::ordered::page::{Page, Verdicts};
 use super::unsent::notes::{Notes, Places};
 use crate::Error;
@@ -51,7 +51,7 @@ impl Follower {
 
     /// Reads a page of each log.
     pub(super) async fn read(&mut self, limit: usize, asks_all: bool) -> Result<(), Error> {
-        // Changes after this line notify again; changes before it are at or below the heads read next.
+        // Later changes notify the reader again. Earlier ones are at or below the heads that are read next.
         self.notices.iter_mut().for_each(watch::Receiver::mark_unchanged);
         self.heads = self.set.logs().heads();
         self.tails = self.set.logs().tails(self.bucket, &self.position, &self.heads, limit, asks_all).await?;
@@ -156,7 +156,7 @@ impl Follower {
     }
 }
 
-/// The undecided attempts whose grace is over.
+/// Returns the undecided write attempts whose grace period has ended.
 fn overdue(undecided: &[UndecidedChange], all: bool, now_millis: u64) -> Vec<UndecidedChange> {
     let grace = u64::try_from(GRACE.as_millis()).expect("a constant below a second");
     undecided.iter().filter(|u| all || u.begun.millis() + grace < now_millis).cloned().collect()

@@ -19,7 +19,7 @@ const NAMED_BUCKETS_MAX: usize = 32;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Incidents {
-    /// Oldest first.
+    /// All incidents of the group, oldest first.
     pub all: Vec<Incident>,
     /// Since when each site marks the covers that it writes. Release 0.3 does not, and has no entry.
     pub marks_covers_since: BTreeMap<String, u64>,

@@ -8,14 +8,15 @@ use tokio::time::{Instant, sleep};
 
 /// A failover is forced only without a site that has been silent for this long, so none fits into a shorter pause.
 pub const SILENCE_MIN: Duration = Duration::from_secs(5);
-/// A pause seems longer than it was by at most this much.
+/// The interval at which the process reads the clocks. A pause seems longer than it was by at most this much.
 const HEARTBEAT: Duration = Duration::from_millis(250);
 
 /// A moment at which the process ran.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Beat {
     monotonic: Instant,
-    /// The monotonic clock stands still while a machine is suspended, but the wall clock is set afterwards.
+    /// The wall clock in Unix milliseconds. The monotonic clock stops while a machine is suspended, but the wall clock
+    /// is set afterwards.
     wall_millis: u64,
 }
 

@@ -15,7 +15,7 @@ use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::{BucketId, POOL_MAP, Record};
 use storage_model::version::{Birth, Encryption, Hlc, Order, Part, Version, VersionId, VersionKind};
 
-/// Documents read at a time from a prefix; a page of part records is about 1 MiB.
+/// How many system objects are read at a time from a prefix. A page of part records is about 1 MiB.
 const SCAN_KEYS: usize = 1_000;
 
 /// The maximum number of compare-and-set attempts when a system object is being changed concurrently.

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub const OPERATION: &str = "Passes";
 /// The prefix of the system objects that hold the cursors.
 pub(super) const PREFIX: &str = "pass/";
-/// How much work a restart may repeat.
+/// How often a pass saves its cursor, which bounds the work that a restart repeats.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 
 /// The names of the variants, in lower case, appear in reports and stored keys.
@@ -128,7 +128,8 @@ impl<C: Default + Serialize + DeserializeOwned> Pass<C> {
         self.finish().await
     }
 
-    /// An idle store should not write, so the stored time may lag by a quarter of the time allowed.
+    /// Whether `millis` is close enough to the saved finishing time. An idle store should not write, so that time may
+    /// lag by a quarter of the time allowed.
     fn is_near_saved_time(&self, millis: u64) -> bool {
         millis.abs_diff(self.saved.1.unwrap_or(0)) < self.allowed_millis / 4
     }

@@ -8,9 +8,10 @@ use storage_core::seal::keyring::Keyring;
 use storage_drive::entropy;
 use storage_model::record::Seal;
 
-/// The only field if the store has no master keys.
+/// The only field of a secret if the store has no master keys, which holds the plaintext.
 const TEXT: &str = "text";
-/// The fields otherwise: the text encrypted with a data key, that key wrapped by a master key, and the master key's name.
+/// The fields of a secret if the store has master keys: the text encrypted with a data key, that key wrapped by a
+/// master key, and the master key's name.
 const SEALED: &str = "sealed";
 const DATA_KEY: &str = "data_key";
 const MASTER_KEY: &str = "master_key";

@@ -21,7 +21,7 @@ impl ColdId {
         let blobs =
             record.blobs.iter().map(|blob| blob.first_id().as_u128()).reduce(|all, id| all.rotate_left(1) ^ id)?;
         let id = if record.bucket.is_shadow() { Kept::of(record).ok()?.entry.version.id } else { record.id() };
-        // Rotated, because both ids begin with about the same time, which would cancel out.
+        // The version ID is rotated, because both IDs begin with about the same timestamp, which would cancel out.
         Some(ColdId(blobs ^ u128::from_be_bytes(*id.as_bytes()).rotate_left(64)))
     }
 

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage_model::record::Record;
 
-/// Chunks read at the same time per reader: the one it takes and the next.
+/// How many chunks a reader fetches at a time: the current one and the next.
 const CHUNKS_AT_ONCE: usize = 2;
 
 impl Tiers {

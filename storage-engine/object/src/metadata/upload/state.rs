@@ -43,7 +43,8 @@ pub(crate) struct UploadDocument {
     pub(crate) state: UploadState,
 }
 
-/// Fields of the document. Each header, metadata entry and tag is a field of its own, with a prefix.
+/// The names of the fields in an upload's system object. Each header, metadata entry and tag is a field of its own,
+/// with a prefix.
 const STATE: &str = "state";
 const ID: &str = "upload";
 const KEY: &str = "key";
@@ -144,7 +145,7 @@ impl UploadDocument {
         };
         let mut content = whole.map(|w| w.content.clone()).unwrap_or_default();
         if matches!(self.state, UploadState::Completed(_)) {
-            // They belong to the object, which may be deleted.
+            // The blobs belong to the object now, which may be deleted.
             content.data = BlobSet::default();
         }
         content.encryption = self.upload.encryption.clone();
@@ -200,7 +201,7 @@ impl UploadDocument {
                 },
                 conditions: Conditions {
                     if_match: fields.get(IF_MATCH).cloned(),
-                    // Earlier versions wrote `*` as an empty text.
+                    // Earlier releases wrote `*` as an empty text.
                     if_none_match: fields
                         .get(IF_NONE_MATCH)
                         .map(|etag| if etag.is_empty() { "*" } else { etag }.into()),

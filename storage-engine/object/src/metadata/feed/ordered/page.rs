@@ -16,9 +16,9 @@ pub(crate) enum State {
 
 pub(crate) struct Entry {
     pub(crate) lsn: Lsn,
-    /// The clock reading under which it was logged.
+    /// The clock reading under which the change was logged.
     pub(crate) at: Hlc,
-    /// Whether it only reports a move between pools.
+    /// Whether the entry only reports a move between pools.
     pub(crate) is_moved: bool,
     pub(crate) state: State,
 }
