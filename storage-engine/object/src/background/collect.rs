@@ -28,15 +28,16 @@ use storage_drive::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// How often what was left behind is deleted.
+/// How often the leftovers of interrupted writes, finished uploads and finished transfers are deleted.
 const CLEAN_EVERY: Duration = Duration::from_secs(60);
 /// How often before-images are freed, which limits how far they can exceed their budget.
 const FREE_SENT_EVERY: Duration = Duration::from_secs(5);
 /// How often the ranges of newly deleted keys are looked for, unless the last search took long.
 const PASS_DELETED_EVERY: Duration = Duration::from_secs(1);
-/// How often all uploads are searched for what a process left behind that was killed.
+/// How often all multipart uploads are searched for the leftovers of a process that was killed.
 const SEARCH_EVERY: Duration = Duration::from_secs(24 * 3_600);
-/// How long bytes stay after the last version stopped to need them: who found the version before that may still begin to read.
+/// How long data stays after its last reference is dropped, because a reader that found the version earlier may still
+/// begin to read.
 pub(crate) const GRACE: Duration = Duration::from_secs(60);
 /// The warning for any step of [`Collector::clean`] that fails.
 const CLEANUP_FAILED: &str = "Cleanup of interrupted uploads and transfers failed and will be retried.";
@@ -50,7 +51,7 @@ pub struct Collector {
     pub(crate) operations: Arc<Operations>,
     pub(crate) grace: Duration,
     pub(crate) by_set: Mutex<BTreeMap<SetId, Arc<ShardCollector>>>,
-    /// When all documents were searched last.
+    /// When the system objects were last searched for leftovers.
     pub(crate) searched: Mutex<Option<Instant>>,
 }
 
@@ -97,7 +98,7 @@ impl Collector {
     pub async fn clean(&self) -> Result<(), Error> {
         for set in self.sets.in_use() {
             for drive in &set.drives {
-                // One that is away is cleaned when it is back.
+                // A drive that is offline is cleaned when it returns.
                 if let Err(err) = self.of_set(set.clone()).free_strays(drive).await {
                     worker::fail(CLEANUP_FAILED, format_args!("drive {}: {err}", set.drive_number(drive.slot())));
                 }

@@ -48,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "storage_engine::object::heal";
 
-/// How often a slot without a drive is looked at.
+/// How often a slot without a drive is checked for one.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// How often a round of healing begins. A missed write is normally copied within this time.
 const ROUND_EVERY: Duration = Duration::from_secs(2);
@@ -74,11 +74,11 @@ pub struct Healer {
     repairer: Repairer,
     /// Notified when a new drive needs to be rebuilt.
     joined: Notify,
-    /// Each new drive gets an epoch of its own.
+    /// The lock that lets one drive join at a time, so that each new drive gets an epoch of its own.
     joins: tokio::sync::Mutex<()>,
-    /// By slot without a drive, a ballot above which its last drive took nothing.
+    /// For each empty slot, a ballot above which its last drive has accepted nothing.
     vacant_above: Mutex<BTreeMap<usize, Ballot>>,
-    /// The period in which everything is read once; 0: never.
+    /// The period in which scrubbing reads all data once, or 0 if scrubbing is off.
     scrub_millis: u64,
     /// The bytes per second that a rebuild gives each new drive. With 0, it adapts to the clients.
     rebuild_rate: Arc<AtomicU64>,
@@ -159,7 +159,7 @@ impl Healer {
                 report_if_offline(&self.set, slot);
             };
             worker.pass(check).await;
-            // A log that is read in vain may be long.
+            // A failed check may have read a long log, so the pause grows with the time that it took.
             drop(timeout((begun.elapsed() * 20).clamp(LOOK_EVERY, REST_MAX), slot.check_requested()).await);
         }
     }
@@ -201,7 +201,8 @@ impl Healer {
                 if is_gone {
                     // Only a closed drive has an exact ceiling. For any other, `occupy` uses the clock.
                     if retire(slot, &*drive).await {
-                        // It may have gone seconds ago. Writes that failed since must not be adopted for its sake (rule 24).
+                        // The drive may have gone seconds ago. Writes that have failed since must not be adopted
+                        // because of it (rule 24).
                         let highest = drive.ceiling().max(drive.standing().joins_above.unwrap_or_default());
                         self.vacant_above.lock().insert(slot.slot(), highest);
                     }
@@ -242,7 +243,7 @@ impl Healer {
         self.forgetting.end_heal(begun);
     }
 
-    /// Puts what its directory has into a slot that has no drive, or whose drive is closed.
+    /// Opens or formats the drive in a slot's directory. The slot must be empty, or its drive closed.
     async fn occupy(&self, slot: &Arc<DriveSlot>) {
         self.vacant_above(slot.slot());
         let opened = slot.with_source(|source| source.open()).await;
@@ -250,7 +251,7 @@ impl Healer {
             Ok(drive) => {
                 // A drive that opens late may be the only one that adopted the last epoch before a restart.
                 self.set.enter_epoch(drive.epoch());
-                // It must not accept what began before it was there.
+                // The drive must not accept operations that began before it was in its slot.
                 let is_confirmed = confirm(&*drive, self.set.epoch()).await;
                 // A local drive that has not replied is offline or has the request queued. A remote one may never get it.
                 if !is_confirmed && drive.maintenance().is_none() {
@@ -296,7 +297,7 @@ impl Healer {
         slot.note_miss(HealingStage::CatchingUp);
     }
 
-    /// Makes a new drive for a slot: rule 27. `None`: too few of the others answer.
+    /// Formats a new drive for a slot, in a new epoch (rule 27). Returns `None` if too few of the other drives answer.
     async fn join(&self, slot: &Arc<DriveSlot>) -> Result<Option<Arc<dyn StoreDrive>>, OpenError> {
         slot.with_source(|source| source.check_vacancy()).await?;
         let one_at_a_time = self.joins.lock().await;
@@ -309,11 +310,11 @@ impl Healer {
         // The drives write the new member into their superblocks together with the epoch.
         slot.storage().announce(incarnation);
         self.set.enter_epoch(epoch);
-        // From now on they refuse operations of earlier epochs.
+        // From now on, the voting drives refuse operations of earlier epochs.
         if !join_all(voters.iter().map(|drive| confirm(&**drive, epoch))).await.into_iter().all(|confirmed| confirmed) {
             return Ok(None);
         }
-        // Above every ballot of an earlier epoch: all ballots come from this clock.
+        // The floor is above every ballot of an earlier epoch, because all ballots come from this clock.
         let floor = self.set.clock.tick(Hlc::ZERO);
         let plan = JoinPlan { incarnation, epoch, floor, vacant_above: self.vacant_above(slot.slot()) };
         let mut format = std::pin::pin!(slot.with_source(move |source| source.make(plan)));
@@ -326,7 +327,7 @@ impl Healer {
         }
     }
 
-    /// The drives whose answers count and that answer.
+    /// Returns the drives that count towards quorum and are online.
     fn voters(&self) -> Vec<Arc<dyn StoreDrive>> {
         let voter = |slot: &Arc<DriveSlot>| match slot.state() {
             SlotState::Voting { drive, .. } if drive.health().offline.is_none() => Some(drive),
@@ -414,7 +415,7 @@ async fn retire(slot: &DriveSlot, drive: &dyn StoreDrive) -> bool {
     !is_hung(slot)
 }
 
-/// Makes a drive adopt an epoch. `false`: it does not answer.
+/// Makes a drive adopt an epoch. Returns `false` if it does not answer.
 async fn confirm(drive: &dyn StoreDrive, epoch: u64) -> bool {
     let request = DriveRequest { epoch, bucket: BucketId::SYSTEM, key: String::new(), op: DriveOp::Read };
     matches!(timeout(CONFIRM_MAX, drive.call(request)).await, Ok(Ok(reply)) if reply.epoch >= epoch)

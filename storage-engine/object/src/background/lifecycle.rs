@@ -50,19 +50,19 @@ use walk::BucketRules;
 
 const LOG_TARGET: &str = "storage_engine::object::lifecycle";
 
-/// How often the buckets are looked at.
+/// How often the buckets are checked for lifecycle work.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The delay before changed rules are applied, so that an operator can review what they would remove.
 const SETTLE_MILLIS: u64 = 5 * 60_000;
 /// How long replicated buckets wait for a replicator's first verdict. The store may no longer have a replicator.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
-/// When what had to wait is looked at again.
+/// The shortest time after which a bucket is scanned again for the versions that had to wait.
 const AGAIN_MILLIS: u64 = 3_600_000;
 /// How long one bucket is worked on before the next one has its turn.
 const TURN: Duration = Duration::from_secs(60);
-/// How often it is kept how far a pass is. A restart repeats at most this much.
+/// How often the progress of a scan is saved. A restart repeats at most this much.
 const KEEP_EVERY: Duration = Duration::from_secs(20);
-/// Versions removed at the same time while nobody else uses the store, so that the drives write them together.
+/// The number of versions removed concurrently while no client uses the store, so that the drives write them together.
 const AT_ONCE: usize = 32;
 /// The number of versions removed concurrently while clients are active. A steady trickle affects clients less than
 /// occasional bursts.
@@ -71,7 +71,7 @@ const BESIDE_CLIENTS: usize = 4;
 const HURRY_AFTER_MILLIS: u64 = 6 * 3_600_000;
 /// Lifecycle is overdue if it has not caught up with all buckets for this long.
 const OVERDUE_AFTER: Duration = Duration::from_hours(72);
-/// Versions removed one after the other before clients are looked for.
+/// How many rounds of concurrent removals run between two checks for client activity.
 const ROUNDS: usize = 16;
 
 /// The background task that applies the lifecycle rules of all buckets in a store.
@@ -85,7 +85,7 @@ pub struct Expirer {
     pub(crate) freshness: Arc<LastVerdict>,
     pub(crate) lifecycles: Arc<Lifecycles>,
     pub(crate) windows: Windows,
-    /// How far each bucket is, by name, as this process knows it. It alone writes that.
+    /// The progress of each bucket's scan, by bucket name. Only this process writes it.
     pub(crate) passes: Mutex<BTreeMap<String, LifecyclePass>>,
 }
 
@@ -170,7 +170,7 @@ impl Expirer {
     }
 
     async fn scan_buckets(&self, turn: Duration, is_behind: bool, pass: Option<&mut Pass<u64>>) -> Result<bool, Error> {
-        // By a clock that is wrong everything may look old.
+        // With a wrong clock, every version may look old.
         if let Some(doubt) = self.sets.clock.doubt() {
             worker::postpone(doubt);
             return Ok(false);
@@ -285,8 +285,8 @@ impl Expirer {
         }
     }
 
-    /// Removes these versions, `at_once` of them at the same time. `false`: the rules were changed or taken away, and nothing
-    /// was removed.
+    /// Removes the versions that are due, `at_once` at a time. Returns `false`, and removes nothing, if the rules have
+    /// been changed or deleted.
     async fn carry_out(
         &self,
         bucket: &Bucket,
@@ -322,7 +322,7 @@ impl Expirer {
             return Ok(());
         }
         let uploads = match self.lifecycles.operations.uploads(&bucket.name, "").await {
-            // One that this program cannot read keeps none of the objects.
+            // An upload that this release cannot decode must not keep objects from expiring.
             Err(Error::Corrupt(why)) => {
                 tracing::warn!(target: LOG_TARGET, bucket = bucket.name, why, "Lifecycle cannot abort incomplete multipart uploads.");
                 worker::fail_quietly(format_args!("cannot list the uploads of bucket {}: {why}", bucket.name));
@@ -348,7 +348,7 @@ impl Expirer {
         Ok(())
     }
 
-    /// Leaves the drives alone for a moment, and sees whether clients use them.
+    /// Pauses for a tenth of `worked`, and returns whether clients made requests meanwhile.
     async fn has_clients(&self, worked: Duration) -> bool {
         let requests = || self.sets.requests();
         let before = requests();

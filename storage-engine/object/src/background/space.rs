@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout};
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A bucket is counted again after this multiple of the time that its last count took.
 const PAUSE_FACTOR: u32 = 20;
-/// How much longer that takes for each bucket of the store.
+/// The time that each bucket of the store adds to the pause between two counts.
 const PAUSE_PER_BUCKET: Duration = Duration::from_millis(10);
 const BUCKETS_AT_ONCE: usize = 4;
 

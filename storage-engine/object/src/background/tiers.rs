@@ -32,7 +32,7 @@ pub struct TierKeeper {
     system: Arc<SystemObjects>,
     buckets: Arc<Buckets>,
     tiers: Arc<Tiers>,
-    /// The object by which it checks a tier. Several stores may share one.
+    /// The name of the object with which the keeper probes a tier. Several stores may share a tier.
     canary: String,
 }
 
@@ -162,7 +162,7 @@ impl TierKeeper {
                 self.tiers.delete_chunks(&copy).await?;
                 self.system.delete_document(document).await?;
             }
-            // The delete turned out to be void.
+            // A lock has cancelled the delete.
             (Some(_), Some(_)) => drop(self.tiers.swap_copy(ColdCopy { deleted_at: None, ..copy }).await?),
             (Some(record), None) if copy.is_whole && is_same => {
                 self.tiers.get(&copy.class)?;

@@ -17,15 +17,15 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// How often the drives are looked at.
+/// How often the collector checks the drives for garbage.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The grace period on a drive that is short of space.
 pub(crate) const SHORT_GRACE: Duration = Duration::from_secs(15);
 /// Blobs that a drive frees at a time; its writes wait meanwhile.
 const BLOBS_AT_ONCE: usize = 250;
-/// How often blobs that had to stay are looked at again.
+/// How often the collector reconsiders the unreferenced blobs that it could not free.
 const AGAIN_EVERY: Duration = Duration::from_secs(600);
-/// How much longer that takes for each blob that Object Lock keeps. A drive can have millions of them.
+/// The time that each blob which Object Lock keeps adds to [`AGAIN_EVERY`]. A drive can have millions of them.
 const AGAIN_PER_LOCKED: Duration = Duration::from_millis(10);
 /// A drive that logs more records than this in one grace period is busy.
 const BUSY_RECORDS: u64 = 10_000;
@@ -40,22 +40,22 @@ pub(crate) struct ShardCollector {
     places: Vec<Mutex<DrivePlace>>,
 }
 
-/// How far the collector is with one drive.
+/// The progress of garbage collection on one drive.
 struct DrivePlace {
     incarnation: Option<Uuid>,
-    /// When its log ended where.
+    /// Samples of the drive's last LSN, each with its time, oldest first.
     heads: VecDeque<(Instant, Lsn)>,
-    /// What was dropped before this place was dealt with, or has to stay for now.
+    /// The LSN to continue from. The blobs that were dropped before it are freed, or have to stay for now.
     next: Lsn,
-    /// What has to stay.
+    /// The size of the unreferenced shards that have to stay.
     kept: KeptBytes,
-    /// When that is looked at again.
+    /// When the blobs that had to stay are reconsidered.
     again_at: Instant,
     /// When a pass last ended that left no segment for later.
     compacted_at: Instant,
     /// The directory with shard files that is searched next.
     folder: u8,
-    /// By directory, the files found there that no record names.
+    /// The shard files that no record references, by directory.
     strays: BTreeMap<u8, BTreeSet<Uuid>>,
 }
 
@@ -140,13 +140,13 @@ impl ShardCollector {
                     }
                 }
             }
-            // One version may have dropped more than a page.
+            // One version may have dropped more blobs than fit in a page.
             from = match is_last {
                 true => through + 1,
                 false => last + u64::from(free.is_empty()),
             };
             local.free_blobs(free).await.map_err(unavailable)?;
-            // The others are met again on the next page.
+            // The blobs from `from` on are found again on the next page.
             staying.retain(|(dropped, _)| dropped.lsn < from);
             let delay = AGAIN_PER_LOCKED * staying.iter().filter(|(_, is_locked)| *is_locked).count() as u32;
             let kept = measure(local, staying).await;
@@ -158,15 +158,16 @@ impl ShardCollector {
         Ok(())
     }
 
-    /// Whether a blob that a drive stopped to need can go there. `locked`: its bucket, if that has object lock.
+    /// Whether a drive may free a blob that it no longer references. `locked` is the blob's bucket, if that has Object
+    /// Lock.
     ///
-    /// A guard that the delete had not seen makes it void, and then the bytes are needed. Another site may send one at
-    /// any time; one that was set here stands on some drive.
+    /// A lock that the delete had not seen cancels it, and the data is then needed again. Another site may send such a
+    /// lock at any time. One that was set here is stored on some drive.
     async fn may_free(&self, drive: &dyn StoreDrive, blob: Uuid, locked: Option<&Bucket>) -> bool {
         match locked {
             _ if self.set.pins.has(blob) => false,
             None => true,
-            // The shard goes when its tombstone is packed. Then only this note of it is left.
+            // The shard is freed when its tombstone is archived in a pack. Only this entry is then left to remove.
             Some(bucket) if bucket.keeps_purged() => {
                 bucket.packed_through.is_some()
                     && matches!(
@@ -184,8 +185,8 @@ impl ShardCollector {
         }
     }
 
-    /// Frees files that no record names: their writer was cut off, or its write was refused. They are found twice, and
-    /// all directories are searched in between.
+    /// Frees the shard files that no record references, because their write was interrupted or refused. A file must be
+    /// found twice, and all directories are searched in between.
     pub(super) async fn free_strays(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), storage_drive::Error> {
         let Some(local) = drive.maintenance() else { return Ok(()) };
         let folder = self.place(drive).folder;
@@ -205,7 +206,8 @@ impl ShardCollector {
     }
 }
 
-/// The bytes of blobs that have to stay. Each comes with whether object lock keeps it; if not, somebody reads it.
+/// Measures the shards that have to stay. Each blob comes with whether Object Lock keeps it; otherwise it is being
+/// read.
 async fn measure(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
     let mut kept = KeptBytes::default();
     for (dropped, is_locked) in staying {
@@ -230,7 +232,7 @@ impl DrivePlace {
         is_busy && self.compacted_at.elapsed() < AGAIN_EVERY
     }
 
-    /// Between which places of the log blobs were dropped that can be freed now.
+    /// Starts a pass, and returns the first and last LSN at which blobs were dropped that can be freed now.
     fn begin(&mut self, drive: &dyn StoreDrive, grace: Duration) -> (Lsn, Lsn) {
         if self.incarnation != drive.incarnation() {
             *self = DrivePlace::new(drive.incarnation());

@@ -11,7 +11,7 @@ use storage_model::record::BucketId;
 use uuid::Uuid;
 
 const PREFIX: &str = "upload/";
-/// How long a client may ask again for the result of a Complete: a day.
+/// How long a client can repeat CompleteMultipartUpload and get the same result, which is a day.
 const KEPT_MILLIS: u64 = 24 * 3_600_000;
 
 /// Deletes what finished multipart uploads leave behind.
@@ -32,7 +32,7 @@ impl Operations {
 
     /// Deletes the leftovers of one multipart upload, if it has finished or its bucket no longer exists.
     pub(crate) async fn clean_upload(&self, document: &SystemDocument, has_bucket: bool) -> Result<(), Error> {
-        // One that this program cannot read stays.
+        // An upload that this release cannot decode stays.
         let Ok(upload) = UploadDocument::from_document(document) else { return Ok(()) };
         if has_bucket && upload.is_in_progress() {
             return self.record_completion(document, upload).await;

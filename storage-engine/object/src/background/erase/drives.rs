@@ -36,7 +36,7 @@ pub(super) async fn free_blobs(sets: &Sets, blobs: &[Uuid], remaining: &mut Vec<
 }
 
 /// Frees the shards that no record names any more, such as those of an overwritten null version, except in the buckets
-/// `spared`. Returns the first place of each drive that can go on.
+/// `spared`. Returns the first erasure position of each drive that can continue.
 pub(super) async fn free_dropped(
     sets: &Sets,
     spared: &BTreeSet<BucketId>,
@@ -48,8 +48,8 @@ pub(super) async fn free_dropped(
     on_each(sets, remaining, |member| member.free_dropped(spared).boxed()).await
 }
 
-/// Runs the next step of each drive in `places`, and returns the places after that. After its last step, a drive's files that no
-/// record names are deleted.
+/// Runs the next step of each drive in `places`, and returns their next positions. After its last step, a drive's files
+/// that no record names are deleted.
 pub(super) async fn erase_traces(
     sets: &Sets,
     keys: &ErasedKeys,
@@ -67,7 +67,8 @@ pub(super) async fn erase_traces(
     on_each(sets, remaining, |member| step(member).boxed()).await
 }
 
-/// Runs `work` on all drives at once, and returns the place that each of them names.
+/// Runs `work` on all drives at once, and returns each drive's number with the next position that `work` has returned
+/// for it.
 async fn on_each<'a>(
     sets: &Sets,
     remaining: &mut Vec<String>,
@@ -167,7 +168,8 @@ impl Member {
         Ok(None)
     }
 
-    /// Frees the drive's dropped shards, except in the buckets `spared`. Returns the first place of [`erase_traces`].
+    /// Frees the drive's dropped shards, except in the buckets `spared`. Returns the first position for
+    /// [`erase_traces`].
     async fn free_dropped(self, spared: &BTreeSet<BucketId>) -> Result<Option<u64>> {
         let local = self.caught_up().await?;
         let head = *self.drive.head().borrow();

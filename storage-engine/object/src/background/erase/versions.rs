@@ -163,7 +163,7 @@ impl VersionEraser<'_> {
                 Box::pin(self.writer.free_kept(record)).await?;
             }
 
-            // An earlier erasure has emptied it.
+            // An earlier erasure has removed this record's description.
             if !record.has_description() {
                 continue;
             }

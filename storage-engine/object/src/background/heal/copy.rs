@@ -192,7 +192,8 @@ impl Copier {
         self.tiers.is_cold(record).await.map_err(|error| CopyError::Record(error.to_string()))
     }
 
-    /// Tells a drive that a write quorum holds what it holds. Without the flags, a read quorum alone could not know that.
+    /// Sets the `acked` and `settled` flags of a drive's record. Without them, a read quorum alone could not know that
+    /// a write quorum has it.
     async fn flag(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), CopyError> {
         if record.version.birth.is_some() {
             self.tell(drive, record, DriveOp::Ack { version: record.id(), ballot: record.ballot }).await?;

@@ -21,7 +21,7 @@ use storage_model::version::{Ballot, VersionId};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Log entries read of each drive at a time.
+/// How many log entries are read from each drive at a time.
 const PAGE: usize = 500;
 /// The versions of one batch, and the bytes that it gives a drive. They are copied at the same time, so that they share
 /// the drive's syncs.
@@ -72,7 +72,7 @@ impl Target {
     }
 }
 
-/// Whether a drive knows that a write quorum holds all of this.
+/// Whether a drive's flags show that a write quorum has the record and all of its later changes.
 fn is_flagged(record: &Record) -> bool {
     (record.acked || record.version.birth.is_none()) && (record.settled || !has_components(record))
 }
@@ -325,7 +325,7 @@ impl Healer {
         Ok(to > 0.0)
     }
 
-    /// `note` is called with the completed fraction after each batch.
+    /// Copies the versions in batches, and calls `note` with the completed fraction after each batch.
     async fn copy_in_batches(&self, copies: &[Needed<'_>], note: &(dyn Fn(f64) + Sync)) {
         let is_rebuild = copies.iter().any(|copy| !copy.target.votes);
         let rate = || Some(self.rebuild_rate.load(Ordering::Relaxed)).filter(|rate| is_rebuild && *rate > 0);

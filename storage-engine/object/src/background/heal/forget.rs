@@ -29,7 +29,7 @@ use storage_model::version::{Ballot, Hlc, Version};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Time between two floors. All drives write their superblocks for one.
+/// The time between two raises of the garbage collection floor. Each raise makes all drives write their superblocks.
 const RAISE_EVERY: Duration = Duration::from_secs(600);
 /// The longest time between two sweeps over all keys.
 const SWEEP_EVERY: Duration = Duration::from_hours(7 * 24);
@@ -63,23 +63,25 @@ pub(super) struct Forgetting {
 
 #[derive(Default)]
 struct State {
-    /// Heals that have begun, and how many of them the last whole one had before it.
+    /// The number of healing rounds that have begun, and the zero-based number of the last one that was complete.
     heals: (u64, Option<u64>),
     refused: Option<Refused>,
-    /// What all drives keep as their floor, and which drives these are.
+    /// The garbage collection floor that all drives have saved, and the incarnations of those drives.
     floor: Option<(Ballot, Vec<Uuid>)>,
-    /// Not everything below it was looked at yet.
+    /// Whether tombstones below the floor may still have to be examined.
     is_open: bool,
-    /// How long a replicated bucket with object lock keeps what was purged; `None`: for ever.
+    /// How long a replicated bucket with Object Lock keeps the data of permanently deleted versions. `None` means
+    /// forever.
     locked_for: Option<Duration>,
 }
 
-/// A floor that all drives have promised.
+/// A ballot up to which all drives have promised to refuse writes, and which will become the garbage collection floor.
 struct Refused {
     through: Ballot,
     drives: Vec<Uuid>,
     at: Instant,
-    /// Heals that had begun by then. Those say nothing about it.
+    /// The number of healing rounds that had begun by the last promise. Only a later round covers all writes below the
+    /// ballot.
     heals: u64,
 }
 
@@ -95,9 +97,10 @@ struct Target {
 struct Batch<'a> {
     target: &'a Target,
     slot: usize,
-    /// Every replication link and every notification target must receive a delete first.
+    /// The LSN up to which all consumers have processed the drive's log. Every link and notification target must
+    /// receive a delete before its tombstone is dropped.
     read_by_all: Lsn,
-    /// The last of the versions' places in the drive's change feed.
+    /// The last LSN that these versions have in the drive's change feed.
     last: Lsn,
     tombstones: Vec<DeletedVersion>,
     /// What no other site needs: stubs, and keys without any version.
@@ -209,7 +212,7 @@ impl Healer {
         views.into_iter().flatten().map(|view| view.gc_floor).max()
     }
 
-    /// The incarnations of all drives, if every drive votes and holds everything.
+    /// Returns the incarnations of all drives, if every drive votes and is in sync.
     fn whole_drives(&self) -> Option<Vec<Uuid>> {
         self.slots.iter().map(|slot| slot.incarnation()).collect::<Option<_>>().filter(|_| self.is_done())
     }
@@ -234,7 +237,7 @@ impl Healer {
                 match (keep_purged.contains_key(&bucket.name), self.forgetting.state.lock().locked_for.or(of_team)) {
                     (false, _) => floor,
                     (true, Some(time)) => {
-                        // By the clock as well: the floor may be ahead of it.
+                        // The wall clock is a limit too, because the floor may be ahead of it.
                         let now = floor.millis().min(self.set.clock.now_millis());
                         Hlc::from_millis(now.saturating_sub(time.as_millis() as u64))
                     }
@@ -364,7 +367,8 @@ impl Healer {
         Ok(expired.is_some_and(|(record, _)| record.version.is_live()))
     }
 
-    /// Step 4 of the rule. Returns how many versions all drives agree about.
+    /// Drops the versions that no drive has a live record of, which is the fourth step of rule 29. Returns how many
+    /// there were.
     async fn forget_versions(&self, deleted: Vec<DeletedVersion>, floor: Ballot) -> Result<usize, Error> {
         let drives = &self.set.drives;
         let checks = deleted.into_iter().map(async |version| {
@@ -379,7 +383,7 @@ impl Healer {
             }
             let may_go = views.iter().all(agrees);
             if !may_go && id.is_null() {
-                // What is decided is flagged, and then drives drop what lies below it.
+                // The read flags the committed null version, after which the drives drop the older ones.
                 drop(self.set.read_key(*bucket, key).await);
             }
             let may_go = may_go && matches!(self.store.sets.may_forget(*bucket, key, *id).await, Ok(true));
@@ -389,7 +393,7 @@ impl Healer {
         if agreed.is_empty() {
             return Ok(0);
         }
-        // Where a drive fails now it keeps tombstones, which do no harm.
+        // A drive that fails now keeps its tombstones, which does no harm.
         for forgotten in join_all(drives.iter().map(|drive| drive.forget(floor, agreed.clone()))).await {
             forgotten.map_err(unavailable)?;
         }

@@ -144,14 +144,15 @@ impl Healer {
         self.catch_up(voting, mark).await;
     }
 
-    /// Rule 28: everything that was decided before the drive was there is on it.
+    /// Makes a rebuilt drive count towards quorum. It must have every write that was decided before it joined (rule
+    /// 28).
     async fn let_vote(&self, Claim { slot, drive, .. }: &Claim<'_>) -> anyhow::Result<()> {
-        // It has what the others have, so it may refuse what they refuse.
+        // The drive has everything that the others have, so it may take over their garbage collection floor.
         let floor = self.floor_of_voters().await.context("no other drive responds")?;
         if floor > Ballot::ZERO {
             drive.raise_floor(floor).await?;
         }
-        // Its own end first: whatever is in its log is in those of the others by then, or follows there.
+        // The drive's own head is read first. Whatever is in its log is then in the other logs too, or follows there.
         let head: Lsn = *drive.head().borrow();
         let filled = Some(FilledLog { head, others: self.places_of(&self.set.logs().heads()) });
         let votes = |membership| Membership { joins_above: None, filled, ..membership };
@@ -184,7 +185,8 @@ impl Healer {
             targets.push(Target::new(drive.clone(), true, has_missed || lag.lag == Lag::Unknown));
             before.push((missed, lag));
         }
-        // Writes that were cut off may still be on their way to a drive. It takes requests in turn.
+        // Interrupted writes may still be on their way to a drive. It handles requests in order, so this waits for
+        // them.
         let epoch = self.set.epoch();
         if !join_all(self.voters().iter().map(|drive| confirm(&**drive, epoch))).await.into_iter().all(|done| done) {
             let error = "a drive did not confirm the current epoch";
@@ -284,7 +286,7 @@ fn groups<T>(mut items: Vec<(Lsn, T)>) -> Vec<Vec<T>> {
     groups.into_iter().map(|(_, group)| group).collect()
 }
 
-/// How far the copying is.
+/// The progress of a rebuild or catch-up.
 #[derive(Default)]
 struct Progress {
     /// The time and the fraction of the first report. A rebuild that resumes does not begin at zero.
@@ -293,7 +295,8 @@ struct Progress {
 }
 
 impl Progress {
-    /// `places`: up to here the drives have everything.
+    /// Updates the progress. `places` are the log positions up to which the drives have everything, and `part` is the
+    /// completed fraction.
     fn set(&self, places: Option<LogPlaces>, part: f64) {
         _ = self.first.set((Instant::now(), part));
         let mut progress = self.last.lock();

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 const LOG_TARGET: &str = "storage_engine::object::heal::scrub";
 
-/// How often a drive is looked at, whether it is time to read on.
+/// How often the scrubber checks whether the next part of a drive is due.
 const TURN: Duration = Duration::from_secs(10);
 /// A pass looks for new records this many times. Each look asks the drive about every bucket.
 const SWEEPS_MAX: u64 = 1_000;
@@ -27,7 +27,7 @@ const FAILED: &str = "Scrubbing failed and will be retried.";
 
 /// Why a part of a drive was not read to its end.
 enum Ended {
-    /// Something does not answer. It is read later.
+    /// A drive does not answer, so this part is read later.
     Unreachable(String),
     /// The drive cannot be repaired in place.
     Damaged(String),
@@ -78,7 +78,7 @@ impl Healer {
         }
     }
 
-    /// Reads the next part of a drive. `false`: there is none now.
+    /// Scrubs the next part of a drive. Returns `false` if none is due now.
     async fn scrub_if_due(&self, slot: &Arc<DriveSlot>, started_millis: u64, sweep: &mut Option<Sweep>) -> bool {
         let SlotState::Voting { drive, .. } = slot.state() else {
             worker::postpone("until the drive counts towards quorum");
@@ -271,7 +271,7 @@ impl Healer {
     }
 }
 
-/// What comes next on a drive.
+/// The next action of a drive's scrub.
 #[derive(Debug, PartialEq)]
 enum Next {
     Wait,

@@ -77,7 +77,7 @@ impl Lifecycles {
 }
 
 impl Remover<'_> {
-    /// Removes a noncurrent version without keeping it, or only tells what would become of it.
+    /// Removes a noncurrent version without keeping it, or in a dry run only returns the outcome.
     async fn free(
         &self,
         bucket: &Bucket,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use storage_core::lifecycle::{Due, Fate, Lifecycle, bounds_history, midnight_after};
 use storage_model::version::Version;
 
-/// Keys that are named as examples of what a rule takes.
+/// How many of the keys that a rule affects are listed as examples.
 const EXAMPLES: usize = 3;
 
 /// What one lifecycle rule would remove or move by the next midnight.
@@ -202,7 +202,7 @@ impl Lifecycles {
             Err(generation) => generation,
         };
         let set = Box::pin(SetRules::read(&self.buckets, &self.tiers, &bucket)).await;
-        // Rules that cannot be read take nothing.
+        // Rules that cannot be parsed expire nothing.
         let rules = match set {
             Ok(set) => set.map(|set| set.rules.all).unwrap_or_default(),
             Err(Error::Corrupt(_)) => Lifecycle::default(),

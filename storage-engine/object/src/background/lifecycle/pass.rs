@@ -140,7 +140,8 @@ impl LifecyclePass {
         DocumentContent { fields, ..DocumentContent::default() }
     }
 
-    /// Fields that cannot be parsed are treated as absent, and the scan then starts from the beginning.
+    /// Decodes a saved scan. Fields that cannot be parsed are treated as absent, and the scan then starts from the
+    /// beginning.
     fn from_document(bucket: BucketId, document: &SystemDocument) -> Self {
         let fields = &document.content.fields;
         let number = |name: &str| fields.get(name).and_then(|number| number.parse::<u64>().ok());
@@ -188,9 +189,9 @@ impl LifecyclePass {
     }
 }
 
-/// Documents of passes, one a bucket.
+/// The key prefix of the system objects with the saved lifecycle scans, one per bucket.
 const DOCUMENTS: &str = "lifecycle/";
-/// Fields of a document.
+/// The names of the fields in a saved lifecycle scan.
 const RULES_SET: &str = "rules_set";
 const ENDED: &str = "ended_millis";
 const PREFIX: &str = "prefix";

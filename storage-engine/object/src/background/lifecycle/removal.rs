@@ -35,11 +35,11 @@ pub(crate) enum Removed {
     Marker,
     /// The version is no longer due, because it was changed or a newer one was written.
     Changed,
-    /// A retention or a legal hold forbids it.
+    /// A retention or a legal hold forbids the removal.
     Guarded,
-    /// This consumer of the bucket does not have all of it.
+    /// This change feed consumer has not received the version's current state.
     Lacking(String),
-    /// Too few drives answered. The next pass finds it again.
+    /// Too few drives answered. The next pass finds the version again.
     Failed,
 }
 
@@ -136,7 +136,8 @@ impl Remover<'_> {
         Ok(removed)
     }
 
-    /// Puts the marker above the latest version that every site would put there. Also returns its ID, if it stays.
+    /// Adds the deterministic delete marker that expires the latest version, which is the same at every site. Also
+    /// returns the marker's ID, if it stays.
     async fn hide(
         &self,
         bucket: BucketId,
@@ -177,7 +178,8 @@ impl Remover<'_> {
         self.writer.packs.expired_markers(bucket, key.as_slice()).await
     }
 
-    /// Whether the rule still covers the version that was just hidden. Tags join a version without asking for a promise.
+    /// Whether the rule still matches the version that was just hidden. Its tags may have changed, because tag changes
+    /// need no ballot.
     async fn is_covered(&self, bucket: BucketId, rules: &Lifecycle, due: &Due) -> Result<bool, Error> {
         let Some(rule) = due.rule.map(|rule| &rules.rules[rule]).filter(|rule| !rule.covers.tags.is_empty()) else {
             return Ok(true);
@@ -218,7 +220,7 @@ impl Remover<'_> {
         keeping: Keeping,
     ) -> Result<Removed, Error> {
         let key = due.version.key.as_str();
-        // The null version is one register: its purge must sort above it.
+        // The null version is a last-writer-wins register, so its delete must sort above it.
         let at = due.at.max(due.order.hlc.next());
         let make = |_: Hlc, version_id, _: Option<Order>| {
             let order = Order { hlc: at, origin: due.order.origin.clone(), version_id };
@@ -299,7 +301,7 @@ impl Remover<'_> {
     }
 }
 
-/// A draft without bytes.
+/// Returns the draft of a conditional write without data.
 fn draft<'a>(
     bucket: BucketId,
     key: &'a str,
@@ -316,7 +318,8 @@ fn latest_due(rules: &Lifecycle, packed: &[Version], records: &[Record]) -> Opti
         .filter(|due| due.fate == Fate::Expire)
 }
 
-/// Whether a version that is to be permanently deleted still has the place and the tags by which it was due.
+/// Whether a version that is to be permanently deleted still has the position in its key's history and the tags that
+/// made it due.
 fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
     let is_covered = due.rule.is_none_or(|rule| rule_applies(rules, &rules.rules[rule], now));
     is_covered && is_latest == (due.fate != Fate::Purge)

@@ -19,9 +19,9 @@ use storage_model::version::{Hlc, VersionKind};
 const KEYS: usize = if cfg!(test) { 50 } else { 1_000 };
 /// Versions read at a time of a key with many of them.
 const VERSIONS: usize = 1_000;
-/// Most versions of one key that one page has: some 50 MB.
+/// The most due versions of one key in a page, which take about 50 MB.
 const DUE_OF_KEY_MAX: usize = 50_000;
-/// Keys are read again after so many days, even if nothing has changed or become due.
+/// The number of days after which keys are scanned again, even if nothing has changed or become due.
 const SKIPPED_DAYS_MAX: u32 = 30;
 
 /// A bucket's own lifecycle rules together with its history window.
@@ -135,7 +135,7 @@ impl Lifecycles {
         Ok(())
     }
 
-    /// Takes the versions of a key with many. Returns whether it took all.
+    /// Feeds all versions of a key with many to the walk. Returns `false` if it stopped because too many are due.
     async fn take_all(&self, bucket: BucketId, name: &str, key: &mut KeyWalk<'_>) -> Result<bool, Error> {
         let mut from = None;
         loop {
@@ -156,7 +156,7 @@ fn is_late(records: &[Record]) -> bool {
     order(record).is_some_and(|born| record.ballot.millis() >= midnight_after(born.hlc.millis(), 0))
 }
 
-/// The versions of one key on their way through its history.
+/// The state of the lifecycle evaluation of one key, which takes its versions newest first.
 struct KeyWalk<'r> {
     history: History<'r>,
     sieve: Sieve,
@@ -172,7 +172,7 @@ struct KeyWalk<'r> {
 }
 
 impl KeyWalk<'_> {
-    /// Notes the version if it goes. If it stays, returns the transition that is due for it.
+    /// Records the version if it is due for removal. If it stays, returns the transition that is due for it.
     fn take(&mut self, record: &Record) -> Option<Transition> {
         let version = &record.version;
         if version.is_live() {

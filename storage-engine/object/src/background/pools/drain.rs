@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 const PAGE_KEYS: usize = 1_024;
-/// The longest pause for the sake of clients.
+/// The longest pause that a drain makes while clients are active.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The keys that move at the same time, so that they share the syncs of the drives.
 const KEYS_AT_ONCE: usize = 256;
@@ -105,7 +105,7 @@ pub(super) struct Pass<'a> {
 /// The part of a bucket that is in one set.
 struct Source<'a> {
     set: &'a ErasureSet,
-    /// `None` for the system objects.
+    /// The bucket, or `None` for the system objects.
     bucket: Option<&'a Bucket>,
     floors: Floors,
 }
@@ -199,7 +199,7 @@ impl<'a> Pass<'a> {
             let name = consumer.splitn(3, '/').nth(2).unwrap_or(&consumer);
             return Ok(Some(format!("change feed consumer {name} is behind")));
         }
-        // A tombstone stays behind its copy, so an earlier pass may have moved it.
+        // A tombstone also stays in the source after it was copied, so an earlier pass may have moved it.
         if !is_live
             && (planted::has(Planted::TombstonesLeft) || !self.pools.sets.is_home(source.set.id, record).await?)
         {
@@ -225,7 +225,7 @@ impl<'a> Pass<'a> {
             Cargo::Shards
         };
         let has_moved = match self.pools.sets.move_out(source.set, record, cargo, uses_tiers).await {
-            // It was deleted and freed before its bucket had to keep such data.
+            // The version was deleted and its data freed before its bucket had to keep such data.
             Err(Error::Corrupt(_)) if !is_live => {
                 self.pools.sets.move_out(source.set, record, Cargo::NamesOnly, uses_tiers).await?
             }

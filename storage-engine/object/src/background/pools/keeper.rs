@@ -14,7 +14,8 @@ const LOG_TARGET: &str = "storage_engine::object::pools::keeper";
 
 /// The shortest and the longest pause between two passes.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// A node without a primary uses a map for a second, and a client that listens for events reads them within that time too.
+/// How long a pool change waits for other readers. A node without a primary caches the map for a second, and a client
+/// that listens for events reads them within that time too.
 const READERS_WAIT: Duration = Duration::from_millis(1_500);
 
 /// The background task that changes the pools of one store.

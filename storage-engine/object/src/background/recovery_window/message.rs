@@ -170,7 +170,7 @@ pub struct Freed {
 pub struct Erase {
     pub bucket: String,
     pub key: String,
-    /// Release 0.3 ignores these.
+    /// Further keys or prefixes to erase. Release 0.3 ignores them.
     #[serde(default)]
     pub more_keys: Vec<String>,
     pub is_prefix: bool,
@@ -212,12 +212,12 @@ pub struct EraseStep(pub(crate) Stage);
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Stage {
     Uploads(Option<String>),
-    /// With the position among the request's keys.
+    /// Deletes the versions. The number is the position among the request's keys.
     Versions(usize, Option<String>),
     /// The position among the searches for each key in each bucket, and where that search continues.
     Packs(usize, Option<String>),
     Tiers(Option<String>),
     Shards,
-    /// The number of each unfinished drive, and the place of its next step.
+    /// Erases the traces on the drives. It has the number of each unfinished drive, and the position of its next step.
     Drives(Vec<(usize, u64)>),
 }

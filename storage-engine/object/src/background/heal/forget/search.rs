@@ -32,7 +32,7 @@ const SAVED_PLACES_MAX: usize = 256;
 pub(super) struct Progress {
     /// The incarnation of the drive whose feed is followed.
     drive: Option<Uuid>,
-    /// How far that feed was read, except in the buckets of `places`.
+    /// The LSN up to which that drive's feed was read, except in the buckets of `places`.
     place: Lsn,
     #[serde(serialize_with = "lowest_places")]
     places: BTreeMap<Uuid, Lsn>,
@@ -76,9 +76,9 @@ pub(super) struct Step {
     pub(super) left: usize,
     /// The place after which to continue, or `None` at the end of the feed.
     pub(super) next: Option<Lsn>,
-    /// Whether it has reached a tombstone that is too new, or that a consumer lacks.
+    /// Whether the step has reached a tombstone that is too new, or that a consumer has not received.
     must_wait: bool,
-    /// Whether it could not drop what it had found.
+    /// Whether the step could not drop the tombstones that it had found.
     has_stopped: bool,
 }
 
@@ -91,7 +91,7 @@ impl Healer {
             pass.cursor = Progress { drive: Some(drive), ..Progress::default() };
         }
         let head = *source.head().borrow();
-        // Saving the place is a change too, so an idle store must not follow every one.
+        // Saving the position is a change too, so an idle store must not follow every change.
         let head = if head < pass.cursor.place + PAGE as Lsn { pass.cursor.place } else { head };
         let (targets, mut count, mut has_stopped) = (self.targets(floor).await?, 0, false);
         for (id, target) in &targets {
