@@ -132,7 +132,7 @@ pub struct Store {
     pub(super) pools: Arc<PoolAdmin>,
     pub(super) forecaster: Arc<Forecaster>,
     pub problems: Problems,
-    /// The way of drills to the S3 listener, once one serves this store.
+    /// The client through which drills reach the S3 listener, once one serves this store.
     pub s3_client: OnceLock<S3Client>,
     workers: Workers,
     /// The drives as [`Objects::drives`] returns them. The engine itself does not use this list.

@@ -48,7 +48,7 @@ pub enum DrillReply {
 
 /// The name prefix of the temporary buckets that drills create.
 pub const PREFIX: &str = crate::bucket::name::DRILL_PREFIX;
-/// In a user's bucket the keys of a drill contain this and its id.
+/// The text that the keys of a drill contain in a user's bucket, followed by the drill's ID.
 const PLACE: &str = "isthmus-drill/";
 /// The maximum size of an object that a drill writes or reads.
 pub const OBJECT_BYTES_MAX: usize = 1 << 20;
@@ -185,7 +185,8 @@ async fn clear_prefix(objects: &Objects, bucket: &str, prefix: String) -> Result
     }
 }
 
-/// Delete markers are removed last; one stays if it hides a version that cannot be removed.
+/// Permanently deletes a key's versions. Delete markers are removed last, and one stays if it hides a version that
+/// cannot be removed.
 async fn clear_key(objects: &Objects, bucket: &str, versions: Vec<ListEntry>) -> Result<(), Error> {
     let Some(key) = versions.first().map(|entry| entry.version.key.clone()) else { return Ok(()) };
     let (markers, with_data): (Vec<_>, Vec<_>) = versions.iter().partition(|entry| entry.version.is_delete_marker());

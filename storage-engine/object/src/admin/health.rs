@@ -98,7 +98,7 @@ pub(super) async fn health(objects: &Objects) -> StoreHealth {
         Ok(Err(error)) => (Vec::new(), Some(error.to_string())),
         Err(_) => (Vec::new(), Some(format!("the drives did not answer within {} s", USAGE_WAIT_MAX.as_secs()))),
     };
-    // The drives' states are read after the check, so that they are at least as recent as the number.
+    // The drives' states are read after the check, so that they are at least as recent as the redundancy.
     let redundancy = Some(objects.check_redundancy().await);
     StoreHealth { buckets, usage_error, redundancy, ..store_health(objects) }
 }
