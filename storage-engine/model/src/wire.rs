@@ -66,7 +66,7 @@ impl Fields {
     /// [`Error::Malformed`] if the bytes are not a map with integer keys, or have trailing data.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         let mut places: Vec<(u32, Range<usize>)> = Vec::with_capacity(USUAL_FIELDS);
-        visit(bytes, |key, place| places.push((key, place)))?;
+        visit_fields(bytes, |key, place| places.push((key, place)))?;
         places.sort_by_key(|(key, _)| *key);
         if let Some(twice) = places.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(Error::Malformed(format!("duplicate field {}", twice[0].0)));
@@ -210,7 +210,7 @@ impl Values {
 }
 
 /// Calls `see` with the number and value range of each field of the map that takes up all of `bytes`.
-fn visit(bytes: &[u8], mut see: impl FnMut(u32, Range<usize>)) -> Result<(), Error> {
+fn visit_fields(bytes: &[u8], mut see: impl FnMut(u32, Range<usize>)) -> Result<(), Error> {
     let mut d = Decoder::new(bytes);
     let count = d.map()?.ok_or_else(|| Error::Malformed("indefinite-length CBOR maps are not supported".into()))?;
     if count > FIELDS_MAX as u64 {
@@ -225,7 +225,7 @@ fn visit(bytes: &[u8], mut see: impl FnMut(u32, Range<usize>)) -> Result<(), Err
             _ => d.u32()?,
         };
         let start = d.position();
-        skip(&mut d)?;
+        skip_value(&mut d)?;
         see(key, start..d.position());
     }
     if d.position() == bytes.len() {
@@ -241,7 +241,7 @@ fn decode<'b, T: Decode<'b, ()>>(key: u32, raw: &'b [u8]) -> Result<T, Error> {
 
 /// Skips one CBOR value. The first byte gives the length of most values (RFC 8949, appendix B), which is much faster
 /// than the decoder's general method.
-fn skip(d: &mut Decoder<'_>) -> Result<(), Error> {
+fn skip_value(d: &mut Decoder<'_>) -> Result<(), Error> {
     let length = match d.input().get(d.position()) {
         // Small numbers, the empty map, false and true.
         Some(0x00..=0x17 | 0xa0 | 0xf4 | 0xf5) => 1,

@@ -23,7 +23,7 @@ fn reserved_id(tag: &[u8; 8], reading: Hlc) -> VersionId {
     VersionId::from_bytes(id)
 }
 
-fn reading_in(id: VersionId, tag: &[u8; 8]) -> Option<Hlc> {
+fn timestamp_in_mark(id: VersionId, tag: &[u8; 8]) -> Option<Hlc> {
     let reading = id.as_bytes().strip_prefix(tag.as_slice())?.try_into().ok()?;
     Some(Hlc::from_bits(u64::from_be_bytes(reading)))
 }
@@ -69,7 +69,7 @@ pub fn is_marked_absent(attempt: &Record, views: &[KeyView]) -> bool {
     let last_proposed_at = adoptions.fold(attempt.ballot, Ballot::max);
 
     let later_marks = marks().filter(|(_, ballot)| *ballot >= last_proposed_at);
-    later_marks.filter_map(|(id, _)| reading_in(*id, ABSENCE)).any(|newest| created_at(attempt) > Some(newest))
+    later_marks.filter_map(|(id, _)| timestamp_in_mark(*id, ABSENCE)).any(|newest| created_at(attempt) > Some(newest))
 }
 
 #[cfg(test)]

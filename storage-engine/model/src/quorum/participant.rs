@@ -240,7 +240,7 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
         DriveOp::Forward { record, shards } => {
             let mut decision = accept(view, context, record, shards);
             if matches!(decision.verdict, DriveVerdict::Stale { .. }) {
-                decision.promise = raised(context, record.ballot.next());
+                decision.promise = promise_if_higher(context, record.ballot.next());
             }
             decision
         }
@@ -248,7 +248,7 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
         DriveOp::Fence { version, ballot } => fence(view, context, *version, *ballot),
         DriveOp::Abort { version, ballot } => abort(view, *version, *ballot),
         DriveOp::Join { version, pending_since, passed, traceparent } => {
-            let mut record = Record::new(request.bucket, components(version), NO_BIRTH);
+            let mut record = Record::new(request.bucket, strip_birth(version), NO_BIRTH);
             (record.pending_since, record.traceparent) = (*pending_since, traceparent.clone());
             if context.place > *passed && !view.records.iter().any(|r| r.id() == version.id && r.is_moved()) {
                 // The version has a change that a feed consumer has not processed yet. It keeps the age of that change,
@@ -282,10 +282,10 @@ fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards
     }
     if let Some(held) = view.held(id, ballot) {
         if held.is_staged() && ballot < context.promise.max(context.ceiling_at_start) {
-            return Decision::answer(DriveVerdict::Stale { max: floor(view, context) }); // rule 43
+            return Decision::answer(DriveVerdict::Stale { max: lowest_acceptable_ballot(view, context) }); // rule 43
         }
         // A reader may have forwarded the record without the shard that this request brings.
-        return complete(view, held, record, shards).unwrap_or_else(|| Decision::answer(DriveVerdict::Ok));
+        return complete_held_record(view, held, record, shards).unwrap_or_else(|| Decision::answer(DriveVerdict::Ok));
     }
     if view.has_forgotten(id, ballot) {
         return Decision::answer(DriveVerdict::Gone);
@@ -293,7 +293,7 @@ fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards
     if view.tombstoned_with(id, &record.version.guards()) {
         return Decision::answer(DriveVerdict::Tombstoned);
     }
-    let floor = floor(view, context);
+    let floor = lowest_acceptable_ballot(view, context);
     if ballot < floor {
         return Decision::answer(DriveVerdict::Stale { max: floor });
     }
@@ -302,12 +302,12 @@ fn accept(view: &KeyView, context: &DriveContext, record: &EncodedRecord, shards
 
 /// Evaluates [`DriveOp::Prepare`], which promises to refuse lower ballots and returns the key's state (rule 4).
 fn prepare(view: &KeyView, context: &DriveContext, ballot: Ballot, version: VersionId) -> Decision {
-    let floor = floor(view, context);
+    let floor = lowest_acceptable_ballot(view, context);
     if ballot < floor {
         return Decision::answer(DriveVerdict::Stale { max: floor });
     }
     let shown = if view.rest.is_some() { view.narrowed(version) } else { view.clone() };
-    Decision { verdict: DriveVerdict::State(shown), effect: None, promise: raised(context, ballot) }
+    Decision { verdict: DriveVerdict::State(shown), effect: None, promise: promise_if_higher(context, ballot) }
 }
 
 /// Evaluates [`DriveOp::Fence`] (rule 5). A denial comes with a promise, or the drive could still accept the attempt
@@ -329,7 +329,7 @@ fn fence(view: &KeyView, context: &DriveContext, id: VersionId, ballot: Ballot) 
     if view.has_forgotten(id, ballot) {
         return Decision::answer(DriveVerdict::Gone);
     }
-    Decision { verdict: DriveVerdict::Denied, effect: None, promise: raised(context, ballot.next()) }
+    Decision { verdict: DriveVerdict::Denied, effect: None, promise: promise_if_higher(context, ballot.next()) }
 }
 
 /// Evaluates [`DriveOp::Abort`] (rule 6). The reply `Held { acked: true }` refuses to abort a committed attempt. That
@@ -366,7 +366,7 @@ fn join(view: &KeyView, record: Record) -> Decision {
 /// Evaluates [`DriveOp::Settle`] (rule 7). The `settled` flag is only set if the drive has exactly these components:
 /// others may have arrived since, or some may be missing here.
 fn settle(view: &KeyView, bucket: BucketId, version: &Version) -> Decision {
-    let version = components(version);
+    let version = strip_birth(version);
     let records = || view.records.iter().filter(|r| r.id() == version.id);
     if version.id.is_null() || records().all(|r| r.settled) {
         return Decision::answer(DriveVerdict::Ok);
@@ -392,11 +392,11 @@ fn insert(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> D
     if view.has_forgotten(id, ballot) {
         return Decision::answer(DriveVerdict::Gone);
     }
-    if view.hides(record) {
+    if view.has_superseded(record) {
         return Decision::answer(DriveVerdict::Ok);
     }
     let Some(held) = view.held(id, ballot) else { return put(view, record, shards) };
-    if let Some(completed) = complete(view, held, record, shards) {
+    if let Some(completed) = complete_held_record(view, held, record, shards) {
         return completed;
     }
     match record.acked && !held.acked {
@@ -407,7 +407,12 @@ fn insert(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> D
 
 /// Gives a stored record the shards and components that it lacks, but no description that was erased. Returns `None` if
 /// it lacks nothing.
-fn complete(view: &KeyView, held: &Record, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Option<Decision> {
+fn complete_held_record(
+    view: &KeyView,
+    held: &Record,
+    record: &EncodedRecord,
+    shards: &[(Uuid, Bytes)],
+) -> Option<Decision> {
     let is_erased = !held.has_description() && record.has_description() && view.tombstoned(held.id());
     let erased = is_erased.then(|| EncodedRecord::from(record.without_description()));
     let record = erased.as_ref().unwrap_or(record);
@@ -422,14 +427,14 @@ fn complete(view: &KeyView, held: &Record, record: &EncodedRecord, shards: &[(Uu
 
 /// Stores a record, merged with the later components that the drive has of its version, unless Object Lock forbids it.
 fn put(view: &KeyView, record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> Decision {
-    let record = joined(view, record);
-    if view.forbids(&record) {
+    let record = with_held_components(view, record);
+    if view.would_drop_guards(&record) {
         return Decision::answer(DriveVerdict::Guarded);
     }
     Decision::change(Effect::Put { record, shards: shards.to_vec() })
 }
 
-fn joined(view: &KeyView, record: &EncodedRecord) -> EncodedRecord {
+fn with_held_components(view: &KeyView, record: &EncodedRecord) -> EncodedRecord {
     let id = record.id();
     // The sender's `settled` flag does not cover the components that are merged here.
     let mut joined = record.settled.then(|| Record { settled: false, ..(**record).clone() });
@@ -445,18 +450,18 @@ fn joined(view: &KeyView, record: &EncodedRecord) -> EncodedRecord {
 
 /// Returns the lowest ballot that the drive accepts for this key. Aborted attempts count too: a STALE reply that a
 /// record has caused must remain true after the record is aborted, because the reply counts as a promise.
-fn floor(view: &KeyView, context: &DriveContext) -> Ballot {
+fn lowest_acceptable_ballot(view: &KeyView, context: &DriveContext) -> Ballot {
     view.highest().next().max(context.promise).max(context.ceiling_at_start)
 }
 
-fn raised(context: &DriveContext, to: Ballot) -> Option<Ballot> {
+fn promise_if_higher(context: &DriveContext, to: Ballot) -> Option<Ballot> {
     (to > context.promise).then_some(to)
 }
 
 /// Returns the parts of a version that were set after its creation, such as tags and Object Lock changes. These parts
 /// are kept even if the write attempt that created the version is aborted.
 pub fn later_components(version: &Version) -> Version {
-    let mut rest = components(version);
+    let mut rest = strip_birth(version);
     let is_of_birth = |stamp: &Stamp| {
         let order = version.birth.as_ref().map(|birth| &birth.order);
         order.is_some_and(|order| order.hlc == stamp.hlc && order.origin == stamp.origin)
@@ -467,7 +472,7 @@ pub fn later_components(version: &Version) -> Version {
 }
 
 /// Returns the version without its birth, which leaves its tags, ACL, later Object Lock changes and purges.
-fn components(version: &Version) -> Version {
+fn strip_birth(version: &Version) -> Version {
     Version {
         key: version.key.clone(),
         id: version.id,
@@ -573,7 +578,7 @@ impl KeyView {
 
     /// Whether a committed record on the drive has replaced `record`, so that no reader will ask for it. That is a
     /// newer null version (rule 17), or a later move of the version between pools.
-    fn hides(&self, record: &Record) -> bool {
+    fn has_superseded(&self, record: &Record) -> bool {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
         let is_above =
             |r: &&EncodedRecord| r.id().is_null() && r.acked && r.ballot > record.ballot && order(r) > order(record);
@@ -582,7 +587,7 @@ impl KeyView {
 
     /// Whether storing `record` would drop the Object Lock state of a committed version. Another record with the same
     /// ID must include that state. A newer null version may only replace a locked one that has a displaced copy.
-    fn forbids(&self, record: &Record) -> bool {
+    fn would_drop_guards(&self, record: &Record) -> bool {
         let order = |r: &Record| r.version.birth.as_ref().map(|b| b.order.clone());
         let binding =
             |held: &&EncodedRecord| held.id() == record.id() && held.acked && !held.version.guards().is_empty();
@@ -597,7 +602,7 @@ impl KeyView {
                 Ordering::Greater if record.id().is_null() => {
                     let at_millis = record.version.birth.as_ref().map_or(0, |b| b.order.hlc.millis());
                     let is_protected = held.version.is_live() && guards.permit_purge(at_millis).is_err();
-                    is_protected && !self.keeps_displaced(&held.version, &guards)
+                    is_protected && !self.has_displaced_copy(&held.version, &guards)
                 }
                 Ordering::Equal | Ordering::Greater => {
                     let mut both = record.version.guards();
@@ -610,7 +615,7 @@ impl KeyView {
 
     /// Whether the drive has the displaced copy of a null version with all of these `guards`, or a delete of the copy
     /// that is valid in spite of them.
-    fn keeps_displaced(&self, null: &Version, guards: &Guards) -> bool {
+    fn has_displaced_copy(&self, null: &Version, guards: &Guards) -> bool {
         let is_copy = |copy: &Version| copy.birth.is_some() && copy.guards().contains_all(guards);
         null.displaced_id().is_some_and(|id| {
             self.records.iter().any(|r| r.id() == id && is_copy(&r.version)) || self.tombstoned_with(id, guards)
@@ -635,14 +640,14 @@ impl KeyView {
                 self.records.retain(|r| r.id() != id || !(r.ballot == ballot || r.ballot == NO_BIRTH));
                 self.records.push(record.clone());
                 if record.acked {
-                    self.supersede(id, ballot);
+                    self.drop_superseded(id, ballot);
                 }
             }
             Effect::Abort { version, ballot } => self.apply_abort(*version, *ballot),
             Effect::Ack { version, ballot } => {
                 if let Some(held) = self.records.iter_mut().find(|r| r.ballot == *ballot && r.id() == *version) {
                     *held = held.flagged();
-                    self.supersede(*version, *ballot);
+                    self.drop_superseded(*version, *ballot);
                 }
             }
             Effect::Join { record } => {
@@ -694,7 +699,7 @@ impl KeyView {
 
     /// Rule 17: removes null versions below an acked one, and their aborts (the ballot that is held refuses those
     /// attempts as well). This keeps a null key that is often overwritten at a few records.
-    fn supersede(&mut self, id: VersionId, ballot: Ballot) {
+    fn drop_superseded(&mut self, id: VersionId, ballot: Ballot) {
         if !id.is_null() {
             if let Some(top) = self.records.iter().find(|r| r.ballot == ballot && r.id() == id).cloned() {
                 self.records.retain(|r| !top.replaces_by_move(r));

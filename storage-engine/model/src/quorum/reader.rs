@@ -109,7 +109,7 @@ impl KeyReader {
             return ReadStep::Done(records.iter().map(|record| (**record).clone()).collect());
         }
         let later = self.components();
-        let counts = |joined: &Version| self.all_hold(joined) && self.is_settled(joined);
+        let counts = |joined: &Version| self.all_replies_have(joined) && self.is_settled(joined);
         let forward: Vec<Version> = later
             .iter()
             .filter(|(id, joined)| self.written_forward.get(id) != Some(joined) && !counts(joined))
@@ -138,7 +138,7 @@ impl KeyReader {
         joined
     }
 
-    fn all_hold(&self, joined: &Version) -> bool {
+    fn all_replies_have(&self, joined: &Version) -> bool {
         self.views.iter().all(|view| {
             let mut mine = view.records.iter().filter(|r| r.id() == joined.id).peekable();
             mine.peek().is_some() && mine.all(|r| !merge::join(&mut r.version.clone(), joined).changed)
@@ -157,10 +157,10 @@ impl KeyReader {
             }
             let components = later.get(&attempt.0);
             let purged = components.is_some_and(|c| is_purged(record, c));
-            if self.needs(attempt.0) && !purged && !self.committed(attempt, record) {
+            if self.is_in_scope(attempt.0) && !purged && !self.is_known_committed(attempt, record) {
                 return ReadStep::Resolve(Box::new((**record).clone()));
             }
-            if !purged && !self.committed(attempt, record) {
+            if !purged && !self.is_known_committed(attempt, record) {
                 continue;
             }
             seen.insert(attempt.0);
@@ -198,7 +198,7 @@ impl KeyReader {
         found
     }
 
-    fn needs(&self, id: VersionId) -> bool {
+    fn is_in_scope(&self, id: VersionId) -> bool {
         match self.scope {
             ReadScope::All | ReadScope::Latest => true,
             ReadScope::Version(wanted) => wanted == id,
@@ -207,7 +207,7 @@ impl KeyReader {
 
     /// Whether the attempt is known to be committed (rules 20 and 21). If one drive may have garbage-collected it, the
     /// `acked` flag of another drive is no proof.
-    fn committed(&self, attempt: AttemptId, record: &Record) -> bool {
+    fn is_known_committed(&self, attempt: AttemptId, record: &Record) -> bool {
         if self.fates.get(&attempt) == Some(&AttemptFate::Committed) {
             return true;
         }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The number of records in the cache, enough for a few change feed pages of 256 changes each. A usual record takes
 /// about 2 KiB here, and twice that with a copy that is flagged as acked.
-const PLACES: usize = 1_024;
+const CAPACITY: usize = 1_024;
 /// The size of the largest record that is cached. This bounds the memory, and keeps each lock for tens of microseconds
 /// at most.
 const BYTES_MAX: usize = 4 << 10;
@@ -47,12 +47,12 @@ impl Decoded {
 
 impl Default for Recent {
     fn default() -> Self {
-        Recent::with_places(PLACES)
+        Recent::with_capacity(CAPACITY)
     }
 }
 
 impl Recent {
-    fn with_places(places: usize) -> Self {
+    fn with_capacity(places: usize) -> Self {
         Recent((0..places).map(|_| Mutex::default()).collect())
     }
 
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn records_that_meet_in_a_place_stay_themselves() {
-        let recent = Recent::with_places(1);
+        let recent = Recent::with_capacity(1);
         for key in ["a", "b", "a"] {
             assert_eq!(recent.read(&bytes(key), false).unwrap().record.key(), key);
         }

@@ -32,7 +32,7 @@ const DIGITS: &[u8; 16] = b"0123456789abcdef";
 pub fn write(record: &Record) -> Option<Vec<u8>> {
     let Record { version, ballot, tested, traceparent, .. } = record;
     let (birth, [blob]) = (version.birth.as_ref()?, &record.blobs[..]) else { return None };
-    if !fits(record, birth, blob) {
+    if !can_represent(record, birth, blob) {
         return None;
     }
     let maps = [&birth.checksums, &birth.headers, &birth.metadata];
@@ -60,7 +60,7 @@ pub fn write(record: &Record) -> Option<Vec<u8>> {
     }
     out.extend_from_slice(&birth.order.hlc.bits().to_le_bytes());
     put_number(&mut out, birth.size_bytes);
-    out.extend_from_slice(&md5(&birth.etag)?);
+    out.extend_from_slice(&parse_md5_etag(&birth.etag)?);
     out.extend_from_slice(&birth.crc64nvme.to_le_bytes());
     out.extend_from_slice(blob.id.as_bytes());
     put_number(&mut out, blob.first.into());
@@ -78,7 +78,7 @@ pub fn write(record: &Record) -> Option<Vec<u8>> {
 
 /// Whether every field that the short form omits has the value that [`read`] fills in. The patterns name every field,
 /// so that a new one cannot be overlooked.
-fn fits(record: &Record, birth: &Birth, blob: &Blob) -> bool {
+fn can_represent(record: &Record, birth: &Birth, blob: &Blob) -> bool {
     let Record {
         bucket: _,
         version: Version { key: _, id, birth: _, tags: None, access: None, later_guards, purges, unknown: of_version },
@@ -144,7 +144,7 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
     let id = if has(HAS_ID) { VersionId::from_bytes(rest.array()?) } else { VersionId::NULL };
     let mut birth = Birth::blank(Order { hlc: hlc(rest)?, origin, version_id: id }, VersionKind::Object);
     let size_bytes = rest.number()?;
-    (birth.size_bytes, birth.etag) = (size_bytes, etag(rest.array()?));
+    (birth.size_bytes, birth.etag) = (size_bytes, format_md5_etag(rest.array()?));
     birth.crc64nvme = u64::from_le_bytes(rest.array()?);
     let (blob, first, pending) = (Uuid::from_bytes(rest.array()?), rest.narrow()?, rest.number()?);
     if has(HAS_MAPS) {
@@ -176,13 +176,13 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
 }
 
 /// The bytes of an ETag that is an MD5 in lower-case hexadecimal.
-fn md5(etag: &str) -> Option<[u8; 16]> {
+fn parse_md5_etag(etag: &str) -> Option<[u8; 16]> {
     let is_md5 = etag.len() == 32 && etag.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     Some(u128::from_str_radix(etag, 16).ok().filter(|_| is_md5)?.to_be_bytes())
 }
 
 /// Formats an MD5 as an ETag. The `hex` crate takes any length, which makes each key of a listing 5 % slower.
-fn etag(md5: [u8; 16]) -> String {
+fn format_md5_etag(md5: [u8; 16]) -> String {
     let digits = md5.map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
     str::from_utf8(digits.as_flattened()).expect("digits are ASCII").to_owned()
 }

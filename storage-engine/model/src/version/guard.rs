@@ -132,7 +132,7 @@ impl Guards {
         if self.compliance.until_millis > 0 {
             return Some(Retention { mode: RetentionMode::Compliance, until_millis: self.compliance.until_millis });
         }
-        let until_millis = self.standing_governance()?;
+        let until_millis = self.latest_governance_until()?;
         Some(Retention { mode: RetentionMode::Governance, until_millis })
     }
 
@@ -155,7 +155,7 @@ impl Guards {
     pub fn retention_at(&self, at_millis: u64) -> Option<Retention> {
         let stands = |mode, until_millis| (until_millis > at_millis).then_some(Retention { mode, until_millis });
         let compliance = stands(RetentionMode::Compliance, self.compliance.until_millis);
-        compliance.or_else(|| stands(RetentionMode::Governance, self.standing_governance()?))
+        compliance.or_else(|| stands(RetentionMode::Governance, self.latest_governance_until()?))
     }
 
     /// Returns the Object Lock change that sets this retention at `stamp`, or that removes the retention for `None`.
@@ -174,14 +174,14 @@ impl Guards {
         if self.compliance.until_millis > now && !(is_compliance && asked >= self.compliance.until_millis) {
             return Err(GuardRefusal::Compliance { until_millis: self.compliance.until_millis });
         }
-        let standing = self.standing_governance().filter(|until| *until > now);
+        let standing = self.latest_governance_until().filter(|until| *until > now);
         // Compliance retention can never be removed, so a change from governance to compliance does not count as an
         // extension.
         if let Some(until_millis) = standing.filter(|_| is_compliance && !bypass && self.compliance.until_millis <= now)
         {
             return Err(GuardRefusal::Governance { until_millis });
         }
-        if let Some(until_millis) = self.standing_governance().filter(|until| *until > asked) {
+        if let Some(until_millis) = self.latest_governance_until().filter(|until| *until > asked) {
             if until_millis > now && !bypass {
                 return Err(GuardRefusal::Governance { until_millis });
             }
@@ -280,7 +280,7 @@ impl Guards {
         governance.chain(holds).max().unwrap_or(Hlc::ZERO).max(self.compliance.on)
     }
 
-    fn standing_governance(&self) -> Option<u64> {
+    fn latest_governance_until(&self) -> Option<u64> {
         self.governance.values().filter(|g| g.on > g.cancelled).map(|g| g.until_millis).max()
     }
 

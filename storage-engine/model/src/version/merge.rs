@@ -23,8 +23,8 @@ pub fn join(version: &mut Version, other: &Version) -> Joined {
     // The null version is a register: the greatest order replaces the whole record, tags and purge included. Whoever applies
     // a replica keeps the loser under another ID first (`null.rs`).
     // Components without a birth belong to no record and lose to any.
-    if version.id.is_null() && place(version) != place(other) {
-        if place(other) > place(version) {
+    if version.id.is_null() && birth_order(version) != birth_order(other) {
+        if birth_order(other) > birth_order(version) {
             *version = other.clone();
             joined.changed = true;
         }
@@ -58,7 +58,7 @@ pub fn join(version: &mut Version, other: &Version) -> Joined {
     joined
 }
 
-fn place(version: &Version) -> Option<&super::Order> {
+fn birth_order(version: &Version) -> Option<&super::Order> {
     version.birth.as_ref().map(|b| &b.order)
 }
 
@@ -81,14 +81,14 @@ pub fn is_conflict(later: &Birth, earlier: &Birth) -> bool {
 pub fn conflicts<'a>(arrived: &Version, versions: &[&'a Version]) -> Vec<(&'a Version, &'a Version)> {
     // An arriving null version is held as the null version or in its displaced form.
     let is_same_write = |held: &&&Version| match &arrived.birth {
-        Some(birth) if held.id.is_null() => place(held) == Some(&birth.order),
+        Some(birth) if held.id.is_null() => birth_order(held) == Some(&birth.order),
         Some(_) => held.id == arrived.displaced_id().unwrap_or(arrived.id),
         None => false,
     };
     let Some(&ours) = versions.iter().find(is_same_write) else { return Vec::new() };
     let was_null = |version: &Version| version.id.is_null() || version.is_displaced();
     let conflict = |&other: &&'a Version| {
-        let (later, earlier) = if place(ours) > place(other) { (ours, other) } else { (other, ours) };
+        let (later, earlier) = if birth_order(ours) > birth_order(other) { (ours, other) } else { (other, ours) };
         let (above, below) = (later.birth.as_ref()?, earlier.birth.as_ref()?);
         // The base of a null version may be an earlier write that it overwrote, which proves nothing.
         let are_rivals = above.order.origin != below.order.origin && was_null(later) && was_null(earlier);

@@ -36,9 +36,9 @@ pub fn arrival(held: Option<&Version>, arriving: &Version) -> Arrival {
     };
     match ours.order.cmp(&theirs.order) {
         Ordering::Equal => Arrival::Join,
-        Ordering::Less => Arrival::Replace { keep: held.displaced().filter(|_| !deletes(arriving, held)) },
+        Ordering::Less => Arrival::Replace { keep: held.displaced().filter(|_| !is_delete_of(arriving, held)) },
         // A site overwrites its own null version, so this is a late copy of an earlier write.
-        Ordering::Greater if ours.order.origin == theirs.order.origin || deletes(held, arriving) => Arrival::Drop,
+        Ordering::Greater if ours.order.origin == theirs.order.origin || is_delete_of(held, arriving) => Arrival::Drop,
         Ordering::Greater => arriving.displaced().map_or(Arrival::Drop, Arrival::Displace),
     }
 }
@@ -47,7 +47,7 @@ pub fn arrival(held: Option<&Version>, arriving: &Version) -> Arrival {
 ///
 /// A version that was ever locked is displaced instead. The tombstone of its displaced form records which locks the author of
 /// the delete had seen, and so decides as for any other version.
-fn deletes(later: &Version, earlier: &Version) -> bool {
+fn is_delete_of(later: &Version, earlier: &Version) -> bool {
     let (Some(purge), Some(tombstone), Some(birth)) = (later.purged(), &later.birth, &earlier.birth) else {
         return false;
     };

@@ -1,6 +1,6 @@
 //! [`Borrowed`]: a zero-copy decoder for tagged fields. Records use it because one is decoded for every read and for
 //! every listed key.
-use super::{Error, Fields, byte_string, decode, visit};
+use super::{Error, Fields, byte_string, decode, visit_fields};
 use minicbor::Decode;
 use minicbor::bytes::ByteSlice;
 
@@ -22,7 +22,7 @@ impl<'a> Borrowed<'a> {
         u32::try_from(bytes.len()).map_err(|_| Error::Malformed("the map is larger than 4 GiB".into()))?;
         let (mut map, mut is_usual) =
             (Borrowed { bytes, places: [(0, 0); KNOWN], left: 0, unknown: Fields::default() }, true);
-        visit(bytes, |key, place| match map.places.get_mut(key as usize) {
+        visit_fields(bytes, |key, place| match map.places.get_mut(key as usize) {
             Some(known) if map.left & 1 << key == 0 => {
                 *known = (place.start as u32, place.end as u32);
                 map.left |= 1 << key;
