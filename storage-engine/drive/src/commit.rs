@@ -162,9 +162,9 @@ impl Committer {
             // [`ACK_FLUSH`] in total.
             patience = if unsynced { patience / 2 } else { ACK_FLUSH };
             let closing = match queue.wait(if unsynced { patience } else { FOLDER_CHECK }) {
-                Ok(CommitMessage::Call(job)) => self.drain(job, queue),
+                Ok(CommitMessage::Call(job)) => self.commit_queued(job, queue),
                 Ok(CommitMessage::Stand(standing, answer)) => {
-                    self.stand(*standing, answer);
+                    self.save_membership(*standing, answer);
                     None
                 }
                 Ok(CommitMessage::Reclaim(message)) => {
@@ -190,7 +190,7 @@ impl Committer {
     }
 
     /// Commits `first` and all requests that wait. Returns the message to close, if one was among them.
-    fn drain(&mut self, first: CommitJob, queue: &Inbox) -> Option<Option<oneshot::Sender<()>>> {
+    fn commit_queued(&mut self, first: CommitJob, queue: &Inbox) -> Option<Option<oneshot::Sender<()>>> {
         let mut bytes = weight(&first.request);
         let mut jobs = vec![first];
         let mut closing = None;
@@ -208,14 +208,14 @@ impl Committer {
         }
         self.commit(jobs);
         match other {
-            Some(CommitMessage::Stand(standing, answer)) => self.stand(*standing, answer),
+            Some(CommitMessage::Stand(standing, answer)) => self.save_membership(*standing, answer),
             Some(CommitMessage::Reclaim(message)) => self.reclaim(message),
             _ => {}
         }
         closing
     }
 
-    fn stand(&mut self, standing: Membership, answer: oneshot::Sender<Result<(), Error>>) {
+    fn save_membership(&mut self, standing: Membership, answer: oneshot::Sender<Result<(), Error>>) {
         // The catch-up position of a voting drive may be written later: losing it only makes the next comparison
         // longer.
         let can_wait = standing.joins_above.is_none() && standing.filled == self.superblock.standing.filled;
@@ -273,7 +273,7 @@ impl Committer {
                 return self.commit(jobs);
             }
         }
-        let mut batch = self.judge(jobs);
+        let mut batch = self.evaluate_requests(jobs);
         match self.write(&mut batch) {
             Ok(()) => {
                 self.cache.trim(batch.changes.len());
@@ -289,17 +289,17 @@ impl Committer {
     }
 
     /// Evaluates the requests one by one, without writing anything yet.
-    fn judge(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
+    fn evaluate_requests(&mut self, jobs: Vec<CommitJob>) -> CommitBatch {
         let copied = jobs.iter().map(|job| weight(&job.request)).filter(|bytes| *bytes < LARGE_SHARD_BYTES);
         let mut batch = CommitBatch::with_room_for(jobs.len(), copied.sum());
-        let needs_space = jobs.iter().any(|job| grows(&job.request));
+        let needs_space = jobs.iter().any(|job| needs_new_space(&job.request));
         let space = if needs_space { self.disk.space().ok().map(Space::from) } else { None };
         for mut job in jobs {
             if space.is_some_and(|space| is_refused(&job.request, space)) {
                 answer(job, Err(Error::Full { slot: self.state.slot }));
                 continue;
             }
-            match self.judge_one(&mut job.request, &mut batch) {
+            match self.evaluate_request(&mut job.request, &mut batch) {
                 Ok(verdict) => batch.answers.push((job, verdict)),
                 Err(e) => answer(job, Err(self.damaged(&e))),
             }
@@ -307,7 +307,7 @@ impl Committer {
         batch
     }
 
-    fn judge_one(
+    fn evaluate_request(
         &mut self,
         request: &mut DriveRequest,
         batch: &mut CommitBatch,
@@ -507,7 +507,7 @@ impl DriveState {
 
 /// Whether the request needs space that a full drive refuses. Deletes never do: markers and purges use the reserve,
 /// for without them no space could ever be freed.
-fn grows(request: &DriveRequest) -> bool {
+fn needs_new_space(request: &DriveRequest) -> bool {
     match &request.op {
         DriveOp::Insert { record, shards } if record.bucket.is_shadow() && !shards.is_empty() => true,
         DriveOp::Accept { record, .. } | DriveOp::Forward { record, .. } | DriveOp::Insert { record, .. } => {
@@ -519,7 +519,7 @@ fn grows(request: &DriveRequest) -> bool {
 
 /// Whether a drive with this space has no room for the request. A restore must work on the store that an attack has filled.
 fn is_refused(request: &DriveRequest, space: Space) -> bool {
-    if !space.is_full() || !grows(request) {
+    if !space.is_full() || !needs_new_space(request) {
         return false;
     }
 

@@ -157,7 +157,7 @@ impl LocalDrive {
     async fn compact_slowly(&self, segment: u64, least: u64) -> Result<bool, Error> {
         let segment_bytes = self.shared().segment_bytes as f64;
         let Some(mut compaction) = Compaction::of(self, segment) else { return Ok(false) };
-        let _turn = self.turn_to_copy(segment).await;
+        let _turn = self.wait_for_copy_turn(segment).await;
         let mut begun = Instant::now();
         while let Some(next) = compaction.step().await? {
             compaction = next;
@@ -206,7 +206,7 @@ impl LocalDrive {
         }
 
         if has_traces {
-            let _turn = self.turn_to_copy(segment).await;
+            let _turn = self.wait_for_copy_turn(segment).await;
             self.reclaim(|answer| ReclaimMessage::Restate(segment, Vec::new(), answer)).await?;
             Compaction::complete(Compaction::of(self, segment)).await?;
         }
@@ -240,7 +240,7 @@ impl LocalDrive {
 
     /// Waits until this drive may copy a segment. Drives that share a disk take turns when space is scarce: together they
     /// could use it all, and none could finish.
-    async fn turn_to_copy(&self, segment: u64) -> Option<MutexGuard<'_, ()>> {
+    async fn wait_for_copy_turn(&self, segment: u64) -> Option<MutexGuard<'_, ()>> {
         let bytes = self.files().blocking(move |files| files.disk.len(&log::name(segment))).await;
         let bytes = bytes.ok().flatten().unwrap_or(log::SEGMENT_BYTES);
         match Space::from(self.space()).fits_copies(bytes * u64::from(self.drives_in_set())) {

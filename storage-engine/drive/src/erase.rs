@@ -6,7 +6,7 @@ use super::Error;
 use super::commit::{CommitBatch, Committer, KeyCache};
 use super::compaction::RestatedVersion;
 use super::index::Index;
-use super::index::key::as_they_came;
+use super::index::key::records_as_received;
 use super::local::LocalDrive;
 use super::log::recover::ReplayedRecord;
 use super::log::segment::LogEntry;
@@ -121,7 +121,7 @@ impl LocalDrive {
             }
 
             let joined = if let Effect::Join { record } = &effect { Some(record) } else { None };
-            for record in as_they_came(&effect).chain(joined).filter(|record| keys.are_described_by(record)) {
+            for record in records_as_received(&effect).chain(joined).filter(|record| keys.are_described_by(record)) {
                 described.entry((bucket, key.clone(), record.id())).or_default().insert(record.ballot);
             }
         }

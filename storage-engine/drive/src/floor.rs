@@ -32,7 +32,7 @@ pub enum FloorMessage {
 }
 
 impl LocalDrive {
-    pub(super) async fn step<T>(
+    pub(super) async fn run_tombstone_gc_step<T>(
         &self,
         message: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> FloorMessage,
     ) -> Result<T, Error> {
@@ -42,7 +42,7 @@ impl LocalDrive {
 
 impl Committer {
     /// Runs one step of tombstone garbage collection, between two group commits.
-    pub(super) fn step(&mut self, message: FloorMessage) {
+    pub(super) fn run_tombstone_gc_step(&mut self, message: FloorMessage) {
         // The receivers may be gone.
         match message {
             FloorMessage::Refuse(ballot, answer) => drop(answer.send(self.refuse_through(ballot))),

@@ -33,7 +33,7 @@ const FILES: [&str; 5] = ["index", "data", "log", "superblock.a", "superblock.b"
 /// The subdirectory in which a node of a cluster keeps its Raft state.
 pub const CLUSTER: &str = "cluster";
 /// The entries that a directory may contain and still count as empty.
-const NOTHING: [&str; 3] = [LOCK, SET_ASIDE, CLUSTER];
+const IGNORED_ENTRIES: [&str; 3] = [LOCK, SET_ASIDE, CLUSTER];
 
 /// The store ID and erasure code layout that all drives of a set share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl DriveFolder {
     pub fn start(&self, found: FoundDrive) -> Result<LocalDrive, OpenError> {
         let FoundDrive { mut block, lock } = found;
         self.layout.admit(&mut block, self.slot, &self.shared.members, self.dir())?;
-        self.run(block, lock)
+        self.start_drive(block, lock)
     }
 
     /// Checks that a drive was formatted for this store and slot.
@@ -101,7 +101,7 @@ impl DriveFolder {
         self.layout.check(block, self.slot, self.dir())
     }
 
-    fn run(&self, block: Superblock, lock: Arc<File>) -> Result<LocalDrive, OpenError> {
+    fn start_drive(&self, block: Superblock, lock: Arc<File>) -> Result<LocalDrive, OpenError> {
         let (dir, slot) = (self.dir(), self.slot);
         let disk = Arc::new(Directory::anchored(dir, LOCK, lock.clone()));
         let home = IndexHome::claim(dir, &lock, &block)?;
@@ -152,7 +152,7 @@ impl LocalSource for DriveFolder {
         set_aside(dir).map_err(io)?;
         let mut block = self.layout.joining(self.slot, plan, &self.shared.members);
         block.store(&Directory::new(dir)).map_err(io)?;
-        self.run(block, lock)
+        self.start_drive(block, lock)
     }
 }
 
@@ -279,7 +279,7 @@ pub fn inspect(dir: &Path) -> Result<Superblock, OpenError> {
     match Superblock::load(&disk) {
         Ok(Some(block)) => Ok(block),
         Ok(None) if !dir.exists() => Err(OpenError::Missing { dir: dir.to_path_buf() }),
-        Ok(None) => match disk.list("").map_err(io)?.iter().all(|name| NOTHING.contains(&name.as_str())) {
+        Ok(None) => match disk.list("").map_err(io)?.iter().all(|name| IGNORED_ENTRIES.contains(&name.as_str())) {
             true => Err(OpenError::Empty { dir: dir.to_path_buf() }),
             false => Err(OpenError::NotEmpty { dir: dir.to_path_buf() }),
         },

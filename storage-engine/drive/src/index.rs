@@ -101,7 +101,7 @@ impl Index {
         let prefix = rows::key_prefix(bucket, key);
         match self.table.get(&prefix)? {
             None => Ok(IndexedKey::default()),
-            Some(head) => self.behind(&prefix, &head),
+            Some(head) => self.load_from_head(&prefix, &head),
         }
     }
 
@@ -192,7 +192,7 @@ impl Index {
     }
 
     /// Loads the full state of a key from its head entry or, for a key with many versions, from its separate rows.
-    fn behind(&self, prefix: &[u8], head: &[u8]) -> Result<IndexedKey, Error> {
+    fn load_from_head(&self, prefix: &[u8], head: &[u8]) -> Result<IndexedKey, Error> {
         let held =
             key::read_head(head, &self.recent).ok_or_else(|| Error::Damaged("the head entry of a key".into()))?;
         match held.is_spread {
@@ -249,7 +249,7 @@ impl Index {
                 let (lsn, key, version) =
                     rows::feed_entry(name, value).ok_or_else(|| Error::Damaged("a change feed entry".into()))?;
                 from = lsn + 1;
-                found.extend(self.newest(bucket, &key, version, lsn)?.map(|record| Logged { lsn, record }));
+                found.extend(self.newest_attempt_at(bucket, &key, version, lsn)?.map(|record| Logged { lsn, record }));
             }
             if page.len() < wanted || found.len() >= limit {
                 return Ok(found);
@@ -261,14 +261,14 @@ impl Index {
     pub fn last_change(&self, bucket: BucketId, key: &str, version: VersionId) -> Result<Option<Logged>, Error> {
         let held = self.load_version(bucket, key, version)?;
         let Some(lsn) = held.feed.get(&version).copied() else { return Ok(None) };
-        Ok(self.newest(bucket, key, version, lsn)?.map(|record| Logged { lsn, record }))
+        Ok(self.newest_attempt_at(bucket, key, version, lsn)?.map(|record| Logged { lsn, record }))
     }
 
     /// Returns the newest write attempt of a version, in the state that it has at `lsn` in the change feed. Returns
     /// `None` if the version has changed since that entry was read; the reader then finds it at its new position.
     /// Returning the newer state would be wrong, because readers that saw only the old state at `lsn` would count as
     /// having seen the new one. For a key with many versions, only that version's rows are read.
-    fn newest(
+    fn newest_attempt_at(
         &self,
         bucket: BucketId,
         key: &str,
@@ -334,7 +334,7 @@ impl Index {
             matches!(&entry.effect, Effect::Ack { version, .. } if !version.is_null()) && !has_stub(&held.view);
         let measure = |view: &KeyView| match is_only_flag {
             true => Default::default(),
-            false => (needed(view, id), counted(view, id)),
+            false => (referenced_blobs(view, id), usage_of_version(view, id)),
         };
         let (needed_before, count_before) = measure(&held.view);
         if key::forgets(&entry.effect) {
@@ -366,7 +366,7 @@ impl Index {
             out.push((rows::shard(*blob), Some(rows::write_locator(&locator))));
         }
         let shards = entry.effect.shards();
-        let blobs = key::as_they_came(&entry.effect).flat_map(|record| &record.blobs);
+        let blobs = key::records_as_received(&entry.effect).flat_map(|record| &record.blobs);
         for blob in blobs.filter(|b| shards.iter().all(|(id, _)| *id != b.id)) {
             // A second attempt with the same data references a blob whose shard may be in the log already.
             out.push((rows::shard_file(blob.id), Some(rows::write_locator(&Locator::File))));
@@ -424,14 +424,17 @@ impl Index {
     /// Loads the full state of one version. For a key with many versions, only that version's rows are read.
     pub fn version(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<VersionState, Error> {
         let prefix = rows::key_prefix(bucket, key);
-        self.version_behind(&prefix, self.table.get(&prefix)?, key, id)
+        self.load_version_from_head(&prefix, self.table.get(&prefix)?, key, id)
     }
 
     /// Loads the full states of several versions in one pass over the index.
     pub(crate) fn versions(&self, wanted: &[(BucketId, &str, VersionId)]) -> Result<Vec<VersionState>, Error> {
         let prefixes: Vec<_> = wanted.iter().map(|(bucket, key, _)| rows::key_prefix(*bucket, key)).collect();
         let heads = prefixes.iter().zip(self.table.get_many(&prefixes)?);
-        heads.zip(wanted).map(|((prefix, head), (_, key, id))| self.version_behind(prefix, head, key, *id)).collect()
+        heads
+            .zip(wanted)
+            .map(|((prefix, head), (_, key, id))| self.load_version_from_head(prefix, head, key, *id))
+            .collect()
     }
 
     /// Returns those of the blobs whose shards are located in this log segment, in one pass over the index.
@@ -464,7 +467,7 @@ impl Index {
     }
 
     /// Loads the state of one version from its key's head entry or, for a key with many versions, from its own rows.
-    fn version_behind(
+    fn load_version_from_head(
         &self,
         prefix: &[u8],
         head: Option<Vec<u8>>,
@@ -517,7 +520,7 @@ pub struct Staged {
 }
 
 /// Returns what a version adds to its bucket's number of versions and bytes.
-fn counted(view: &KeyView, id: VersionId) -> Count {
+fn usage_of_version(view: &KeyView, id: VersionId) -> Count {
     let records = view.records.iter().filter(|r| r.id() == id && (!id.is_null() || r.version.is_live()));
     let newest = records
         .filter(|r| !r.version.is_stub())
@@ -530,7 +533,7 @@ fn counted(view: &KeyView, id: VersionId) -> Count {
 }
 
 /// The blobs that are needed for a version: those of its records, unless it is permanently deleted.
-fn needed(view: &KeyView, id: VersionId) -> BTreeSet<Uuid> {
+fn referenced_blobs(view: &KeyView, id: VersionId) -> BTreeSet<Uuid> {
     let records = view.records.iter().filter(|r| r.id() == id);
     let named: BTreeSet<Uuid> = records.flat_map(|r| r.blobs.iter().map(|blob| blob.id)).collect();
     if named.is_empty() || !view.tombstoned(id) { named } else { BTreeSet::new() }

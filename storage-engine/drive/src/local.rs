@@ -52,7 +52,7 @@ const ROOM_BYTES: usize = 4 << 10;
 const READ_INLINE: usize = 260 << 10;
 /// How often a short read tries the page cache before it moves to another thread. The first try makes the kernel fetch
 /// the bytes, and on a busy store they have often arrived once the other tasks have run.
-const LOOKS_IN_MEMORY: usize = 4;
+const CACHED_READ_TRIES: usize = 4;
 /// A reader of the feed that is at most this many log records behind reads on the async thread: such recent changes
 /// are usually in memory, and a hop to another thread for each drive would cost more. So does the reader of a quiet bucket.
 const TAIL_INLINE: Lsn = 32;
@@ -236,7 +236,7 @@ impl LocalDrive {
         read: impl Fn(&Index) -> Result<T, index::Error> + Send + 'static,
     ) -> Result<T, Error> {
         self.state().check_online()?;
-        for _ in 0..LOOKS_IN_MEMORY {
+        for _ in 0..CACHED_READ_TRIES {
             match read(&self.0.cached) {
                 Err(index::Error::Uncached) => yield_now().await,
                 found => return found.map_err(|e| self.corrupt(&e)),
@@ -358,13 +358,13 @@ fn catch_up(
 impl LocalDrive {
     /// Adds the garbage collection floor to a view that was read earlier. Everything that was dropped by then is at or
     /// below it.
-    fn above_floor(&self, view: KeyView) -> KeyView {
+    fn with_gc_floor(&self, view: KeyView) -> KeyView {
         KeyView { gc_floor: self.state().gc_floor(), ..view }
     }
 
     async fn read_at(&self, blob: Uuid, (name, range): &(String, Range<u64>)) -> Result<Bytes, Error> {
         let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-        let looks = if len <= SHORT_READ_BYTES { LOOKS_IN_MEMORY } else { usize::from(len <= READ_INLINE) };
+        let looks = if len <= SHORT_READ_BYTES { CACHED_READ_TRIES } else { usize::from(len <= READ_INLINE) };
         for _ in 0..looks {
             match self.0.files.disk.read_cached(name, range.start, len) {
                 Some(bytes) => return Ok(bytes.into()),
@@ -444,7 +444,7 @@ impl DriveRequests for LocalDrive {
         }
         // A key can have any number of versions, so this read could block the async thread for long.
         let key = key.to_owned();
-        Ok(self.above_floor(self.wait_for_index(move |index| index.load(bucket, &key)).await?.view))
+        Ok(self.with_gc_floor(self.wait_for_index(move |index| index.load(bucket, &key)).await?.view))
     }
     async fn scan(
         &self,
@@ -471,7 +471,7 @@ impl DriveRequests for LocalDrive {
     }
     async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError> {
         let (key, also) = (key.to_owned(), also.to_vec());
-        Ok(self.above_floor(self.look_up(move |index| index.load_newest(bucket, &key, &also)).await?))
+        Ok(self.with_gc_floor(self.look_up(move |index| index.load_newest(bucket, &key, &also)).await?))
     }
     async fn read_older(
         &self,
@@ -487,7 +487,7 @@ impl DriveRequests for LocalDrive {
         let key = key.to_owned();
         let OlderVersions { view, through } =
             self.wait_for_index(move |index| index.load_older(bucket, &key, from, limit)).await?;
-        Ok(OlderVersions { view: self.above_floor(view), through })
+        Ok(OlderVersions { view: self.with_gc_floor(view), through })
     }
     async fn last_change(
         &self,
@@ -512,13 +512,13 @@ impl DriveRequests for LocalDrive {
         Ok(self.release_shards(record).await?)
     }
     async fn refuse_through(&self, ballot: Ballot) -> Result<(), RequestError> {
-        Ok(self.step(|answer| FloorMessage::Refuse(ballot, answer)).await?)
+        Ok(self.run_tombstone_gc_step(|answer| FloorMessage::Refuse(ballot, answer)).await?)
     }
     async fn raise_floor(&self, floor: Ballot) -> Result<(), RequestError> {
-        Ok(self.step(|answer| FloorMessage::Raise(floor, answer)).await?)
+        Ok(self.run_tombstone_gc_step(|answer| FloorMessage::Raise(floor, answer)).await?)
     }
     async fn forget(&self, floor: Ballot, versions: Vec<DeletedVersion>) -> Result<usize, RequestError> {
-        Ok(self.step(|answer| FloorMessage::Forget(floor, versions, answer)).await?)
+        Ok(self.run_tombstone_gc_step(|answer| FloorMessage::Forget(floor, versions, answer)).await?)
     }
     async fn probe(&self, probe: Probe) -> Result<(), RequestError> {
         self.state().check_online()?;

@@ -117,7 +117,7 @@ impl CommitLog {
                 true => (end.next_multiple_of(PAGE_BYTES as u64), FIRST_STEP),
                 false => (end.next_multiple_of(self.step), RESERVE_STEP.min(2 * self.step)),
             };
-            self.disk.reserve(&name(self.segment), end..upto).map_err(full)?;
+            self.disk.reserve(&name(self.segment), end..upto).map_err(classify_write_error)?;
             self.reserved = upto;
         }
         self.disk.write_parts(&name(self.segment), self.offset, &batch.parts())?;
@@ -176,7 +176,7 @@ fn create(disk: &dyn Disk, incarnation: Uuid, segment: u64, first: Lsn) -> Resul
     let name = name(segment);
     if let Err(e) = disk.reserve(&name, 0..RESERVE_STEP) {
         disk.remove(&name)?;
-        return Err(full(e));
+        return Err(classify_write_error(e));
     }
     disk.write_at(&name, 0, &segment::segment_header(incarnation, first))?;
     disk.sync(&name)?;
@@ -184,6 +184,6 @@ fn create(disk: &dyn Disk, incarnation: Uuid, segment: u64, first: Lsn) -> Resul
     Ok(())
 }
 
-fn full(e: io::Error) -> Error {
+fn classify_write_error(e: io::Error) -> Error {
     if disk::is_full(&e) { Error::Full } else { Error::Io(e) }
 }

@@ -201,7 +201,7 @@ impl FoundSet {
             return Err(busy.err().expect("it was matched as an error"));
         }
         let mut intact = dirs.iter().zip(&found).filter_map(|(dir, found)| Some((dir, &found.as_ref().ok()?.block)));
-        let store = typical(&found).map(|block| block.store);
+        let store = majority_superblock(&found).map(|block| block.store);
         if let Some((dir, _)) =
             intact.find(|(_, block)| Some(block.store) == store && block.epoch >= FIRST_CLUSTER_EPOCH)
         {
@@ -218,7 +218,7 @@ impl FoundSet {
 
     /// Returns the store ID that most of the intact drives have.
     pub fn store(&self) -> Option<Uuid> {
-        typical(&self.found).map(|block| block.store)
+        majority_superblock(&self.found).map(|block| block.store)
     }
 
     /// Returns the directory of slot 0.
@@ -232,7 +232,7 @@ impl FoundSet {
     /// No drive is intact, or the configuration matches at most half of the intact drives.
     pub fn open(self) -> Result<OpenedStore, OpenError> {
         let FoundSet { dirs, asked, found, late } = self;
-        let Some(first) = typical(&found) else { return Err(most_telling(found)) };
+        let Some(first) = majority_superblock(&found) else { return Err(most_relevant_error(found)) };
         let layout =
             SetLayout { drives: dirs.len() as u8, parity: asked.unwrap_or(first.parity), ..SetLayout::of(&first) };
         let blocks: Vec<&Superblock> = found.iter().flatten().map(|drive| &drive.block).collect();
@@ -249,11 +249,11 @@ impl FoundSet {
         let found: Vec<_> = found.into_iter().zip(&folders).map(fits).collect();
         let mismatches = found.iter().filter(|f| f.as_ref().is_err_and(OpenError::is_mismatch)).count();
         if mismatches >= found.iter().filter(|f| f.is_ok()).count() {
-            return Err(most_telling(found));
+            return Err(most_relevant_error(found));
         }
         let opened = start_all(found, &folders, layout.parity);
         if opened.iter().all(Result::is_err) {
-            return Err(most_telling(opened));
+            return Err(most_relevant_error(opened));
         }
         let opened = opened.into_iter().map(|drive| drive.map(|drive| Arc::new(drive) as Arc<dyn StoreDrive>));
         let slots = folders.into_iter().zip(opened).enumerate();
@@ -264,7 +264,7 @@ impl FoundSet {
 }
 
 /// Returns how much longer a start waits for the other drives once `ready` of them are ready. `None` sets no limit.
-fn grace(ready: usize, drives: usize, parity: u8) -> Option<Duration> {
+fn wait_for_remaining(ready: usize, drives: usize, parity: u8) -> Option<Duration> {
     let quorum = Quorum { n: drives, k: drives.saturating_sub(parity.into()) };
     if ready >= quorum.write() { Some(WRITABLE_GRACE) } else { (ready >= quorum.read()).then_some(READABLE_GRACE) }
 }
@@ -275,7 +275,7 @@ fn find_all(dirs: &[PathBuf], parity: u8) -> (Vec<Result<FoundDrive, OpenError>>
     let found = run_all(jobs, |done| {
         let ready: Vec<&FoundDrive> = done.iter().filter_map(|found| found.as_ref().ok()).collect();
         let parity = ready.first().map_or(parity, |drive| drive.block.parity);
-        grace(ready.len(), dirs.len(), parity).or(Some(FIND_MAX))
+        wait_for_remaining(ready.len(), dirs.len(), parity).or(Some(FIND_MAX))
     });
     let mut late = Vec::new();
     let found = found.into_iter().enumerate().map(|(slot, found)| {
@@ -294,7 +294,9 @@ fn start_all(
     parity: u8,
 ) -> Vec<Result<LocalDrive, OpenError>> {
     let jobs = found.into_iter().zip(folders.iter().cloned()).map(|(found, folder)| move || folder.start(found?));
-    let started = run_all(jobs, |done| grace(done.iter().filter(|drive| drive.is_ok()).count(), folders.len(), parity));
+    let started = run_all(jobs, |done| {
+        wait_for_remaining(done.iter().filter(|drive| drive.is_ok()).count(), folders.len(), parity)
+    });
     let started = started.into_iter().zip(folders);
     started.map(|(started, folder)| started.unwrap_or_else(|step| Err(folder.defer(LateStep::Start(step))))).collect()
 }
@@ -307,7 +309,7 @@ fn folders(dirs: &[PathBuf], layout: SetLayout, shared: &SharedByDrives) -> Vec<
 
 /// Picks the error with which a store refuses to start. A configuration mismatch ranks first, and an empty directory
 /// last.
-fn most_telling<T>(found: Vec<Result<T, OpenError>>) -> OpenError {
+fn most_relevant_error<T>(found: Vec<Result<T, OpenError>>) -> OpenError {
     let rank = |error: &OpenError| match error {
         error if error.is_mismatch() => 0,
         OpenError::Empty { .. } | OpenError::Missing { .. } => 2,
@@ -317,7 +319,7 @@ fn most_telling<T>(found: Vec<Result<T, OpenError>>) -> OpenError {
 }
 
 /// Returns a superblock of the store that most of the drives belong to. In a tie, it is the first one.
-fn typical(found: &[Result<FoundDrive, OpenError>]) -> Option<Superblock> {
+fn majority_superblock(found: &[Result<FoundDrive, OpenError>]) -> Option<Superblock> {
     let blocks = || found.iter().flatten().map(|drive| &drive.block);
     let alike = |block: &Superblock| blocks().filter(|other| other.store == block.store).count();
     blocks().rev().max_by_key(|block| alike(block)).cloned()

@@ -81,7 +81,7 @@ impl Committer {
             ReclaimMessage::Restate(segment, versions, answer) => drop(answer.send(self.restate(segment, versions))),
             ReclaimMessage::Free(segment, answer) => drop(answer.send(self.free_segment(segment))),
             ReclaimMessage::Release(record, answer) => drop(answer.send(self.release(&record))),
-            ReclaimMessage::Floor(message) => self.step(message),
+            ReclaimMessage::Floor(message) => self.run_tombstone_gc_step(message),
         }
     }
 

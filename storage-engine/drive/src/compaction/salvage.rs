@@ -27,7 +27,7 @@ impl LocalDrive {
         let (incarnation, last) = (self.id(), records.end - 1);
         let read = self.files().blocking(move |files| read_damaged(&*files.disk, incarnation, segment, records));
         let Some(mut found) = read.await else { return Err(damage) };
-        let _turn = self.turn_to_copy(segment).await;
+        let _turn = self.wait_for_copy_turn(segment).await;
         while let Some(end) = found.first().map(|first| first.offset + STEP_BYTES) {
             let count = found.partition_point(|record| record.offset < end);
             let versions = versions_of(found.drain(..count).collect());
@@ -56,7 +56,7 @@ fn read_damaged(disk: &dyn Disk, incarnation: Uuid, segment: u64, records: Range
         let record = file.get(at..at + HEADER + header.length)?;
         let (entry, placed) = segment::decode_shared(header.kind, &file.slice_ref(&record[HEADER..])).ok()?;
         let is_explained = |(id, shard): &(Uuid, Bytes)| {
-            let mut blobs = index::key::as_they_came(&entry.effect).flat_map(|record| &record.blobs);
+            let mut blobs = index::key::records_as_received(&entry.effect).flat_map(|record| &record.blobs);
             blobs.any(|blob| blob.id == *id && is_damaged(blob, shard))
         };
         if !header.holds(record, incarnation) && !entry.effect.shards().iter().any(is_explained) {

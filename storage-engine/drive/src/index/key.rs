@@ -67,7 +67,7 @@ impl IndexedKey {
                 let lsn = place.map(|lsn| lsn.to_be_bytes().to_vec());
                 out.push((rows::name(prefix, IndexRow::Feed(id)), lsn));
             }
-            self.note_rest();
+            self.summarize_unloaded_versions();
             if forgets(&entry.effect) && self.view.records.is_empty() && self.view.aborts.is_empty() {
                 // `read` stays, because the table has the forgotten rows until this batch is written.
                 (self.is_spread, self.view.rest) = (false, None);
@@ -88,11 +88,11 @@ impl IndexedKey {
     fn keep(&mut self, id: VersionId, effect: &Effect) {
         let is_replaced = |k: &RecordBytes| {
             let is_rewritten = matches!(effect, Effect::Join { .. } | Effect::Restate { .. });
-            k.id == id && (is_rewritten || as_they_came(effect).any(|record| record.ballot == k.ballot))
+            k.id == id && (is_rewritten || records_as_received(effect).any(|record| record.ballot == k.ballot))
         };
         let view = &self.view;
         self.encoded.retain(|k| view.held(k.id, k.ballot).is_some() && !is_replaced(k));
-        for record in as_they_came(effect) {
+        for record in records_as_received(effect) {
             self.encoded.push(RecordBytes { id, ballot: record.ballot, bytes: record.bytes().clone() });
         }
         for record in &view.records {
@@ -113,7 +113,7 @@ impl IndexedKey {
 
     /// Updates the summary of the versions that were not loaded. They are all older, because the newest version is
     /// loaded.
-    fn note_rest(&mut self) {
+    fn summarize_unloaded_versions(&mut self) {
         let below = self.view.newest().map(|(order, _)| order.clone());
         self.view.rest = Some(RestOfKey { highest: self.view.highest(), below });
     }
@@ -121,10 +121,10 @@ impl IndexedKey {
     /// Moves all of the key's records out of its head entry, into separate rows.
     fn spread(&mut self, prefix: &[u8], out: &mut RowChanges) {
         self.read.extend(self.view.versions());
-        self.note_rest();
+        self.summarize_unloaded_versions();
         for id in &self.read {
             out.extend(
-                born(&self.view, *id)
+                creation_times(&self.view, *id)
                     .into_iter()
                     .map(|at| (rows::name(prefix, IndexRow::Born(at, *id)), Some(Vec::new()))),
             );
@@ -194,7 +194,7 @@ pub(super) fn forgets(effect: &Effect) -> bool {
 }
 
 /// Returns the records in a log entry as the drive received them, without any flags that it set afterwards.
-pub(crate) fn as_they_came(effect: &Effect) -> impl Iterator<Item = &EncodedRecord> {
+pub(crate) fn records_as_received(effect: &Effect) -> impl Iterator<Item = &EncodedRecord> {
     let (put, restated) = match effect {
         Effect::Put { record, .. } => (Some(record), &[][..]),
         Effect::Restate { state, .. } => (None, &state.records[..]),
@@ -215,7 +215,7 @@ impl AttemptsBefore {
         AttemptsBefore {
             records: view.records.iter().filter(|r| r.id() == id).map(|r| (r.ballot, r.acked)).collect(),
             aborts: view.aborts.iter().filter(|(v, _)| *v == id).map(|(_, b)| *b).collect(),
-            born: born(view, id),
+            born: creation_times(view, id),
         }
     }
 
@@ -229,7 +229,7 @@ impl AttemptsBefore {
         }
         for record in now.records.iter().filter(|r| r.id() == id) {
             let was = self.records.iter().find(|(b, _)| *b == record.ballot);
-            let came = as_they_came(effect).find(|came| came.ballot == record.ballot);
+            let came = records_as_received(effect).find(|came| came.ballot == record.ballot);
             let bytes = match effect {
                 _ if came.is_some() => came.map(|came| came.bytes().to_vec()),
                 Effect::Join { .. } => Some(record.bytes().to_vec()),
@@ -246,7 +246,7 @@ impl AttemptsBefore {
         out.extend(gone.map(|b| (rows::name(prefix, IndexRow::Abort(id, *b)), None)));
         let new = now.aborts.iter().filter(|(v, b)| *v == id && !self.aborts.contains(b));
         out.extend(new.map(|(_, b)| (rows::name(prefix, IndexRow::Abort(id, *b)), Some(Vec::new()))));
-        let born = born(now, id);
+        let born = creation_times(now, id);
         let row = |at: &Hlc| rows::name(prefix, IndexRow::Born(*at, id));
         out.extend(self.born.difference(&born).map(|at| (row(at), None)));
         out.extend(born.difference(&self.born).map(|at| (row(at), Some(Vec::new()))));
@@ -255,7 +255,7 @@ impl AttemptsBefore {
 
 /// Returns the creation times of a version's write attempts, unless a write quorum is known to have its permanent
 /// delete. Until then, readers must find the version, so that they all return the same result.
-fn born(view: &KeyView, id: VersionId) -> BTreeSet<Hlc> {
+fn creation_times(view: &KeyView, id: VersionId) -> BTreeSet<Hlc> {
     let live = view.records.iter().filter(|r| r.id() == id && (!id.is_null() || r.version.is_live()));
     let born: BTreeSet<Hlc> = live.filter_map(|r| r.version.birth.as_ref()).map(|birth| birth.order.hlc).collect();
     let is_settled = || view.records.iter().any(|r| r.id() == id && r.settled);
@@ -321,7 +321,7 @@ fn write_attempts<'a>(
 pub fn read_head(mut value: &[u8], recent: &Recent) -> Option<IndexedKey> {
     let mut held = read_attempts(&mut value, |bytes, acked| recent.read(bytes, acked).ok())?;
     for _ in 0..count(&mut value)? {
-        let (id, lsn) = pair(&mut value)?;
+        let (id, lsn) = read_id_and_number(&mut value)?;
         held.feed.insert(id, lsn);
     }
     value.is_empty().then_some(held)
@@ -337,7 +337,7 @@ pub fn is_spread(head: &[u8]) -> bool {
 pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
     let (rest, mut state) = (&mut head.strip_prefix(&[WHOLE])?, VersionState::empty(id));
     for _ in 0..count(rest)? {
-        let (acked, bytes) = attempt(rest)?;
+        let (acked, bytes) = read_attempt(rest)?;
         // Both encodings contain any other ID as it is, and searching for it takes far less time than decoding.
         if id.is_null() || bytes.array_windows().any(|window| window == id.as_bytes()) {
             let record = EncodedRecord::from_bytes(bytes).ok()?;
@@ -345,11 +345,11 @@ pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
         }
     }
     for _ in 0..count(rest)? {
-        let (of, ballot) = pair(rest)?;
+        let (of, ballot) = read_id_and_number(rest)?;
         state.aborts.extend((of == id).then_some(Ballot::from_bits(ballot)));
     }
     for _ in 0..count(rest)? {
-        let (of, lsn) = pair(rest)?;
+        let (of, lsn) = read_id_and_number(rest)?;
         state.place = state.place.or((of == id).then_some(lsn));
     }
     rest.is_empty().then_some(state)
@@ -359,12 +359,12 @@ pub fn read_version(head: &[u8], id: VersionId) -> Option<VersionState> {
 /// the entry is corrupt.
 pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
     let mut rest = value;
-    highest(&mut rest)?;
+    read_head_kind(&mut rest)?;
     for _ in 0..count(&mut rest)? {
-        attempt(&mut rest)?;
+        read_attempt(&mut rest)?;
     }
     for _ in 0..count(&mut rest)? {
-        pair(&mut rest)?;
+        read_id_and_number(&mut rest)?;
     }
     Some(&value[..value.len() - rest.len()])
 }
@@ -376,20 +376,20 @@ pub fn read_view(mut value: &[u8]) -> Option<KeyView> {
 
 /// Decodes the record of a key that has exactly one write attempt.
 pub fn read_only_record(mut value: &[u8]) -> Option<Record> {
-    if highest(&mut value)?.is_some() || count(&mut value)? != 1 {
+    if read_head_kind(&mut value)?.is_some() || count(&mut value)? != 1 {
         return None;
     }
-    let (acked, bytes) = attempt(&mut value).filter(|_| count(&mut value) == Some(0))?;
+    let (acked, bytes) = read_attempt(&mut value).filter(|_| count(&mut value) == Some(0))?;
     let mut record = Record::from_bytes(bytes).ok()?;
     record.acked |= acked;
     Some(record)
 }
 
 fn read_attempts(rest: &mut &[u8], decode: impl Fn(&[u8], bool) -> Option<Decoded>) -> Option<IndexedKey> {
-    let highest = highest(rest)?;
+    let highest = read_head_kind(rest)?;
     let mut held = IndexedKey { is_spread: highest.is_some(), ..IndexedKey::default() };
     for _ in 0..count(rest)? {
-        let (acked, bytes) = attempt(rest)?;
+        let (acked, bytes) = read_attempt(rest)?;
         let Decoded { record, bytes, .. } = decode(bytes, acked)?;
         if !held.is_spread {
             held.encoded.push(RecordBytes { id: record.id(), ballot: record.ballot, bytes });
@@ -397,20 +397,20 @@ fn read_attempts(rest: &mut &[u8], decode: impl Fn(&[u8], bool) -> Option<Decode
         held.view.records.push(record);
     }
     for _ in 0..count(rest)? {
-        let (id, ballot) = pair(rest)?;
+        let (id, ballot) = read_id_and_number(rest)?;
         held.view.aborts.push((id, Ballot::from_bits(ballot)));
     }
     if let Some(highest) = highest {
         held.read = held.view.versions();
         held.read.insert(VersionId::NULL);
         held.view.rest = Some(RestOfKey { highest, below: None });
-        held.note_rest();
+        held.summarize_unloaded_versions();
     }
     Some(held)
 }
 
 /// Decodes the start of a head entry. The inner value is the key's highest ballot if its records are in separate rows.
-fn highest(rest: &mut &[u8]) -> Option<Option<Ballot>> {
+fn read_head_kind(rest: &mut &[u8]) -> Option<Option<Ballot>> {
     match take(rest, 1)? {
         [WHOLE] => Some(None),
         [SPREAD] => Some(Some(Ballot::from_bits(number(take(rest, 8)?)?))),
@@ -423,7 +423,7 @@ fn count(rest: &mut &[u8]) -> Option<u16> {
 }
 
 /// Decodes one write attempt of a head entry: whether its record is acked, and the record's bytes.
-fn attempt<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
+fn read_attempt<'a>(rest: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
     let acked = take(rest, 1)? == [1];
     let len = u32::from_be_bytes(take(rest, 4)?.try_into().ok()?);
     Some((acked, take(rest, len as usize)?))
@@ -435,7 +435,7 @@ fn take<'a>(rest: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-fn pair(rest: &mut &[u8]) -> Option<(VersionId, u64)> {
+fn read_id_and_number(rest: &mut &[u8]) -> Option<(VersionId, u64)> {
     let id = VersionId::from_bytes(take(rest, 16)?.try_into().ok()?);
     Some((id, number(take(rest, 8)?)?))
 }

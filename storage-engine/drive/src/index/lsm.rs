@@ -50,7 +50,7 @@ const STAGGERED: usize = 8;
 /// How many times its target size a memtable may reach while the disk is too full to flush the previous one.
 const OVERFULL: usize = 8;
 /// How soon the writer checks again for free space, or whether the last reader of a replaced file has finished.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// A size-tiered LSM tree: memtables on top of sorted runs of SSTables.
 pub struct LsmTree {
@@ -144,9 +144,9 @@ impl LsmTree {
     }
 
     /// Looks up the newest row with this key in the SSTables of `runs`.
-    fn in_files(&self, runs: &[Run], name: &[u8], stem: Option<StemHash>) -> Result<Option<Vec<u8>>, Error> {
+    fn get_from_sstables(&self, runs: &[Run], name: &[u8], stem: Option<StemHash>) -> Result<Option<Vec<u8>>, Error> {
         let found = runs.iter().find_map(|run| run.get(&self.files, name, stem).transpose());
-        self.noting_damage(found.unwrap_or(Ok(None)))
+        self.fail_if_damaged(found.unwrap_or(Ok(None)))
     }
 
     /// Visits at most `most` rows from one snapshot. Returns how many, and where to resume if there may be more.
@@ -184,7 +184,7 @@ impl LsmTree {
 
     /// Passes the result of a read through. Corruption makes the index fail, so that the drive goes offline and
     /// rebuilds the index when it is reopened.
-    fn noting_damage<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
+    fn fail_if_damaged<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
         if let Err(damaged @ Error::Damaged(_)) = &read {
             self.shared.fail(damaged.clone());
         }
@@ -193,10 +193,10 @@ impl LsmTree {
 }
 
 impl SharedRows {
-    /// Waits for the state to change. With `for_a_moment`, it waits at most [`LOOK_AGAIN`].
+    /// Waits for the state to change. With `for_a_moment`, it waits at most [`RECHECK_AFTER`].
     fn wait<'a>(&self, state: MutexGuard<'a, RowState>, for_a_moment: bool) -> MutexGuard<'a, RowState> {
         match for_a_moment {
-            true => self.changed.wait_timeout(state, LOOK_AGAIN).unwrap_or_else(PoisonError::into_inner).0,
+            true => self.changed.wait_timeout(state, RECHECK_AFTER).unwrap_or_else(PoisonError::into_inner).0,
             false => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
         }
     }
@@ -237,7 +237,7 @@ impl RowTable for LsmTree {
         }
         let runs = state.runs.clone();
         drop(state);
-        self.in_files(&runs, name, stem)
+        self.get_from_sstables(&runs, name, stem)
     }
 
     fn get_many(&self, names: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Error> {
@@ -253,7 +253,7 @@ impl RowTable for LsmTree {
         let runs = state.runs.clone();
         drop(state);
         for run in runs.iter() {
-            wanted = self.noting_damage(run.get_many(&self.files, &wanted, &mut values))?;
+            wanted = self.fail_if_damaged(run.get_many(&self.files, &wanted, &mut values))?;
         }
         Ok(values)
     }
@@ -261,7 +261,7 @@ impl RowTable for LsmTree {
     fn visit(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(), Error> {
         let (mut left, mut next) = (most, None::<Vec<u8>>);
         while left > 0 && next.as_deref().unwrap_or(from) < to {
-            let (shown, after) = self.noting_damage(self.page(next.as_deref().unwrap_or(from), to, left, see))?;
+            let (shown, after) = self.fail_if_damaged(self.page(next.as_deref().unwrap_or(from), to, left, see))?;
             let Some(after) = after else { break };
             (left, next) = (left - shown, Some(after));
         }
@@ -293,7 +293,7 @@ impl RowTable for LsmTree {
 
     fn get_saved(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let runs = self.shared.state.lock().runs.clone();
-        self.in_files(&runs, name, rows::stem(name).map(StemHash::of))
+        self.get_from_sstables(&runs, name, rows::stem(name).map(StemHash::of))
     }
 
     fn save_soon(&self) -> bool {

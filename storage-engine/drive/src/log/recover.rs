@@ -109,7 +109,7 @@ pub(crate) fn replay<E: From<Error>>(
         let mut offset = SEGMENT_HEADER;
         while let Some((header, payload)) = window.record(offset, next).map_err(Error::from)? {
             if header.lsn > after {
-                visit(replayed(*number, offset, header, &payload)?)?;
+                visit(decode_record(*number, offset, header, &payload)?)?;
             }
             offset += (HEADER + header.length) as u64;
             next += 1;
@@ -122,7 +122,7 @@ pub(crate) fn replay<E: From<Error>>(
     if next <= synced {
         return Err(fault(end.0.max(1), end.1, next).into());
     }
-    let (segment, offset) = open_end(disk, incarnation, end, next).map_err(E::from)?;
+    let (segment, offset) = truncate_torn_tail(disk, incarnation, end, next).map_err(E::from)?;
     if usage.records(segment).is_none() {
         usage.set(segment, next..Lsn::MAX);
     }
@@ -165,7 +165,7 @@ impl SegmentReader {
             let Some((header, payload)) = window.record(self.offset, lsn)? else {
                 return Err(fault(self.segment, self.offset, lsn));
             };
-            found.push(replayed(self.segment, self.offset, header, &payload)?);
+            found.push(decode_record(self.segment, self.offset, header, &payload)?);
             self.offset += (HEADER + header.length) as u64;
             self.records.start += 1;
         }
@@ -234,7 +234,7 @@ pub(super) fn fault(segment: u64, offset: u64, lsn: Lsn) -> Error {
     Error::Fault { segment: name(segment), offset, lsn }
 }
 
-fn replayed(segment: u64, offset: u64, header: RecordHeader, payload: &Bytes) -> Result<ReplayedRecord, Error> {
+fn decode_record(segment: u64, offset: u64, header: RecordHeader, payload: &Bytes) -> Result<ReplayedRecord, Error> {
     let (entry, placed) = segment::decode_shared(header.kind, payload).map_err(|source| Error::Unknown {
         segment: name(segment),
         offset,
@@ -246,7 +246,12 @@ fn replayed(segment: u64, offset: u64, header: RecordHeader, payload: &Bytes) ->
 
 /// Cuts off the torn end, so that its remains can never be read as records again. Returns the segment and the offset
 /// where the log goes on.
-fn open_end(disk: &Arc<dyn Disk>, incarnation: Uuid, end: (u64, u64), next: Lsn) -> Result<(u64, u64), Error> {
+fn truncate_torn_tail(
+    disk: &Arc<dyn Disk>,
+    incarnation: Uuid,
+    end: (u64, u64),
+    next: Lsn,
+) -> Result<(u64, u64), Error> {
     let (mut segment, offset) = end;
     if segment == 0 {
         segment = 1;

@@ -140,17 +140,17 @@ pub fn encode(records: &mut Records, incarnation: Uuid, lsn: Lsn, unsynced: u32,
             SHORT_RESTATE
         }
         Effect::Put { record, shards } => {
-            block(out, record.bytes());
+            put_block(out, record.bytes());
             list_shards(out, shards);
             PUT
         }
         Effect::Restate { state, shards } => {
-            block(out, &state_fields(entry, state).to_bytes());
+            put_block(out, &state_fields(entry, state).to_bytes());
             list_shards(out, shards);
             RESTATE
         }
         Effect::Join { record } => {
-            block(out, record.bytes());
+            put_block(out, record.bytes());
             JOIN
         }
         Effect::Abort { version, ballot } => {
@@ -259,7 +259,7 @@ fn list_shards(out: &mut Vec<u8>, shards: &[(Uuid, Bytes)]) {
     for (i, (blob, bytes)) in (0u32..).zip(shards) {
         list.put_fields(i, &shard_fields(*blob, bytes.len()));
     }
-    block(out, &list.to_bytes());
+    put_block(out, &list.to_bytes());
 }
 
 fn take_shards(payload: &Bytes, at: usize, placed: &mut ShardPlaces) -> Result<Vec<(Uuid, Bytes)>, wire::Error> {
@@ -316,7 +316,7 @@ fn shard_fields(blob: Uuid, len: usize) -> Fields {
 /// Appends the block of an ack or abort. Every write has an ack on every drive, so its fields go straight to `out`.
 fn put_attempt(out: &mut Vec<u8>, entry: &LogEntry, version: VersionId, ballot: Hlc) {
     let start = out.len();
-    block(out, &[]);
+    put_block(out, &[]);
     let mut fields = minicbor::Encoder::new(&mut *out);
     let mut put = || {
         fields.map(4)?.u32(1)?.bytes(entry.bucket.0.as_bytes())?.u32(2)?.str(&entry.key)?;
@@ -328,7 +328,7 @@ fn put_attempt(out: &mut Vec<u8>, entry: &LogEntry, version: VersionId, ballot: 
 }
 
 /// Appends a length and the bytes.
-fn block(out: &mut Vec<u8>, bytes: &[u8]) {
+fn put_block(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&u32::try_from(bytes.len()).expect("records are far below 4 GiB").to_le_bytes());
     out.extend_from_slice(bytes);
 }

@@ -20,7 +20,7 @@ impl Merge {
     /// Starts a compaction if the sorted runs from position `first` on need one.
     pub fn begin(runs: &mut Vec<Run>, first: usize) -> Option<Merge> {
         let rows: Vec<u64> = runs.iter().map(Run::rows).collect();
-        let merge = Merge(oldest_due(&rows, first)?..runs.len());
+        let merge = Merge(oldest_run_due_for_merge(&rows, first)?..runs.len());
         runs.push(Run::default());
         Some(merge)
     }
@@ -80,7 +80,7 @@ impl Merge {
 ///
 /// About four runs of one size make one of the next, so a row is written again each time the index has grown fourfold. The
 /// oldest run joins much sooner: only then replaced and removed rows go, which so take a third of it at most.
-fn oldest_due(rows: &[u64], first: usize) -> Option<usize> {
+fn oldest_run_due_for_merge(rows: &[u64], first: usize) -> Option<usize> {
     (first..rows.len().saturating_sub(1)).find(|at| {
         let newer: u64 = rows[at + 1..].iter().sum();
         if *at == 0 { newer * 3 >= rows[0] } else { newer * 2 >= rows[*at] * 5 }
@@ -97,7 +97,7 @@ mod tests {
         for _ in 0..10_000 {
             rows.push(1);
             most = most.max(rows.len());
-            while let Some(oldest) = oldest_due(&rows, 0) {
+            while let Some(oldest) = oldest_run_due_for_merge(&rows, 0) {
                 let merged = rows.drain(oldest..).sum();
                 rows.push(merged);
                 written += merged;

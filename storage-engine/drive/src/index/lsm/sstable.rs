@@ -65,7 +65,7 @@ impl SsTables {
     pub fn read(&self, number: u64, name: &str, place: Place) -> Result<Vec<u8>, Error> {
         let len = place.len as usize;
         let mut bytes = match self.may_wait {
-            true => self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| unreadable(name, e))?,
+            true => self.disk.read_at(name, place.offset.into(), len + 4).map_err(|e| classify_read_error(name, e))?,
             false if len + 4 > SHORT_READ_BYTES => return Err(Error::Uncached),
             false => self.disk.read_cached(name, place.offset.into(), len + 4).ok_or(Error::Uncached)?,
         };
@@ -79,7 +79,7 @@ impl SsTables {
 
 /// Converts the error of a read. A bad sector counts as permanent damage, while other errors, such as too many open
 /// files, may pass.
-fn unreadable(name: &str, error: io::Error) -> Error {
+fn classify_read_error(name: &str, error: io::Error) -> Error {
     let is_bad = matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG));
     if is_bad || error.kind() == io::ErrorKind::NotFound { Error::Damaged(name.to_owned()) } else { error.into() }
 }
