@@ -24,7 +24,7 @@ pub(crate) struct Elsewhere {
 }
 
 /// Raises `base` to the newest version and the highest ballot of a view.
-fn raise(base: Option<(Order, Ballot)>, view: &KeyView) -> Option<(Order, Ballot)> {
+fn merge_view_into_base(base: Option<(Order, Ballot)>, view: &KeyView) -> Option<(Order, Ballot)> {
     let (known, ballot) = base.unzip();
     let newest = view.records.iter().filter_map(|record| order(record)).max().cloned().max(known)?;
     Some((newest, view.highest().max(ballot.unwrap_or_default())))
@@ -35,12 +35,12 @@ impl Elsewhere {
         sets: impl Iterator<Item = Arc<ErasureSet>>,
         views: impl IntoIterator<Item = &'v KeyView>,
     ) -> Elsewhere {
-        Elsewhere { sets: sets.collect(), base: views.into_iter().fold(None, raise) }
+        Elsewhere { sets: sets.collect(), base: views.into_iter().fold(None, merge_view_into_base) }
     }
 
     /// Returns the newest version and the highest ballot in all sets, given a view of the one that is written.
     pub(super) fn base_with(&self, view: &KeyView) -> Option<(Order, Ballot)> {
-        raise(self.base.clone(), view)
+        merge_view_into_base(self.base.clone(), view)
     }
 }
 
@@ -70,7 +70,7 @@ impl ErasureSet {
     }
 
     /// Collects promises for a ballot, so that no primary will adopt an earlier attempt that they do not show.
-    async fn promise_finally(
+    async fn promise_excluding_adoption(
         &self,
         draft: &RecordDraft<'_>,
         (version, ballot): (VersionId, Ballot),
@@ -115,7 +115,7 @@ impl ErasureSet {
     ) -> Result<Prepared, Error> {
         let others = elsewhere.sets.iter().filter(|_| !planted::has(Planted::PromisesOfOneSet));
         let sets: Vec<_> = [(self, epoch)].into_iter().chain(others.map(|set| (&**set, set.epoch()))).collect();
-        let promises = sets.iter().map(|(set, epoch)| set.promise_finally(draft, (version, ballot), *epoch));
+        let promises = sets.iter().map(|(set, epoch)| set.promise_excluding_adoption(draft, (version, ballot), *epoch));
         let mut parts = Vec::new();
         for prepared in try_join_all(promises.collect::<Vec<_>>()).await? {
             match prepared {

@@ -11,7 +11,7 @@ use super::ErasureSet;
 use super::across::Elsewhere;
 use super::blob::BlobSet;
 use super::misses::WriteWatch;
-use super::resolve::{KeyQuery, cover, newest};
+use super::resolve::{KeyQuery, newest, views_cover_latest};
 use super::staging::{Recoded, Staged};
 use crate::Error;
 use crate::error::unavailable;
@@ -261,7 +261,7 @@ impl ErasureSet {
             let mut asked = self.ask_all(record.bucket, record.key(), op);
             match asked.outcome().await {
                 TallyState::Held => return Ok(()),
-                _ if self.is_overtaken(&asked) => {}
+                _ if self.failed_by_new_epoch(&asked) => {}
                 _ => return Err(asked.error()),
             }
         }
@@ -297,7 +297,7 @@ impl ErasureSet {
                     self.background(1, asked.drain());
                     return Ok(());
                 }
-                _ if self.is_overtaken(&asked) => {}
+                _ if self.failed_by_new_epoch(&asked) => {}
                 _ if asked.is_abort_refused => return Err(asked.error()),
                 _ => return Box::pin(self.abort_on_read_quorum(bucket, key, version, ballot)).await,
             }
@@ -346,7 +346,7 @@ impl ErasureSet {
                 },
                 Some((_, None)) => {}
                 None if max > Ballot::ZERO => return Ok(Prepared::Stale { max }),
-                None if self.is_overtaken(&asked) => return Ok(Prepared::Stale { max: ballot }),
+                None if self.failed_by_new_epoch(&asked) => return Ok(Prepared::Stale { max: ballot }),
                 None => return Err(asked.error()),
             }
         }
@@ -370,7 +370,7 @@ impl ErasureSet {
         if views.iter().all(|(_, view)| view.rest.is_none() || view.versions() == shown) {
             let records =
                 self.decide_views_for(KeyQuery::exact(ReadScope::All), draft.bucket, draft.key, views.clone()).await?;
-            if cover(&views, &records) {
+            if views_cover_latest(&views, &records) {
                 return Ok(records);
             }
         }
@@ -420,7 +420,7 @@ impl ErasureSet {
 
     /// Whether the operation failed only because a new drive joined the set (a new epoch began). This process can then
     /// restart the operation.
-    pub(super) fn is_overtaken(&self, asked: &Fanout) -> bool {
+    pub(super) fn failed_by_new_epoch(&self, asked: &Fanout) -> bool {
         asked.tally.is_outdated() && asked.epoch < self.epoch()
     }
 
@@ -459,14 +459,14 @@ impl ErasureSet {
                 let _writing = writing;
                 (slot, drive.call(request).await)
             });
-            calls.push(if in_order.is_some() { started(call) } else { call });
+            calls.push(if in_order.is_some() { queue_now(call) } else { call });
         }
         Fanout { calls, epoch, tally, full: 0, refuse_held: false, is_abort_refused: false, why: None }
     }
 }
 
 /// Polls a call once, which queues its request.
-fn started(mut call: DriveCall) -> DriveCall {
+fn queue_now(mut call: DriveCall) -> DriveCall {
     match tokio::task::unconstrained(&mut call).now_or_never() {
         Some(reply) => Box::pin(std::future::ready(reply)),
         None => call,

@@ -8,7 +8,7 @@ use storage_model::quorum::SetQuorum;
 use tokio::time::Instant;
 
 /// How long the placement of new data reuses a capacity measurement, which costs a system call for each drive.
-const RECENT: Duration = Duration::from_millis(100);
+const MEASUREMENT_LIFETIME: Duration = Duration::from_millis(100);
 
 /// Bytes of object data, without parity and without the drives' reserves.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,8 +55,8 @@ impl CapacityMeter<'_> {
         };
         let (usable, free): (Vec<u64>, Vec<u64>) = spaces.map(room).unzip();
         let capacity = Capacity {
-            usable_bytes: data_bytes(self.set.quorum, usable),
-            free_bytes: data_bytes(self.set.quorum, free),
+            usable_bytes: usable_data_bytes(self.set.quorum, usable),
+            free_bytes: usable_data_bytes(self.set.quorum, free),
         };
         *self.set.last_capacity.measured.lock() = Some((Instant::now(), capacity));
         capacity
@@ -65,14 +65,15 @@ impl CapacityMeter<'_> {
     /// Returns a recent measurement of the capacity, which may be cached.
     pub(crate) fn recent(self) -> Capacity {
         let last = *self.set.last_capacity.measured.lock();
-        last.filter(|(at, _)| at.elapsed() < RECENT).map_or_else(|| self.measure(), |(_, capacity)| capacity)
+        last.filter(|(at, _)| at.elapsed() < MEASUREMENT_LIFETIME)
+            .map_or_else(|| self.measure(), |(_, capacity)| capacity)
     }
 }
 
 /// Returns how much object data fits on drives that have `room` bytes free. They fill evenly until fewer than a write
 /// quorum have space left, and with low parity each full drive costs a data shard. A drive whose free space is unknown
 /// is assumed to be as small as the smallest.
-fn data_bytes(quorum: SetQuorum, mut room: Vec<u64>) -> u64 {
+fn usable_data_bytes(quorum: SetQuorum, mut room: Vec<u64>) -> u64 {
     room.resize(quorum.n, room.iter().copied().min().unwrap_or(0));
     room.sort_unstable();
     let mut bytes = 0_u64;
@@ -93,10 +94,10 @@ mod tests {
     fn small_drives_limit_a_set_once_they_cost_the_quorum_or_data_shards() {
         let (usual, low_parity) =
             (SetQuorum::spread(Quorum { n: 4, k: 2 }, 1), SetQuorum::spread(Quorum { n: 4, k: 3 }, 1));
-        assert_eq!(data_bytes(usual, vec![100, 10, 100, 100]), 200);
-        assert_eq!(data_bytes(usual, vec![100, 10, 20, 100]), 40);
-        assert_eq!(data_bytes(low_parity, vec![100, 10, 100, 100]), 3 * 10 + 2 * 90);
-        assert_eq!(data_bytes(low_parity, vec![100, 100, 100]), 300);
-        assert_eq!(data_bytes(usual, Vec::new()), 0);
+        assert_eq!(usable_data_bytes(usual, vec![100, 10, 100, 100]), 200);
+        assert_eq!(usable_data_bytes(usual, vec![100, 10, 20, 100]), 40);
+        assert_eq!(usable_data_bytes(low_parity, vec![100, 10, 100, 100]), 3 * 10 + 2 * 90);
+        assert_eq!(usable_data_bytes(low_parity, vec![100, 100, 100]), 300);
+        assert_eq!(usable_data_bytes(usual, Vec::new()), 0);
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 /// The shortest time that a read may take after the others of its group have been answered.
 const HEDGE_MIN: Duration = Duration::from_millis(50);
 /// A read that has no others to be compared with is treated as if they had been answered after this time.
-const ALONE: Duration = Duration::from_millis(100);
+const LONE_READ_BASELINE: Duration = Duration::from_millis(100);
 /// How long an avoided drive is waited for after the other drives have answered.
 const AVOIDED_WAIT: Duration = Duration::from_millis(50);
 
@@ -62,7 +62,7 @@ impl Hedge {
         let begun = *self.begun.get_or_insert_with(Instant::now);
         loop {
             let waited = begun.elapsed();
-            let is_last = has_answers() || (self.is_alone && waited >= ALONE);
+            let is_last = has_answers() || (self.is_alone && waited >= LONE_READ_BASELINE);
             match timeout(HEDGE_MIN.max(waited * 2), &mut reads).await {
                 Ok(done) => return Some(done),
                 Err(_) if is_last => return None,

@@ -35,7 +35,7 @@ enum Adoption {
     Stale(Ballot),
 }
 
-fn busy() -> Error {
+fn adoption_busy_error() -> Error {
     Error::Unavailable("the writes that a takeover interrupted are still being decided".into())
 }
 
@@ -59,7 +59,7 @@ impl<'s> Adopter<'s> {
     /// Waits until no adoption is running, and keeps the next one from starting. The guard has the number of adoptions so far.
     pub(super) async fn without_adoptions(self) -> Result<Option<RwLockReadGuard<'s, u64>>, Error> {
         let Some(nodes) = &self.set.nodes else { return Ok(None) };
-        timeout(LOCK_WAIT_MAX, nodes.adoptions.0.read()).await.map(Some).map_err(|_| busy())
+        timeout(LOCK_WAIT_MAX, nodes.adoptions.0.read()).await.map(Some).map_err(|_| adoption_busy_error())
     }
 
     /// Stores the mark of an attempt that is about to be aborted, unless `denials` rule out its adoption anyway (rule 37).
@@ -87,15 +87,17 @@ impl<'s> Adopter<'s> {
                     }
                 }
             }
-            Err(busy())
+            Err(adoption_busy_error())
         })
     }
 
     /// Runs one round of adopting an attempt. `gone` has the ballots of the rival conditional writes that were deleted
     /// before anybody flagged them, and so prove nothing.
     async fn try_adoption(self, record: &Record, floor: Ballot, gone: &[Ballot]) -> Result<Adoption, Error> {
-        let nodes = self.set.nodes.as_ref().filter(|_| !planted::has(Planted::NeverAdopted)).ok_or_else(busy)?;
-        let mut adoptions = timeout(LOCK_WAIT_MAX, nodes.adoptions.0.write()).await.map_err(|_| busy())?;
+        let nodes =
+            self.set.nodes.as_ref().filter(|_| !planted::has(Planted::NeverAdopted)).ok_or_else(adoption_busy_error)?;
+        let mut adoptions =
+            timeout(LOCK_WAIT_MAX, nodes.adoptions.0.write()).await.map_err(|_| adoption_busy_error())?;
         *adoptions += 1;
         // After these promises, a conditional write that has missed the attempt is either visible or can never commit.
         let ballot = self.set.clock.tick(floor);
@@ -125,7 +127,7 @@ impl<'s> Adopter<'s> {
             return self.set.conclude(record, fate).await.map(Adoption::Decided);
         }
         if !resolver.needs_adoption(read) {
-            return Err(busy());
+            return Err(adoption_busy_error());
         }
         let rivals = rivals(record, &views);
         if rivals.iter().any(|rival| rival.acked) || is_marked_absent(record, &views) {

@@ -65,7 +65,7 @@ impl ErasureSet {
                     });
                     return Ok(acks);
                 }
-                _ if self.is_overtaken(&asked) => {}
+                _ if self.failed_by_new_epoch(&asked) => {}
                 _ => return Err(asked.error()),
             }
         }

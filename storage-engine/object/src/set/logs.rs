@@ -133,7 +133,7 @@ impl<'s> Logs<'s> {
                 continue;
             }
             if asks_all || head > after {
-                asked.push((drive.slot(), tail(drive.as_ref(), bucket, after, head, limit)));
+                asked.push((drive.slot(), read_drive_tail(drive.as_ref(), bucket, after, head, limit)));
             } else {
                 answers += 1;
             }
@@ -226,7 +226,7 @@ fn unflagged_on(tails: &[DriveTail], drives: usize) -> Vec<EncodedRecord> {
     holders.into_values().filter(|(count, _)| *count >= drives).map(|(_, record)| record.clone()).collect()
 }
 
-async fn tail(
+async fn read_drive_tail(
     drive: &dyn StoreDrive,
     bucket: BucketId,
     after: Lsn,

@@ -30,7 +30,7 @@ impl ErasureSet {
     ///
     /// # Errors
     /// [`Error::Unavailable`] when fewer than a read quorum of drives answer, or one of the versions is in doubt.
-    pub(crate) async fn older_versions_with(
+    pub(crate) async fn older_versions_with_doubt_policy(
         &self,
         bucket: BucketId,
         key: &str,

@@ -57,7 +57,7 @@ pub(crate) fn newest<R: Deref<Target = Record>>(records: impl IntoIterator<Item 
 
 /// Whether the drives' partial views of a key are enough to determine its latest version. They are if no omitted
 /// version can be newer than the newest visible version in `decided`.
-pub(super) fn cover(views: &[(usize, KeyView)], decided: &[Record]) -> bool {
+pub(super) fn views_cover_latest(views: &[(usize, KeyView)], decided: &[Record]) -> bool {
     let order = newest(decided).and_then(|r| r.version.birth.as_ref()).map(|birth| &birth.order);
     views.iter().all(|(_, view)| view.covers(order))
 }
@@ -80,7 +80,7 @@ impl ErasureSet {
 
     /// Reads the newest version that is visible in S3, which may be a delete marker. Older attempts that cannot be decided do
     /// not matter.
-    pub(crate) async fn read_latest_with(
+    pub(crate) async fn read_latest_with_doubt_policy(
         &self,
         bucket: BucketId,
         key: &str,
@@ -191,7 +191,7 @@ impl ErasureSet {
     ) -> Result<Vec<Record>, Error> {
         let partial: Vec<_> = views.iter().filter(|(_, view)| view.rest.is_some()).cloned().collect();
         let records = self.decide_views_for(query, bucket, key, views).await?;
-        if cover(&partial, &records) {
+        if views_cover_latest(&partial, &records) {
             return Ok(records);
         }
         let views = self.views(bucket, key, self.quorum.read(), &Extent::All).await?;
@@ -328,7 +328,7 @@ impl ErasureSet {
         let mut pause = 1;
         loop {
             if self.outcomes.lock().is_withdrawn(record.ballot) {
-                return Err(withdrawn());
+                return Err(withdrawn_error());
             }
             let answered = self.count_holders(&mut resolver, record).await;
             if self.nodes.as_ref().is_some_and(|nodes| nodes.is_read_only) {
@@ -548,7 +548,7 @@ impl ErasureSet {
                 let version = record.id();
                 let ballot = record.ballot;
                 if !self.outcomes.lock().commit(ballot) {
-                    return Err(withdrawn());
+                    return Err(withdrawn_error());
                 }
                 self.background(
                     1,
@@ -562,7 +562,7 @@ impl ErasureSet {
 }
 
 /// The error for an attempt that votes cannot decide, because this process has begun to withdraw it.
-fn withdrawn() -> Error {
+fn withdrawn_error() -> Error {
     Error::Unavailable("an interrupted write is being withdrawn".into())
 }
 

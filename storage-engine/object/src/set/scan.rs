@@ -55,7 +55,7 @@ impl ErasureSet {
     /// # Errors
     /// [`Error::Unavailable`] when fewer than a read quorum of drives answer, or a write to one of the keys is in doubt and
     /// `in_doubt` does not allow that.
-    pub(crate) async fn scan_with(
+    pub(crate) async fn scan_with_doubt_policy(
         &self,
         bucket: BucketId,
         prefix: &str,
@@ -72,11 +72,11 @@ impl ErasureSet {
             (drive.slot(), drive.scan_except(bucket, prefix, after, limit, skipped).await)
         };
         let pages = self.ask_to_read(bucket, self.drives_to_scan(), self.quorum.read(), page).await?;
-        let merged = merge(&pages, limit, depth, skipped)
+        let merged = merge_drive_pages(&pages, limit, depth, skipped)
             .ok_or_else(|| Error::Unavailable("the index of a drive is corrupt".into()));
         let (mut scan, open) = merged?;
         let settle = async |(at, key, views): OpenKey| {
-            Ok::<_, Error>((at, self.settle_key(depth, in_doubt, bucket, key, views).await?))
+            Ok::<_, Error>((at, self.resolve_scanned_key(depth, in_doubt, bucket, key, views).await?))
         };
         let mut settling = futures::stream::iter(open).map(settle).buffer_unordered(SETTLES_AT_ONCE).boxed();
         while let Some((at, key)) = settling.try_next().await? {
@@ -85,7 +85,7 @@ impl ErasureSet {
         Ok(scan)
     }
 
-    async fn settle_key(
+    async fn resolve_scanned_key(
         &self,
         depth: Depth,
         in_doubt: InDoubt,
@@ -110,7 +110,7 @@ type OpenKey = (usize, String, Vec<(usize, KeyView)>);
 /// Returns `None` if a page is damaged.
 ///
 /// A full page says nothing about keys after its last one, so the merge ends with the first full page that ends.
-fn merge(
+fn merge_drive_pages(
     pages: &[(usize, Heads)],
     limit: usize,
     depth: Depth,
@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_full_page_hides_what_lies_behind_it_on_other_drives() {
-        let (scan, open) = merge(&[unacked(0, &["a", "b"]), unacked(3, &["a", "d"])], 2, Depth::All, &[]).unwrap();
+        let (scan, open) =
+            merge_drive_pages(&[unacked(0, &["a", "b"]), unacked(3, &["a", "d"])], 2, Depth::All, &[]).unwrap();
         assert_eq!(open.iter().map(|(_, key, _)| key.as_str()).collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(scan.through.as_deref(), Some("b"));
         assert!(
@@ -219,7 +220,7 @@ mod tests {
     #[test]
     fn a_skipped_key_is_not_decided_from_the_drives_that_have_sent_it() {
         let pages = [unacked(0, &["a", "b", "c"]), unacked(1, &["a", "d"])];
-        let (scan, open) = merge(&pages, 3, Depth::All, &["b".to_owned().."d".to_owned()]).unwrap();
+        let (scan, open) = merge_drive_pages(&pages, 3, Depth::All, &["b".to_owned().."d".to_owned()]).unwrap();
         assert_eq!(open.iter().map(|(_, key, _)| key.as_str()).collect::<Vec<_>>(), ["a"]);
         assert_eq!((scan.keys.len(), scan.through.as_deref()), (1, Some("c")));
     }
@@ -251,7 +252,8 @@ mod tests {
     #[test]
     fn short_pages_reach_the_end() {
         let (scan, _) =
-            merge(&[unacked(0, &["a"]), unacked(1, &["b", "c"]), unacked(2, &[])], 4, Depth::All, &[]).unwrap();
+            merge_drive_pages(&[unacked(0, &["a"]), unacked(1, &["b", "c"]), unacked(2, &[])], 4, Depth::All, &[])
+                .unwrap();
         assert_eq!((scan.keys.len(), scan.through), (3, None));
     }
 
@@ -259,7 +261,7 @@ mod tests {
     fn only_what_is_acked_and_alike_on_every_drive_needs_no_decision() {
         let one = page(0, &[("alike", 1, true), ("missed", 1, true), ("stale", 1, true), ("unacked", 1, false)]);
         let other = page(1, &[("alike", 1, true), ("stale", 2, true), ("unacked", 1, false)]);
-        let (scan, open) = merge(&[one, other], 9, Depth::All, &[]).unwrap();
+        let (scan, open) = merge_drive_pages(&[one, other], 9, Depth::All, &[]).unwrap();
         assert_eq!(scan.keys[0].records.iter().map(Record::key).collect::<Vec<_>>(), ["alike"]);
         let times = |views: &[(usize, KeyView)]| views.iter().map(|(_, view)| view.highest().millis()).collect();
         let open: Vec<(_, _, Vec<u64>)> = open.iter().map(|(at, key, views)| (*at, &key[..], times(views))).collect();

@@ -160,7 +160,7 @@ impl<'s> Stager<'s> {
         // A drive that has restarted before it got the staged record has deleted its shard file.
         let has_same_files = self.set.missing_shards(data).is_ok_and(|missing| missing == record.missing);
         let result = match AfterStaging::of(&asked.tally, self.set.quorum, needed) {
-            _ if self.set.is_overtaken(&asked) || !has_same_files => Ok(Staged::Refused { max }),
+            _ if self.set.failed_by_new_epoch(&asked) || !has_same_files => Ok(Staged::Refused { max }),
             AfterStaging::Accept => Ok(Staged::Safe { unsent }),
             AfterStaging::Retry => Ok(Staged::Refused { max }),
             AfterStaging::Recode => Ok(Staged::Short { lacking }),

@@ -80,7 +80,7 @@ impl ErasureSet {
                     return Ok(());
                 }
             }
-            if !self.is_overtaken(&asked) {
+            if !self.failed_by_new_epoch(&asked) {
                 return Err(asked.error());
             }
         }

@@ -36,7 +36,7 @@ impl Blobs<'_> {
             let expect = BodyClaims { size_bytes: Some(blob.size_bytes), is_replica: true, ..BodyClaims::default() };
             let stored =
                 self.store_body_as(self.new_blob_id(), source.blobs().read_blob(blob, data), expect, None, true);
-            let mut new = stored.await.map_err(cause)?.data;
+            let mut new = stored.await.map_err(source_read_error)?.data;
             inline_bytes += new.shards.first().into_iter().flatten().map(|(_, shard)| shard.len()).sum::<usize>();
             // All inline shards of a version go into one log record.
             if inline_bytes > INLINE_SHARD_BYTES && new.files_written_at.is_none() {
@@ -107,7 +107,7 @@ async fn write_files(drive: &dyn StoreDrive, shards: Vec<(Uuid, Bytes)>) -> Resu
 }
 
 /// Returns why the source could not be read, instead of blaming a request body.
-fn cause(error: Error) -> Error {
+fn source_read_error(error: Error) -> Error {
     match error {
         Error::Body(error) => read_error(error),
         error => error,

@@ -209,7 +209,7 @@ impl BlobReader {
             });
             let read = hedge.unless_late(join_all(reads), || (late.load(Ordering::Relaxed) | local) != all).await;
             if let Some(read) = read.and_then(|read| read.into_iter().map(Result::ok).collect::<Option<Vec<_>>>()) {
-                return Ok(gathered(read.into_iter().flatten().collect(), slice.wanted.len()));
+                return Ok(concat_if_small(read.into_iter().flatten().collect(), slice.wanted.len()));
             }
         }
         let wanted = slice.wanted.clone();
@@ -226,7 +226,7 @@ impl BlobReader {
         if let (Err(Error::Corrupt(_)), Some(faults)) = (&data, &self.faults) {
             faults.unreadable();
         }
-        let blocks = trimmed(data?, skipped, wanted.clone());
+        let blocks = slice_blocks(data?, skipped, wanted.clone());
         // A small range is copied, so that a slow reader does not keep whole shards in memory.
         Ok(if wanted.len() <= INLINE_WORK_BYTES { vec![blocks.concat().into()] } else { blocks })
     }
@@ -243,7 +243,7 @@ impl BlobReader {
                 .map_err(|err| drive::Error::Corrupt { slot, what: err.to_string() }.into())
         });
         match verified {
-            Ok(blocks) => Ok(trimmed(blocks, place.in_piece.start, within)),
+            Ok(blocks) => Ok(slice_blocks(blocks, place.in_piece.start, within)),
             Err(err) => {
                 // A drive that is being rebuilt is expected to lack shards.
                 if err.is_data_loss() && self.drives[slot].incarnation().is_some() {
@@ -334,7 +334,7 @@ fn data_blocks(code: &Code, found: Vec<(usize, Vec<Bytes>)>) -> Result<Vec<Bytes
 
 /// Returns the byte range `within` of consecutive blocks, of which the first begins at offset `start`. No data is
 /// copied.
-fn trimmed(blocks: Vec<Bytes>, start: usize, within: Range<usize>) -> Vec<Bytes> {
+fn slice_blocks(blocks: Vec<Bytes>, start: usize, within: Range<usize>) -> Vec<Bytes> {
     let mut at = start;
     let mut out = Vec::with_capacity(blocks.len());
     for block in blocks {
@@ -349,7 +349,7 @@ fn trimmed(blocks: Vec<Bytes>, start: usize, within: Range<usize>) -> Vec<Bytes>
 }
 
 /// Concatenates the blocks if they are small, so that a small object is sent in one write. Large ones are not copied.
-fn gathered(blocks: Vec<Bytes>, bytes: usize) -> Vec<Bytes> {
+fn concat_if_small(blocks: Vec<Bytes>, bytes: usize) -> Vec<Bytes> {
     if bytes <= INLINE_WORK_BYTES { vec![joined(blocks)] } else { blocks }
 }
 

@@ -101,7 +101,8 @@ impl ShardRepair<'_> {
 
             // A drive that is being rebuilt is expected to lack shards.
             let voters = self.voting_slots();
-            let order = Order::Rebuild { shard: shard.into(), avoid: self.avoided(record.missing, target), to };
+            let order =
+                Order::Rebuild { shard: shard.into(), avoid: self.slots_to_read_last(record.missing, target), to };
             match order.send(target).await.map_err(RebuildError::Target)? {
                 Some((Outcome::Reconstructed { bad_slots }, lease)) => {
                     if bad_slots & voters != 0 {
@@ -181,7 +182,11 @@ impl ShardRepair<'_> {
             return Ok(0);
         }
 
-        let order = Order::Repair { shard: shard.into(), avoid: self.avoided(missing, target), damage: damage.clone() };
+        let order = Order::Repair {
+            shard: shard.into(),
+            avoid: self.slots_to_read_last(missing, target),
+            damage: damage.clone(),
+        };
         let outcome = order.send(target).await.map_err(RebuildError::Target)?;
         if !matches!(outcome, Some((Outcome::Reconstructed { .. }, _))) {
             let others = Arc::new(BlobReader::new(&self.set.drives, blob, missing | 1 << target.slot()));
@@ -190,7 +195,7 @@ impl ShardRepair<'_> {
         Ok(damage.count())
     }
 
-    fn avoided(self, missing: u32, target: &dyn StoreDrive) -> AvoidedSlots {
+    fn slots_to_read_last(self, missing: u32, target: &dyn StoreDrive) -> AvoidedSlots {
         AvoidedSlots { missing: missing | 1 << target.slot(), primary: self.set.local_slots() }
     }
 

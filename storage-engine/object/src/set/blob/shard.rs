@@ -106,7 +106,7 @@ impl<'a> Shard<'a> {
                 continue;
             }
 
-            let place = place_of(self.blob, &slice);
+            let place = stripe_block_range(self.blob, &slice);
             match self.drive.read_shard(self.blob.id, place.on_drive.clone()).await {
                 Ok(held) if id.verify(&place, &held).is_ok() => {}
                 Err(error) if !error.is_data_loss() => return Err(error),
@@ -162,7 +162,8 @@ impl<'a> Shard<'a> {
 
         let others = others.clone();
         let index = usize::from(self.index);
-        let pieces = stream::iter(slices).map(move |slice| piece(others.clone(), code.clone(), slice, index));
+        let pieces =
+            stream::iter(slices).map(move |slice| reconstruct_piece(others.clone(), code.clone(), slice, index));
         Ok(pieces.buffered(STRIPES_AT_ONCE).boxed())
     }
 }
@@ -178,12 +179,17 @@ async fn concatenate(mut pieces: Pieces) -> Result<Bytes, RebuildError> {
 }
 
 /// Returns where each shard of a blob has its piece of a stripe.
-fn place_of(blob: &Blob, slice: &Slice) -> BlockRange {
+fn stripe_block_range(blob: &Blob, slice: &Slice) -> BlockRange {
     erasure::place(blob, slice.stripe, slice.data_bytes, 0..piece_bytes(slice.data_bytes, blob.k.max(1).into()))
 }
 
 /// Computes one shard's piece of a stripe from verified blocks of the other shards.
-async fn piece(others: Arc<BlobReader>, code: Arc<Code>, slice: Slice, index: usize) -> Result<Bytes, Error> {
+async fn reconstruct_piece(
+    others: Arc<BlobReader>,
+    code: Arc<Code>,
+    slice: Slice,
+    index: usize,
+) -> Result<Bytes, Error> {
     let id = others.blob().id;
     let stripe = slice.stripe;
     let data = joined(others.clone().read(slice.clone()).await?);
@@ -209,7 +215,7 @@ async fn piece(others: Arc<BlobReader>, code: Arc<Code>, slice: Slice, index: us
 /// Compares a computed piece of parity with the stored one. A mistake in the coding would spoil every shard that is rebuilt.
 async fn check_against_parity(parity: Shard<'_>, slice: &Slice, computed: &Bytes) -> Result<(), Error> {
     let blob = parity.blob.id;
-    let place = place_of(parity.blob, slice);
+    let place = stripe_block_range(parity.blob, slice);
     let Ok(held) = parity.drive.read_shard(blob, place.on_drive.clone()).await else { return Ok(()) };
 
     // A corrupt block in the stored parity does not show that the computation is wrong.

@@ -174,7 +174,7 @@ impl Blobs<'_> {
         let stripe_bytes = if key.is_some() { BLOCKS * PLAIN_BYTES } else { STRIPE_BYTES as usize };
         let size_bytes = expect.size_bytes;
         let mut reader = StripeReader::new(body, size_bytes, stripe_bytes);
-        let mut turns = UploadTurns::of_request();
+        let mut turns = UploadTurns::for_current_upload();
         let mut stripe = match &mut turns {
             Some(turns) => turns.first(&mut reader).await?,
             None => reader.gather().await?,
@@ -191,7 +191,7 @@ impl Blobs<'_> {
         while !stripe.is_empty() {
             (stripe, hashes) = match &mut turns {
                 Some(turns) => turns.next(&mut reader, &mut writer, hashes, stripe).await?,
-                None => tokio::try_join!(reader.gather(), writer.take(hashes, stripe))?,
+                None => tokio::try_join!(reader.gather(), writer.write_stripe(hashes, stripe))?,
             };
         }
         let md5 = hashes.md5.map(Md5::finalize);
@@ -279,7 +279,7 @@ impl<'a> BlobWriter<'a> {
     }
 
     /// Hashes, erasure-codes and writes one stripe, and returns the updated checksums.
-    async fn take(&mut self, mut hashes: Hashes, data: Bytes) -> Result<Hashes, Error> {
+    async fn write_stripe(&mut self, mut hashes: Hashes, data: Bytes) -> Result<Hashes, Error> {
         let code = self.code.clone();
         let key = self.key.clone();
         let id = self.blob.id;
@@ -288,7 +288,7 @@ impl<'a> BlobWriter<'a> {
         if data.len() <= INLINE_WORK_BYTES {
             hashes.md5.iter_mut().for_each(|md5| md5.update(&data));
             hashes.sums.update(&data);
-            let pieces = pieces(&code, key.as_deref(), hashes.sealed.as_mut(), id, stripe, &data);
+            let pieces = encode_stripe(&code, key.as_deref(), hashes.sealed.as_mut(), id, stripe, &data);
             self.write(pieces).await?;
             return Ok(hashes);
         }
@@ -302,7 +302,7 @@ impl<'a> BlobWriter<'a> {
         }));
         let coding = spawn_blocking(move || {
             sums.update(&data);
-            let pieces = pieces(&code, key.as_deref(), sealed.as_mut(), id, stripe, &data);
+            let pieces = encode_stripe(&code, key.as_deref(), sealed.as_mut(), id, stripe, &data);
             (sums, sealed, pieces)
         });
         let coded = async {
@@ -342,7 +342,7 @@ impl<'a> BlobWriter<'a> {
         for (slot, drive) in drives.iter().enumerate() {
             opening.push(slot, async move { (slot, drive.create_shard(id).await) });
         }
-        let mut sinks = self.working(opening.all().await);
+        let mut sinks = self.successful_answers(opening.all().await);
         let avoided: Vec<usize> =
             sinks.iter().map(|(slot, _)| *slot).filter(|slot| drives[*slot].is_avoided()).collect();
         if sinks.len() - avoided.len() >= self.write_quorum {
@@ -374,7 +374,7 @@ impl<'a> BlobWriter<'a> {
             let piece = std::mem::take(&mut pieces[self.shard_of(slot)]);
             writing.push(slot, async move { (slot, sink.write(piece).await.map(|()| sink)) });
         }
-        self.output = ShardOutput::Files(self.working(writing.all().await));
+        self.output = ShardOutput::Files(self.successful_answers(writing.all().await));
         self.check_files()
     }
 
@@ -399,7 +399,7 @@ impl<'a> BlobWriter<'a> {
                 for (slot, sink) in sinks {
                     sealing.push(slot, async move { (slot, sink.seal().await) });
                 }
-                let sealed = self.working(sealing.all().await);
+                let sealed = self.successful_answers(sealing.all().await);
                 self.check_quorum(sealed.len())?;
                 let lacking = (0..n).filter(|slot| !sealed.contains(&(*slot, ())));
                 missing = lacking.fold(0, |bits, slot| bits | 1 << slot);
@@ -414,7 +414,7 @@ impl<'a> BlobWriter<'a> {
     }
 
     /// Returns the answers of the working drives, with their slots. After an error the stream continues without the drive.
-    fn working<T>(&mut self, answers: Vec<(usize, Result<T, RequestError>)>) -> Vec<(usize, T)> {
+    fn successful_answers<T>(&mut self, answers: Vec<(usize, Result<T, RequestError>)>) -> Vec<(usize, T)> {
         let mut working = Vec::with_capacity(answers.len());
         for (slot, answer) in answers {
             match answer {
@@ -450,7 +450,7 @@ impl<'a> BlobWriter<'a> {
 }
 
 /// Encodes one stripe into one piece per shard, in the on-disk layout. With a `key`, the data is encrypted first.
-fn pieces(
+fn encode_stripe(
     code: &Code,
     key: Option<&DataKey>,
     sealed_crc: Option<&mut crc_fast::Digest>,

@@ -51,7 +51,7 @@ impl StripeReader {
             let lacking = want.saturating_sub(self.collected.len());
             let take = self.rest.len().min(lacking);
             if self.collected.capacity() - self.collected.len() < take {
-                let space = self.expected(lacking).max(take);
+                let space = self.bytes_to_allocate(lacking).max(take);
                 self.collected.reserve(space);
             }
             self.collected.extend_from_slice(&self.rest.split_to(take));
@@ -88,7 +88,7 @@ impl StripeReader {
     }
 
     /// The space to allocate: the bytes that the client has announced, at most `want`.
-    fn expected(&self, want: usize) -> usize {
+    fn bytes_to_allocate(&self, want: usize) -> usize {
         let left = self.size_bytes.map_or(u64::MAX, |size| size.saturating_sub(self.received) + self.rest.len() as u64);
         let want = if self.received <= UNPROVEN_BYTES as u64 { want.min(UNPROVEN_BYTES) } else { want };
         usize::try_from(left).unwrap_or(want).min(want)

@@ -16,10 +16,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// How long an upload may wait for the rest of a stripe while other requests wait for memory.
-const PATIENCE: Duration = Duration::from_millis(100);
+const STRIPE_WAIT_WHILE_CONTENDED: Duration = Duration::from_millis(100);
 /// How long an upload may wait for the rest of a stripe while memory is scarce but no request waits for it. An upload
 /// that takes longer counts as slow.
-const LONG_PATIENCE: Duration = Duration::from_millis(500);
+const STRIPE_WAIT_WHILE_SCARCE: Duration = Duration::from_millis(500);
 /// How long a fast upload keeps its memory reservation while other requests wait.
 const TIME_SLICE: Duration = Duration::from_millis(500);
 /// How long a new upload waits for a turn before it begins to spool. This keeps a burst of slow clients out of the queue.
@@ -74,7 +74,7 @@ pub(super) struct UploadTurns {
 impl UploadTurns {
     /// Returns the memory scheduling for the current request, or `None` unless it is about to store a large body from
     /// its client.
-    pub(super) fn of_request() -> Option<UploadTurns> {
+    pub(super) fn for_current_upload() -> Option<UploadTurns> {
         let memory = MEMORY.try_with(|memory| memory.claim_upload().then(|| memory.clone())).ok()??;
         Some(UploadTurns { memory, held: None })
     }
@@ -104,24 +104,24 @@ impl UploadTurns {
     ) -> BoxFuture<'a, Result<(Bytes, Hashes), Error>> {
         Box::pin(async move {
             if reader.has_all() {
-                let hashes = writer.take(hashes, stripe).await?;
+                let hashes = writer.write_stripe(hashes, stripe).await?;
                 return Ok((reader.gather().await?, hashes));
             }
             let Some((Turn::Pipeline, since)) = self.held else {
-                let hashes = writer.take(hashes, stripe).await?;
+                let hashes = writer.write_stripe(hashes, stripe).await?;
                 writer.flush().await?;
                 return Ok((self.spool_stripe(reader).await?, hashes));
             };
             let is_over = since.elapsed() >= TIME_SLICE && self.memory.pressure() == Pressure::Exhausted;
             let hashes = if is_over && writer.has_files() {
-                let hashes = writer.take(hashes, stripe).await?;
+                let hashes = writer.write_stripe(hashes, stripe).await?;
                 writer.flush().await?;
                 self.end();
                 self.begin(Turn::Pipeline).await?;
                 hashes
             } else {
                 let want = reader.stripe_bytes;
-                let mut writing = pin!(writer.take(hashes, stripe));
+                let mut writing = pin!(writer.write_stripe(hashes, stripe));
                 tokio::select! {
                     biased;
                     hashes = &mut writing => hashes?,
@@ -157,12 +157,12 @@ impl UploadTurns {
         let want = reader.stripe_bytes;
         let since = Instant::now();
         loop {
-            if let Ok(collected) = timeout(PATIENCE, reader.collect(want)).await {
+            if let Ok(collected) = timeout(STRIPE_WAIT_WHILE_CONTENDED, reader.collect(want)).await {
                 return collected.map(|()| true);
             }
             match self.memory.pressure() {
                 Pressure::Exhausted => break,
-                Pressure::Scarce if since.elapsed() >= LONG_PATIENCE => break,
+                Pressure::Scarce if since.elapsed() >= STRIPE_WAIT_WHILE_SCARCE => break,
                 Pressure::Scarce | Pressure::Ample => {}
             }
         }
@@ -183,7 +183,7 @@ impl UploadTurns {
             reader.collect(lacking.min(UNPROVEN_BYTES)).await?;
             waited += since.elapsed();
         }
-        self.begin(if waited < LONG_PATIENCE { Turn::Pipeline } else { Turn::Stripe }).await?;
+        self.begin(if waited < STRIPE_WAIT_WHILE_SCARCE { Turn::Pipeline } else { Turn::Stripe }).await?;
         let spooled = spool.read(reader.collected.len()).await;
         let mut stripe =
             spooled.map_err(|error| Error::Unavailable(format!("cannot read the upload's spool file: {error}")))?;
