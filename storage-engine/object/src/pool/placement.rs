@@ -69,7 +69,7 @@ struct Offer {
 
 /// Returns the position of the best offer. A key stays where it is while there is room. New keys are spread by weighted
 /// rendezvous hashing, so that concurrent writers and the parts of an upload nearly always agree.
-fn best(offers: &[Offer], hash: KeyHash) -> Option<usize> {
+fn best_offer(offers: &[Offer], hash: KeyHash) -> Option<usize> {
     let score = |offer: &Offer| {
         let uniform = ((mix(hash.0 ^ mix(offer.pool.into())) >> 12) as f64 + 0.5) / (1u64 << 52) as f64;
         // Positive numbers sort like their bits.
@@ -109,7 +109,7 @@ impl View {
                 weight: left.saturating_mul(self.entry(set.id.pool).map_or(1, |pool| pool.sets as u64)),
             }
         };
-        let at = best(&sets.iter().map(offer).collect::<Vec<_>>(), hash);
+        let at = best_offer(&sets.iter().map(offer).collect::<Vec<_>>(), hash);
         sets.swap_remove(at.expect("the last active pool cannot be drained"))
     }
 }
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     fn share_of_second(offers: [Offer; 2]) -> usize {
-        (0..10_000).filter(|key| best(&offers, KeyHash::of(&format!("logs/{key}"))) == Some(1)).count()
+        (0..10_000).filter(|key| best_offer(&offers, KeyHash::of(&format!("logs/{key}"))) == Some(1)).count()
     }
 
     #[test]

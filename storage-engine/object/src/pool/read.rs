@@ -21,7 +21,7 @@ use storage_model::version::{Hlc, VersionId};
 /// How often a key is read again because its versions are moving.
 const READS_MAX: usize = 16;
 
-fn is_moving() -> Error {
+fn key_moving_error() -> Error {
     Error::Unavailable("the key is being moved to another pool; retry the request".into())
 }
 
@@ -32,10 +32,10 @@ impl Sets {
     }
 
     pub(crate) async fn read_latest(&self, bucket: BucketId, key: &str) -> Result<Option<EncodedRecord>, Error> {
-        self.read_latest_with(bucket, key, InDoubt::Fail).await
+        self.read_latest_with_doubt_policy(bucket, key, InDoubt::Fail).await
     }
 
-    pub(crate) async fn read_latest_with(
+    pub(crate) async fn read_latest_with_doubt_policy(
         &self,
         bucket: BucketId,
         key: &str,
@@ -52,10 +52,10 @@ impl Sets {
         key: &str,
         id: VersionId,
     ) -> Result<Option<(EncodedRecord, bool)>, Error> {
-        self.read_one_with(bucket, key, id, InDoubt::Fail).await
+        self.read_one_with_doubt_policy(bucket, key, id, InDoubt::Fail).await
     }
 
-    pub(crate) async fn read_one_with(
+    pub(crate) async fn read_one_with_doubt_policy(
         &self,
         bucket: BucketId,
         key: &str,
@@ -102,7 +102,7 @@ impl Sets {
             }
             known_stubs = stubs;
         }
-        Err(is_moving())
+        Err(key_moving_error())
     }
 
     pub(super) fn note_request(&self, bucket: BucketId) {
@@ -118,10 +118,10 @@ impl Sets {
         limit: usize,
         depth: Depth,
     ) -> Result<Scan, Error> {
-        self.scan_with(bucket, prefix, after, limit, depth, InDoubt::Fail).await
+        self.scan_with_doubt_policy(bucket, prefix, after, limit, depth, InDoubt::Fail).await
     }
 
-    pub(crate) async fn scan_with(
+    pub(crate) async fn scan_with_doubt_policy(
         &self,
         bucket: BucketId,
         prefix: &str,
@@ -146,7 +146,7 @@ impl Sets {
     ) -> Result<Scan, Error> {
         let view = self.ready().await?;
         if let Some(set) = &view.only {
-            let mut scan = set.scan_with(bucket, prefix, after, limit, depth, in_doubt, skipped).await?;
+            let mut scan = set.scan_with_doubt_policy(bucket, prefix, after, limit, depth, in_doubt, skipped).await?;
             scan.keys.iter_mut().for_each(|key| key.records.retain(|record| !record.version.is_stub()));
             return Ok(scan);
         }
@@ -154,7 +154,9 @@ impl Sets {
         let versions = |set: &ErasureSet| set.count(bucket).versions.max(1) as f64;
         let total: f64 = sets.iter().map(|set| versions(set)).sum();
         let share = |set| page_share(limit, versions(set) / total, sets.len());
-        let scans = sets.iter().map(|set| set.scan_with(bucket, prefix, after, share(set), depth, in_doubt, skipped));
+        let scans = sets
+            .iter()
+            .map(|set| set.scan_with_doubt_policy(bucket, prefix, after, share(set), depth, in_doubt, skipped));
         let (groups, through) = merge_pages(try_join_all(scans).await?, limit);
         let mut keys = Vec::with_capacity(groups.len());
         for mut group in groups {
@@ -197,10 +199,10 @@ impl Sets {
         from: Option<Hlc>,
         limit: usize,
     ) -> Result<VersionsPage, Error> {
-        self.older_versions_with(bucket, key, from, limit, InDoubt::Fail).await
+        self.older_versions_with_doubt_policy(bucket, key, from, limit, InDoubt::Fail).await
     }
 
-    pub(crate) async fn older_versions_with(
+    pub(crate) async fn older_versions_with_doubt_policy(
         &self,
         bucket: BucketId,
         key: &str,
@@ -214,7 +216,7 @@ impl Sets {
         sets.sort_by_key(|set| view.is_active(set));
         let (mut parts, mut next) = (Vec::new(), None);
         for set in &sets {
-            let page = set.older_versions_with(bucket, key, from, limit, in_doubt).await?;
+            let page = set.older_versions_with_doubt_policy(bucket, key, from, limit, in_doubt).await?;
             next = next.max(page.next);
             parts.push(page.records);
         }
@@ -222,7 +224,7 @@ impl Sets {
         records.retain(|record| order(record).map(|order| order.hlc) > next);
         // Whatever has replaced a null version is newer, and so it is on an earlier page or deleted.
         if let Some(at) = records.iter().position(|record| sets.len() > 1 && record.id().is_null()) {
-            let null = Box::pin(self.read_one_with(bucket, key, VersionId::NULL, in_doubt)).await?;
+            let null = Box::pin(self.read_one_with_doubt_policy(bucket, key, VersionId::NULL, in_doubt)).await?;
             if null.is_none_or(|(null, _)| order(&null) != order(&records[at])) {
                 records.remove(at);
             }

@@ -65,7 +65,7 @@ impl<'a> VersionAt<'a> {
     async fn final_holders(self) -> Result<Vec<Holder>, Error> {
         let sets = self.view.for_key(self.bucket, self.key);
         let records = try_join_all(sets.iter().map(|set| set.read_widely(self.bucket, self.key, self.id))).await?;
-        Ok(with_record(sets, records))
+        Ok(holders_among(sets, records))
     }
 
     fn is_on_three_nodes(self) -> bool {
@@ -81,7 +81,7 @@ impl<'a> VersionAt<'a> {
         let sets = self.view.for_key(self.bucket, self.key);
         let reads = sets.iter().map(|set| set.read_stored_version(self.bucket, self.key, self.id));
         let records = try_join_all(reads).await?;
-        Ok(with_record(sets, records))
+        Ok(holders_among(sets, records))
     }
 
     /// Returns the set in which the version is changed, while any one node may be down. The caller holds the version's lock.
@@ -103,7 +103,7 @@ impl<'a> VersionAt<'a> {
         for (set, record) in &holders {
             if set.id != home && record.version.is_live() {
                 consolidated.was_split = true;
-                evict(set, record).await?;
+                replace_with_stub(set, record).await?;
             }
         }
         Ok(consolidated)
@@ -140,7 +140,7 @@ impl<'a> VersionAt<'a> {
     }
 }
 
-fn with_record(sets: Vec<Arc<ErasureSet>>, records: Vec<Option<Record>>) -> Vec<Holder> {
+fn holders_among(sets: Vec<Arc<ErasureSet>>, records: Vec<Option<Record>>) -> Vec<Holder> {
     sets.into_iter().zip(records).filter_map(|(set, record)| Some((set, record?))).collect()
 }
 
@@ -150,7 +150,7 @@ pub(crate) fn stays_in_set(record: &Record) -> bool {
 }
 
 /// Writes a record that raises no event. A null version is only written while `seen` is the current one.
-async fn write_quietly(
+async fn write_without_event(
     set: &ErasureSet,
     (version, data): (Version, BlobSet),
     seen: &Record,
@@ -173,11 +173,12 @@ async fn write_quietly(
 }
 
 /// Replaces a record with a stub, which frees its data.
-async fn evict(set: &ErasureSet, record: &Record) -> Result<(), Error> {
+async fn replace_with_stub(set: &ErasureSet, record: &Record) -> Result<(), Error> {
     if planted::has(Planted::SourceKept) {
         return Ok(());
     }
-    match write_quietly(set, (record.version.to_stub(), BlobSet::default()), record, &Elsewhere::default()).await {
+    match write_without_event(set, (record.version.to_stub(), BlobSet::default()), record, &Elsewhere::default()).await
+    {
         Err(Error::PreconditionFailed(_)) => Ok(()),
         written => written,
     }
@@ -264,7 +265,7 @@ impl Sets {
             committed => committed?,
         }
         if record.version.is_live() {
-            evict(source, record).await?;
+            replace_with_stub(source, record).await?;
         }
         Ok(true)
     }
@@ -274,7 +275,7 @@ async fn commit_copy(at: VersionAt<'_>, target: &ErasureSet, record: &Record, da
     if record.version.birth.is_some() {
         let others = at.view.for_key(at.bucket, at.key).into_iter().filter(|set| set.id != target.id);
         target.clock.observe(record.ballot);
-        write_quietly(target, (record.version.clone(), data), record, &Elsewhere::new(others, [])).await?;
+        write_without_event(target, (record.version.clone(), data), record, &Elsewhere::new(others, [])).await?;
     }
     // This also flags the changes as stored by a write quorum.
     let changes = later_components(&record.version);

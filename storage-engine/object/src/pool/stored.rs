@@ -84,7 +84,7 @@ impl Sets {
 
 async fn read_copy(set: &ErasureSet) -> Result<Option<PoolMap>, Error> {
     // A map is only written once acting on it is safe, so one that is in doubt can be used.
-    let record = set.read_latest_with(BucketId::SYSTEM, POOL_MAP, InDoubt::ListObjects).await?;
+    let record = set.read_latest_with_doubt_policy(BucketId::SYSTEM, POOL_MAP, InDoubt::ListObjects).await?;
     let json = record.as_ref().and_then(|record| record.version.birth.as_ref()?.metadata.get(FIELD));
     let map = json.map(|json| serde_json::from_str(json)).transpose();
     map.map_err(|error| Error::Corrupt(format!("cannot decode the pool map of {}: {error}", set.id)))

@@ -144,13 +144,13 @@ impl Sets {
         Ok((set.join_traced(bucket, version, |slot| passed[slot], traceparent).await?, set.drives.len()))
     }
 
-    pub(crate) fn of_data(&self, record: &Record) -> Option<Arc<ErasureSet>> {
+    pub(crate) fn set_with_data_of(&self, record: &Record) -> Option<Arc<ErasureSet>> {
         self.view().of_blob(record.blobs.first()?.id).ok().cloned()
     }
 
     /// Tells the drives to free a record's shards, because its data is stored elsewhere.
     pub(crate) async fn release_shards(&self, record: &Record) {
-        if let Some(set) = self.of_data(record) {
+        if let Some(set) = self.set_with_data_of(record) {
             set.release_shards(record).await;
         }
     }
