@@ -101,7 +101,7 @@ impl BucketAdmin {
                 _ => return Err(Error::BucketNotEmpty),
             }
         }
-        note_former(&self.system, held.bucket.id).await?;
+        record_deleted_bucket(&self.system, held.bucket.id).await?;
         Box::pin(self.buckets.keep_bucket(held)).await?;
         Box::pin(self.buckets.note_deletion(held)).await?;
         self.buckets.swap_bucket(name, Some(&mark), None).await.map(drop)
@@ -177,7 +177,7 @@ fn check_unlocked(bucket: &Bucket) -> Result<(), Error> {
 pub(crate) const FORMER: &str = "former-bucket/";
 
 /// Records that the bucket is being deleted, so that its remaining tombstones can be garbage-collected.
-async fn note_former(system: &SystemObjects, bucket: BucketId) -> Result<(), Error> {
+async fn record_deleted_bucket(system: &SystemObjects, bucket: BucketId) -> Result<(), Error> {
     let key = format!("{FORMER}{}", bucket.0.as_simple());
     system.put_document(&key, &DocumentContent::default()).await.map(drop)
 }

@@ -124,11 +124,11 @@ impl Coordinator {
     pub(crate) async fn policy(&self, bucket: &str) -> Result<Option<Policy>, Error> {
         let destinations = self.feed.destinations_and_placeholders(bucket).await?;
         let policy = destinations.and_then(|destinations| Policy::of(bucket, destinations));
-        Ok(policy.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err()).map(|policy| self.excusing(policy)))
+        Ok(policy.filter(|_| IS_EXEMPT.try_with(|()| ()).is_err()).map(|policy| self.with_excused_sites(policy)))
     }
 
     /// Lets the synchronous rules continue without the sites that a failover has excused.
-    fn excusing(&self, mut policy: Policy) -> Policy {
+    fn with_excused_sites(&self, mut policy: Policy) -> Policy {
         policy.excused = self.site_roles.excused(&policy.bucket);
         policy
     }
@@ -141,7 +141,7 @@ impl Coordinator {
             for scope in policy.scopes() {
                 roles.push(self.advance_role(&scope).await?);
             }
-            synchronous.extend(self.synchronous_status(&self.excusing(policy)));
+            synchronous.extend(self.synchronous_status(&self.with_excused_sites(policy)));
         }
         Ok(Status { barrier: self.links.issue(self.sets.clock.now_millis()), roles, synchronous })
     }

@@ -102,7 +102,7 @@ impl Copies {
         {
             let source = self.reader.open_recoverable(&bucket.name, key, *id).await?;
             if let Some((data, _pin)) = self.share(&bucket, &source, version).await {
-                return self.deliver(copy, BytesSource::Stored(data)).await;
+                return self.apply_or_stage(copy, BytesSource::Stored(data)).await;
             }
         }
         let size_bytes: u64 = sources.iter().map(|(_, range)| range.end - range.start).sum();
@@ -117,11 +117,11 @@ impl Copies {
                 self.replicas.put_piece(target, version.id, layout, number, crc64nvme, body).await?;
                 Ok(Applied::Applied)
             }
-            None => self.deliver(copy, BytesSource::Stream(body)).await,
+            None => self.apply_or_stage(copy, BytesSource::Stream(body)).await,
         }
     }
 
-    async fn deliver(&self, copy: ReplicaCopy, source: BytesSource) -> Result<Applied, Error> {
+    async fn apply_or_stage(&self, copy: ReplicaCopy, source: BytesSource) -> Result<Applied, Error> {
         let ReplicaCopy { bucket, version, traceparent, ticket, .. } = copy;
         let Some(ticket) = ticket else {
             return self.replicas.apply_from(&bucket, *version, source, traceparent).await;

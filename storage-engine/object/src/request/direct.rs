@@ -19,7 +19,7 @@ use storage_model::record::EncodedRecord;
 /// Returns whether the node that has forwarded the request sends this range to the client itself.
 pub async fn is_sent_directly(opened: &OpenedVersion, range: Range<u64>) -> bool {
     let is_on_drives = opened.cold.is_none() && opened.elsewhere.is_none();
-    let Some(set) = opened.reader.sets.of_data(&opened.record).filter(|_| is_on_drives) else { return false };
+    let Some(set) = opened.reader.sets.set_with_data_of(&opened.record).filter(|_| is_on_drives) else { return false };
     set.blobs().delegate_read(&opened.record, range, opened.customer_key.as_ref()).await
 }
 
@@ -35,7 +35,7 @@ impl DirectTransfers {
     pub fn open_ordered(&self, order: &ReadOrder) -> Option<OpenedVersion> {
         let record = EncodedRecord::from_bytes(&hex::decode(&order.record).ok()?).ok()?;
         // The primary's link also carries all small objects and the replication.
-        self.sets.of_data(&record)?.spare_slots(order.primary_slots.clone());
+        self.sets.set_with_data_of(&record)?.spare_slots(order.primary_slots.clone());
         record.blobs.iter().try_for_each(|blob| self.encryptor.data_key(&record, blob).map(drop)).ok()?;
         let customer_key = order.customer_key.map(CustomerKey::new);
         Some(OpenedVersion {

@@ -81,11 +81,15 @@ impl Reader {
             self.buckets.batches.pass(&bucket, key).await?;
         }
         let (record, is_latest) = match version {
-            None => {
-                (self.sets.read_latest_with(bucket.id, key, InDoubt::ReadObject).await?.ok_or(Error::NoSuchKey)?, true)
-            }
+            None => (
+                self.sets
+                    .read_latest_with_doubt_policy(bucket.id, key, InDoubt::ReadObject)
+                    .await?
+                    .ok_or(Error::NoSuchKey)?,
+                true,
+            ),
             Some(id) => {
-                let found = self.sets.read_one_with(bucket.id, key, id, InDoubt::ReadObject).await?;
+                let found = self.sets.read_one_with_doubt_policy(bucket.id, key, id, InDoubt::ReadObject).await?;
                 found.filter(|(r, _)| r.version.is_live()).ok_or(Error::NoSuchVersion)?
             }
         };
@@ -366,5 +370,5 @@ impl OpenedVersion {
 
 /// Protects the data on the drives from garbage collection between several reads.
 pub fn pin_data(opened: &OpenedVersion) -> Option<Pin> {
-    opened.reader.sets.of_data(&opened.record).map(|set| set.pins.keep_all(&opened.record.blobs))
+    opened.reader.sets.set_with_data_of(&opened.record).map(|set| set.pins.keep_all(&opened.record.blobs))
 }

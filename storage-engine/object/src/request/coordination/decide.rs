@@ -59,12 +59,12 @@ pub(super) fn restamped(proposed: &Version, order: Order, base: Option<Order>) -
 
 /// Returns the version ID for a forwarded conditional write. After a forced takeover, the old site may have created a
 /// version from the same proposal without this site's knowledge, and two versions must not share an ID.
-fn id_after(proposed: VersionId, takeovers: u32) -> VersionId {
+fn id_after_takeovers(proposed: VersionId, takeovers: u32) -> VersionId {
     VersionId::from_bytes((u128::from_be_bytes(*proposed.as_bytes()) ^ u128::from(takeovers)).to_be_bytes())
 }
 
 /// Evaluates the conditions on a key's records. Returns `None` if the version `id` may be created.
-fn judge(records: &[Record], id: VersionId, conditions: &Conditions) -> Option<Verdict> {
+fn evaluate_conditions(records: &[Record], id: VersionId, conditions: &Conditions) -> Option<Verdict> {
     if let Some(birth) = records.iter().find(|it| it.id() == id).and_then(|it| it.version.birth.as_ref()) {
         return Some(Verdict::Made(birth.order.clone(), birth.base.clone()));
     }
@@ -191,13 +191,13 @@ impl Coordinator {
         takeovers: u32,
     ) -> Result<Verdict, Error> {
         bucket.check_not_migrating()?;
-        let id = id_after(version.id, takeovers);
+        let id = id_after_takeovers(version.id, takeovers);
         let make = |hlc, version_id, base| {
             let decided = restamped(&version, Order { hlc, origin: self.system.origin.clone(), version_id }, base);
             self.replicas.with_default_retention(bucket, decided.clone(), &decided)
         };
         let verdict = OnceLock::new();
-        let test = |records: &[Record]| match judge(records, id, conditions) {
+        let test = |records: &[Record]| match evaluate_conditions(records, id, conditions) {
             Some(found) => {
                 verdict.get_or_init(|| found);
                 Err(Error::PreconditionFailed("the write was decided without a new version"))

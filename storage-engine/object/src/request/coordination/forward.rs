@@ -29,7 +29,7 @@ const DATED_EARLY_MILLIS: u64 = 60_000;
 
 impl Coordinator {
     /// Returns the timestamp and ID for a version that is about to be proposed.
-    pub(crate) fn proposed_place(&self) -> (Hlc, VersionId) {
+    pub(crate) fn new_timestamp_and_id(&self) -> (Hlc, VersionId) {
         (self.sets.clock.present(), VersionId::from_uuid(entropy::id_at(self.sets.clock.now_millis())))
     }
 
@@ -58,14 +58,14 @@ impl Coordinator {
                 Outcome::Committed { order: Some(order), base, .. } => {
                     return Ok(restamped(&candidate.version, order, base));
                 }
-                Outcome::Committed { order: None, .. } => return Err(undecided("its answer is incomplete")),
+                Outcome::Committed { order: None, .. } => return Err(undecided_error("its answer is incomplete")),
                 Outcome::Refused { condition, latest } => {
                     return Err(self.refusal(bucket, &candidate.version.key, condition, latest).await?);
                 }
                 Outcome::NotDeciding(_) if Instant::now() < deadline => {
                     self.sets.clock.sleep(HANDOVER_PAUSE_MILLIS).await
                 }
-                Outcome::NotDeciding(why) | Outcome::Failed(why) => return Err(undecided(&why)),
+                Outcome::NotDeciding(why) | Outcome::Failed(why) => return Err(undecided_error(&why)),
             }
         }
     }
@@ -164,7 +164,7 @@ impl Coordinator {
         if let Some(latest) = latest.filter(|_| !planted::has(Planted::LoserDoesNotWait))
             && !self.has_arrived(bucket, key, &latest).await?
         {
-            return Ok(undecided(
+            return Ok(undecided_error(
                 "the precondition failed there, but the key's latest version has not arrived here yet",
             ));
         }
@@ -173,6 +173,6 @@ impl Coordinator {
     }
 }
 
-fn undecided(why: &str) -> Error {
+fn undecided_error(why: &str) -> Error {
     Error::Replication(format!("a conditional write to this key needs the deciding site: {why}"))
 }

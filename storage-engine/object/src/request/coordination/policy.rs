@@ -60,7 +60,7 @@ pub(super) struct Requirement {
 }
 
 /// Returns the error for a write under a rule that asks for `option`, but is not in effect.
-fn not_in_effect(rule: &str, option: &str) -> Error {
+fn not_in_effect_error(rule: &str, option: &str) -> Error {
     let why = "is invalid or lacks a Peer; nothing was written; see `isthmus status`";
     Error::Replication(format!("rule {rule} requires {option}, but {why}"))
 }
@@ -69,7 +69,7 @@ impl Requirement {
     /// Refuses a write that could only time out, because the rule needs a placeholder to confirm it.
     pub(super) fn check_in_effect(&self) -> Result<(), Error> {
         let can_succeed = self.settings.continues || self.is_met(|target| !target.site.is_empty());
-        if can_succeed { Ok(()) } else { Err(not_in_effect(&self.rule, "synchronous replication")) }
+        if can_succeed { Ok(()) } else { Err(not_in_effect_error(&self.rule, "synchronous replication")) }
     }
 
     /// Whether enough of the destinations fulfil `holds`.
@@ -118,7 +118,7 @@ impl Policy {
         let unmet = self.with_options().find(|(it, guarantees)| {
             it.is_placeholder() && guarantees.deciding_site.is_some() && key.starts_with(&it.selection.filter.prefix)
         });
-        unmet.map_or(Ok(()), |(_, guarantees)| Err(not_in_effect(&guarantees.rule, "a deciding site")))
+        unmet.map_or(Ok(()), |(_, guarantees)| Err(not_in_effect_error(&guarantees.rule, "a deciding site")))
     }
 
     /// Lists the requirements of all synchronous rules.

@@ -146,14 +146,14 @@ impl Role {
     pub(super) fn status(&self, members: &Members, now: u64) -> RoleStatus {
         let term = self.durable.term.clone();
         let decider = term.as_ref().and_then(|term| self.recent_view(&term.site, now)).filter(|view| view.term == term);
-        let recent = members.peers.iter().filter_map(|site| Some((site, self.recent(site, now)?)));
+        let recent = members.peers.iter().filter_map(|site| Some((site, self.recent_answer(site, now)?)));
         let other_name = |view: &Option<RoleView>| Some(view.as_ref()?.named.clone()).filter(|it| *it != members.named);
         RoleStatus {
             named: members.named.clone(),
             is_available: self.is_deciding || decider.is_some_and(|view| view.is_deciding),
             is_unserved: decider.is_some_and(|view| view.unserved.contains(&members.own)),
             waits_for: decider.map_or_else(|| self.waits_for(members), |view| view.waits_for.clone()),
-            silent: self.voters(members).into_iter().filter(|site| self.recent(site, now).is_none()).collect(),
+            silent: self.voters(members).into_iter().filter(|site| self.recent_answer(site, now).is_none()).collect(),
             without_option: recent.clone().filter(|(_, view)| view.is_none()).map(|(site, _)| site.clone()).collect(),
             disagreeing: recent.filter_map(|(site, view)| Some((site.clone(), other_name(view)?))).collect(),
             term,
@@ -218,12 +218,12 @@ impl Role {
     }
 
     /// The last answer of a site, unless it has been silent since.
-    fn recent(&self, site: &str, now: u64) -> Option<&Option<RoleView>> {
+    fn recent_answer(&self, site: &str, now: u64) -> Option<&Option<RoleView>> {
         self.heard.get(site).filter(|_| !self.is_silent(site, now)).map(|(_, view)| view)
     }
 
     fn recent_view(&self, site: &str, now: u64) -> Option<&RoleView> {
-        self.recent(site, now)?.as_ref()
+        self.recent_answer(site, now)?.as_ref()
     }
 }
 

@@ -153,10 +153,10 @@ impl Coordinator {
         let (began, mut changes) = (Instant::now(), links.changes());
         let is_reachable = |target: &Target| links.is_up(&target.id) || Some(&*target.site) == holder;
         for requirement in &requirements {
-            while !requirement.is_met(is_reachable) && !self.skips(&policy.bucket, requirement) {
+            while !requirement.is_met(is_reachable) && !self.has_fallen_back(&policy.bucket, requirement) {
                 if requirement.is_excused || timeout_at(deadline(began, requirement), changes.changed()).await.is_err()
                 {
-                    self.give_up(&policy.bucket, requirement, None)?;
+                    self.handle_timeout(&policy.bucket, requirement, None)?;
                 }
             }
         }
@@ -183,13 +183,13 @@ impl Coordinator {
     }
 
     /// Whether a synchronous rule has fallen back to asynchronous replication, so that writes do not wait for it.
-    fn skips(&self, bucket: &str, requirement: &Requirement) -> bool {
+    fn has_fallen_back(&self, bucket: &str, requirement: &Requirement) -> bool {
         requirement.settings.continues && self.waiters.is_bypassed(bucket, &requirement.rule)
     }
 
     /// Handles a timeout as the rule says: fails the write, or stops waiting until the links have recovered. `committed` is
     /// the position after the write, unless it is still waiting to be admitted.
-    fn give_up(&self, bucket: &str, requirement: &Requirement, committed: Option<Mark>) -> Result<(), Error> {
+    fn handle_timeout(&self, bucket: &str, requirement: &Requirement, committed: Option<Mark>) -> Result<(), Error> {
         let (Requirement { rule, settings, .. }, waiters) = (requirement, &self.waiters);
         let name = (bucket.to_owned(), rule.clone());
         if !settings.continues {
@@ -307,12 +307,12 @@ impl Admitted {
                         _ = changes.changed() => None,
                     }
                 };
-                let event = match coordinator.skips(bucket, requirement) {
+                let event = match coordinator.has_fallen_back(bucket, requirement) {
                     true => None,
                     false => timeout_at(deadline(began, requirement), event).await.ok(),
                 };
                 let Some(receipt) = event else {
-                    coordinator.give_up(bucket, requirement, Some(mark))?;
+                    coordinator.handle_timeout(bucket, requirement, Some(mark))?;
                     break;
                 };
                 confirmed.extend(receipt.filter(|it| expected.is_confirmed_by(it)).map(|it| it.destination));

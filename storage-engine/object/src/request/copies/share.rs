@@ -32,7 +32,7 @@ impl Copies {
         if now.cold.is_some() || now.record.blobs != record.blobs {
             return None;
         }
-        let set = self.reader.sets.of_data(record)?;
+        let set = self.reader.sets.set_with_data_of(record)?;
         let (encryptor, owner) = (&self.replicas.encryptor, Owner::Key(bucket.id, record.key()));
         let master_key = match encryptor.sealing(record.encryption(), owner).await.ok()? {
             Some(Sealing::ByStore(_, name)) => name,

@@ -88,12 +88,14 @@ async fn execute(seen: Upstream, request: MigrationRequest) -> Result<MigrationS
     match &request {
         MigrationRequest::Uploads if seen.state.is_active() => uploads = Some(Box::pin(seen.open_uploads()).await?),
         MigrationRequest::Uploads => uploads = Some(Vec::new()),
-        MigrationRequest::Start { old, .. } | MigrationRequest::Renew { old } => secret = renewed(&seen, old).await?,
+        MigrationRequest::Start { old, .. } | MigrationRequest::Renew { old } => {
+            secret = changed_credentials(&seen, old).await?
+        }
         _ => {}
     }
     let _turn = seen.traffic.turn.lock().await;
     let mut current = seen.release_expired().await?;
-    let mut next = decide(&current, &request, secret)?;
+    let mut next = next_migration_state(&current, &request, secret)?;
     let mut left_open = Vec::new();
     if current.state.is_active() && !next.is_active() {
         next.ended_at = Some(current.migrations.sets.clock.present().bits());
@@ -113,7 +115,7 @@ async fn execute(seen: Upstream, request: MigrationRequest) -> Result<MigrationS
 }
 
 /// Returns the state after a request. `secret` is set if the request changes the credentials or the CA.
-fn decide(
+fn next_migration_state(
     current: &Upstream,
     request: &MigrationRequest,
     secret: Option<BTreeMap<String, String>>,
@@ -155,7 +157,7 @@ fn decide(
 }
 
 /// Returns the credentials to store if `old` differs from what the migration uses.
-async fn renewed(seen: &Upstream, old: &OldBucket) -> Result<Option<BTreeMap<String, String>>, Error> {
+async fn changed_credentials(seen: &Upstream, old: &OldBucket) -> Result<Option<BTreeMap<String, String>>, Error> {
     let OldBucket { url, bucket, .. } = seen.old();
     let is_same = url.trim_end_matches('/') == old.url.trim_end_matches('/') && *bucket == old.bucket;
     require(is_same, &format!("bucket {} already has a migration from bucket {bucket} at {url}", seen.bucket))?;

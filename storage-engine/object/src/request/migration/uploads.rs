@@ -100,13 +100,13 @@ impl Upstream {
         let recorded = self.recorded_uploads().await?;
         let mut open = Vec::new();
         for batch in recorded.chunks(CHECKS_AT_ONCE) {
-            let checks: Vec<_> = batch.iter().map(|upload| self.if_open(upload)).collect();
+            let checks: Vec<_> = batch.iter().map(|upload| self.upload_if_still_open(upload)).collect();
             open.extend(try_join_all(checks).await?.into_iter().flatten());
         }
         Ok(open)
     }
 
-    async fn if_open(&self, upload: &OpenUpload) -> Result<Option<OpenUpload>, Error> {
+    async fn upload_if_still_open(&self, upload: &OpenUpload) -> Result<Option<OpenUpload>, Error> {
         let parts = OldRequest::new(Method::GET, &upload.key).query("uploadId", &upload.upload_id);
         let Err(error) = self.ask(parts.query("max-parts", "1")).await else { return Ok(Some(upload.clone())) };
         if !error.is(StatusCode::NOT_FOUND) {

@@ -112,10 +112,15 @@ impl Upstream {
         if self.traffic.receipts.is_full() {
             self.save_receipts().await?;
         }
-        admission::admit(&self.bucket, self.migrations.buckets.changes(), || self.attempt(&keys, begins_upload)).await
+        admission::admit(&self.bucket, self.migrations.buckets.changes(), || self.try_admit_write(&keys, begins_upload))
+            .await
     }
 
-    async fn attempt(&self, keys: &[String], begins_upload: bool) -> Result<Result<Option<Upstream>, Fence>, Error> {
+    async fn try_admit_write(
+        &self,
+        keys: &[String],
+        begins_upload: bool,
+    ) -> Result<Result<Option<Upstream>, Fence>, Error> {
         loop {
             let current = self.reload().await?;
             if !current.state.is_active() {

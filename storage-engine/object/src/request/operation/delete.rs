@@ -146,7 +146,7 @@ impl VersionWriter {
     ) -> Result<(Deleted, Option<Version>), Error> {
         let mut change = None;
         let found = self.sets.read_one(bucket.id, key, id).await?.map(|(record, _)| record);
-        check(found.as_deref(), &options.conditions)?;
+        check_delete_conditions(found.as_deref(), &options.conditions)?;
         let is_marker = found.as_ref().is_some_and(|r| r.version.is_delete_marker());
         if let Some(found) = found.filter(|r| r.version.purged().is_none()) {
             let (later_guards, seen) = guards_for_purge(&found.version, options.bypass, self.sets.clock.present())?;
@@ -202,7 +202,7 @@ impl VersionWriter {
             if sent.is_some() && sent != order {
                 return Ok(deleted);
             }
-            check(null.as_deref(), &options.conditions)?;
+            check_delete_conditions(null.as_deref(), &options.conditions)?;
             let Some(null) = null else { return Ok(deleted) };
             let is_guarded = named && !null.version.guards().is_empty();
             if is_guarded && !self.lift_null_retention(bucket, &null, options).await? {
@@ -241,7 +241,10 @@ impl VersionWriter {
             version
         };
         let test = |records: &[Record]| {
-            check(records.iter().find(|r| r.id().is_null() && r.version.is_live()), &options.conditions)
+            check_delete_conditions(
+                records.iter().find(|r| r.id().is_null() && r.version.is_live()),
+                &options.conditions,
+            )
         };
         let test = has_conditions(&options.conditions).then_some(&test as Test<'_>);
         let (data, traceparent) = (BlobSet::default(), options.traceparent.clone());
@@ -267,6 +270,6 @@ fn guards_for_purge(version: &Version, bypass: bool, at: Hlc) -> Result<(Guards,
 }
 
 /// Tests the conditions against the version that is to be deleted.
-fn check(found: Option<&Record>, conditions: &Conditions) -> Result<(), Error> {
+fn check_delete_conditions(found: Option<&Record>, conditions: &Conditions) -> Result<(), Error> {
     conditions_hold(found.map(std::slice::from_ref).unwrap_or_default(), conditions)
 }

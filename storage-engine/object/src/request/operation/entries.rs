@@ -49,7 +49,7 @@ impl Operations {
             let (sets, system, id) = (self.sets.clone(), self.system.clone(), bucket.id);
             self.sets.first().background(0, async move {
                 let began = Instant::now();
-                if let Ok(counted) = count(&sets, &system, id).await {
+                if let Ok(counted) = count_entries(&sets, &system, id).await {
                     entries.counted.store(counted, Relaxed);
                 }
                 *pause = Some(began + began.elapsed() * PAUSE_FACTOR);
@@ -59,7 +59,7 @@ impl Operations {
     }
 }
 
-async fn count(sets: &Sets, system: &SystemObjects, bucket: BucketId) -> Result<u64, Error> {
+async fn count_entries(sets: &Sets, system: &SystemObjects, bucket: BucketId) -> Result<u64, Error> {
     let mut count = 0;
     for upload in open_upload_sizes(system, bucket).await?.into_keys() {
         count += 1 + part_documents(system, &upload).await?.len();

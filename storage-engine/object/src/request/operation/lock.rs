@@ -26,7 +26,8 @@ impl Operations {
         traceparent: Option<String>,
     ) -> Result<VersionId, Error> {
         check_is_future(retention, self.sets.clock.now_millis())?;
-        self.guard(bucket, key, version, |now, stamp| now.retain(retention, bypass, stamp), traceparent).await
+        self.change_object_lock(bucket, key, version, |now, stamp| now.retain(retention, bypass, stamp), traceparent)
+            .await
     }
 
     /// Sets or removes the legal hold of a version, and records the request's W3C traceparent. See
@@ -39,10 +40,10 @@ impl Operations {
         on: bool,
         traceparent: Option<String>,
     ) -> Result<VersionId, Error> {
-        self.guard(bucket, key, version, |now, stamp| Ok(now.hold(on, stamp)), traceparent).await
+        self.change_object_lock(bucket, key, version, |now, stamp| Ok(now.hold(on, stamp)), traceparent).await
     }
 
-    async fn guard(
+    async fn change_object_lock(
         &self,
         bucket: &str,
         key: &str,

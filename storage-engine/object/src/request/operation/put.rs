@@ -184,7 +184,7 @@ impl Operations {
             if has_conditions(conditions) {
                 policy.check_conditional(key)?;
             }
-            let (hlc, id) = self.coordinator.proposed_place();
+            let (hlc, id) = self.coordinator.new_timestamp_and_id();
             let proposed = make(hlc, id, None);
             if let Some(scope) = policy.scope_of(key).filter(|_| has_conditions(conditions)) {
                 let _permit = quota_permit().await?;

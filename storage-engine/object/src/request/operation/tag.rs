@@ -20,7 +20,7 @@ impl Operations {
         traceparent: Option<String>,
     ) -> Result<VersionId, Error> {
         let set = |stamp, version: &mut Version| version.tags = Some(Tags::new(stamp, tags.clone()));
-        self.relabel(bucket, key, version, (Change::Tags, &set), traceparent).await
+        self.change_tags_or_acl(bucket, key, version, (Change::Tags, &set), traceparent).await
     }
 
     /// Replaces the ACL of an opened version, and returns the version's ID.
@@ -50,10 +50,10 @@ impl Operations {
                 version.access = Some(AccessList::new(stamp, text.clone()));
             }
         };
-        self.relabel(bucket, &seen.key, Some(seen.id), (Change::Access, &set), traceparent).await
+        self.change_tags_or_acl(bucket, &seen.key, Some(seen.id), (Change::Access, &set), traceparent).await
     }
 
-    async fn relabel(
+    async fn change_tags_or_acl(
         &self,
         name: &str,
         key: &str,

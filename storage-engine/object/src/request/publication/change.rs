@@ -125,7 +125,7 @@ impl Holders {
         let stays_in_memory = is_cheap && data.files_written_at.is_none();
         if !stays_in_memory {
             let default_encryption = data.default_encryption.take();
-            change.holder = Some(Box::pin(self.hold(bucket.id, &version.key, data)).await?);
+            change.holder = Some(Box::pin(self.create_holder(bucket.id, &version.key, data)).await?);
             data = BlobSet { default_encryption, ..BlobSet::default() };
         }
         change.data = Some(data);
@@ -154,9 +154,9 @@ impl Holders {
         Ok(version.purged().is_none() && !held.is_some_and(|held| held.is_live()))
     }
 
-    async fn hold(self: &Arc<Self>, bucket: BucketId, key: &str, data: BlobSet) -> Result<Holder, Error> {
+    async fn create_holder(self: &Arc<Self>, bucket: BucketId, key: &str, data: BlobSet) -> Result<Holder, Error> {
         // Otherwise the search for abandoned holders would find this one too.
-        self.inherit().await?;
+        self.release_earlier_holders().await?;
 
         // The guard exists before the write, because even a write that fails may leave the holder.
         let id = entropy::id_at(self.replicas.sets.clock.now_millis());
@@ -169,7 +169,7 @@ impl Holders {
     }
 
     /// Releases the holders that earlier processes have left, once.
-    async fn inherit(&self) -> Result<(), Error> {
+    async fn release_earlier_holders(&self) -> Result<(), Error> {
         let read = || async {
             let found = self.replicas.system.documents(HOLDERS).await?;
             self.released.lock().extend(found.into_iter().map(|holder| holder.key));
@@ -180,7 +180,7 @@ impl Holders {
 
     /// Takes the holders that no staged change uses. A redo log may still name them.
     pub(super) async fn take_released(&self) -> Result<Vec<String>, Error> {
-        self.inherit().await?;
+        self.release_earlier_holders().await?;
         Ok(std::mem::take(&mut *self.released.lock()))
     }
 

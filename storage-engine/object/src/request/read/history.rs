@@ -134,11 +134,11 @@ pub(super) struct Held {
 
 /// Turns live records of a bucket and its shadow bucket into one entry per version, in the order of a [`HistoryPage`].
 pub(crate) fn entries_of(records: Vec<Record>) -> Result<Vec<Entry>, Error> {
-    Ok(held_of(records)?.into_iter().map(|held| held.entry).collect())
+    Ok(entries_with_records(records)?.into_iter().map(|held| held.entry).collect())
 }
 
 /// Returns the same entries as [`entries_of`], each with its record.
-pub(super) fn held_of(records: Vec<Record>) -> Result<Vec<Held>, Error> {
+pub(super) fn entries_with_records(records: Vec<Record>) -> Result<Vec<Held>, Error> {
     let mut all = Vec::with_capacity(records.len());
     let mut earlier_tags = BTreeMap::new();
     for mut record in records {

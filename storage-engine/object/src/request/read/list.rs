@@ -167,7 +167,11 @@ async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, time: Option<
         return Ok(ListPage::default());
     }
     if let Some(ListMarker { key, version: Some(version) }) = resumed {
-        match sets.read_one_with(bucket, &key, version, in_doubt).await?.map(|(record, _)| record.into_record()) {
+        match sets
+            .read_one_with_doubt_policy(bucket, &key, version, in_doubt)
+            .await?
+            .map(|(record, _)| record.into_record())
+        {
             // If the version no longer exists, its key is repeated rather than partly skipped.
             None => take_versions(sets, bucket, &key, None, in_doubt, &mut walk).await?,
             Some(Record { version: Version { birth: Some(birth), .. }, .. }) => {
@@ -204,7 +208,8 @@ async fn list_page(sets: &Sets, bucket: BucketId, list: ListQuery, time: Option<
             watch.found_all(runs);
         }
         deleted += scan.keys.iter().filter(|key| !walk.shows(&key.records)).count();
-        let expected = if scan.through.is_some() { walk.room() } else { scan.keys.len().min(walk.room()) };
+        let expected =
+            if scan.through.is_some() { walk.entries_left() } else { scan.keys.len().min(walk.entries_left()) };
         walk.page.entries.reserve_exact(expected);
         for scanned in scan.keys {
             // Under a common prefix it is enough to know that there is a version.
@@ -240,15 +245,16 @@ async fn take_versions(
 ) -> Result<(), Error> {
     let mut latest = None;
     if below.is_some() {
-        latest = sets.read_latest_with(bucket, key, in_doubt).await?.map(|record| record.id());
+        latest = sets.read_latest_with_doubt_policy(bucket, key, in_doubt).await?.map(|record| record.id());
     }
     let mut from = below.as_ref().map(|order| order.hlc);
     loop {
-        let mut page = sets.older_versions_with(bucket, key, from, walk.room() + 1, in_doubt).await?;
+        let mut page =
+            sets.older_versions_with_doubt_policy(bucket, key, from, walk.entries_left() + 1, in_doubt).await?;
         page.records
             .retain(|r| below.as_ref().is_none_or(|below| r.version.birth.as_ref().is_some_and(|b| b.order < *below)));
         latest = latest.or_else(|| newest(&page.records).map(Record::id));
-        walk.take_some(key, page.records, latest);
+        walk.add_records(key, page.records, latest);
         match page.next {
             Some(next) if !walk.more => from = Some(next),
             _ => return Ok(()),
@@ -289,7 +295,7 @@ impl ListWalk {
     /// Where to continue instead of `after`, if that is under a common prefix listed already.
     fn seek(&self, after: Option<&str>) -> Option<String> {
         let under = self.under.as_deref()?;
-        after.is_some_and(|after| after.starts_with(under)).then(|| beyond(under))
+        after.is_some_and(|after| after.starts_with(under)).then(|| key_after_prefix(under))
     }
 
     /// Whether the key is under the common prefix that was listed last.
@@ -298,7 +304,7 @@ impl ListWalk {
     }
 
     /// Returns how many more entries fit in the page.
-    fn room(&self) -> usize {
+    fn entries_left(&self) -> usize {
         self.list.limit.saturating_sub(self.page.entries.len() + self.page.common_prefixes.len())
     }
 
@@ -310,11 +316,11 @@ impl ListWalk {
     /// Adds the next key to the page, as entries or as a common prefix.
     fn take(&mut self, key: &str, records: Vec<Record>) {
         let latest = newest(&records).map(Record::id);
-        self.take_some(key, records, latest);
+        self.add_records(key, records, latest);
     }
 
     /// Adds some records of a key to the page. `latest` is the key's newest live version, which may not be among them.
-    fn take_some(&mut self, key: &str, mut shown: Vec<Record>, latest: Option<VersionId>) {
+    fn add_records(&mut self, key: &str, mut shown: Vec<Record>, latest: Option<VersionId>) {
         if self.more || self.has_listed_prefix_of(key) || !key.starts_with(&self.list.prefix) {
             return;
         }
@@ -340,7 +346,7 @@ impl ListWalk {
 
     /// Whether the page has room for one more row; if not, the page ends.
     fn has_room(&mut self, marker: ListMarker) -> bool {
-        self.more = self.room() == 0;
+        self.more = self.entries_left() == 0;
         if !self.more {
             self.last = Some(marker);
         }
@@ -359,7 +365,7 @@ fn is_object(record: &Record) -> bool {
 
 /// A string that sorts after every key under `prefix` and before all later keys: keys have at most [`KEY_BYTES_MAX`]
 /// bytes, so none is greater than the prefix filled up with the greatest character.
-fn beyond(prefix: &str) -> String {
+fn key_after_prefix(prefix: &str) -> String {
     let mut end = prefix.to_owned();
     while end.len() <= KEY_BYTES_MAX {
         end.push(char::MAX);
@@ -486,7 +492,7 @@ mod tests {
     #[test]
     fn beyond_a_prefix_lies_behind_all_its_keys_and_before_the_next() {
         let longest = format!("a/{}", char::MAX.to_string().repeat(255));
-        assert!(longest.len() <= KEY_BYTES_MAX && beyond("a/") > longest);
-        assert!(beyond("a/").as_str() < "a0");
+        assert!(longest.len() <= KEY_BYTES_MAX && key_after_prefix("a/") > longest);
+        assert!(key_after_prefix("a/").as_str() < "a0");
     }
 }

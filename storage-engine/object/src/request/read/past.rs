@@ -2,7 +2,7 @@
 //!
 //! Nothing is copied: each request reads the history, and asks its entries whether they existed at that time.
 use super::Reader;
-use super::history::{Held, held_of, records_of_key};
+use super::history::{Held, entries_with_records, records_of_key};
 use crate::metadata::bucket::past::incarnation_at;
 use crate::metadata::bucket::state::StoredBucket;
 use crate::{Bucket, Error, OpenedVersion};
@@ -45,7 +45,13 @@ pub(super) struct Existing {
 type Incarnation = (StoredBucket, Option<u64>);
 
 /// Returns the bucket that had the name at a time, if its history is complete from then on. `all` begins with the oldest. Pure.
-fn covered<'a>(name: &str, all: &'a [Incarnation], freed: u64, time: u64, now: u64) -> Result<&'a Bucket, Error> {
+fn bucket_covering_time<'a>(
+    name: &str,
+    all: &'a [Incarnation],
+    freed: u64,
+    time: u64,
+    now: u64,
+) -> Result<&'a Bucket, Error> {
     let found = incarnation_at(all, time, |(held, _)| held.bucket.created_millis);
     let Some((held, deleted)) = found else { return Err(Error::NoSuchBucket(name.into())) };
 
@@ -85,7 +91,7 @@ impl Reader {
         all.extend(current.clone().map(|held| (held, None)));
 
         let freed = self.buckets.freed_millis(name).await?.unwrap_or(0);
-        let mut bucket = covered(name, &all, freed, at_millis, now)?.clone();
+        let mut bucket = bucket_covering_time(name, &all, freed, at_millis, now)?.clone();
         bucket.uses_tiers = all.iter().any(|(held, _)| held.bucket.uses_tiers);
         Ok(PastBucket { bucket, at_millis, current: current.map(|held| held.bucket), reader: self.clone() })
     }
@@ -127,7 +133,7 @@ impl PastBucket {
 
     /// Returns the versions that existed at the view's time, newest first, given the live records of one key.
     pub(super) fn existing(&self, records: Vec<Record>) -> Result<Vec<Existing>, Error> {
-        Ok(held_of(records)?.into_iter().filter_map(|held| self.as_it_was(held)).collect())
+        Ok(entries_with_records(records)?.into_iter().filter_map(|held| self.as_it_was(held)).collect())
     }
 
     fn as_it_was(&self, Held { entry, record }: Held) -> Option<Existing> {
@@ -160,7 +166,7 @@ impl PastBucket {
         }
 
         let found = self.reader.find_recoverable(&self.bucket.name, key, id).await?;
-        let Some(held) = held_of(found.into_iter().collect())?.pop() else { return Ok(None) };
+        let Some(held) = entries_with_records(found.into_iter().collect())?.pop() else { return Ok(None) };
 
         // Only a search also finds the record with the earlier tags.
         let was_retagged = held.entry.existed_at(self.at_millis) && held.entry.tagged_at() > self.at_millis;

@@ -46,7 +46,7 @@ impl Replicas {
         let size_bytes = Some(range.end - range.start);
         let checksums = BTreeMap::from([("crc64nvme".to_owned(), Some(said))]);
         let expect = BodyClaims { size_bytes, checksums, is_replica: true, ..BodyClaims::default() };
-        let encryption = stored_in(&bucket, layout).is_encrypted.then(Encryption::by_store);
+        let encryption = layout_for_bucket(&bucket, layout).is_encrypted.then(Encryption::by_store);
         let sealing = self.encryptor.sealing(encryption.as_ref(), Owner::Version(bucket.id, version)).await?;
         let key_hash = layout.key_hash.unwrap_or_else(|| KeyHash::of(&version.to_string()));
         let set = self.sets.place_by_hash(key_hash).await?;
@@ -64,7 +64,10 @@ impl Replicas {
     /// Returns the numbers of the version's transfer chunks that are stored durably.
     pub async fn pieces(&self, bucket: &str, version: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
         let bucket = self.buckets.bucket_of_replica(bucket).await?;
-        Ok(held_pieces(&self.system, bucket.id, version, stored_in(&bucket, layout)).await?.into_keys().collect())
+        Ok(held_pieces(&self.system, bucket.id, version, layout_for_bucket(&bucket, layout))
+            .await?
+            .into_keys()
+            .collect())
     }
 
     /// Merges a replica from another site into this store, taking its data from the transfer chunks that
@@ -91,7 +94,7 @@ impl Replicas {
     pub async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
         let bucket = self.buckets.bucket_of_replica(bucket).await?;
         let is_old = |d: &SystemDocument| d.order.hlc.millis() < before_millis && !is_applied(d);
-        forget_where(&self.system, &format!("{PREFIX}{}/", bucket.id.0.as_simple()), &|pieces| {
+        delete_chunks_where(&self.system, &format!("{PREFIX}{}/", bucket.id.0.as_simple()), &|pieces| {
             pieces.iter().all(is_old)
         })
         .await
@@ -107,7 +110,7 @@ fn transfer_id(version: &Version) -> VersionId {
 
 /// Returns the layout in which this bucket stores the chunks. With default encryption, no chunk reaches a drive
 /// unencrypted.
-fn stored_in(bucket: &Bucket, layout: PieceLayout) -> PieceLayout {
+fn layout_for_bucket(bucket: &Bucket, layout: PieceLayout) -> PieceLayout {
     layout.encrypted(layout.is_encrypted || bucket.encryption.is_some())
 }
 
@@ -133,7 +136,7 @@ pub(crate) async fn clean_pieces(system: &SystemObjects, buckets: &BTreeSet<Buck
         let has_bucket = version_of(&pieces[0]).is_none_or(|(bucket, _)| buckets.contains(&bucket));
         !has_bucket || pieces.iter().any(|piece| is_applied(piece) && piece.order.hlc.millis() < before)
     };
-    forget_where(system, PREFIX, &is_over).await.map(drop)
+    delete_chunks_where(system, PREFIX, &is_over).await.map(drop)
 }
 
 /// Deletes the transfer chunks of one key, or else those of all unfinished transfers, because a chunk has only the hash of its
@@ -144,7 +147,7 @@ pub(crate) async fn erase_pieces(system: &SystemObjects, bucket: BucketId, key: 
         Some(hash) => hash.iter().all(|(name, value)| pieces[0].content.fields.get(name) == Some(value)),
         None => !pieces.iter().any(is_applied),
     };
-    forget_where(system, &prefix, &is_meant).await?;
+    delete_chunks_where(system, &prefix, &is_meant).await?;
     Ok(key.is_none() && system.documents(&prefix).await?.iter().any(is_applied))
 }
 
@@ -178,7 +181,7 @@ pub(super) async fn hold_temporarily(
 }
 
 /// Deletes the transfer chunks under a key prefix, for each version for which `is_over` holds. Returns how many.
-async fn forget_where(
+async fn delete_chunks_where(
     system: &SystemObjects,
     prefix: &str,
     is_over: &(dyn Fn(&[SystemDocument]) -> bool + Sync),
@@ -188,17 +191,17 @@ async fn forget_where(
         let (documents, through) = system.documents_after(prefix, after.as_deref()).await?;
         for document in documents {
             if of_one.first().is_some_and(|first| version_of(first) != version_of(&document)) {
-                forgotten += forget_one(system, std::mem::take(&mut of_one), is_over).await?;
+                forgotten += delete_chunks_if_over(system, std::mem::take(&mut of_one), is_over).await?;
             }
             of_one.push(document);
         }
         let Some(through) = through else { break };
         after = Some(through);
     }
-    Ok(forgotten + forget_one(system, of_one, is_over).await?)
+    Ok(forgotten + delete_chunks_if_over(system, of_one, is_over).await?)
 }
 
-async fn forget_one(
+async fn delete_chunks_if_over(
     system: &SystemObjects,
     pieces: Vec<SystemDocument>,
     is_over: &(dyn Fn(&[SystemDocument]) -> bool + Sync),
@@ -251,7 +254,7 @@ pub(super) async fn gather_pieces(
     encryption: Option<&Encryption>,
     layout: PieceLayout,
 ) -> Result<Option<BlobSet>, Error> {
-    let layout = stored_in(bucket, layout.encrypted(birth.is_sealed_by_store()));
+    let layout = layout_for_bucket(bucket, layout.encrypted(birth.is_sealed_by_store()));
     let bucket = bucket.id;
     let version = transfer_id(whole);
     if layout.size_bytes() != birth.sent_bytes() {

@@ -40,7 +40,7 @@ impl Replicas {
         let verified = self.store_verified(record, birth, body).await?;
         let source = Record { blobs: verified.blobs.clone(), missing: verified.missing, ..record.clone() };
         self.current_record(bucket, record).await?;
-        let set = self.sets.of_data(record).ok_or(Error::NoSuchVersion)?;
+        let set = self.sets.set_with_data_of(record).ok_or(Error::NoSuchVersion)?;
         let mut rewrite = ShardRewrite::new(&set, &record.blobs);
         let mut offset = 0;
         for (blob, data_key) in record.blobs.iter().zip(&data_keys) {

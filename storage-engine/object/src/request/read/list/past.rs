@@ -96,10 +96,10 @@ impl PastBucket {
 
         let mut from = below.as_ref().map_or(self.end(), |order| order.hlc);
         loop {
-            let (page, rest) = self.page_of_key(key, from, walk.room() + 1).await?;
+            let (page, rest) = self.page_of_key(key, from, walk.entries_left() + 1).await?;
             let records = page.into_iter().map(|it| it.record);
             let older = records.filter(|record| below.is_none() || order(record) < below.as_ref());
-            walk.take_some(key, older.collect(), latest);
+            walk.add_records(key, older.collect(), latest);
             match rest {
                 Some(rest) if !walk.more => from = rest,
                 _ => return Ok(()),
