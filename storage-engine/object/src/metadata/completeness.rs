@@ -65,7 +65,7 @@ impl CompletenessState {
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]: the store counts as unchecked until [`Self::load_completeness`] succeeds.
     pub async fn track_completeness(&self) -> Result<(), Error> {
-        self.show_completeness(Completeness::Unchecked);
+        self.publish_completeness(Completeness::Unchecked);
         self.load_completeness().await
     }
 
@@ -86,14 +86,14 @@ impl CompletenessState {
         let waits = !self.trusts_empty_drives.load(Ordering::Relaxed);
         if let Some(saved) = self.system.presumed_document(KEY).await? {
             let state = saved.content.fields.get(FIELD).and_then(|text| serde_json::from_str(text).ok());
-            self.show_completeness(match state.unwrap_or(Completeness::Unchecked) {
+            self.publish_completeness(match state.unwrap_or(Completeness::Unchecked) {
                 Completeness::Unchecked if !waits => Completeness::Complete,
                 state => state,
             });
         } else if waits && self.system.is_empty().await? {
             self.save_completeness(Completeness::Unchecked).await?;
         } else {
-            self.show_completeness(Completeness::Complete);
+            self.publish_completeness(Completeness::Complete);
         }
         *is_loaded = true;
         Ok(())
@@ -110,7 +110,7 @@ impl CompletenessState {
             return Ok(());
         }
         self.save_completeness(state).await?;
-        self.show_completeness(state);
+        self.publish_completeness(state);
         tracing::info!(target: LOG_TARGET, ?state, "The replicator has checked the store for data loss.");
         Ok(())
     }
@@ -121,7 +121,7 @@ impl CompletenessState {
         self.system.put_document(KEY, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
     }
 
-    fn show_completeness(&self, state: Completeness) {
+    fn publish_completeness(&self, state: Completeness) {
         self.current.store(state as u8, Ordering::Release);
     }
 }

@@ -41,7 +41,7 @@ struct StoredPack {
     seen: Option<Order>,
 }
 
-fn documents_of(bucket: BucketId) -> String {
+fn pack_key_prefix(bucket: BucketId) -> String {
     format!("{PACKS}{}/", bucket.0.as_simple())
 }
 
@@ -74,8 +74,8 @@ impl Packs {
         batch.sort_by_cached_key(|it| place(&it.key, it.id));
         let (mut rest, mut worth, mut small_gains) = (batch.as_slice(), Vec::new(), 0);
         while let Some(first) = rest.first() {
-            let found = self.pack_behind(first.bucket, &place(&first.key, first.id)).await?;
-            let end = found.as_ref().map_or(END, |(document, _)| &document.key[documents_of(first.bucket).len()..]);
+            let found = self.first_pack_after(first.bucket, &place(&first.key, first.id)).await?;
+            let end = found.as_ref().map_or(END, |(document, _)| &document.key[pack_key_prefix(first.bucket).len()..]);
             let (group, later) = rest.split_at(rest.partition_point(|it| place(&it.key, it.id).as_str() < end));
             small_gains += usize::from(group.len() < GAIN_MIN);
             if group.len() >= GAIN_MIN || small_gains <= SMALL_GAINS_MAX {
@@ -130,7 +130,7 @@ impl Packs {
         let bytes = Bytes::from(stored.pack.to_bytes().map_err(Error::Body)?);
         let size_bytes = bytes.len() as u64;
         let expect = BodyClaims { size_bytes: Some(size_bytes), is_replica: true, ..BodyClaims::default() };
-        let key = documents_of(bucket) + &stored.range.end;
+        let key = pack_key_prefix(bucket) + &stored.range.end;
         let set = self.sets.place(BucketId::SYSTEM, &key, Some(size_bytes)).await?;
         let data = set.blobs().store_body(stream::iter([Ok(bytes)]).boxed(), expect, None).await?.data;
         let fields = BTreeMap::from([(FROM.to_owned(), stored.range.start.clone())]);
@@ -141,11 +141,13 @@ impl Packs {
     /// Returns the pack whose range contains the sort key `place`.
     async fn pack_at(&self, bucket: BucketId, place: &str) -> Result<StoredPack, Error> {
         for _ in 0..RACES_MAX {
-            let Some((SystemDocument { key, order, mut content }, record)) = self.pack_behind(bucket, place).await?
+            let Some((SystemDocument { key, order, mut content }, record)) =
+                self.first_pack_after(bucket, place).await?
             else {
                 return Ok(StoredPack { pack: Pack::default(), range: String::new()..END.to_owned(), seen: None });
             };
-            let range = content.fields.remove(FROM).unwrap_or_default()..key[documents_of(bucket).len()..].to_owned();
+            let range =
+                content.fields.remove(FROM).unwrap_or_default()..key[pack_key_prefix(bucket).len()..].to_owned();
             // Otherwise the pack was split during the lookup.
             if range.start.as_str() <= place {
                 let read: Result<Vec<Bytes>, _> =
@@ -159,8 +161,8 @@ impl Packs {
     }
 
     /// Finds the first pack whose range ends after `place`, without reading its tombstones.
-    async fn pack_behind(&self, bucket: BucketId, place: &str) -> Result<Option<(SystemDocument, Record)>, Error> {
-        let prefix = documents_of(bucket);
+    async fn first_pack_after(&self, bucket: BucketId, place: &str) -> Result<Option<(SystemDocument, Record)>, Error> {
+        let prefix = pack_key_prefix(bucket);
         let mut after = Some(format!("{prefix}{place}"));
         while after.is_some() {
             let scan = self.sets.scan(BucketId::SYSTEM, &prefix, after.as_deref(), 1, Depth::All).await?;
@@ -313,7 +315,7 @@ impl Packs {
     pub(crate) async fn delete_packs(&self, bucket: BucketId) -> Result<(), Error> {
         let mut after = None;
         loop {
-            let (documents, through) = self.system.documents_after(&documents_of(bucket), after.as_deref()).await?;
+            let (documents, through) = self.system.documents_after(&pack_key_prefix(bucket), after.as_deref()).await?;
             for document in &documents {
                 self.system.delete_document(document).await?;
             }

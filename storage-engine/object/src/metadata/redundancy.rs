@@ -83,7 +83,7 @@ struct Evidence {
     has_overdue_write: bool,
 }
 
-fn content(drive: &dyn StoreDrive, lag: impl FnOnce() -> Lag, recent: Duration) -> Content {
+fn drive_content(drive: &dyn StoreDrive, lag: impl FnOnce() -> Lag, recent: Duration) -> Content {
     let status = drive.health();
     if drive.incarnation().is_none() && status.healing.is_some() {
         return Content::Rebuilding;
@@ -216,14 +216,14 @@ impl RedundancyMonitor {
 
     /// Returns how safe the data is, apart from the writes of the last `recent`.
     pub fn redundancy_apart_from(&self, recent: Duration) -> Redundancy {
-        self.of_store(self.sets.in_use().iter().map(|set| assess(&self.evidence(set, recent))).collect())
+        self.combine_sets(self.sets.in_use().iter().map(|set| assess(&self.evidence(set, recent))).collect())
     }
 
     pub(crate) fn redundancy_of(&self, set: &ErasureSet) -> Redundancy {
         assess(&self.evidence(set, RECENT_WRITES))
     }
 
-    fn of_store(&self, mut sets: Vec<Redundancy>) -> Redundancy {
+    fn combine_sets(&self, mut sets: Vec<Redundancy>) -> Redundancy {
         let parity = sets.iter().map(|set| set.parity).min().unwrap_or(0);
         let unknown = |why| Redundancy { reason: Some(why), parity, ..Redundancy::default() };
         sets.extend(self.sets.pools_problem().map(unknown));
@@ -240,13 +240,14 @@ impl RedundancyMonitor {
             }
             assess(&evidence)
         });
-        self.of_store(join_all(checks.collect::<Vec<_>>()).await)
+        self.combine_sets(join_all(checks.collect::<Vec<_>>()).await)
     }
 
     fn evidence(&self, set: &ErasureSet, recent: Duration) -> Evidence {
         // Evidence moves from a write to the lag of a drive, and from there to the list. It is read in the same order.
         let has_overdue_write = set.misses.has_write_older_than(recent) && !planted::has(Planted::InFlightIgnored);
-        let drives = set.drives.iter().map(|drive| content(&**drive, || set.misses.lag(drive.slot()).lag, recent));
+        let drives =
+            set.drives.iter().map(|drive| drive_content(&**drive, || set.misses.lag(drive.slot()).lag, recent));
         Evidence {
             first_drive: set.drive_number(0),
             quorum: set.quorum,

@@ -62,7 +62,7 @@ fn prefix(bucket: &Bucket, setting: &str) -> String {
     format!("{PREFIX}{}/{}/{setting}/", bucket.name, bucket.id.0.as_simple())
 }
 
-fn number(copy: &SystemDocument, field: &str) -> u64 {
+fn number_field(copy: &SystemDocument, field: &str) -> u64 {
     copy.content.fields.get(field).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
@@ -181,7 +181,7 @@ impl Buckets {
         let now = self.system.sets.clock.now_millis();
         let mut has_some = false;
         for copy in self.system.documents(&format!("{PREFIX}{name}/")).await? {
-            if number(&copy, KEPT) + number(&copy, WINDOW).max(window_millis) > now {
+            if number_field(&copy, KEPT) + number_field(&copy, WINDOW).max(window_millis) > now {
                 has_some = true;
             } else {
                 self.system.delete_document(&copy).await?;

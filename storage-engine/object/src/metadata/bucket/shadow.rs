@@ -38,7 +38,7 @@ impl StoredBucket {
     }
 }
 
-fn time(document: &SystemDocument, field: &str) -> u64 {
+fn millis_field(document: &SystemDocument, field: &str) -> u64 {
     document.content.fields.get(field).and_then(|millis| millis.parse().ok()).unwrap_or(0)
 }
 
@@ -46,7 +46,10 @@ fn deleted_key(bucket: &Bucket) -> String {
     format!("{}/{}", bucket.name, bucket.id.0.as_simple())
 }
 
-fn below<'a>(cached: &'a Cached, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a SystemDocument)> {
+fn cached_with_prefix<'a>(
+    cached: &'a Cached,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a String, &'a SystemDocument)> {
     let from_prefix = cached.iter().flat_map(move |all| all.range(prefix.to_owned()..));
     from_prefix.take_while(move |(key, _)| key.starts_with(prefix))
 }
@@ -106,10 +109,10 @@ impl Buckets {
     pub(crate) async fn deleted(&self, name: Option<&str>) -> Result<Vec<DeletedBucket>, Error> {
         let prefix = name.map_or_else(String::new, |name| format!("{name}/"));
         let mut noted = Vec::new();
-        for (key, document) in below(&*self.lock_shadows().await?, &prefix) {
+        for (key, document) in cached_with_prefix(&*self.lock_shadows().await?, &prefix) {
             let Some((name, _)) = key.split_once('/') else { continue };
             let held = from_document(&SystemDocument { key: document_key(name), ..document.clone() })?;
-            noted.push(DeletedBucket { held, deleted_millis: time(document, DELETED) });
+            noted.push(DeletedBucket { held, deleted_millis: millis_field(document, DELETED) });
         }
         let present: BTreeSet<_> = match name {
             _ if noted.is_empty() => return Ok(noted),
@@ -123,13 +126,13 @@ impl Buckets {
 
     /// Returns up to when the shadow bucket of a name was freed early, or `None` if there is no such bucket.
     pub(crate) async fn freed_millis(&self, name: &str) -> Result<Option<u64>, Error> {
-        Ok(self.lock_shadows().await?.as_ref().and_then(|all| all.get(name)).map(|it| time(it, FREED)))
+        Ok(self.lock_shadows().await?.as_ref().and_then(|all| all.get(name)).map(|it| millis_field(it, FREED)))
     }
 
     /// Ensures that the shadow bucket of a name is listed, and counts as freed at least up to this time.
     pub(crate) async fn note_shadow(&self, name: &str, freed_millis: u64) -> Result<(), Error> {
         let mut cached = self.lock_shadows().await?;
-        if cached.as_ref().and_then(|all| all.get(name)).is_some_and(|it| time(it, FREED) >= freed_millis) {
+        if cached.as_ref().and_then(|all| all.get(name)).is_some_and(|it| millis_field(it, FREED) >= freed_millis) {
             return Ok(());
         }
         let fields = [(FREED.to_owned(), freed_millis.to_string())].into();
@@ -154,7 +157,7 @@ impl Buckets {
     /// Removes a shadow bucket that was found empty, unless it may have been used since.
     pub(crate) async fn forget_shadow(&self, name: &str) -> Result<(), Error> {
         let mut cached = self.lock_shadows().await?;
-        let has_deleted = below(&cached, &format!("{name}/")).next().is_some();
+        let has_deleted = cached_with_prefix(&cached, &format!("{name}/")).next().is_some();
         if has_deleted || self.current(name).await?.is_some() {
             return Ok(());
         }

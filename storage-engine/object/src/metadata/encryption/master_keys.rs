@@ -41,12 +41,12 @@ impl Encryptor {
         let unshared = newest.and_then(|key| self.check_shared(key).err());
         if unshared.is_some() {
             // The newest key that is already in use stays in use.
-            let known = self.remembered().await.unwrap_or_default();
+            let known = self.saved_fingerprints().await.unwrap_or_default();
             read.newest = read.keys.iter().rev().map(|key| key.name.clone()).find(|name| known.contains_key(name));
         }
         let known = match read.keys.iter().find(|key| Some(&key.name) == read.newest.as_ref()) {
-            Some(newest) => self.remembered_with(newest).await,
-            None => self.remembered().await,
+            Some(newest) => self.save_fingerprint(newest).await,
+            None => self.saved_fingerprints().await,
         };
         let mut unusable: BTreeSet<String> = read.unopened.iter().map(|failure| failure.name.clone()).collect();
         match known {
@@ -89,7 +89,7 @@ impl Encryptor {
         let key = held.keys.iter().find(|key| key.name == name);
         let key = key.ok_or_else(|| KeyError::Unknown(name.into()))?;
         self.check_shared(key)?;
-        let known = self.remembered_with(key).await?;
+        let known = self.save_fingerprint(key).await?;
         if known.get(name) != Some(&key.fingerprint()) {
             return Err(KeyError::Missing(format!(
                 "master key {name} differs from the key that had this name before; restore the original"
@@ -112,7 +112,7 @@ impl Encryptor {
     }
 
     /// The fingerprints, by name, of all keys that were ever allowed to encrypt.
-    async fn remembered(&self) -> Result<BTreeMap<String, String>, Error> {
+    async fn saved_fingerprints(&self) -> Result<BTreeMap<String, String>, Error> {
         let known = self.system.documents(PREFIX).await?.into_iter().filter_map(|mut held| {
             let name = held.key.strip_prefix(PREFIX)?.to_owned();
             Some((name, held.content.fields.remove(FINGERPRINT)?))
@@ -121,9 +121,9 @@ impl Encryptor {
     }
 
     /// Stores the fingerprint of `key` unless its name has one, and returns all fingerprints.
-    async fn remembered_with(&self, key: &MasterKey) -> Result<BTreeMap<String, String>, Error> {
+    async fn save_fingerprint(&self, key: &MasterKey) -> Result<BTreeMap<String, String>, Error> {
         loop {
-            let known = self.remembered().await?;
+            let known = self.saved_fingerprints().await?;
             if known.contains_key(&key.name) {
                 return Ok(known);
             }

@@ -139,13 +139,13 @@ fn read_extents(
         (at, begins) = (at + extent.plain, begins + extent.stored);
     }
     if range.end > at && !range.is_empty() {
-        return failed(Error::Corrupt(format!(
+        return failing_body(Error::Corrupt(format!(
             "the version has only {at} stored bytes, too few for the requested range"
         )));
     }
     let opened = stream::iter(stretches).map(move |stretch| match key(stretch.extent) {
         Ok(key) => stretch.read(&stored, key),
-        Err(error) => failed(error),
+        Err(error) => failing_body(error),
     });
     // Nothing may follow an error.
     let whole = opened.flatten().scan(false, |ended, bytes: io::Result<Bytes>| {
@@ -182,7 +182,7 @@ fn trimmed(mut bytes: Bytes, (skip, keep): &mut (usize, u64)) -> Bytes {
     bytes
 }
 
-fn failed(error: Error) -> Body {
+fn failing_body(error: Error) -> Body {
     stream::once(ready(Err(io::Error::other(error)))).boxed()
 }
 

@@ -63,7 +63,7 @@ impl DeliveryCache {
     fn replace_destinations(&self, all: &Destinations) -> Vec<String> {
         let mut known = self.destinations.lock();
         let known = known.get_or_insert_default();
-        let buckets = differences(known, all);
+        let buckets = changed_buckets(known, all);
         for bucket in &buckets {
             known.remove(bucket);
             known.extend(all.get(bucket).map(|list| (bucket.clone(), Arc::from(&list[..]))));
@@ -91,11 +91,11 @@ impl BucketProgress {
     }
 }
 
-fn shared(all: Destinations) -> BTreeMap<String, Arc<[Destination]>> {
+fn into_shared_lists(all: Destinations) -> BTreeMap<String, Arc<[Destination]>> {
     all.into_iter().map(|(bucket, list)| (bucket, list.into())).collect()
 }
 
-fn differences(old: &BTreeMap<String, Arc<[Destination]>>, new: &Destinations) -> Vec<String> {
+fn changed_buckets(old: &BTreeMap<String, Arc<[Destination]>>, new: &Destinations) -> Vec<String> {
     let removed = old.keys().filter(|bucket| !new.contains_key(*bucket));
     let changed = new.iter().filter(|(bucket, list)| old.get(*bucket).is_none_or(|old| old[..] != list[..]));
     removed.chain(changed.map(|(bucket, _)| bucket)).cloned().collect()
@@ -113,7 +113,7 @@ impl Feed {
         prepare.await?;
         let mut buckets = deliveries.replace_destinations(all);
         if !std::mem::take(&mut *is_saved) {
-            buckets = differences(&shared(self.read_destinations().await?), all);
+            buckets = changed_buckets(&into_shared_lists(self.read_destinations().await?), all);
         }
         for some in buckets.chunks(WRITES_AT_ONCE) {
             let writes: Vec<_> = some.iter().map(|bucket| self.write_destinations(bucket, all)).collect();
@@ -163,7 +163,7 @@ impl Feed {
         let _loading = self.deliveries.loading.lock().await;
         if self.deliveries.destinations(bucket).is_none() {
             let stored = self.read_destinations().await?;
-            self.deliveries.destinations.lock().get_or_insert_with(|| shared(stored));
+            self.deliveries.destinations.lock().get_or_insert_with(|| into_shared_lists(stored));
         }
         Ok(self.deliveries.destinations(bucket).flatten())
     }

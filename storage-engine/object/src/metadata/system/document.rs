@@ -86,7 +86,7 @@ impl SystemObjects {
     /// Reads the system object at `key` for a client's read. If a write to it is in doubt, it is returned as a listing
     /// would show it. Never base a write on the result.
     pub async fn presumed_document(&self, key: &str) -> Result<Option<SystemDocument>, Error> {
-        let latest = self.sets.read_latest_with(BucketId::SYSTEM, key, InDoubt::ListObjects).await?;
+        let latest = self.sets.read_latest_with_doubt_policy(BucketId::SYSTEM, key, InDoubt::ListObjects).await?;
         Ok(latest.and_then(|record| SystemDocument::of(std::slice::from_ref(&*record))))
     }
 
@@ -118,13 +118,17 @@ impl SystemObjects {
         limit: usize,
         in_doubt: InDoubt,
     ) -> Result<(Vec<SystemDocument>, Option<String>), Error> {
-        let scan = self.sets.scan_with(BucketId::SYSTEM, prefix, after, limit, Depth::All, in_doubt).await?;
+        let scan =
+            self.sets.scan_with_doubt_policy(BucketId::SYSTEM, prefix, after, limit, Depth::All, in_doubt).await?;
         Ok((scan.keys.iter().filter_map(|key| SystemDocument::of(&key.records)).collect(), scan.through))
     }
 
     /// Whether there is no system object, and therefore no bucket either.
     pub(crate) async fn is_empty(&self) -> Result<bool, Error> {
-        let scan = self.sets.scan_with(BucketId::SYSTEM, "", None, SCAN_KEYS, Depth::All, InDoubt::ListObjects).await?;
+        let scan = self
+            .sets
+            .scan_with_doubt_policy(BucketId::SYSTEM, "", None, SCAN_KEYS, Depth::All, InDoubt::ListObjects)
+            .await?;
         let is_automatic = |key: &str| key == POOL_MAP || key.starts_with(passes::PREFIX);
         Ok(scan.keys.iter().all(|found| is_automatic(&found.key)) && scan.through.is_none())
     }

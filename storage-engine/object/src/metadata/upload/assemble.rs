@@ -59,7 +59,7 @@ pub(crate) fn assemble(
     let mut copied = References::default();
     let mut md5s = fast_md5::Md5::new();
     for (at, part) in named.iter().enumerate() {
-        let content = stored.get(&part.number).map(|d| &d.content).filter(|c| is_named(part, c));
+        let content = stored.get(&part.number).map(|d| &d.content).filter(|c| matches_listed_part(part, c));
         let content = content.ok_or(Error::InvalidPart(part.number))?;
         if content.size_bytes < PART_BYTES_MIN && at + 1 < named.len() {
             return Err(Error::EntityTooSmall(part.number));
@@ -96,7 +96,11 @@ pub(crate) fn assemble(
     whole.fields.extend(copied.to_document());
     whole.etag = format!("{}-{}", hex::encode(md5s.finalize()), named.len());
     if let Some(UploadChecksum { algorithm, is_of_whole }) = checksum {
-        let sum = if *is_of_whole { of_whole(algorithm, &whole)? } else { of_parts(algorithm, &whole)? };
+        let sum = if *is_of_whole {
+            full_object_checksum(algorithm, &whole)?
+        } else {
+            composite_checksum(algorithm, &whole)?
+        };
         whole.checksums.insert(algorithm.clone(), sum);
     }
     for (algorithm, said) in stated {
@@ -112,7 +116,7 @@ pub(crate) fn assemble(
 fn verify(algorithm: &str, said: &str, whole: &DocumentContent) -> Result<(), Error> {
     let found = match whole.checksums.get(algorithm) {
         Some(found) => found.clone(),
-        None => of_whole(algorithm, whole)?,
+        None => full_object_checksum(algorithm, whole)?,
     };
     // Clients write a composite checksum with or without a suffix that gives the number of parts.
     if *said == found || format!("{said}-{}", whole.parts.len()) == found {
@@ -123,18 +127,18 @@ fn verify(algorithm: &str, said: &str, whole: &DocumentContent) -> Result<(), Er
 }
 
 /// Whether a stored part is the one the client names, by its ETag and the given checksums.
-fn is_named(part: &PartRef, stored: &DocumentContent) -> bool {
+fn matches_listed_part(part: &PartRef, stored: &DocumentContent) -> bool {
     part.etag == stored.etag
         && part.checksums.iter().all(|(algorithm, sum)| stored.checksums.get(algorithm) == Some(sum))
 }
 
 /// The checksum of all bytes, computed from the checksums of the parts.
-fn of_whole(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
+fn full_object_checksum(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
     let kind = match algorithm {
         "crc64nvme" => return Ok(BASE64.encode(whole.crc64nvme.to_be_bytes())),
         "crc32" => CrcAlgorithm::Crc32IsoHdlc,
         "crc32c" => CrcAlgorithm::Crc32Iscsi,
-        _ => return Err(no_whole(algorithm)),
+        _ => return Err(no_full_object_checksum_error(algorithm)),
     };
     let crc = whole.parts.iter().try_fold(0, |crc, part| {
         let sum = part.checksums.get(algorithm).and_then(|sum| BASE64.decode(sum).ok()?.try_into().ok());
@@ -145,12 +149,12 @@ fn of_whole(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
     Ok(BASE64.encode(&crc.to_be_bytes()[4..]))
 }
 
-fn no_whole(algorithm: &str) -> Error {
+fn no_full_object_checksum_error(algorithm: &str) -> Error {
     Error::Invalid(format!("{algorithm} cannot be used as a FULL_OBJECT checksum; use a CRC"))
 }
 
 /// The checksum of the parts' checksums.
-fn of_parts(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
+fn composite_checksum(algorithm: &str, whole: &DocumentContent) -> Result<String, Error> {
     let mut sums = Vec::new();
     for part in &whole.parts {
         let sum = part.checksums.get(algorithm).and_then(|sum| BASE64.decode(sum).ok());
@@ -180,7 +184,7 @@ pub(crate) fn check(checksum: &UploadChecksum) -> Result<(), Error> {
     let UploadChecksum { algorithm, is_of_whole } = checksum;
     match (algorithm.as_str(), *is_of_whole) {
         ("crc32" | "crc32c" | "crc64nvme", true) => Ok(()),
-        (algorithm, true) => digest(algorithm, b"").and_then(|_| Err(no_whole(algorithm))),
+        (algorithm, true) => digest(algorithm, b"").and_then(|_| Err(no_full_object_checksum_error(algorithm))),
         ("crc64nvme", false) => Err(Error::Invalid("crc64nvme can only be used as a FULL_OBJECT checksum".into())),
         (algorithm, false) => digest(algorithm, b"").map(|_| ()),
     }

@@ -94,10 +94,10 @@ impl<'a> Ring<'a> {
     /// Removes the records from before a time, and the ring itself once it is empty.
     pub(super) async fn expire(&self, before_millis: u64) -> Result<(), Error> {
         let stored = self.head().await?;
-        let mut head = Head { lines: since(&stored.lines, before_millis), ..stored };
+        let mut head = Head { lines: lines_since(&stored.lines, before_millis), ..stored };
         while head.first < head.next {
             let lines = self.segment(head.first).await?;
-            let kept = since(&lines, before_millis);
+            let kept = lines_since(&lines, before_millis);
             if !kept.is_empty() {
                 if kept.len() < lines.len() {
                     self.write_segment(head.first, &kept).await?;
@@ -141,7 +141,7 @@ impl<'a> Ring<'a> {
 }
 
 /// Returns the lines whose records are not older than a time.
-fn since(lines: &str, millis: u64) -> String {
+fn lines_since(lines: &str, millis: u64) -> String {
     let is_kept = |line: &&str| serde_json::from_str::<DeleteRecord>(line).is_ok_and(|it| it.time_millis >= millis);
     lines.split_inclusive('\n').filter(is_kept).collect()
 }
