@@ -58,7 +58,7 @@ pub struct Collector {
 impl Collector {
     /// Collects garbage until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
-        let drives = self.sets.for_each(|set| self.of_set(set).run());
+        let drives = self.sets.for_each(|set| self.collector_for_set(set).run());
         let rest = async {
             let worker = Worker::start("cleanup");
             loop {
@@ -99,7 +99,7 @@ impl Collector {
         for set in self.sets.in_use() {
             for drive in &set.drives {
                 // A drive that is offline is cleaned when it returns.
-                if let Err(err) = self.of_set(set.clone()).free_strays(drive).await {
+                if let Err(err) = self.collector_for_set(set.clone()).free_strays(drive).await {
                     worker::fail(CLEANUP_FAILED, format_args!("drive {}: {err}", set.drive_number(drive.slot())));
                 }
             }
@@ -139,13 +139,13 @@ impl Collector {
     pub async fn collect(&self) -> Result<(), Error> {
         for set in self.sets.in_use() {
             for drive in &set.drives {
-                self.of_set(set.clone()).collect_from(drive).await?;
+                self.collector_for_set(set.clone()).collect_from(drive).await?;
             }
         }
         Ok(())
     }
 
-    fn of_set(&self, set: Arc<ErasureSet>) -> Arc<ShardCollector> {
+    fn collector_for_set(&self, set: Arc<ErasureSet>) -> Arc<ShardCollector> {
         let mut sets = self.by_set.lock();
         sets.entry(set.id)
             .or_insert_with(|| Arc::new(ShardCollector::new(self.buckets.clone(), set, self.grace)))

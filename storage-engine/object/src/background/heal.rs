@@ -134,19 +134,20 @@ impl Healer {
     /// Checks every empty slot for a new drive. Call it before the first write: the healer then knows that a slot's
     /// previous drive cannot have accepted any write from this process.
     pub async fn look_at_vacant(&self) {
-        join_all(self.vacant().map(|slot| self.occupy(slot))).await;
+        join_all(self.vacant().map(|slot| self.open_or_format_drive(slot))).await;
     }
 
     /// Heals drives until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
-        let occupied = join_all(self.slots.iter().map(|slot| self.keep_occupied(slot)));
+        let occupied = join_all(self.slots.iter().map(|slot| self.watch_slot(slot)));
         // Boxed, or a program that spawns this future would exceed the compiler's default recursion limit.
         let scrubbed = join_all(self.slots.iter().map(|slot| self.keep_scrubbed(slot).boxed()));
-        let all = async { tokio::join!(occupied, self.keep_whole().boxed(), self.repairer.run().boxed(), scrubbed) };
+        let all =
+            async { tokio::join!(occupied, self.run_healing_rounds().boxed(), self.repairer.run().boxed(), scrubbed) };
         stop.run_until_cancelled(all).await;
     }
 
-    async fn keep_occupied(&self, slot: &Arc<DriveSlot>) {
+    async fn watch_slot(&self, slot: &Arc<DriveSlot>) {
         let worker = Worker::start(format!("drive-check/{}", self.set.drive_number(slot.slot())));
         // The checks below log only changes.
         if let SlotState::Nobody { why } = slot.state() {
@@ -164,7 +165,7 @@ impl Healer {
         }
     }
 
-    async fn keep_whole(&self) {
+    async fn run_healing_rounds(&self) {
         let [healing, tombstones] = ["heal", "tombstones"].map(|job| Worker::start(self.set.worker_name(job)));
         let first_round = Notify::new();
         let heal = async {
@@ -199,17 +200,17 @@ impl Healer {
                 let is_gone =
                     status.offline.is_some() && (status.has_lost_folder || is_replaced(slot, incarnation).await);
                 if is_gone {
-                    // Only a closed drive has an exact ceiling. For any other, `occupy` uses the clock.
+                    // Only a closed drive has an exact ceiling. For any other, `open_or_format_drive` uses the clock.
                     if retire(slot, &*drive).await {
                         // The drive may have gone seconds ago. Writes that have failed since must not be adopted
                         // because of it (rule 24).
                         let highest = drive.ceiling().max(drive.standing().joins_above.unwrap_or_default());
                         self.vacant_above.lock().insert(slot.slot(), highest);
                     }
-                    self.occupy(slot).await;
+                    self.open_or_format_drive(slot).await;
                 }
             }
-            SlotState::Nobody { .. } => self.occupy(slot).await,
+            SlotState::Nobody { .. } => self.open_or_format_drive(slot).await,
         }
     }
 
@@ -244,7 +245,7 @@ impl Healer {
     }
 
     /// Opens or formats the drive in a slot's directory. The slot must be empty, or its drive closed.
-    async fn occupy(&self, slot: &Arc<DriveSlot>) {
+    async fn open_or_format_drive(&self, slot: &Arc<DriveSlot>) {
         self.vacant_above(slot.slot());
         let opened = slot.with_source(|source| source.open()).await;
         let opened = match opened {
@@ -252,7 +253,7 @@ impl Healer {
                 // A drive that opens late may be the only one that adopted the last epoch before a restart.
                 self.set.enter_epoch(drive.epoch());
                 // The drive must not accept operations that began before it was in its slot.
-                let is_confirmed = confirm(&*drive, self.set.epoch()).await;
+                let is_confirmed = confirm_epoch(&*drive, self.set.epoch()).await;
                 // A local drive that has not replied is offline or has the request queued. A remote one may never get it.
                 if !is_confirmed && drive.maintenance().is_none() {
                     return worker::fail_quietly(format_args!(
@@ -265,11 +266,11 @@ impl Healer {
             Err(error) if error.can_be_filled() => self.join(slot).await.and_then(|drive| drive.ok_or(error)),
             Err(error) => Err(error),
         };
-        self.settle(slot, opened);
+        self.install_opened_drive(slot, opened);
     }
 
     /// Puts a drive, or the reason why there is none, into its slot.
-    fn settle(&self, slot: &DriveSlot, opened: Result<Arc<dyn StoreDrive>, OpenError>) {
+    fn install_opened_drive(&self, slot: &DriveSlot, opened: Result<Arc<dyn StoreDrive>, OpenError>) {
         let state = SlotState::of(opened);
         match &state {
             SlotState::Voting { .. } => {
@@ -311,7 +312,11 @@ impl Healer {
         slot.storage().announce(incarnation);
         self.set.enter_epoch(epoch);
         // From now on, the voting drives refuse operations of earlier epochs.
-        if !join_all(voters.iter().map(|drive| confirm(&**drive, epoch))).await.into_iter().all(|confirmed| confirmed) {
+        if !join_all(voters.iter().map(|drive| confirm_epoch(&**drive, epoch)))
+            .await
+            .into_iter()
+            .all(|confirmed| confirmed)
+        {
             return Ok(None);
         }
         // The floor is above every ballot of an earlier epoch, because all ballots come from this clock.
@@ -416,7 +421,7 @@ async fn retire(slot: &DriveSlot, drive: &dyn StoreDrive) -> bool {
 }
 
 /// Makes a drive adopt an epoch. Returns `false` if it does not answer.
-async fn confirm(drive: &dyn StoreDrive, epoch: u64) -> bool {
+async fn confirm_epoch(drive: &dyn StoreDrive, epoch: u64) -> bool {
     let request = DriveRequest { epoch, bucket: BucketId::SYSTEM, key: String::new(), op: DriveOp::Read };
     matches!(timeout(CONFIRM_MAX, drive.call(request)).await, Ok(Ok(reply)) if reply.epoch >= epoch)
 }

@@ -57,16 +57,16 @@ const SETTLE_MILLIS: u64 = 5 * 60_000;
 /// How long replicated buckets wait for a replicator's first verdict. The store may no longer have a replicator.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The shortest time after which a bucket is scanned again for the versions that had to wait.
-const AGAIN_MILLIS: u64 = 3_600_000;
+const RESCAN_PAUSE_MILLIS: u64 = 3_600_000;
 /// How long one bucket is worked on before the next one has its turn.
 const TURN: Duration = Duration::from_secs(60);
 /// How often the progress of a scan is saved. A restart repeats at most this much.
-const KEEP_EVERY: Duration = Duration::from_secs(20);
+const SAVE_PROGRESS_EVERY: Duration = Duration::from_secs(20);
 /// The number of versions removed concurrently while no client uses the store, so that the drives write them together.
 const AT_ONCE: usize = 32;
 /// The number of versions removed concurrently while clients are active. A steady trickle affects clients less than
 /// occasional bursts.
-const BESIDE_CLIENTS: usize = 4;
+const AT_ONCE_WITH_CLIENTS: usize = 4;
 /// A scan that has taken this long no longer slows down for clients, or it might never catch up.
 const HURRY_AFTER_MILLIS: u64 = 6 * 3_600_000;
 /// Lifecycle is overdue if it has not caught up with all buckets for this long.
@@ -181,7 +181,7 @@ impl Expirer {
                 worker::postpone("until the site has caught up with its peers");
                 continue;
             }
-            match self.tend(&bucket, turn).await.inspect_err(|_| has_failed = true) {
+            match self.scan_bucket_if_due(&bucket, turn).await.inspect_err(|_| has_failed = true) {
                 Ok(is_left) => is_busy |= is_left,
                 Err(err) => worker::fail(
                     "Lifecycle processing of a bucket failed and will be retried.",
@@ -198,7 +198,7 @@ impl Expirer {
     }
 
     /// Starts a scan of the bucket if one is due, or resumes the current one. Returns whether the scan is unfinished.
-    async fn tend(&self, bucket: &Bucket, turn: Duration) -> Result<bool, Error> {
+    async fn scan_bucket_if_due(&self, bucket: &Bucket, turn: Duration) -> Result<bool, Error> {
         // The old store applies the rules until the cutover.
         if bucket.is_migrating() || self.has_only_idle_window(bucket).await? {
             return Ok(false);
@@ -210,20 +210,20 @@ impl Expirer {
             None => LifecyclePass::read(&self.system, bucket.id).await?,
         };
         let now = self.sets.clock.now_millis();
-        if held.notes(bucket.id, &set.stamp, now) {
+        if held.record_rules(bucket.id, &set.stamp, now) {
             held.save(&self.system).await?;
-            self.remember(&bucket.name, held);
+            self.cache_pass(&bucket.name, held);
             return Ok(false);
         }
         if held.begins_at() > Some(now) {
-            self.remember(&bucket.name, held);
+            self.cache_pass(&bucket.name, held);
             return Ok(false);
         }
         let mut pass = held.begins_at().map_or(held, |_| LifecyclePass::begin(bucket.id, &set.stamp, now));
-        let worked = self.go_on(bucket, &set, &mut pass, turn).await;
+        let worked = self.continue_scan(bucket, &set, &mut pass, turn).await;
         let is_left = pass.ended_millis.is_none();
         pass.save(&self.system).await?;
-        self.remember(&bucket.name, pass);
+        self.cache_pass(&bucket.name, pass);
         worked.map(|()| is_left)
     }
 
@@ -235,18 +235,18 @@ impl Expirer {
         Ok(self.buckets.is_unconfigured(bucket.id) && self.passes.lock().get(&bucket.name).is_some_and(is_idle))
     }
 
-    fn remember(&self, bucket: &str, pass: LifecyclePass) {
+    fn cache_pass(&self, bucket: &str, pass: LifecyclePass) {
         self.passes.lock().insert(bucket.to_owned(), pass);
     }
 
-    async fn go_on(
+    async fn continue_scan(
         &self,
         bucket: &Bucket,
         set: &SetRules,
         pass: &mut LifecyclePass,
         turn: Duration,
     ) -> Result<(), Error> {
-        let (begun, mut kept, mut at_once) = (Instant::now(), Instant::now(), BESIDE_CLIENTS);
+        let (begun, mut kept, mut at_once) = (Instant::now(), Instant::now(), AT_ONCE_WITH_CLIENTS);
         if pass.place.is_none() {
             self.abort_uploads(bucket, &set.rules.all, pass).await?;
         }
@@ -261,11 +261,12 @@ impl Expirer {
             while !due.is_empty() {
                 let (batch, later) = due.split_at(due.len().min(at_once * ROUNDS));
                 let started = Instant::now();
-                if !self.carry_out(bucket, set, batch, at_once, pass).await? {
+                if !self.remove_due_versions(bucket, set, batch, at_once, pass).await? {
                     return Ok(());
                 }
                 let has_time = self.sets.clock.now_millis() < pass.begun_millis + HURRY_AFTER_MILLIS;
-                at_once = if self.has_clients(started.elapsed()).await && has_time { BESIDE_CLIENTS } else { AT_ONCE };
+                at_once =
+                    if self.has_clients(started.elapsed()).await && has_time { AT_ONCE_WITH_CLIENTS } else { AT_ONCE };
                 due = later;
             }
             pass.keys += page.keys;
@@ -275,7 +276,7 @@ impl Expirer {
                 pass.end(self.sets.clock.now_millis());
                 return Ok(());
             }
-            if kept.elapsed() >= KEEP_EVERY {
+            if kept.elapsed() >= SAVE_PROGRESS_EVERY {
                 pass.save(&self.system).await?;
                 kept = Instant::now();
             }
@@ -287,7 +288,7 @@ impl Expirer {
 
     /// Removes the versions that are due, `at_once` at a time. Returns `false`, and removes nothing, if the rules have
     /// been changed or deleted.
-    async fn carry_out(
+    async fn remove_due_versions(
         &self,
         bucket: &Bucket,
         set: &SetRules,

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// Pause before something that failed is tried again.
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// How long the chunks of a deleted version stay at least, for those who still read them.
 const GRACE_MILLIS: u64 = 12 * 3_600_000;
 const RESTORES_AT_ONCE: usize = 4;
@@ -48,7 +48,7 @@ impl TierKeeper {
             let worker = Worker::start("tier-check");
             worker.pass(self.check(|_| true)).await;
             loop {
-                sleep(AGAIN).await;
+                sleep(RETRY_PAUSE).await;
                 worker.pass(self.check(|class| tiers.troubles.has(class))).await;
             }
         };
@@ -57,7 +57,7 @@ impl TierKeeper {
             loop {
                 tiers.restores.asked.notified().await;
                 if !worker.pass(self.restore()).await {
-                    sleep(AGAIN).await;
+                    sleep(RETRY_PAUSE).await;
                 }
             }
         };
@@ -77,7 +77,7 @@ impl TierKeeper {
                         swept = day;
                     }
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY_PAUSE).await;
             }
         };
         stop.run_until_cancelled(async { tokio::join!(checks, restores, sweeps) }).await;
@@ -130,7 +130,7 @@ impl TierKeeper {
             let buckets = if documents.is_empty() { Vec::new() } else { self.buckets.list_stored().await? };
             let buckets = buckets.into_iter().map(|bucket| (bucket.id, bucket)).collect();
             for document in &documents {
-                if let Err(err) = self.tend(document, &buckets).await {
+                if let Err(err) = self.maintain_cold_copy(document, &buckets).await {
                     worker::fail(
                         "Cannot check a tiered version; the next sweep will retry.",
                         format_args!("{}: {err}", document.key),
@@ -146,7 +146,11 @@ impl TierKeeper {
         }
     }
 
-    async fn tend(&self, document: &SystemDocument, buckets: &BTreeMap<BucketId, Bucket>) -> Result<(), Error> {
+    async fn maintain_cold_copy(
+        &self,
+        document: &SystemDocument,
+        buckets: &BTreeMap<BucketId, Bucket>,
+    ) -> Result<(), Error> {
         let now = self.sets.clock.now_millis();
         let mut copy = ColdCopy::from_document(document)?;
         if copy.restore_until.is_some_and(|until| until <= now) {

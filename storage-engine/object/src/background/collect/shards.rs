@@ -24,12 +24,12 @@ pub(crate) const SHORT_GRACE: Duration = Duration::from_secs(15);
 /// Blobs that a drive frees at a time; its writes wait meanwhile.
 const BLOBS_AT_ONCE: usize = 250;
 /// How often the collector reconsiders the unreferenced blobs that it could not free.
-const AGAIN_EVERY: Duration = Duration::from_secs(600);
-/// The time that each blob which Object Lock keeps adds to [`AGAIN_EVERY`]. A drive can have millions of them.
-const AGAIN_PER_LOCKED: Duration = Duration::from_millis(10);
+const RECHECK_KEPT_EVERY: Duration = Duration::from_secs(600);
+/// The time that each blob which Object Lock keeps adds to [`RECHECK_KEPT_EVERY`]. A drive can have millions of them.
+const RECHECK_DELAY_PER_LOCKED: Duration = Duration::from_millis(10);
 /// A drive that logs more records than this in one grace period is busy.
 const BUSY_RECORDS: u64 = 10_000;
-/// The dead share at which a busy drive compacts a segment at once. The others wait up to [`AGAIN_EVERY`], because live
+/// The dead share at which a busy drive compacts a segment at once. The others wait up to [`RECHECK_KEPT_EVERY`], because live
 /// records that are copied among new writes must soon be copied again.
 const BUSY_LEAST_DEAD: f64 = 0.8;
 
@@ -148,8 +148,8 @@ impl ShardCollector {
             local.free_blobs(free).await.map_err(unavailable)?;
             // The blobs from `from` on are found again on the next page.
             staying.retain(|(dropped, _)| dropped.lsn < from);
-            let delay = AGAIN_PER_LOCKED * staying.iter().filter(|(_, is_locked)| *is_locked).count() as u32;
-            let kept = measure(local, staying).await;
+            let delay = RECHECK_DELAY_PER_LOCKED * staying.iter().filter(|(_, is_locked)| *is_locked).count() as u32;
+            let kept = measure_kept_shards(local, staying).await;
             let mut place = self.place(drive);
             place.again_at += delay;
             (place.next, place.kept) = (from, place.kept + kept);
@@ -208,7 +208,7 @@ impl ShardCollector {
 
 /// Measures the shards that have to stay. Each blob comes with whether Object Lock keeps it; otherwise it is being
 /// read.
-async fn measure(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
+async fn measure_kept_shards(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>) -> KeptBytes {
     let mut kept = KeptBytes::default();
     for (dropped, is_locked) in staying {
         if is_locked && dropped.bucket.is_shadow() {
@@ -223,13 +223,14 @@ async fn measure(drive: &dyn DriveMaintenance, staying: Vec<(DroppedBlob, bool)>
 impl DrivePlace {
     fn new(incarnation: Option<Uuid>) -> Self {
         let (heads, strays) = (VecDeque::new(), BTreeMap::new());
-        let (again_at, compacted_at, kept) = (Instant::now() + AGAIN_EVERY, Instant::now(), KeptBytes::default());
+        let (again_at, compacted_at, kept) =
+            (Instant::now() + RECHECK_KEPT_EVERY, Instant::now(), KeptBytes::default());
         DrivePlace { incarnation, heads, next: 0, kept, again_at, compacted_at, folder: 0, strays }
     }
 
     fn may_wait(&self) -> bool {
         let is_busy = self.heads.front().zip(self.heads.back()).is_some_and(|(old, new)| new.1 > old.1 + BUSY_RECORDS);
-        is_busy && self.compacted_at.elapsed() < AGAIN_EVERY
+        is_busy && self.compacted_at.elapsed() < RECHECK_KEPT_EVERY
     }
 
     /// Starts a pass, and returns the first and last LSN at which blobs were dropped that can be freed now.
@@ -238,7 +239,7 @@ impl DrivePlace {
             *self = DrivePlace::new(drive.incarnation());
         }
         if Instant::now() > self.again_at {
-            (self.again_at, self.next, self.kept) = (Instant::now() + AGAIN_EVERY, 0, KeptBytes::default());
+            (self.again_at, self.next, self.kept) = (Instant::now() + RECHECK_KEPT_EVERY, 0, KeptBytes::default());
         }
         self.heads.push_back((Instant::now(), *drive.head().borrow()));
         let is_over = |(at, _): &(Instant, Lsn)| at.elapsed() >= grace;
@@ -262,7 +263,7 @@ mod tests {
         assert!(!place.may_wait());
         place.heads.push_back((Instant::now(), 3 * BUSY_RECORDS));
         assert!(place.may_wait());
-        sleep(AGAIN_EVERY).await;
+        sleep(RECHECK_KEPT_EVERY).await;
         assert!(!place.may_wait());
     }
 }

@@ -32,7 +32,7 @@ struct Member {
 
 /// Frees the shards of erased versions at once, and checks that they are gone.
 pub(super) async fn free_blobs(sets: &Sets, blobs: &[Uuid], remaining: &mut Vec<String>) {
-    on_each(sets, remaining, |member| member.free_blobs(blobs).boxed()).await;
+    run_on_each_drive(sets, remaining, |member| member.free_blobs(blobs).boxed()).await;
 }
 
 /// Frees the shards that no record names any more, such as those of an overwritten null version, except in the buckets
@@ -45,7 +45,7 @@ pub(super) async fn free_dropped(
     for (id, _) in sets.view().entries().filter(|(_, pool)| pool.state == PoolState::Drained) {
         remaining.push(format!("The drained pool {id} may still have the data: remove the pool, and wipe its drives."));
     }
-    on_each(sets, remaining, |member| member.free_dropped(spared).boxed()).await
+    run_on_each_drive(sets, remaining, |member| member.free_dropped(spared).boxed()).await
 }
 
 /// Runs the next step of each drive in `places`, and returns their next positions. After its last step, a drive's files
@@ -64,12 +64,12 @@ pub(super) async fn erase_traces(
         }
         Ok(next)
     };
-    on_each(sets, remaining, |member| step(member).boxed()).await
+    run_on_each_drive(sets, remaining, |member| step(member).boxed()).await
 }
 
 /// Runs `work` on all drives at once, and returns each drive's number with the next position that `work` has returned
 /// for it.
-async fn on_each<'a>(
+async fn run_on_each_drive<'a>(
     sets: &Sets,
     remaining: &mut Vec<String>,
     work: impl Fn(Member) -> BoxFuture<'a, Result<Option<u64>>>,

@@ -99,15 +99,15 @@ impl Copier {
 
         if has_shard && source.holders.contains(&drive.slot()) {
             if !source.is_flagged {
-                self.flag(drive, record).await?;
+                self.set_commit_flags(drive, record).await?;
             }
         } else if !lacks_shard && mine.is_some_and(is_complete) {
-            self.flag(drive, record).await?;
+            self.set_commit_flags(drive, record).await?;
         } else if record.version.birth.is_none() {
             let (version, traceparent) = (Box::new(record.version.clone()), record.traceparent.clone());
             let op = DriveOp::Join { version, pending_since: record.pending_since, passed: Lsn::MAX, traceparent };
-            self.tell(drive, record, op).await?;
-            self.flag(drive, record).await?;
+            self.send_op(drive, record, op).await?;
+            self.set_commit_flags(drive, record).await?;
         } else {
             self.insert(source, to, lacks_shard, mine.is_some()).await?;
         }
@@ -149,11 +149,11 @@ impl Copier {
             copy.missing |= slot_bit;
         }
         let op = DriveOp::Insert { record: copy.clone().into(), shards: shards.here };
-        let verdict = self.tell_with_shards(to.drive, record, op, shards.at_node).await?;
+        let verdict = self.send_op_with_shards(to.drive, record, op, shards.at_node).await?;
         if matches!(verdict, DriveVerdict::Gone | DriveVerdict::Guarded) && record.version.is_live() {
             return Err(CopyError::Shard(Error::Conflict(format!("the drive refuses the version: {verdict:?}"))));
         }
-        self.flag(to.drive, record).await?;
+        self.set_commit_flags(to.drive, record).await?;
         if record.missing & slot_bit != 0 && copy.missing & slot_bit == 0 {
             // Without this, readers would decode stripes although the shard is there again.
             let op = |_| DriveOp::Insert { record: copy.clone().into(), shards: Vec::new() };
@@ -194,22 +194,22 @@ impl Copier {
 
     /// Sets the `acked` and `settled` flags of a drive's record. Without them, a read quorum alone could not know that
     /// a write quorum has it.
-    async fn flag(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), CopyError> {
+    async fn set_commit_flags(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), CopyError> {
         if record.version.birth.is_some() {
-            self.tell(drive, record, DriveOp::Ack { version: record.id(), ballot: record.ballot }).await?;
+            self.send_op(drive, record, DriveOp::Ack { version: record.id(), ballot: record.ballot }).await?;
         }
         if has_components(record) {
-            self.tell(drive, record, DriveOp::Settle { version: Box::new(record.version.clone()) }).await?;
+            self.send_op(drive, record, DriveOp::Settle { version: Box::new(record.version.clone()) }).await?;
         }
         Ok(())
     }
 
-    async fn tell(&self, drive: &dyn StoreDrive, record: &Record, op: DriveOp) -> Result<DriveVerdict, CopyError> {
-        self.tell_with_shards(drive, record, op, Vec::new()).await
+    async fn send_op(&self, drive: &dyn StoreDrive, record: &Record, op: DriveOp) -> Result<DriveVerdict, CopyError> {
+        self.send_op_with_shards(drive, record, op, Vec::new()).await
     }
 
     /// Sends a request, to which the drive's node adds the inline shards that it has rebuilt for `orders`.
-    async fn tell_with_shards(
+    async fn send_op_with_shards(
         &self,
         drive: &dyn StoreDrive,
         record: &Record,

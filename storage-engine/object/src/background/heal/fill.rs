@@ -104,7 +104,7 @@ struct Needed<'a> {
 }
 
 /// Returns the changes that each target may lack, leaving out those that its own log shows to be complete.
-fn needed<'a>(
+fn copies_needed<'a>(
     changes: &'a [SettledChange],
     tails: &[DriveTail],
     targets: &'a [Target],
@@ -316,7 +316,7 @@ impl Healer {
         found.settled.retain(|SettledChange { record, event, .. }| {
             seen.insert((fill.bucket, record.ballot, event.version.id, event.version.state_hash()))
         });
-        let copies = needed(&found.settled, &tails, targets, fill.keeps_purged);
+        let copies = copies_needed(&found.settled, &tails, targets, fill.keeps_purged);
         let (from, to) = (distance(&before, heads) as f64, distance(&fill.position, heads) as f64);
         self.copy_in_batches(&copies, &|part| note(from + (to - from) * part)).await;
         if targets.iter().all(|target| !target.has_all_records()) {

@@ -170,7 +170,7 @@ impl Healer {
             Some(pass) => Ok(pass),
             unread => open.await.map(|opened| unread.insert(opened)),
         };
-        let Some(drives) = self.whole_drives() else {
+        let Some(drives) = self.incarnations_if_in_sync() else {
             worker::postpone("until every drive is in sync");
             return Ok(0);
         };
@@ -199,7 +199,7 @@ impl Healer {
         if state().is_open {
             count += self.follow_feed(pass, floor).await? + self.forget_former(floor).await?;
             pass.cursor.begin_sweep_if_due(self.set.clock.now_millis(), again);
-            state().is_open = self.whole_drives().is_none();
+            state().is_open = self.incarnations_if_in_sync().is_none();
         }
         Ok(count + self.sweep(pass, floor).await?)
     }
@@ -213,7 +213,7 @@ impl Healer {
     }
 
     /// Returns the incarnations of all drives, if every drive votes and is in sync.
-    fn whole_drives(&self) -> Option<Vec<Uuid>> {
+    fn incarnations_if_in_sync(&self) -> Option<Vec<Uuid>> {
         self.slots.iter().map(|slot| slot.incarnation()).collect::<Option<_>>().filter(|_| self.is_done())
     }
 
@@ -314,7 +314,7 @@ impl Healer {
             for page in versions.chunks(PAGE) {
                 let (begun, requests) = (Instant::now(), self.set.requests());
                 let read_by_all = self.store.feed.floors(target.id).await?.read_by_all(self.set.id, slot);
-                if read_by_all < last || self.whole_drives().is_none() {
+                if read_by_all < last || self.incarnations_if_in_sync().is_none() {
                     return Ok(None);
                 }
                 let packed = match packs {

@@ -3,7 +3,7 @@
 //! Drives that are about equally far behind are healed together. The groups run at the same time, and later rounds run
 //! beside a long one, so that a rebuild of hours does not delay the repair of one missed write on another drive.
 use super::fill::Target;
-use super::{CONFIRM_MAX, Healer, confirm};
+use super::{CONFIRM_MAX, Healer, confirm_epoch};
 use crate::Error;
 use crate::set::misses::Lag;
 use anyhow::Context;
@@ -94,7 +94,7 @@ impl Healer {
             let slots = (0..heads.len()).filter(|slot| start.reads(*slot));
             slots.map(|slot| heads[slot].saturating_sub(start.place(slot))).max().unwrap_or(0)
         };
-        let lagging = groups(lagging.into_iter().map(|claim| (distance(&claim), claim)).collect());
+        let lagging = group_by_distance(lagging.into_iter().map(|claim| (distance(&claim), claim)).collect());
         let catch_ups = join_all(lagging.into_iter().map(|group| self.catch_up(group, &mark)));
         tokio::join!(join_all(complete), catch_ups, self.rebuild(new, &mark));
     }
@@ -122,7 +122,7 @@ impl Healer {
             return;
         }
         let targets: Vec<_> = claims.iter().map(|claim| Target::new(claim.drive.clone(), false, true)).collect();
-        let filled = self.fill_and_show(&targets).await;
+        let filled = self.fill_with_progress(&targets).await;
         if let Err(error) = &filled {
             worker::fail("Cannot finish the drive rebuild yet; it will be retried.", error);
         }
@@ -131,7 +131,7 @@ impl Healer {
             match &filled {
                 Err(error) => claim.finish(Some(error.to_string())),
                 Ok(()) if !target.has_all_records() => claim.finish(target.failure().cloned()),
-                Ok(()) => match self.let_vote(&claim).await {
+                Ok(()) => match self.add_to_quorum(&claim).await {
                     Ok(()) => voting.push(claim),
                     Err(why) => {
                         let why = format!("drive {}: {why}", self.set.drive_number(claim.slot.slot()));
@@ -146,7 +146,7 @@ impl Healer {
 
     /// Makes a rebuilt drive count towards quorum. It must have every write that was decided before it joined (rule
     /// 28).
-    async fn let_vote(&self, Claim { slot, drive, .. }: &Claim<'_>) -> anyhow::Result<()> {
+    async fn add_to_quorum(&self, Claim { slot, drive, .. }: &Claim<'_>) -> anyhow::Result<()> {
         // The drive has everything that the others have, so it may take over their garbage collection floor.
         let floor = self.floor_of_voters().await.context("no other drive responds")?;
         if floor > Ballot::ZERO {
@@ -188,13 +188,17 @@ impl Healer {
         // Interrupted writes may still be on their way to a drive. It handles requests in order, so this waits for
         // them.
         let epoch = self.set.epoch();
-        if !join_all(self.voters().iter().map(|drive| confirm(&**drive, epoch))).await.into_iter().all(|done| done) {
+        if !join_all(self.voters().iter().map(|drive| confirm_epoch(&**drive, epoch)))
+            .await
+            .into_iter()
+            .all(|done| done)
+        {
             let error = "a drive did not confirm the current epoch";
             return worker::fail("Drive catch-up is postponed until all other drives respond.", error);
         }
         let fill = async {
             try_join_all(targets.iter().map(|target| self.decide_rebuilt_log(&*target.drive))).await?;
-            self.fill_and_show(&targets).await
+            self.fill_with_progress(&targets).await
         };
         if !planted::has(Planted::MissedForGood)
             && let Err(error) = fill.await
@@ -228,7 +232,7 @@ impl Healer {
     }
 
     /// Gives the targets everything that the logs have now. Their slots show the progress.
-    async fn fill_and_show(&self, targets: &[Target]) -> Result<(), Error> {
+    async fn fill_with_progress(&self, targets: &[Target]) -> Result<(), Error> {
         let drives: Vec<_> = targets.iter().map(|target| target.drive.clone()).collect();
         let progress = Progress::default();
         let note = |places, part| progress.set(places, part);
@@ -237,17 +241,17 @@ impl Healer {
         let filled = loop {
             match timeout(SHOW_EVERY, &mut filling).await {
                 Ok(filled) => break filled,
-                Err(_) => self.show(&drives, &progress).await,
+                Err(_) => self.report_progress(&drives, &progress).await,
             }
         };
         // A rebuilt drive goes on to catch up, which must not begin at the start of the logs again.
         if filled.is_err() || targets.iter().any(|target| !target.votes) {
-            self.show(&drives, &progress).await;
+            self.report_progress(&drives, &progress).await;
         }
         filled
     }
 
-    async fn show(&self, drives: &[Arc<dyn StoreDrive>], progress: &Progress) {
+    async fn report_progress(&self, drives: &[Arc<dyn StoreDrive>], progress: &Progress) {
         let (places, part) = progress.last.lock().clone();
         let seconds_left = progress
             .first
@@ -274,7 +278,7 @@ impl Healer {
 }
 
 /// Groups items whose distances are similar, the shortest distances first.
-fn groups<T>(mut items: Vec<(Lsn, T)>) -> Vec<Vec<T>> {
+fn group_by_distance<T>(mut items: Vec<(Lsn, T)>) -> Vec<Vec<T>> {
     items.sort_by_key(|(distance, _)| *distance);
     let mut groups: Vec<(Lsn, Vec<T>)> = Vec::new();
     for (distance, item) in items {
@@ -322,11 +326,11 @@ fn earliest(marks: &[Option<LogPlaces>]) -> LogPlaces {
 
 #[cfg(test)]
 mod tests {
-    use super::groups;
+    use super::group_by_distance;
 
     #[test]
     fn a_drive_that_is_far_behind_does_not_hold_up_the_others() {
         let drives = vec![(90_000, 'a'), (0, 'b'), (400, 'c'), (150_000, 'd'), (2_000, 'e')];
-        assert_eq!(groups(drives), [vec!['b', 'c'], vec!['e'], vec!['a', 'd']]);
+        assert_eq!(group_by_distance(drives), [vec!['b', 'c'], vec!['e'], vec!['a', 'd']]);
     }
 }

@@ -88,26 +88,27 @@ impl Healer {
         report_if_offline(&self.set, slot);
         // The position could not be saved, or the drive was reopened with an earlier one.
         sweep.take_if(|sweep| sweep.reached != place.reached);
-        let scrub = match (next(place, now, self.scrub_millis, started_millis, sweep.as_ref()), sweep.as_mut()) {
-            (Next::Wait, _) => return false,
-            (Next::Begin(place), _) => {
-                *sweep = None;
-                place
-            }
-            (Next::Step, Some(current)) => {
-                worker::progress(format_args!("{} of {head} log records", current.reached));
-                let stepped = self.scrub_step(&*drive, current).await;
-                if !self.may_go_on(slot, &*drive, stepped).await {
+        let scrub =
+            match (next_scrub_action(place, now, self.scrub_millis, started_millis, sweep.as_ref()), sweep.as_mut()) {
+                (Next::Wait, _) => return false,
+                (Next::Begin(place), _) => {
                     *sweep = None;
-                    return false;
+                    place
                 }
-                ScrubPlace { reached: current.reached, ..place }
-            }
-            (Next::Sweep | Next::Step, _) => {
-                *sweep = self.begin_sweep(&*drive, place.reached, head).await;
-                return sweep.is_some();
-            }
-        };
+                (Next::Step, Some(current)) => {
+                    worker::progress(format_args!("{} of {head} log records", current.reached));
+                    let stepped = self.scrub_step(&*drive, current).await;
+                    if !self.handle_scrub_result(slot, &*drive, stepped).await {
+                        *sweep = None;
+                        return false;
+                    }
+                    ScrubPlace { reached: current.reached, ..place }
+                }
+                (Next::Sweep | Next::Step, _) => {
+                    *sweep = self.begin_sweep(&*drive, place.reached, head).await;
+                    return sweep.is_some();
+                }
+            };
         scrub == place || self.save_progress(&*drive, |membership| Membership { scrub, ..membership }).await
     }
 
@@ -118,7 +119,7 @@ impl Healer {
         let Some(mut sweep) = self.begin_sweep(&*drive, after, through).await else { return false };
         while sweep.reached < through {
             let stepped = self.scrub_step(&*drive, &mut sweep).await;
-            if !self.may_go_on(slot, &*drive, stepped).await {
+            if !self.handle_scrub_result(slot, &*drive, stepped).await {
                 return false;
             }
         }
@@ -126,7 +127,12 @@ impl Healer {
     }
 
     /// Reports the outcome of a step, and starts the rebuild of a drive that cannot be repaired in place.
-    async fn may_go_on(&self, slot: &Arc<DriveSlot>, drive: &dyn StoreDrive, stepped: Result<(), Ended>) -> bool {
+    async fn handle_scrub_result(
+        &self,
+        slot: &Arc<DriveSlot>,
+        drive: &dyn StoreDrive,
+        stepped: Result<(), Ended>,
+    ) -> bool {
         let what = match stepped {
             Ok(()) => return true,
             Err(Ended::Damaged(what)) => what,
@@ -146,7 +152,7 @@ impl Healer {
         tracing::warn!(target: LOG_TARGET, drive = number, what, "{warning}");
         retire(slot, drive).await;
         let joined = self.join(slot).await;
-        self.settle(slot, joined.and_then(|drive| drive.ok_or(what).map_err(OpenError::Lost)));
+        self.install_opened_drive(slot, joined.and_then(|drive| drive.ok_or(what).map_err(OpenError::Lost)));
         false
     }
 
@@ -284,7 +290,13 @@ enum Next {
 
 /// Paces a pass so that all of a drive's data takes half of the period. Later sweeps read what was written meanwhile, and the
 /// first that begins after the period completes the pass. `started_millis` is when this process began to scrub.
-fn next(place: ScrubPlace, now_millis: u64, period_millis: u64, started_millis: u64, sweep: Option<&Sweep>) -> Next {
+fn next_scrub_action(
+    place: ScrubPlace,
+    now_millis: u64,
+    period_millis: u64,
+    started_millis: u64,
+    sweep: Option<&Sweep>,
+) -> Next {
     let begin = |whole_millis| Next::Begin(ScrubPlace { begun_millis: now_millis, reached: 0, whole_millis });
     // No pass has begun, or the clock was ahead when it did.
     if !(1..=now_millis).contains(&place.begun_millis) {
@@ -434,8 +446,9 @@ mod tests {
         const PERIOD: u64 = 30 * 86_400_000;
         const NOW: u64 = 1_800_000_000_000;
         let first = ScrubPlace { begun_millis: NOW, reached: 0, whole_millis: 0 };
-        assert_eq!(next(ScrubPlace::default(), NOW, PERIOD, NOW, None), Next::Begin(first));
-        let after = |elapsed, sweep: Option<Sweep>| next(first, NOW + elapsed, PERIOD, NOW, sweep.as_ref());
+        assert_eq!(next_scrub_action(ScrubPlace::default(), NOW, PERIOD, NOW, None), Next::Begin(first));
+        let after =
+            |elapsed, sweep: Option<Sweep>| next_scrub_action(first, NOW + elapsed, PERIOD, NOW, sweep.as_ref());
         let sweep = |begun_millis, reached, verified| {
             Some(Sweep { reached, through: 1 << 40, buckets: BTreeSet::new(), begun_millis, verified, held: 100.0 })
         };
@@ -448,6 +461,9 @@ mod tests {
         assert_eq!(after(PERIOD, sweep(NOW, 1 << 40, 100.0)), Next::Sweep, "for what was written since");
         let second = ScrubPlace { begun_millis: NOW + PERIOD, reached: 0, whole_millis: NOW };
         assert_eq!(after(PERIOD, sweep(NOW + PERIOD, 1 << 40, 0.0)), Next::Begin(second));
-        assert_eq!(next(second, NOW, PERIOD, NOW, None), Next::Begin(ScrubPlace { begun_millis: NOW, ..second }));
+        assert_eq!(
+            next_scrub_action(second, NOW, PERIOD, NOW, None),
+            Next::Begin(ScrubPlace { begun_millis: NOW, ..second })
+        );
     }
 }

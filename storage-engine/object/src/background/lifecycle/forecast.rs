@@ -126,7 +126,7 @@ impl Lifecycles {
         let next_millis = set.and_then(|set| {
             let mut next = pass.clone();
             // The store may not have looked at these rules yet.
-            next.notes(bucket.id, &set.stamp, self.sets.clock.now_millis());
+            next.record_rules(bucket.id, &set.stamp, self.sets.clock.now_millis());
             next.begins_at()
         });
         Ok(LifecycleState { next_millis, pass })

@@ -1,7 +1,7 @@
 //! The progress of a bucket's lifecycle scan. It is saved as a system object, so that the scan resumes after a restart.
 use super::removal::Removed;
 use super::walk::Place;
-use super::{AGAIN_MILLIS, SETTLE_MILLIS};
+use super::{RESCAN_PAUSE_MILLIS, SETTLE_MILLIS};
 use crate::Error;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
@@ -75,12 +75,12 @@ impl LifecyclePass {
     /// Rules set over an hour ago, in a bucket that was never scanned here, only take effect at the next midnight.
     /// This gives an operator time to review what they would remove. Such rules come from another site, or were stored
     /// by a release that ignored them.
-    pub(super) fn notes(&mut self, bucket: BucketId, rules: &Stamp, now_millis: u64) -> bool {
+    pub(super) fn record_rules(&mut self, bucket: BucketId, rules: &Stamp, now_millis: u64) -> bool {
         if self.rules_set == rules.hlc {
             return false;
         }
         let set_millis = rules.hlc.millis();
-        let is_old = self.begun_millis == 0 && set_millis.saturating_add(AGAIN_MILLIS) < now_millis;
+        let is_old = self.begun_millis == 0 && set_millis.saturating_add(RESCAN_PAUSE_MILLIS) < now_millis;
         let settled = set_millis.min(now_millis).saturating_add(SETTLE_MILLIS);
         self.starts_millis = if is_old { midnight_after(now_millis, 0) } else { settled };
         (self.bucket, self.rules_set) = (Some(bucket), rules.hlc);
@@ -96,7 +96,7 @@ impl LifecyclePass {
         let ended = self.ended_millis?;
         let has_to_wait = self.postponed + self.lacking.values().sum::<u64>() > 0;
         // A walk over a large bucket is not repeated all the time.
-        let rest = AGAIN_MILLIS.max(ended.saturating_sub(self.begun_millis).saturating_mul(10));
+        let rest = RESCAN_PAUSE_MILLIS.max(ended.saturating_sub(self.begun_millis).saturating_mul(10));
         let again = if has_to_wait { ended.saturating_add(rest) } else { u64::MAX };
         Some(again.min(midnight_after(self.begun_millis, 0)))
     }

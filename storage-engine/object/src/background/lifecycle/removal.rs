@@ -112,7 +112,7 @@ impl Remover<'_> {
         let mut id = due.version.id;
         let removed = match due.fate {
             Fate::Expire if bucket.versioning == Versioning::Enabled => {
-                let (removed, marker) = self.hide(bucket.id, rules, due).await?;
+                let (removed, marker) = self.add_expiry_marker(bucket.id, rules, due).await?;
                 id = marker.unwrap_or(id);
                 removed
             }
@@ -138,7 +138,7 @@ impl Remover<'_> {
 
     /// Adds the deterministic delete marker that expires the latest version, which is the same at every site. Also
     /// returns the marker's ID, if it stays.
-    async fn hide(
+    async fn add_expiry_marker(
         &self,
         bucket: BucketId,
         rules: &Lifecycle,
@@ -274,7 +274,7 @@ impl Remover<'_> {
         if is_still_due(rules, due, &after.version, is_latest) {
             return Ok(Removed::Purged);
         }
-        self.revive(bucket, &after.version).await?;
+        self.cancel_purge(bucket, &after.version).await?;
         Ok(Removed::Changed)
     }
 
@@ -292,7 +292,7 @@ impl Remover<'_> {
 
     /// Cancels the permanent delete of a version by setting a legal hold and removing it at once. The delete becomes
     /// invalid because its author had not seen that hold.
-    async fn revive(&self, bucket: BucketId, purged: &Version) -> Result<(), Error> {
+    async fn cancel_purge(&self, bucket: BucketId, purged: &Version) -> Result<(), Error> {
         let stamp = self.writer.stamp(self.sets.clock.stamp(purged.max_hlc()));
         let mut later_guards = Guards::default().hold(true, &stamp);
         later_guards.join(&later_guards.hold(false, &stamp));

@@ -106,8 +106,8 @@ impl Lifecycles {
                 key.future.take(marker);
             }
             match scanned.has_more {
-                false => self.take_some(&scanned.records, &mut key).await?,
-                true => page.is_cut |= !self.take_all(bucket, &scanned.key, &mut key).await?,
+                false => self.walk_records(&scanned.records, &mut key).await?,
+                true => page.is_cut |= !self.walk_all_versions(bucket, &scanned.key, &mut key).await?,
             }
             page.keys += 1;
             if key.latest == Some(VersionKind::Object) {
@@ -124,7 +124,7 @@ impl Lifecycles {
         Ok(page)
     }
 
-    async fn take_some(&self, records: &[Record], key: &mut KeyWalk<'_>) -> Result<(), Error> {
+    async fn walk_records(&self, records: &[Record], key: &mut KeyWalk<'_>) -> Result<(), Error> {
         for record in records {
             if let Some(transition) = key.take(record)
                 && !self.tiers.is_cold(record).await?
@@ -136,11 +136,11 @@ impl Lifecycles {
     }
 
     /// Feeds all versions of a key with many to the walk. Returns `false` if it stopped because too many are due.
-    async fn take_all(&self, bucket: BucketId, name: &str, key: &mut KeyWalk<'_>) -> Result<bool, Error> {
+    async fn walk_all_versions(&self, bucket: BucketId, name: &str, key: &mut KeyWalk<'_>) -> Result<bool, Error> {
         let mut from = None;
         loop {
             let older = self.sets.older_versions(bucket, name, from, VERSIONS).await?;
-            self.take_some(&older.records, key).await?;
+            self.walk_records(&older.records, key).await?;
             match older.next {
                 Some(_) if key.due.len() + key.moves.len() >= DUE_OF_KEY_MAX => return Ok(false),
                 Some(next) => from = Some(next),

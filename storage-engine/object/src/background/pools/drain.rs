@@ -51,13 +51,13 @@ pub(super) fn content(pool: &Pool<Arc<ErasureSet>>, buckets: &[BucketId]) -> (u6
     (count.versions.max(0).cast_unsigned(), count.bytes.max(0).cast_unsigned())
 }
 
-fn work((versions, bytes): (u64, u64)) -> u64 {
+fn drain_cost((versions, bytes): (u64, u64)) -> u64 {
     versions * BYTES_PER_VERSION + bytes
 }
 
 impl Drains {
     fn begin(&self, pool: &Pool<Arc<ErasureSet>>, start: DrainStart, buckets: Vec<BucketId>) {
-        let since = (Instant::now(), work(content(pool, &buckets)));
+        let since = (Instant::now(), drain_cost(content(pool, &buckets)));
         if !self.has_begun(pool.id, start) {
             self.0.lock().insert(pool.id, Observed { start, buckets, since, waiting_for: None });
         }
@@ -78,8 +78,8 @@ impl Drains {
         let observed = pool.and_then(|pool| drains.get(&pool.id)).filter(|observed| observed.start == start);
         let left = pool.zip(observed).map_or((start.versions, start.bytes), |(pool, it)| content(pool, &it.buckets));
         let seconds_left = observed.filter(|observed| observed.waiting_for.is_none()).and_then(|observed| {
-            let done = observed.since.1.checked_sub(work(left)).filter(|done| *done > 0)?;
-            Some((observed.since.0.elapsed().as_secs_f64() * work(left) as f64 / done as f64).ceil() as u64)
+            let done = observed.since.1.checked_sub(drain_cost(left)).filter(|done| *done > 0)?;
+            Some((observed.since.0.elapsed().as_secs_f64() * drain_cost(left) as f64 / done as f64).ceil() as u64)
         });
         DrainProgress {
             total_versions: start.versions.max(left.0),
@@ -149,7 +149,8 @@ impl<'a> Pass<'a> {
         let requests = || self.pools.sets.client_requests.load(Ordering::Relaxed);
         let mut after: Option<String> = None;
         while !self.is_cancelled() {
-            let scan = set.scan_with(id, "", after.as_deref(), PAGE_KEYS, Depth::All, InDoubt::Fail, &[]).await?;
+            let scan =
+                set.scan_with_doubt_policy(id, "", after.as_deref(), PAGE_KEYS, Depth::All, InDoubt::Fail, &[]).await?;
             let source = Source { set, bucket, floors: self.pools.feed.floors(id).await? };
             let keys = scan.keys.iter().filter(|found| !found.records.iter().any(stays_in_set));
             let moves: Vec<_> = keys.map(|found| self.drain_key(&source, &found.records).boxed()).collect();

@@ -87,7 +87,7 @@ pub(super) fn step(records: &mut [DriveRecord], samples: &[Sample], quorum: SetQ
     for (slot, sample) in samples.iter().enumerate().filter(|(_, sample)| sample.is_running) {
         if !records[slot].is_unremarkable() || sample.probed.is_some() || sample.activity.has_expired {
             let others = others_of(slot, records, samples, quorum);
-            records[slot].judge(sample, ended[slot], others);
+            records[slot].update_state(sample, ended[slot], others);
         }
     }
     let online = |(record, sample): &(&DriveRecord, &Sample)| record.is_online(sample);
@@ -170,16 +170,16 @@ impl DriveRecord {
         Some(kind)
     }
 
-    fn judge(&mut self, sample: &Sample, ended: Option<Probe>, others: OtherDrives) {
+    fn update_state(&mut self, sample: &Sample, ended: Option<Probe>, others: OtherDrives) {
         if self.hung_after_ticks.is_some() {
             if ended == Some(Probe::Drain) {
-                self.judge_return(sample.probed == Some(true), others);
+                self.count_recovery_probe(sample.probed == Some(true), others);
             }
         } else if let Some(ticks) = self.missed_deadline(sample, others) {
             (self.hung_after_ticks, self.streak) = (Some(ticks), 0);
             self.hangs += 1;
         } else if ended.is_some() {
-            self.judge_speed(others);
+            self.update_slow_state(others);
         }
         let is_late = others.blame(self.latency_ticks(), AVOID_TICKS);
         self.is_avoided = self.hung_after_ticks.is_some() || self.slow_ticks.is_some() || is_late;
@@ -199,7 +199,7 @@ impl DriveRecord {
         (is_stuck && others.have_quorum).then_some(PROBE_TICKS)
     }
 
-    fn judge_speed(&mut self, others: OtherDrives) {
+    fn update_slow_state(&mut self, others: OtherDrives) {
         let is_slow = others.blame(self.last_probe_ticks, SLOW_TICKS);
         self.streak = if is_slow == self.slow_ticks.is_some() { 0 } else { self.streak + 1 };
         if self.streak == 0 || self.streak >= SLOW_PROBES {
@@ -207,7 +207,7 @@ impl DriveRecord {
         }
     }
 
-    fn judge_return(&mut self, has_succeeded: bool, others: OtherDrives) {
+    fn count_recovery_probe(&mut self, has_succeeded: bool, others: OtherDrives) {
         let ticks = self.last_probe_ticks;
         self.streak = if has_succeeded && ticks < SILENT_TICKS { self.streak + 1 } else { 0 };
         let doublings = self.hangs.saturating_sub(1).min(DOUBLINGS_MAX);

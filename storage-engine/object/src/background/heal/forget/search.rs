@@ -144,7 +144,7 @@ impl Healer {
             return Ok(0);
         }
         let (targets, begun, mut count) = (self.targets(floor).await?, Instant::now(), 0);
-        while begun.elapsed() < SWEEP_TURN && self.whole_drives().is_some() {
+        while begun.elapsed() < SWEEP_TURN && self.incarnations_if_in_sync().is_some() {
             let sweep = &mut pass.cursor.sweep;
             let Some((id, mut after)) = sweep.next.clone() else { break };
             match targets.get(&id) {
