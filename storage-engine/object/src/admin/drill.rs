@@ -68,7 +68,7 @@ pub fn is_id(id: &str) -> bool {
 }
 
 /// Whether a key, or every key with this prefix, belongs to some drill.
-fn is_in_place(key: &str) -> bool {
+fn is_drill_key(key: &str) -> bool {
     let is_place =
         |(at, found): (usize, &str)| key[at + found.len()..].split_once('/').is_some_and(|(id, _)| is_id(id));
     key.match_indices(PLACE).any(is_place)
@@ -85,7 +85,7 @@ pub fn check_scope(bucket: &str, request: &DrillRequest) -> Result<(), Error> {
         DrillRequest::Put { key, .. }
         | DrillRequest::Delete { key }
         | DrillRequest::Read { key }
-        | DrillRequest::Clear { prefix: key } => is_in_place(key),
+        | DrillRequest::Clear { prefix: key } => is_drill_key(key),
     };
     if !bucket.starts_with(PREFIX) && !is_its_place {
         let why = format!(
@@ -247,13 +247,13 @@ mod tests {
     #[test]
     fn a_place_bears_an_id_and_nothing_else_is_one() {
         for prefix in ["", "a/", "2026-"] {
-            assert!(is_in_place(&place(prefix, "0123456789ab")), "{prefix}");
-            assert!(is_in_place(&(place(prefix, "0123456789ab") + "writes/1")), "{prefix}");
+            assert!(is_drill_key(&place(prefix, "0123456789ab")), "{prefix}");
+            assert!(is_drill_key(&(place(prefix, "0123456789ab") + "writes/1")), "{prefix}");
         }
         for other in
             ["", "a", "isthmus-drill/", "isthmus-drill/0123456789ab", "isthmus-drill/x/y", "isthmus-drill/A1234567/y"]
         {
-            assert!(!is_in_place(other), "{other}");
+            assert!(!is_drill_key(other), "{other}");
         }
     }
 
