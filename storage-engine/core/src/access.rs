@@ -41,7 +41,7 @@ impl Facts for BTreeMap<String, Vec<String>> {
     }
 }
 
-/// No facts at all.
+/// An implementation of [`Facts`] in which every condition key is absent.
 struct Nothing;
 
 impl Facts for Nothing {
@@ -181,11 +181,11 @@ pub fn decide<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> Verdict<'a> 
     }
 }
 
-/// What holds where no policy says anything: owners may use what is theirs, and lists grant it to others.
+/// Decides a request that no policy statement covers: owners may use their own buckets and objects, and ACLs can allow others.
 fn by_owners<'a>(request: &AccessRequest<'_>, terms: Terms<'_>) -> Verdict<'a> {
     let user = request.user.map(|user| user.name.as_str());
     let is_mine = |owner: Option<&str>| owner.is_some() && owner == user;
-    // Who makes a bucket does not own what is in others, and bypassing retention is a right of its own.
+    // Ownership never allows CreateBucket or ListBuckets, and bypassing retention always needs an explicit permission.
     let can_be_owned = !matches!(request.action, action::BYPASS | "s3:CreateBucket" | "s3:ListAllMyBuckets");
     let Some(lists) = terms.lists else {
         return if can_be_owned && is_mine(terms.owner) {

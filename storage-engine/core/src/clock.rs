@@ -64,11 +64,11 @@ pub const SKEW_MAX_MILLIS: u64 = 60_000;
 /// The maximum distance (100 years) by which a valid timestamp can be ahead of the wall clock. This allows for broken
 /// clocks, which are known to report dates as late as 2106, the end of 32-bit Unix time.
 pub const DATE_AHEAD_MAX_MILLIS: u64 = 100 * 365 * DAY_MILLIS;
-/// A store that seems to have been off for longer than this has more likely a wrong clock.
+/// The longest plausible downtime. If a store seems to have been off for longer, its clock is probably wrong.
 const OFF_MAX_MILLIS: u64 = 365 * DAY_MILLIS;
-/// How long such a store waits for a time service to set the clock.
+/// How long a store whose clock jumped by more than [`OFF_MAX_MILLIS`] pauses writes, so that NTP can correct the clock.
 const SETTING_MILLIS: u64 = 600_000;
-/// How far the ceiling of a killed process can be above its last reading.
+/// How far the HLC ceiling on the drives can be above the last reading that a killed process used.
 const UNUSED_MILLIS_MAX: u64 = 3_000;
 const DAY_MILLIS: u64 = 86_400_000;
 
@@ -81,11 +81,11 @@ const DAY_MILLIS: u64 = 86_400_000;
 pub struct HlcClock {
     clock: Arc<dyn Clock>,
     last: Arc<AtomicU64>,
-    /// The highest reading that earlier processes can have used; zero: there were none.
+    /// The highest reading that earlier processes can have used, or zero if there were none.
     past: Hlc,
     /// Whether earlier processes followed a faster clock, within the tolerated skew. Dates then continue from their readings.
     started_behind: bool,
-    /// What the wall clock showed at the start.
+    /// The wall-clock time at which this clock was created, in Unix milliseconds.
     started_millis: u64,
     /// The lowest byte of every reading, if readings must differ from those of other primaries.
     term_byte: Option<u8>,
@@ -151,7 +151,7 @@ impl HlcClock {
     /// Whether `reading` is ahead of the wall clock. Always `false` if the wall clock was never set.
     pub fn is_ahead(&self, reading: Hlc) -> bool {
         let wall = self.now_millis();
-        // Drives promise readings seconds ahead. A process that was killed leaves some behind that nobody used.
+        // Drives reserve clock readings seconds in advance, so a killed process leaves a ceiling above the readings it used.
         let skew = if reading.millis() <= self.past.millis() && !self.started_behind { 0 } else { SKEW_MAX_MILLIS };
         wall >= SET_MILLIS && reading.millis() > wall.saturating_add(skew)
     }

@@ -56,7 +56,7 @@ pub struct CaBundle {
 }
 
 impl From<PathBuf> for CaBundle {
-    /// Without revocation lists.
+    /// Creates a CA bundle without revocation lists.
     fn from(authorities: PathBuf) -> Self {
         CaBundle { authorities, revocations: None }
     }
@@ -115,16 +115,16 @@ pub struct Identity {
     /// Further trusted bundles, as last set by the caller.
     others: RwLock<Vec<CaBundle>>,
     current: RwLock<LoadedIdentity>,
-    /// Only one reading at a time: an older one must not overwrite a newer one.
+    /// Held while the files are reloaded, so that an older read cannot overwrite a newer one.
     reading: tokio::sync::Mutex<()>,
 }
 #[derive(Debug)]
 struct LoadedIdentity {
     bytes: FileBytes,
     configs: Configs,
-    /// The subject of the own certificate; `None`: it names nobody.
+    /// The subject of this process's certificate, or `None` if the certificate has no usable URI.
     subject: Option<CertificateSubject>,
-    /// The validity of the CAs; `None`: there are none.
+    /// The start and end of the trusted CAs' validity, or `None` if there are no CAs.
     authorities: Option<(u64, u64)>,
 }
 
@@ -210,7 +210,7 @@ impl Identity {
     }
 }
 
-/// The content of the files as last read.
+/// The contents of the certificate, key and CA files, as last read.
 #[derive(Debug, PartialEq, Eq)]
 struct FileBytes {
     certificate: Vec<u8>,
@@ -219,7 +219,7 @@ struct FileBytes {
     others: BTreeMap<CaBundle, CaBundleBytes>,
 }
 
-/// The content of a bundle as last read.
+/// The contents of a CA bundle's files, as last read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CaBundleBytes {
     authorities: Vec<u8>,
@@ -234,7 +234,7 @@ impl CaBundleBytes {
 }
 
 impl FileBytes {
-    /// `known`: the further bundles as last read; one that cannot be read now keeps its old content.
+    /// Reads the identity's files and the `others` bundles. Such a bundle keeps its contents from `known` if it cannot be read.
     async fn read(
         files: &IdentityFiles,
         others: &[CaBundle],

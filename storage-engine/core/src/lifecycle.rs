@@ -126,7 +126,7 @@ impl Lifecycle {
         };
         let mut prefixes: Vec<&str> = self.rules.iter().filter(acts).map(|rule| rule.covers.prefix.as_str()).collect();
         prefixes.sort_unstable();
-        // Sorted, whatever lies under a prefix follows it.
+        // After sorting, each prefix directly precedes the longer prefixes that begin with it.
         prefixes.dedup_by(|next, before| next.starts_with(*before));
         prefixes
     }

@@ -24,7 +24,7 @@ pub struct Metrics {
     pub kept: kept::KeptShards,
     /// The memory budget of the S3 listener.
     pub memory: memory::MemoryMetrics,
-    /// By operation and status. Bounded: the operations of S3 and of the private API, each with a few dozen statuses.
+    /// The number of requests by operation and HTTP status. It is bounded, because both come from fixed sets.
     requests: Mutex<BTreeMap<String, BTreeMap<u16, u64>>>,
     /// The total size of the bodies of successful S3 requests.
     #[doc(hidden)]
@@ -47,7 +47,7 @@ pub struct Metrics {
     logins_failed: Reasons,
     /// S3 requests that a rate limit has refused.
     rate_limited: Reasons,
-    /// What lifecycles removed.
+    /// The number of lifecycle actions by kind.
     removed_by_lifecycle: Reasons,
     /// The counters by notification target. The map is bounded, because the configuration names the targets.
     events: Mutex<BTreeMap<String, EventCounts>>,

@@ -48,7 +48,7 @@ pub struct NamedWindow {
 #[serde(default)]
 pub struct Overrides {
     pub recovery: Option<NamedWindow>,
-    /// The kind and the name of a resource that keeps the bucket's old versions for ever.
+    /// The kind and name of the resource that makes the bucket keep its noncurrent versions indefinitely, if there is one.
     pub kept_by: Option<String>,
 }
 
@@ -58,7 +58,7 @@ pub struct Overrides {
 pub struct Windows {
     /// The windows of selections of buckets. Among these, the longest wins.
     pub general: Vec<Window>,
-    /// By the bucket's name.
+    /// The settings of individual buckets, by bucket name.
     pub named: BTreeMap<String, Overrides>,
 }
 
@@ -79,7 +79,7 @@ pub struct Subject<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// Nothing sets it.
+    /// No resource sets the value, so its default applies.
     Default,
     Site,
     /// A selection that lists the bucket by name, such as the window that a peer has proposed for it.

@@ -26,7 +26,7 @@ pub struct Team {
 }
 
 impl Team {
-    /// Whether the two are one team. Those of two sites are only if both sites say so.
+    /// Whether this and `other` are the same team. Equal namespaces at different sites are only if both sites allow that.
     pub fn is_same(&self, other: &Team) -> bool {
         (&self.class, &self.namespace) == (&other.class, &other.namespace)
             && (self.site == other.site || self.is_shared && other.is_shared)

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use storage_model::version::VersionId;
 use tracing::Instrument;
 
-/// One per process, like its logs; set once, before the first request.
+/// The process-wide tracer. It is set once, before the first request.
 static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
 
 /// The tracing backend, which decides what is sampled and creates the spans.

@@ -40,7 +40,7 @@ static PANICKING: LazyLock<Option<String>> =
 tokio::task_local! {
     /// The registry that lists the workers which the current future starts.
     static REGISTRY: Workers;
-    /// The worker whose pass the current future is.
+    /// The worker whose pass the current future is running.
     static CURRENT: Arc<Entry>;
     /// Set while [`dismiss`] drops workers.
     static DISMISSED: ();
@@ -50,7 +50,7 @@ tokio::task_local! {
 #[derive(Clone)]
 pub struct Workers {
     clock: Arc<dyn Clock>,
-    /// By order of registration.
+    /// The workers, keyed by their order of registration.
     entries: Arc<Mutex<BTreeMap<u64, Arc<Entry>>>>,
     /// The name of the last worker that ended although it was meant to keep running.
     ended: watch::Sender<String>,

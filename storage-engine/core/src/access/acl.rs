@@ -91,7 +91,7 @@ impl Permission {
         Permission::ALL.into_iter().find(|permission| permission.name() == name)
     }
 
-    /// What it takes to do this with a bucket, beside [`Permission::FullControl`].
+    /// Returns the bucket ACL permission that allows `action`, apart from [`Permission::FullControl`].
     fn for_bucket(action: &str) -> Option<Permission> {
         match action {
             "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => Some(Permission::Read),
@@ -102,7 +102,7 @@ impl Permission {
         }
     }
 
-    /// What it takes to do this with an object, beside [`Permission::FullControl`].
+    /// Returns the object ACL permission that allows `action`, apart from [`Permission::FullControl`].
     fn for_object(action: &str) -> Option<Permission> {
         match action {
             "s3:GetObject" | "s3:GetObjectVersion" | "s3:GetObjectAttributes" | "s3:GetObjectVersionAttributes" => {
@@ -115,7 +115,7 @@ impl Permission {
     }
 }
 
-/// Groups as S3 names them.
+/// The URIs of S3's predefined groups, each with its grantee.
 const GROUPS: [(&str, Grantee); 2] = [
     ("http://acs.amazonaws.com/groups/global/AllUsers", Grantee::Everybody),
     ("http://acs.amazonaws.com/groups/global/AuthenticatedUsers", Grantee::AnyUser),
@@ -142,7 +142,7 @@ impl Acl {
         use Grantee::{AnyUser, BucketOwner, Everybody, Owner};
         use Permission::{FullControl, Read, Write};
         let others: &[(Grantee, Permission)] = match name {
-            // Machines of AWS, which read images of theirs, do not exist here.
+            // `aws-exec-read` grants read access to Amazon EC2, which does not exist here.
             "private" | "aws-exec-read" => &[],
             "public-read" => &[(Everybody, Read)],
             "public-read-write" => &[(Everybody, Read), (Everybody, Write)],

@@ -85,8 +85,8 @@ pub(super) fn takes_bucket_arn(name: &str) -> bool {
     !takes_object_arn(name) && name != "ListAllMyBuckets"
 }
 
-/// Every action on buckets and objects that S3 has, without `s3:`; also those that no request here needs, so that
-/// policies written for other stores can be used.
+/// Every S3 action on buckets and objects, without the `s3:` prefix. It includes actions that no request to this store needs,
+/// so that policies written for other stores are accepted.
 const ALL: [&str; 82] = [
     "AbortMultipartUpload",
     "BypassGovernanceRetention",

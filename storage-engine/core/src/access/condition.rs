@@ -103,7 +103,7 @@ pub fn is_known(name: &str) -> bool {
 const NARROW_IPV4_BITS: u8 = 8;
 const NARROW_IPV6_BITS: u8 = 32;
 
-/// How a value is compared.
+/// One value of a policy condition, with the way in which a request's value is compared with it.
 #[derive(Clone, Debug, PartialEq)]
 enum Test {
     Text(Pattern),
@@ -123,10 +123,10 @@ enum Comparison {
     GreaterOrEqual,
 }
 
-/// Which of the values of a request have to meet a condition.
+/// The set operator of a condition: how many of a request's values for the key must meet the condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Quantifier {
-    /// Its only one.
+    /// The condition has no set operator, and expects a single value.
     Only,
     Every,
     Some,
@@ -136,12 +136,12 @@ enum Quantifier {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Condition {
     name: String,
-    /// `Null`: whether the request must not say it.
+    /// For the `Null` operator, whether the request must lack the condition key. `None` for other operators.
     is_absent: Option<bool>,
-    /// One of them has to hold or, with `is_negated`, none.
+    /// A request's value must pass one of these tests or, if `is_negated` is set, none of them.
     tests: Vec<Test>,
     is_negated: bool,
-    /// It holds where the request does not say it.
+    /// Whether the operator ends in `IfExists`, so that a request without the key meets the condition.
     if_exists: bool,
     quantifier: Quantifier,
 }
@@ -272,14 +272,14 @@ fn unknown(operator: &str) -> anyhow::Error {
     anyhow!("unsupported condition operator {operator:?}")
 }
 
-/// The operator of which this one is the opposite, and whether it is one.
+/// Returns a condition operator without its `Not`, and whether it had one.
 fn positive(operator: &str) -> (String, bool) {
     let plain = operator.replacen("Not", "", 1);
     let is_negated = plain != operator;
     (plain, is_negated)
 }
 
-/// `None`: there is no such operator.
+/// Parses one value of a condition whose operator is `kind`. Returns `None` if the operator is unknown.
 fn test(kind: &str, value: &str, has_variables: bool) -> Option<anyhow::Result<Test>> {
     let comparison = |of: &str| match kind.strip_prefix(of)? {
         "Equals" => Some(Comparison::Equal),
@@ -315,7 +315,7 @@ fn test(kind: &str, value: &str, has_variables: bool) -> Option<anyhow::Result<T
     })
 }
 
-/// The text with its wildcards written as themselves; variables stay.
+/// Escapes the wildcards `*` and `?` so that they match only themselves. Policy variables are left unchanged.
 fn literal(value: &str) -> String {
     let mut out = String::new();
     let mut is_variable = false;
@@ -333,7 +333,7 @@ fn boolean(value: &str) -> anyhow::Result<bool> {
     value.to_ascii_lowercase().parse().map_err(|_| anyhow!("{value:?} is neither true nor false"))
 }
 
-/// A date as ISO 8601 or as seconds since 1970.
+/// Parses a date in ISO 8601 or in Unix seconds.
 fn date(value: &str) -> Option<Timestamp> {
     let seconds = value.parse::<i64>().ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
     seconds.or_else(|| value.parse().ok()).or_else(|| format!("{value}T00:00:00Z").parse().ok())

@@ -8,15 +8,15 @@ use super::Facts;
 use anyhow::{anyhow, ensure};
 use std::fmt;
 
-/// One part of a pattern.
+/// One part of a pattern: literal text, a wildcard or a policy variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Text(String),
-    /// `*`
+    /// The wildcard `*`, which matches any number of characters.
     Any,
-    /// `?`
+    /// The wildcard `?`, which matches one character.
     One,
-    /// A variable, and what stands for it where the request does not have it.
+    /// A policy variable, and the default value for requests that lack it.
     Variable(String, Option<String>),
 }
 
@@ -102,7 +102,7 @@ impl Pattern {
         })
     }
 
-    /// The pieces with their variables replaced; `None` if a variable has neither a value nor a default.
+    /// Returns the pattern's pieces with their variables replaced, or `None` if a variable has neither a value nor a default.
     fn resolve(&self, facts: &dyn Facts) -> Option<Vec<Piece>> {
         let known = |piece: &Piece| match piece {
             Piece::Variable(name, otherwise) => match facts.all(name).as_deref() {
@@ -144,7 +144,8 @@ fn variable(name: &str) -> anyhow::Result<Piece> {
     Ok(Piece::Variable(name, otherwise.map(str::to_owned)))
 }
 
-/// Goes back to the last `*` where a piece does not fit, which is enough to find every match.
+/// Whether the pieces of a pattern match all of `text`. After a mismatch it backtracks only to the last `*`,
+/// which is enough to find every match.
 fn fits(pieces: &[Piece], text: &str) -> bool {
     let (mut piece, mut at) = (0, 0);
     let mut last_any: Option<(usize, usize)> = None;

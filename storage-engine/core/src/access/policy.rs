@@ -17,10 +17,10 @@ use std::collections::BTreeSet;
 pub const USER_ARN: &str = "arn:aws:iam:::user/";
 /// The prefix of bucket and object ARNs in a `Resource`.
 pub const BUCKET_ARN: &str = "arn:aws:s3:::";
-/// The version whose policies have variables.
+/// The policy language version that supports policy variables.
 const WITH_VARIABLES: &str = "2012-10-17";
 const WITHOUT_VARIABLES: &str = "2008-10-17";
-/// Most statements of one policy; the 20 KiB that S3 allows hold fewer.
+/// The maximum number of statements in one policy. Fewer than that fit into the 20 KiB that S3 allows.
 const STATEMENTS_MAX: usize = 1_000;
 
 /// The kind of a policy document: a user policy or a bucket policy.
@@ -37,7 +37,7 @@ pub enum Owner<'a> {
 pub struct Policy {
     statements: Vec<Statement>,
     reads_tags: bool,
-    /// Set if the policy gives a key a view of the past.
+    /// The point-in-time view of a bucket to which the policy limits an access key, if it does.
     pub(super) view: Option<View>,
     /// Set if the store has derived the policy from a BucketAccess.
     #[doc(hidden)]
@@ -57,11 +57,11 @@ pub struct Statement {
     /// The statement's `Sid`, or its position in the policy if it has none.
     pub name: String,
     pub effect: Effect,
-    /// `None` in policies of users.
+    /// The statement's `Principal` or `NotPrincipal`, or `None` in a user policy.
     principals: Option<Except<Principals>>,
-    /// Names without `s3:`.
+    /// The S3 actions that the statement covers, without the `s3:` prefix.
     actions: BTreeSet<&'static str>,
-    /// Those of `actions` that the author wrote out, without a wildcard.
+    /// The entries of `actions` that the policy names explicitly, without a wildcard.
     listed_actions: BTreeSet<&'static str>,
     /// The `Action` values that match no S3 action of this store, such as `admin:*`.
     other_actions: Vec<String>,
@@ -75,17 +75,17 @@ pub struct Statement {
     conditions: Vec<Condition>,
 }
 
-/// Those that are named, or all others.
+/// The value of a statement element that has a negated form, such as `Resource` and `NotResource`.
 #[derive(Clone, Debug, PartialEq)]
 struct Except<T> {
     named: T,
     is_negated: bool,
 }
 
-/// Who a statement is about.
+/// The users to whom a statement of a bucket policy applies.
 #[derive(Clone, Debug, PartialEq)]
 enum Principals {
-    /// Also requests without a signature.
+    /// Every client, including anonymous ones.
     Everybody,
     Users(BTreeSet<String>),
 }
@@ -325,7 +325,7 @@ fn only_fields(given: &Map<String, Value>, known: &[&str]) -> anyhow::Result<()>
     }
 }
 
-/// The value of the one field of two that is there.
+/// Returns the value of the field `name` or of its `negated` form. A statement must have exactly one of the two.
 fn one_of<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> anyhow::Result<Except<&'v Value>> {
     match (fields.get(name), fields.get(negated)) {
         (Some(named), None) => Ok(Except { named, is_negated: false }),
@@ -335,7 +335,7 @@ fn one_of<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> anyh
     }
 }
 
-/// A text or a list of texts; `None` for anything else, and for an empty list.
+/// Reads a JSON string or list of strings. Returns `None` for any other value, and for an empty list.
 fn words(value: &Value) -> Option<Vec<&str>> {
     match value {
         Value::String(one) => Some(vec![one]),
@@ -402,7 +402,7 @@ fn conditions(block: &Value, has_variables: bool) -> anyhow::Result<Vec<Conditio
     Ok(conditions)
 }
 
-/// A single value; numbers and booleans may stand without quotes.
+/// Returns a JSON string, number or boolean as text.
 fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),

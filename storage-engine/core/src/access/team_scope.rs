@@ -3,7 +3,7 @@ use crate::team_buckets::Team;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a policy of a BucketAccess says beyond its document. It is stored, so no name may change.
+/// The restrictions of a BucketAccess's policy that its document cannot express. It is stored, so no field may be renamed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TeamScope {
     /// The team that must have each bucket.
@@ -13,7 +13,7 @@ pub struct TeamScope {
 }
 
 impl TeamScope {
-    /// Whether the policy names this bucket, but means that of another team.
+    /// Whether the policy names `bucket`, but was issued for a team other than `team`, to which the bucket belongs now.
     pub fn means_another(&self, bucket: &str, team: Option<&Team>) -> bool {
         self.buckets.get(bucket).is_some_and(|meant| team.is_none_or(|team| !team.is_same(meant)))
     }

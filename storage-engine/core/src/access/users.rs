@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Policies that need not be written, under the names that MinIO's users know.
+/// The built-in policies with their actions. They have the same names as in MinIO.
 const CANNED: [(&str, &[&str]); 5] = [
     (DIAGNOSTICS, &[action::READ_METRICS, "admin:ServerInfo"]),
     ("readonly", &["s3:GetBucketLocation", "s3:GetObject", "s3:GetObjectVersion"]),

@@ -42,7 +42,7 @@ impl View {
         json!({"Version": "2012-10-17", "Id": id, "Statement": [deny]})
     }
 
-    /// Recognizes the result of [`View::policy`]. A policy with other statements means what they say.
+    /// Returns the view that a policy document grants, if the document is exactly the result of [`View::policy`].
     pub fn of_policy(document: &Value) -> Option<View> {
         let (time, path) = document.get("Id")?.as_str()?.strip_prefix(ID_PREFIX)?.split_once(',')?;
         let (bucket, prefix) = path.split_once('/')?;

@@ -54,7 +54,7 @@ struct State {
 struct Entry {
     name: Arc<str>,
     number: u64,
-    /// Whether a reader may be asleep. Otherwise its readers follow the change feed, and a write need not end their wait.
+    /// Whether the next write to the bucket wakes the readers of the log. Otherwise they already follow its change feed.
     is_awaited: bool,
 }
 
@@ -144,7 +144,7 @@ impl ActivityLog {
         (after >= state.dropped).then(|| changes.collect())
     }
 
-    /// Waits for an urgent change after the one with this number.
+    /// Waits for a change that must wake the readers and whose number is above `after`.
     pub async fn wait(&self, after: u64) {
         let notified = self.urgent.notified();
         let has_changed = self.state.lock().last_urgent > after;

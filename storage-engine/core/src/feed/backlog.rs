@@ -9,7 +9,7 @@ use storage_model::record::BucketId;
 use storage_model::version::{Origin, Version, VersionKind};
 use tokio::time::Instant;
 
-/// Readers remembered with a span of the logs that holds nothing for them: some 600 bytes each, one per link.
+/// The maximum number of change feed readers whose [`QuietSpan`] is remembered. Each link is one, and takes about 600 bytes.
 const READERS_MAX: usize = 4_096;
 
 /// A filter for the changes that a change feed reader wants. The default matches all changes.
@@ -73,7 +73,7 @@ impl Backlog {
     }
 }
 
-/// Bytes that must travel for a version.
+/// Returns the size of the data that replicating a version sends. It is 0 for delete markers and deleted versions.
 fn bytes_to_send(version: &Version) -> u64 {
     let birth = version.birth.as_ref().filter(|b| b.kind == VersionKind::Object && version.purged().is_none());
     birth.map_or(0, |b| b.size_bytes)
@@ -105,7 +105,7 @@ impl QuietSpan {
     /// range's end (`to`). `heads` has the last LSN of each drive's log.
     pub fn for_reader_at(self, position: &Position, heads: &[Lsn]) -> QuietSpan {
         if heads.iter().enumerate().any(|(slot, head)| self.to.place(slot) > *head) {
-            // A log is shorter than it was: the drive lost its end, and all logs must be read again.
+            // A log has become shorter, so its drive has lost entries and all logs must be read again.
             return QuietSpan::empty(position);
         }
         let mut to = position.clone();

@@ -45,14 +45,14 @@ pub struct SetLogs<'a> {
 /// A decoded change feed cursor: a log position for each drive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Map epoch in which it was written.
+    /// The epoch of the drive set in which the cursor was written.
     epoch: u64,
-    /// By slot: the incarnation, and the lsn up to which the log is read; or [`NOT_READ`].
+    /// For each slot, the drive's incarnation and the LSN up to which its log has been read, or [`NOT_READ`].
     places: Vec<(Uuid, Lsn)>,
-    /// By slot, what the cursor knew of logs that are not read now. It is written back unchanged. It is not in `places`,
-    /// so that all positions of a process know the same drives and can be compared.
+    /// The cursor's positions in the logs that are not being read now, by slot. They are written back unchanged. They are kept
+    /// out of `places`, so that all positions in a process refer to the same drives and can be compared.
     kept: BTreeMap<usize, (Uuid, Lsn)>,
-    /// Fields of a later format.
+    /// The fields of a later cursor format, which are preserved.
     unknown: Fields,
 }
 
@@ -146,7 +146,8 @@ impl Position {
         let past = logs_past(&self.places, &mark.places);
         past > 0 && past * 2 >= mark.places.len()
     }
-    /// Whether a store that ends here has lost what it had up to `mark`. Drives that cannot be read may still have it.
+    /// Whether a store whose feed ends at this position has lost changes that it had up to `mark`. A drive that cannot be read
+    /// is assumed to still have them.
     pub(super) fn has_lost(&self, mark: &Position) -> bool {
         let is_unknown = |(at, mark): &(&(Uuid, Lsn), &(Uuid, Lsn))| at.0 == NOT_READ.0 || mark.0 == NOT_READ.0;
         let unknown = self.places.iter().zip(&mark.places).filter(is_unknown).count();
@@ -196,7 +197,7 @@ impl Position {
     }
 }
 
-/// In how many logs a reader at `places` is past `mark`.
+/// Counts the drive logs in which a reader at `places` has reached or passed `mark`.
 fn logs_past(places: &[(Uuid, Lsn)], mark: &[(Uuid, Lsn)]) -> usize {
     let is_past = |(at, mark): &(&(Uuid, Lsn), &(Uuid, Lsn))| mark.0 != NOT_READ.0 && at.0 == mark.0 && at.1 >= mark.1;
     places.iter().zip(mark).filter(is_past).count()

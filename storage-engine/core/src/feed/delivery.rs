@@ -196,7 +196,8 @@ pub fn status<'a>(
 }
 
 impl Destination {
-    /// Whether nothing is replicated there, and it only makes the store refuse the writes of a rule that is not in effect.
+    /// Whether this destination is only a placeholder. It receives nothing, and makes the store refuse the writes that a rule
+    /// covers while that rule's options cannot take effect.
     pub fn is_placeholder(&self) -> bool {
         self.guarantees.as_ref().is_some_and(|guarantees| guarantees.site.is_empty())
     }
@@ -218,7 +219,7 @@ impl Progress {
         }
     }
 
-    /// The status of a selected version; `None`: it is too old to be sent.
+    /// Returns the replication status of a selected version, or `None` if the version is too old to be replicated.
     fn status(&self, version: &Version, side: &dyn Fn(&Cursor) -> Side) -> Option<ReplicationStatus> {
         let fingerprint = fingerprint(&version.key, version.id);
         if self.failed.contains(&fingerprint) {

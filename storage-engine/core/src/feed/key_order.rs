@@ -43,7 +43,7 @@ impl Reach<'_> {
     }
 }
 
-/// The clock reading of this store under which the newest part of a record was written.
+/// Returns the latest HLC timestamp at which this store wrote any part of a record.
 fn age(record: &Record, origin: &Origin) -> Hlc {
     let version = &record.version;
     let tags = version.tags.as_ref().map(|tags| &tags.stamp);
@@ -81,7 +81,7 @@ pub fn hold_back(merged: &mut MergedFeed, tails: &[DriveTail], through: Hlc, ori
             }
         }
     }
-    // As in the merge: what no place passes is shown later.
+    // As in the merge, a change that lies beyond the new position in every log is delivered later.
     let is_passed = |(slot, lsn): &(usize, Lsn)| places.get(slot).is_some_and(|place| lsn <= place);
     merged.settled.retain(|settled| settled.seen.is_empty() || settled.seen.iter().any(is_passed));
     merged.places = places.into_iter().collect();

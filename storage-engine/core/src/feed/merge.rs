@@ -63,9 +63,9 @@ pub type Decisions = BTreeMap<(String, VersionId), Option<Record>>;
 
 /// All log entries of one version.
 struct VersionGroup<'a> {
-    /// Slot, lsn and record.
+    /// The version's log entries, each as the drive's slot, the LSN and the record.
     shown: Vec<(usize, Lsn, &'a EncodedRecord)>,
-    /// Lowest position among the entries of any drive: what was logged first is shown first.
+    /// The lowest index of the version's entries in any drive's page. Versions are delivered in this order.
     rank: usize,
 }
 
@@ -153,7 +153,7 @@ impl VersionGroup<'_> {
         }
     }
 
-    /// Whether a write quorum is known to hold the birth, if there is one, and all that joined it.
+    /// Whether the flags in the records prove that a write quorum has the version's creation, if any, and all later changes.
     fn is_flagged(&self, record: &EncodedRecord) -> bool {
         let is_born = record.version.birth.is_some();
         if is_born && !record.acked {
@@ -164,10 +164,10 @@ impl VersionGroup<'_> {
         record.id().is_null() || has_no_components(&rest) || self.shown.iter().any(|(_, _, r)| settled(r))
     }
 
-    /// The newest attempt, joined from all drives. Purges and guards count for every attempt of their version; other
-    /// components may belong to an attempt that was aborted.
+    /// Merges the drives' records of the newest write attempt. Permanent deletes and Object Lock settings are taken from every
+    /// attempt, but other components are not, because they may belong to an aborted one.
     fn newest(&self) -> EncodedRecord {
-        // Of equal ballots the flagged one, so that the others usually add nothing.
+        // Among equal ballots, start from the acknowledged record, to which the others usually add nothing.
         let shown = self.shown.iter().map(|(_, _, r)| *r);
         let newest = shown.clone().max_by_key(|r| (r.ballot, r.acked, !r.is_staged())).expect("a group has an entry");
         let mut joined = newest.clone();

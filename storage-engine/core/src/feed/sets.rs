@@ -15,7 +15,7 @@ pub type PoolId = u8;
 /// The most erasure sets in a pool.
 pub const SETS_MAX: usize = 32;
 
-/// Stands for the abandoned pools among the retired ones of a cursor.
+/// The pool ID in [`StoreCursor::retired`] which records that some pool was abandoned.
 pub const ABANDONED: PoolId = 0;
 
 const OTHER_SETS: u32 = 32;
@@ -78,7 +78,7 @@ impl fmt::Display for SetId {
 /// A decoded cursor of a whole store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreCursor {
-    /// A set without a position is read from its beginning.
+    /// The position in each erasure set. A set without an entry is read from its beginning.
     pub sets: BTreeMap<SetId, Cursor>,
     /// The pools that were drained. Their changes lie before this cursor.
     pub retired: BTreeSet<PoolId>,

@@ -10,8 +10,8 @@ use storage_model::record::BucketId;
 use storage_model::version::{Version, VersionId};
 use uuid::Uuid;
 
-/// Versions remembered. Drives log a change within milliseconds of each other, so this is seconds of writing at full
-/// rate. With keys of usual length it takes about 2 MB.
+/// The maximum number of versions in the cache, which takes about 2 MB with keys of usual length. That covers seconds of
+/// writing at full rate, and drives log a change within milliseconds of each other.
 const VERSIONS_MAX: usize = 8_192;
 
 type VersionName = (BucketId, String, VersionId);
@@ -23,7 +23,7 @@ pub struct Sightings {
     incarnations: Vec<Uuid>,
     /// The hash of the state, and its position in the log of each slot.
     seen: BTreeMap<VersionName, (u64, BTreeMap<usize, Lsn>)>,
-    /// Oldest first: the next to be forgotten.
+    /// The versions in `seen`, oldest first, which is the order in which they are evicted.
     order: VecDeque<VersionName>,
 }
 

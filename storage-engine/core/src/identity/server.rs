@@ -18,9 +18,9 @@ const ALPN: &[u8] = b"http/1.1";
 /// A server's TLS certificate, as of the last successful load of its files.
 #[derive(Debug)]
 pub struct ServerCertificate {
-    /// PEM: its certificate, then intermediates.
+    /// The PEM file with the server's certificate, followed by any intermediates.
     certificate: PathBuf,
-    /// PEM: its private key.
+    /// The PEM file with the server's private key.
     key: PathBuf,
     current: RwLock<LoadedCertificate>,
 }

@@ -67,22 +67,22 @@ pub struct History<'r> {
     rules: &'r Lifecycle,
     /// Delete markers above the latest version that were permanently deleted.
     removed: Vec<RemovedMarker>,
-    /// When the version above the next one was written; `None`: the next one is the latest.
+    /// The timestamp of the previously evaluated version, which is the next newer one. `None` at the start of the key.
     successor: Option<Hlc>,
     /// When the next version really became noncurrent, in Unix milliseconds.
     noncurrent_since: u64,
     /// The time by which a noncurrent version's days must have passed, in Unix milliseconds.
     until_millis: u64,
-    /// The latest version if it is a delete marker and nothing below it was taken yet.
+    /// The key's latest version, while it is a delete marker and no older version has been evaluated.
     marker: Option<Version>,
-    /// Objects taken below the latest version.
+    /// The number of noncurrent versions evaluated so far, not counting delete markers.
     newer: u32,
 }
 
 struct RemovedMarker {
     order: Order,
     removed_at: Hlc,
-    /// A lifecycle removed a client's marker because nothing was below it.
+    /// Whether a lifecycle rule removed this client's delete marker because the key had no older version.
     had_nothing_below: bool,
 }
 
@@ -170,7 +170,7 @@ impl<'r> History<'r> {
 
     fn expire(&self, version: &Version) -> Option<Due> {
         let order = &version.birth.as_ref()?.order;
-        // A marker that is gone because nothing was below it hid this version as well, which was not here yet.
+        // A delete marker that was removed for having no older version also hid this one, which had not been replicated yet.
         let hidden = self.removed.iter().filter(|marker| marker.had_nothing_below && marker.order > *order);
         let hidden = hidden.map(|marker| marker.order.hlc.max(order.hlc.next())).max();
         let (mut at, rule) = match hidden {
@@ -194,7 +194,8 @@ impl<'r> History<'r> {
         due(version, Fate::Purge, at, Some(rule))
     }
 
-    /// Removes the marker above this version if it was made for an older one, unless this one is due as early.
+    /// Returns the removal of an expiry marker that was created for a version older than `below`, and so hides `below` by
+    /// mistake. Returns `None` if `below` was itself due by the time of the marker.
     fn uncover(&self, marker: &Version, below: &Version) -> Option<Due> {
         let (above, order) = (marker.birth.as_ref()?, &below.birth.as_ref()?.order);
         let was_unknown = marker.is_expiry_marker() && above.base.as_ref().is_some_and(|base| base < order);

@@ -7,7 +7,7 @@ use super::{Due, Fate};
 use crate::shared_buckets::preview::Amount;
 use storage_model::version::{Hlc, Order, Version};
 
-/// Which rule leaves the earlier history alone, and where that history ends.
+/// The versions that a history window must not expire, because they were already noncurrent when the window began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EarlierHistory {
     /// The index of the history window's rule.
@@ -29,7 +29,7 @@ pub struct Sieve {
 struct Successor {
     order: Order,
     base: Option<Order>,
-    /// When it began to hide the versions below it.
+    /// When the write made the older versions noncurrent.
     effective: Hlc,
 }
 
@@ -74,8 +74,8 @@ impl Sieve {
         None
     }
 
-    /// Ends the key with the removal of its last delete marker, if one is due. Returns the remaining action that applies, and
-    /// the versions that were spared.
+    /// Finishes the evaluation of a key. `marker` is the removal of its last delete marker, if one is due. Returns the
+    /// remaining action that applies, and the amount of versions that were exempted.
     pub fn end(self, marker: Option<Due>) -> (Option<Due>, Amount) {
         // The versions that such a marker hides may still be on their way from a peer.
         let is_earlier = |due: &Due| {

@@ -25,7 +25,7 @@ impl TransitionMinimum {
     /// The name of the XML element, and of the field in the AWS CLI's JSON.
     pub const ELEMENT: &str = "TransitionDefaultMinimumObjectSize";
 
-    /// The value as S3 spells it.
+    /// Returns the value's name in the S3 API.
     pub fn name(self) -> &'static str {
         match self {
             Self::AllStorageClasses => "all_storage_classes_128K",
@@ -33,7 +33,7 @@ impl TransitionMinimum {
         }
     }
 
-    /// Parses the value as S3 spells it.
+    /// Parses the value's name in the S3 API.
     ///
     /// # Errors
     /// The value is unknown.

@@ -14,11 +14,12 @@ use tokio::time::{Instant, Sleep, sleep};
 /// How long a connection waits for its client.
 #[derive(Clone, Copy, Debug)]
 struct Timeouts {
-    /// For the head of a request, from the start of the connection or the first byte of the head.
+    /// The timeout for a request head, from the start of the connection or the first byte of the head.
     head: Duration,
-    /// Between two requests, and for a client that reads nothing of its answer.
+    /// The timeout between two requests, and for a client that reads nothing of its response.
     idle: Duration,
-    /// At the end, for the client to stop sending: if bytes are left unread at the close, TCP may discard the answer.
+    /// How long a closing connection waits for the client to stop sending. TCP may discard the response if
+    /// bytes are left unread.
     linger: Duration,
 }
 
@@ -27,7 +28,7 @@ struct Timeouts {
 const TIMEOUTS: Timeouts =
     Timeouts { head: Duration::from_secs(10), idle: Duration::from_secs(60), linger: Duration::from_secs(2) };
 
-/// What the alarm of the reading side waits for.
+/// The event that a connection's read timeout is waiting for.
 #[derive(Clone, Copy, PartialEq)]
 enum AwaitedEvent {
     Nothing,
@@ -41,11 +42,11 @@ pub struct TimeoutStream<T> {
     io: T,
     limits: Timeouts,
     activity: Arc<Activity>,
-    /// The turn of `activity` as of the last read; once it has changed, the earlier wait is over.
+    /// The value of [`Activity::turn`] at the last read. Once that has changed, the earlier read timeout no longer applies.
     turn: u64,
     wait: AwaitedEvent,
     read_alarm: Pin<Box<Sleep>>,
-    /// Set while a write waits.
+    /// Whether a write is waiting for the client to read.
     is_writing: bool,
     write_alarm: Pin<Box<Sleep>>,
 }
@@ -84,7 +85,7 @@ impl<T> TimeoutStream<T> {
         self.read_alarm.as_mut().reset(Instant::now() + limit);
     }
 
-    /// Watches a write: progress clears the alarm, waiting sets it.
+    /// Applies the write timeout to the result of a write: a pending write starts the timer, and a completed one clears it.
     fn written(&mut self, context: &mut Context<'_>, done: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(result) = &done {
             if std::mem::take(&mut self.is_writing) {

@@ -10,13 +10,13 @@ use std::ops::Range;
 /// The size of a full encrypted block, in bytes. It equals the block size of a shard, so that their boundaries align when the
 /// number of data shards is a power of two.
 pub const SEALED_BYTES: usize = 64 << 10;
-/// Bytes of the tag that ends each sealed block.
+/// The size of the authentication tag that ends each encrypted block, in bytes.
 const TAG_BYTES: usize = 16;
 /// The number of plaintext bytes in a full encrypted block.
 pub const PLAIN_BYTES: usize = SEALED_BYTES - TAG_BYTES;
 /// The size of a data key or master key, in bytes.
 pub const KEY_BYTES: usize = 32;
-/// Random bytes beside a sealed data key; no two are sealed in the same way.
+/// The size of the random salt that is stored with a wrapped data key, so that each is wrapped with a different key.
 const SALT_BYTES: usize = 16;
 /// The number of random bytes that [`DataKey::new`] needs.
 pub const RANDOM_BYTES: usize = KEY_BYTES + SALT_BYTES;
@@ -114,7 +114,7 @@ pub fn random_of(key: &DataKey) -> &[u8; RANDOM_BYTES] {
     &key.random
 }
 
-/// The key that seals one data key and nothing else.
+/// Derives the single-use key that wraps one data key, from the master key, a salt and the associated data.
 fn once(master: &[u8; KEY_BYTES], salt: &[u8], place: &[u8]) -> [u8; KEY_BYTES] {
     let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, master));
     mac.update(b"isthmus data key");
@@ -127,7 +127,7 @@ fn cipher(key: &[u8]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("a key has 32 bytes"))
 }
 
-/// No key seals two blocks with one number.
+/// Returns the nonce of a block. It is unique, because a data key never encrypts two blocks with the same number.
 fn nonce(number: u64) -> Nonce {
     let mut bytes = [0; NONCE_LEN];
     bytes[NONCE_LEN - 8..].copy_from_slice(&number.to_be_bytes());

@@ -8,9 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::BTreeSet;
 
-/// How a new line of the file is made, for errors.
+/// The advice on the format of the master key file, which error messages include.
 const ADVICE: &str = "write each line as name:key, where key is 32 random bytes in base64 (openssl rand -base64 32)";
-/// Most characters of a name.
+/// The maximum length of a master key's name, in characters.
 const NAME_MAX: usize = 64;
 
 /// A named master key, which wraps data keys.

@@ -110,7 +110,7 @@ impl Keyring {
         let held = self.held();
         match held.keys.iter().any(|key| key.name == name) {
             true => Ok(()),
-            // No key could be read yet; or it was there once, or is not the one it was.
+            // The key file could not be read yet, or this key has been removed from it or changed.
             false if self.explains_absence(&held, name) => Err(KeyError::Missing(held.troubles.join("; "))),
             false => Err(KeyError::Unknown(name.into())),
         }
@@ -153,7 +153,7 @@ impl Keyring {
     }
 }
 
-/// Takes over the file, the KMS and the loaded keys of another keyring.
+/// Copies the key file's path, the KMS and the loaded master keys from `other` to `keyring`.
 pub fn copy_keys(keyring: &Keyring, other: &Keyring) {
     if let Some(file) = other.file() {
         keyring.set_file(file.clone());

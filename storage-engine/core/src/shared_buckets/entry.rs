@@ -1,4 +1,4 @@
-//! What a store knows about one bucket name: the bucket's identity and settings, and the tombstones of earlier buckets.
+//! The shared state of one bucket name: the bucket's identity and settings, and the tombstones of earlier buckets.
 use crate::team_buckets::Team;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -55,7 +55,7 @@ pub struct Register {
     pub origin: String,
     /// A digest that equivalent values have in common, or `None` for the default.
     pub digest: Option<String>,
-    /// The value. It is withheld from a peer that may not take it.
+    /// The setting's value. It is withheld from a peer with which the setting is not shared.
     pub text: Option<String>,
     /// The users whom the value grants something, but who are absent or somebody else at this site.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -87,7 +87,7 @@ pub struct SharedBucket {
 }
 
 impl SharedBucket {
-    /// Whether the two are copies of one bucket.
+    /// Whether this bucket and `other` are copies of the same bucket.
     pub fn is_same(&self, other: &SharedBucket) -> bool {
         self.ids.keys().any(|id| other.ids.contains_key(id))
     }
@@ -107,7 +107,7 @@ impl SharedBucket {
         serde_json::from_str(self.settings.get(&Setting::Team)?.text.as_ref()?).ok()
     }
 
-    /// Returns the settings whose values differ between the two.
+    /// Returns the settings whose values differ between this bucket and `other`.
     pub fn differences(&self, other: &SharedBucket) -> BTreeSet<Setting> {
         let all = self.settings.keys().chain(other.settings.keys()).copied();
         all.filter(|setting| self.digest(*setting) != other.digest(*setting)).collect()
@@ -135,7 +135,7 @@ pub fn tombstones_for(ids: &Generations, known: &Generations, now_millis: u64) -
     ids.iter().map(|(id, generation)| (id.clone(), now_millis.max(*generation))).collect()
 }
 
-/// Returns every ID of either, with its higher generation.
+/// Returns every bucket ID that is in `left` or `right`, with the higher of its generations.
 pub fn union(left: &Generations, right: &Generations) -> Generations {
     let mut all = left.clone();
     all.extend(right.iter().filter(|(id, it)| left.get(*id) < Some(*it)).map(|(id, it)| (id.clone(), *it)));

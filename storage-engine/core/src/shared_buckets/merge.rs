@@ -6,7 +6,7 @@ use super::entry::{Generations, Register, Setting, SharedBucket, TOMBSTONES_MAX,
 use super::notice::{Notice, Obstacle};
 use std::collections::BTreeSet;
 
-/// The next change. The store makes it, and asks again until nothing is left.
+/// The next change that a store must make to follow a peer's bucket. The store applies steps until none is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Store these tombstones.
@@ -18,12 +18,12 @@ pub enum Step {
     Refuse(Obstacle),
 }
 
-/// How far the local bucket is in use.
+/// Whether the local bucket is in use, which decides if it may be deleted or replaced.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Whether it is known to have neither versions nor open uploads.
+    /// Whether the bucket is known to have neither versions nor incomplete multipart uploads.
     pub is_empty: bool,
-    /// Whether objects may be on their way to it from some peer.
+    /// Whether the bucket is bound to some peer's bucket, so that replicas may be in flight to it.
     pub is_bound: bool,
 }
 
@@ -37,7 +37,7 @@ pub fn next_step(ours: &Notice, theirs: &Notice, usage: Usage) -> Option<Step> {
         return Some(Step::Remember(tombstones));
     }
     let offered = theirs.living(ours);
-    // Object Lock follows even where settings do not, because a copy without it could receive no more objects.
+    // Object Lock is copied even if settings are not shared, because a copy without it could receive no more objects.
     let takes = |setting: Setting| ours.takes(theirs, setting) || setting == Setting::Lock && !ours.has_lock();
     let starts_with = |setting: Setting| setting.is_initial() || takes(setting);
     let Some(own) = &ours.bucket else {
@@ -62,7 +62,7 @@ pub fn next_step(ours: &Notice, theirs: &Notice, usage: Usage) -> Option<Step> {
     }
     let differences = differences(ours, theirs, own, offered);
     let was_revived = |bucket: &SharedBucket| bucket.ids.values().any(|generation| *generation > 0);
-    // Otherwise one of the two may be the other's predecessor.
+    // If either bucket was revived, or tombstones may have been dropped, one may be a predecessor of the other.
     let are_independent = !was_revived(own) && !was_revived(offered) && tombstones.len() < TOMBSTONES_MAX;
     if differences.is_empty() && are_independent {
         return Some(Step::Write(join(own, offered, &takes)));

@@ -1,10 +1,10 @@
-//! What one store tells one peer about one bucket name, and what two such notices allow.
+//! [`Notice`]: the state of one bucket name that a store sends to a peer, and what the notices of two stores allow.
 use super::entry::{Generations, Setting, SharedBucket, includes};
 use super::scope::Rejection;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a site allows for a bucket, or what two sites both allow.
+/// The directions in which a site, or a pair of sites, allows a bucket to be replicated, and whether settings are included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Consent {
@@ -14,7 +14,7 @@ pub struct Consent {
 }
 
 impl Consent {
-    /// Whether the bucket may travel in either direction.
+    /// Whether the bucket may be replicated in at least one direction.
     pub fn is_given(self) -> bool {
         self.sends || self.receives
     }
@@ -47,7 +47,7 @@ pub struct Notice {
     pub declared: BTreeSet<Setting>,
     /// For each user whom the settings name, a mark by which the peer can tell whether its user of that name is the same.
     pub users: BTreeMap<String, serde_json::Value>,
-    /// Why the store keeps the bucket to itself.
+    /// The reason why the store does not share the bucket although it is selected.
     pub skipped: Option<String>,
     pub obstacle: Option<Obstacle>,
     /// The class through which the site shares the bucket.
@@ -65,7 +65,7 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// Returns what both sites allow, as this one sees it.
+    /// Returns what both sites allow for the bucket, with the directions as seen from this site.
     pub fn agreed(&self, theirs: &Notice) -> Consent {
         let is_shared = self.skipped.is_none() && theirs.skipped.is_none();
         Consent {
@@ -75,7 +75,7 @@ impl Notice {
         }
     }
 
-    /// Whether a setting is meant to be alike at both sites. Expiry is not if only one of them sends, so that no site can
+    /// Whether a setting should be equal at both sites. Expiry rules may differ under one-way replication, so that no site can
     /// shorten the history of its archive.
     pub fn compares(&self, theirs: &Notice, setting: Setting) -> bool {
         let agreed = self.agreed(theirs);
@@ -98,7 +98,7 @@ impl Notice {
         self.bucket.as_ref().filter(|it| !it.is_deleted(&self.tombstones) && !it.is_deleted(&theirs.tombstones))
     }
 
-    /// Whether objects may come here from `source`: this site has the same bucket, and every setting that it takes from there.
+    /// Whether this site may receive objects from `source`: it has the same bucket, and has applied every shared setting.
     pub fn is_ready_for(&self, source: &Notice) -> bool {
         let Some((here, there)) = self.living(source).zip(source.living(self)) else { return false };
         let mut taken = there.settings.iter().filter(|(setting, _)| self.takes(source, **setting));
@@ -108,7 +108,8 @@ impl Notice {
             && taken.all(|(setting, sent)| here.settings.get(setting).is_some_and(|held| held.rank() >= sent.rank()))
     }
 
-    /// Removes what the peer has no use for. Digests stay, so that it can still compare.
+    /// Returns the notice without the values that the peer does not need. Digests stay, so that the peer can
+    /// still compare them.
     pub fn redacted(mut self) -> Notice {
         // An archive tells the settings too, so that its source can restore the bucket.
         let settings = self.consent.settings;

@@ -16,15 +16,15 @@ pub const OPERATION: &str = "ShareBuckets";
 pub enum Request {
     /// Replaces what this site shares with each peer. The store forgets the peers that are not named.
     Configure { peers: BTreeMap<String, Vec<Scope>> },
-    /// Returns the next [`Response::Message`] for a peer, as soon as there is something to say or after the wait.
+    /// Returns the next [`Response::Message`] for a peer, as soon as there is an update to send or after `wait_millis`.
     Next { peer: String, wait_millis: u64 },
     /// Applies a peer's message, and returns the [`Response::Message`] that answers it.
     Answer { peer: String, message: Message },
-    /// Applies a peer's answer.
+    /// Applies the message with which a peer has answered.
     Take { peer: String, message: Message },
     /// Returns the [`Response::Status`] once its revision differs from `after`, or [`Response::Done`] after the wait.
     Status { after: Option<u64>, wait_millis: u64 },
-    /// Returns [`Response::Cleared`] with those of the buckets whose objects may travel now, because their destination has
+    /// Returns [`Response::Cleared`] with the `buckets` whose objects may be replicated now, because their destination has
     /// every setting that was written before this request. It waits until that is true of at least one.
     Clear { peer: String, buckets: Vec<String>, is_sending: bool, wait_millis: u64 },
     /// Resolves a conflict. Without a peer, it undoes the deletion of the bucket at other sites.
@@ -68,7 +68,7 @@ pub enum Response {
     Settings(Effective),
 }
 
-/// What a store knows about the buckets that it shares.
+/// The status of the buckets that a store shares with its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -93,7 +93,8 @@ pub struct BucketStatus {
     pub since_millis: u64,
     /// The cause and the remedy. For a bucket that is in sync it is a warning, or empty.
     pub detail: String,
-    /// Set while the bucket needs links. It survives restarts and outages.
+    /// The binding to the peer's bucket, which is set while the bucket needs replication links. It survives
+    /// restarts and outages.
     pub binding: Option<Binding>,
     /// Whether a class selects the bucket.
     #[serde(default)]
@@ -108,9 +109,9 @@ pub enum BucketState {
     InSync,
     /// The creation, a setting or the deletion has not been confirmed yet.
     Pending,
-    /// A site cannot apply a setting, so objects wait.
+    /// A site cannot apply one of the bucket's settings, so its objects are not replicated yet.
     Blocked,
-    /// An operator must decide.
+    /// The buckets at the two sites conflict, and an operator must resolve that.
     Conflict,
     /// The peer does not select the bucket.
     Declined,

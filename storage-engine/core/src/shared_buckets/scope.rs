@@ -13,7 +13,7 @@ pub struct Scope {
     pub exclude: Vec<String>,
     pub sends: bool,
     pub receives: bool,
-    /// Whether changes of settings travel too.
+    /// Whether changes to the buckets' settings are replicated too.
     pub settings: bool,
     /// How long this site keeps the noncurrent versions of these buckets.
     pub history_days: Option<u32>,
@@ -26,7 +26,7 @@ pub struct Scope {
 #[serde(default)]
 pub struct ClassScope {
     pub name: String,
-    /// Patterns of namespaces.
+    /// The patterns of the namespaces in which the peer may create buckets.
     pub namespaces: Vec<String>,
     /// The beginning of each name, in which `{namespace}` stands for the team's namespace.
     pub prefix: String,

@@ -147,7 +147,7 @@ impl Exchange {
         self.is_known
     }
 
-    /// Whether either store is waiting for a message.
+    /// Whether a message is due, because a notice or an acknowledgement is outstanding in either direction.
     pub fn has_news(&self) -> bool {
         self.confirmed != Some(self.last.number) || self.owes_answer || !self.is_known
     }
@@ -202,7 +202,7 @@ impl Exchange {
         message
     }
 
-    /// Takes a message of the peer, and returns the names whose notices have changed.
+    /// Applies a message from the peer, and returns the bucket names whose notices have changed.
     pub fn receive(&mut self, message: Message) -> Vec<String> {
         let Message { after, through, has_more, acknowledged, notices, window_starts, .. } = message;
         self.confirmed = (acknowledged.stream == self.last.stream).then(|| acknowledged.number.min(self.last.number));

@@ -1,11 +1,11 @@
-//! Decides whether a claim may have its bucket: whose the name is, and what the namespace has left.
+//! Decides whether a team's claim may have its bucket, from the owner of the name and the limits of the namespace.
 use super::{Claim, ClaimId, Outcome, Reason, Team, TeamBucket};
 use std::collections::BTreeMap;
 
 /// All buckets of a store by name. Those that belong to no team have no value.
 pub type Inventory = BTreeMap<String, Option<TeamBucket>>;
 
-/// How many times its quota a bucket can hold: the quota itself, and twice that in recoverable data.
+/// How many times its quota a bucket can store: the quota itself, and twice that in recoverable data.
 const HELD_PER_QUOTA: u64 = 3;
 /// The most buckets that a refusal names.
 const NAMED_MAX: usize = 10;
@@ -66,7 +66,7 @@ impl TeamBucket {
     }
 }
 
-/// What one team has in all.
+/// The totals over all buckets of one team.
 #[derive(Clone, Copy, Default)]
 struct Total {
     bytes: u128,
@@ -79,7 +79,7 @@ pub struct Admission<'a> {
     inventory: Inventory,
     /// The bucket of each bound claim.
     bound: BTreeMap<ClaimId, String>,
-    /// By namespace, which may stand for several teams.
+    /// The totals of each team, by namespace. Several teams can have the same namespace.
     totals: BTreeMap<String, Vec<(Team, Total)>>,
 }
 

@@ -20,7 +20,7 @@ pub enum Request {
         #[serde(default)]
         private: BTreeSet<String>,
     },
-    /// Changes nothing.
+    /// Lists the buckets of teams without changing anything.
     List,
     /// Gives an existing bucket to a namespace of this site. Only administrators may ask for this.
     Assign { bucket: String, class: String, namespace: String },
@@ -37,7 +37,7 @@ pub enum Request {
 /// The terms of classes by name.
 pub type Classes = BTreeMap<String, ClassTerms>;
 
-/// What a class decides for all of its buckets, whatever replicates them. It is also stored.
+/// The settings that a class applies to all of its buckets, however they are replicated. They are also stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClassTerms {
@@ -87,7 +87,7 @@ pub struct Claim {
     pub settings: Declared,
 }
 
-/// What one namespace may have of a class.
+/// The limits on the buckets that one namespace may have in a class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
@@ -136,7 +136,7 @@ crate::word_enum! {
     /// The kind of a [`Refusal`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum Reason {
-        /// The name is somebody else's, or another claim has the bucket.
+        /// The bucket name belongs to another owner, or another claim has bound the bucket.
         BucketConflict = "BucketConflict",
         /// The name is invalid, reserved or outside the class's prefix, or the claim is bound to another bucket.
         InvalidBucketName = "InvalidBucketName",
