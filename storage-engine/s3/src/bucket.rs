@@ -80,7 +80,7 @@ pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) 
                 return Err(s3_error!(NotImplemented, "{FORCE_CREATE} cannot enable Object Lock; {advice}."));
             }
         }
-        // As in S3's oldest region, so that tools may create what they need without looking.
+        // As in S3's us-east-1, creating an existing bucket succeeds, so that tools need not check for it first.
         Err(Error::BucketExists) if &*handler.region == REGION_WITHOUT_NAME && !is_elsewhere => {}
         Err(error) => return Err(handler.fail(error)),
     }

@@ -121,7 +121,7 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
     }
 }
 
-/// Says why Object Lock refuses a request, with a readable date.
+/// Returns the message for a request that Object Lock refuses, with a readable date.
 fn locked(why: GuardRefusal) -> String {
     const BYPASS: &str = "; overriding it requires x-amz-bypass-governance-retention, and a user with \
         s3:BypassGovernanceRetention in a policy or bypass_governance: true in the configuration";
@@ -133,15 +133,15 @@ fn locked(why: GuardRefusal) -> String {
     format!("the version is under {mode} retention until {}{remedy}", super::request::text::date(until_millis))
 }
 
-/// An error as a sentence of its own.
+/// Formats a master key error as a complete sentence.
 fn sentence(why: &KeyError) -> String {
     let text = why.to_string();
     let mut letters = text.chars();
     letters.next().map(|first| first.to_uppercase().chain(letters).collect::<String>() + ".").unwrap_or_default()
 }
 
-/// A delete marker that is read as the latest version is an absent key; named by its id, it is something that cannot
-/// be read.
+/// Returns the error for reading a delete marker: `NoSuchKey` if it was read as the latest version, and `MethodNotAllowed` if
+/// the request named its version ID.
 fn delete_marker(version_id: String, by_id: bool) -> S3Error {
     let marker = (header("x-amz-delete-marker"), "true".to_owned());
     let id = (header("x-amz-version-id"), version_id);

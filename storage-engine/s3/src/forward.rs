@@ -171,7 +171,7 @@ async fn write(handler: &S3Handler, upstream: &Upstream, call: &mut Call<'_>) ->
         // The upload may have begun at the old store's own endpoint.
         "UploadPart" | "UploadPartCopy" => upload_id.to_owned(),
         "CompleteMultipartUpload" | "AbortMultipartUpload" => {
-            // A record that stays is removed when the uploads are listed.
+            // If the record of the upload cannot be removed now, it is removed when the uploads are listed.
             _ = upstream.forget_upload(&route.key, upload_id).await;
             let location = xml::escape(&host::url(call.extensions.get(), call.headers, call.uri.path()));
             reply.document = xml::replace(&reply.document, "Location", &|_| Some(location.clone()));

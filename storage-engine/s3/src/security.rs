@@ -1,4 +1,4 @@
-//! Who sent an S3 request and what they may do: authentication, authorization, temporary credentials and auditing.
+//! Authentication, authorization, temporary credentials and auditing of S3 requests.
 pub(super) mod access;
 pub(super) mod audit;
 pub(super) mod auth;

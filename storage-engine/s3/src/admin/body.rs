@@ -12,9 +12,9 @@ const UNRESERVED_BYTES_MAX: usize = 256;
 
 /// The unread body of an admin request.
 pub struct AdminBody {
-    /// What [`Self::peek`] has read.
+    /// The bytes that [`Self::peek`] has already read from the start of the body.
     start: Vec<u8>,
-    /// `None` once the body has ended.
+    /// The unread rest of the body, or `None` once the body has ended.
     rest: Option<Body>,
     stated_bytes: Option<usize>,
 }

@@ -7,7 +7,7 @@ use s3s::dto::{CORSConfiguration, DeleteBucketCorsInput, GetBucketCorsInput, Get
 use s3s::{S3Result, s3_error};
 use storage_object::DocumentKind;
 
-/// Most rules of a configuration, as in S3.
+/// The maximum number of rules in a CORS configuration, as in S3.
 const RULES_MAX: usize = 100;
 /// The methods that a rule can allow.
 pub const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];

@@ -14,7 +14,7 @@ use storage_object::DocumentKind;
 /// Where a configuration comes from, with the bucket that it is for.
 #[derive(Clone, Copy)]
 pub(super) enum Source<'a> {
-    /// A rule's link, which may not carry access settings.
+    /// The link of a replication rule, which may not copy access settings.
     Link,
     /// A site that shares the bucket. The users that it names need not exist here.
     Member(&'a str),

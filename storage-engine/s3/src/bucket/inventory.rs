@@ -19,36 +19,36 @@ use uuid::Uuid;
 
 const KIND: DocumentKind = DocumentKind::Inventories;
 const ARN: &str = "arn:aws:s3:::";
-/// With the rest of its name, a file below such a prefix still has a valid key.
+/// The maximum length of an inventory's destination prefix. It leaves enough space for the rest of each file's key.
 const PREFIX_BYTES_MAX: usize = 512;
 
-/// One configuration, as it is kept.
+/// One inventory configuration in its stored form.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Inventory {
     is_enabled: bool,
     is_weekly: bool,
     has_all_versions: bool,
-    /// It lists the keys with this prefix.
+    /// The prefix of the keys that the inventory lists.
     prefix: Option<String>,
     /// The optional columns.
     fields: Vec<String>,
     destination: String,
-    /// A bucket that is made again under that name may be somebody else's.
+    /// The ID of the destination bucket. A bucket that is recreated under the same name may belong to another user.
     destination_id: Uuid,
     destination_prefix: Option<String>,
     destination_owner: Option<String>,
     is_encrypted: bool,
-    /// `None`: the newest master key.
+    /// The master key that encrypts the inventory's files, or `None` for the newest one.
     master_key: Option<String>,
-    /// When the last list was begun, in Unix milliseconds.
+    /// When the last completed inventory report was started, in Unix milliseconds.
     written_millis: Option<u64>,
-    /// `None`: it was set by a version that recorded no author.
+    /// The user who configured the inventory, or `None` if an earlier release stored it without one.
     author: Option<Author>,
 }
 
 impl Inventory {
-    /// What the keys of its files begin with.
+    /// Returns the key prefix of the inventory's files in the destination bucket.
     fn folder(&self, bucket: &str, id: &str) -> String {
         match self.destination_prefix.as_deref().unwrap_or_default().trim_end_matches('/') {
             "" => format!("{bucket}/{id}/"),
@@ -94,7 +94,7 @@ pub async fn set(handler: &S3Handler, request: S3Request<dto::PutBucketInventory
         }
         found => found.map_err(|e| handler.unread(e))?.id.0,
     };
-    // The store writes the files, but only where the sender could.
+    // The store writes the files itself, so check that the sender would be allowed to write them.
     let rules = handler.rules(to).await?;
     sender(&request.extensions)?.may_under(Some(&rules), "s3:PutObject", to, &inventory.folder(&bucket, &id))?;
     if inventory.destination_owner.as_ref().is_some_and(|owner| owner != handler.owner_of(&rules)) {

@@ -19,7 +19,7 @@ use storage_drive::entropy;
 use storage_model::version::Version;
 use storage_object::{DocumentKind, Error, ObjectServices};
 
-/// Most rules of a configuration, and most characters of a rule id, as in S3.
+/// The maximum number of rules in a lifecycle configuration, as in S3.
 const RULES_MAX: usize = 1_000;
 const ID_CHARS_MAX: usize = 255;
 
@@ -148,7 +148,7 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     positive("DaysAfterInitiation' for AbortIncompleteMultipartUpload", abort.days_after_initiation)
 }
 
-/// Returns whether the rule has any.
+/// Validates the transitions of a lifecycle rule, and returns whether it has any.
 fn check_transitions(rule: &LifecycleRule) -> S3Result<bool> {
     let of_latest = rule.transitions.as_deref().unwrap_or_default();
     let of_older = rule.noncurrent_version_transitions.as_deref().unwrap_or_default();
@@ -181,8 +181,8 @@ fn check_transitions(rule: &LifecycleRule) -> S3Result<bool> {
     Ok(!of_latest.is_empty() || !of_older.is_empty())
 }
 
-/// Checks that a rule asks of markers and uploads nothing that they do not have. Earlier versions took such rules, so they
-/// may still come from other sites.
+/// Checks that a rule does not filter delete markers or multipart uploads by tags or size, which they do not have. Earlier
+/// releases accepted such rules, so they may still arrive from other sites.
 fn check_filter(rule: &LifecycleRule) -> S3Result<()> {
     let filter = rule.filter.clone().unwrap_or_default();
     let and = filter.and.unwrap_or_default();

@@ -82,10 +82,10 @@ pub async fn begin<I, O: Default>(
     Ok(response)
 }
 
-/// An S3 client that listens.
+/// An S3 client that is listening for bucket events.
 struct Client {
     handler: S3Handler,
-    /// `None`: the client is anonymous.
+    /// The client's credentials, or `None` if it is anonymous.
     credentials: Option<Credentials>,
     context: RequestContext,
     is_mc: bool,
@@ -138,7 +138,7 @@ fn wanted(uri: &Uri) -> S3Result<Wanted> {
     let mut wanted = Wanted { rule: SendRule::default(), ping: None };
     for (name, value) in query {
         match name.as_str() {
-            // Clients ask for all that MinIO has; what never happens here is never heard.
+            // Clients ask for all of MinIO's event types, so those that this store never sends are accepted too.
             HEARD if value.starts_with("s3:") => wanted.rule.events.push(value),
             HEARD => {
                 // MinIO's clients look for this sentence.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use storage_object::DocumentKind;
 
-/// Most of one kind in a bucket; so many fit one page of their list.
+/// The maximum number of configurations of one type in a bucket. They all fit into one page of a listing.
 const COUNT_MAX: usize = 100;
 const ID_BYTES_MAX: usize = 64;
 

@@ -12,9 +12,9 @@ use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use storage_drive::entropy;
 use storage_services::event::{Destination, Notifications, SendRule};
 
-/// Most rules of a bucket, as in S3.
+/// The maximum number of notification rules of a bucket, as in S3.
 pub(super) const RULES_MAX: usize = 100;
-/// Most characters of a rule's id.
+/// The maximum length of a notification rule's ID, in characters.
 const ID_CHARS_MAX: usize = 255;
 
 pub async fn get(
@@ -62,7 +62,7 @@ pub async fn set(handler: &S3Handler, input: PutBucketNotificationConfigurationI
     Ok(())
 }
 
-/// The three lists of S3 as one.
+/// Converts the queue, topic and function configurations of a request into one list of notification rules.
 pub(super) fn rules(asked: NotificationConfiguration) -> S3Result<Notifications> {
     if asked.event_bridge_configuration.is_some() {
         let why = "EventBridge is not supported. Use a notification target of this store.";
@@ -82,7 +82,7 @@ pub(super) fn rules(asked: NotificationConfiguration) -> S3Result<Notifications>
     Ok(Notifications { rules: queues.chain(topics).chain(functions).map(rule).collect::<S3Result<_>>()? })
 }
 
-/// Prefix and suffix of a filter. Their names are written in any case.
+/// Returns the key prefix and suffix of a notification filter. The names of its rules are case-insensitive.
 fn ends(filter: Option<NotificationConfigurationFilter>) -> S3Result<(String, String)> {
     let (mut prefix, mut suffix) = (None, None);
     for rule in filter.and_then(|filter| filter.key).and_then(|key| key.filter_rules).into_iter().flatten() {

@@ -11,7 +11,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use storage_core::access::Users;
 use storage_object::DocumentKind;
 
-/// Largest policy in bytes, as in S3.
+/// The maximum size of a bucket policy in bytes, as in S3.
 const POLICY_BYTES_MAX: usize = 20 << 10;
 pub async fn get(handler: &S3Handler, input: GetBucketPolicyInput) -> S3Result<GetBucketPolicyOutput> {
     let bucket = &input.bucket;

@@ -35,7 +35,7 @@ impl CountedRequest {
     ) -> Option<Self> {
         let covering = rules.counted.iter().filter(|(_, prefix)| key.unwrap_or_default().starts_with(*prefix));
         let filters: Vec<String> = covering.map(|(id, _)| id.clone()).collect();
-        // These drop counts, and would bring them back at once.
+        // These operations delete the bucket's counters, and counting them would recreate those at once.
         let forgets = matches!(operation, "DeleteBucket" | "DeleteBucketMetricsConfiguration");
         (!filters.is_empty() && !forgets).then(|| CountedRequest {
             bucket: bucket.to_owned(),
@@ -55,7 +55,7 @@ impl CountedRequest {
     }
 }
 
-/// What the traffic counters of the whole store need to know about a request.
+/// The details of a request that the store-wide traffic counters need.
 pub struct Traffic {
     body_bytes: u64,
     is_head: bool,

@@ -16,7 +16,7 @@ use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::bucket::state::DefaultEncryption;
 use storage_object::{Bucket, BucketLock, DocumentKind, Error, ObjectServices, Quota, Versioning};
 
-/// Follows the name of a user who is absent or somebody else here. No user's name has parentheses.
+/// The suffix for the name of a peer's user who is absent or is a different user at this site. No real name has parentheses.
 pub const ELSEWHERE: &str = "(elsewhere)";
 /// The longest name or ID that a peer may send.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -94,7 +94,7 @@ pub fn set_field(handler: &S3Handler, bucket: &mut Bucket, setting: Setting, val
                 name => name.to_owned(),
             });
             if owner != bucket.owner {
-                // The date says which user of that name is meant.
+                // User names can be reused, so the creation time is reset to make the name refer to its present user.
                 (bucket.owner, bucket.created_millis) = (owner, handler.objects.now_millis());
             }
         }

@@ -39,7 +39,7 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Answers the requests about shared buckets and about the buckets of teams.
 pub(crate) struct BucketSharing {
     rounds: Arc<Rounds>,
-    /// It is locked before the turn of the rounds.
+    /// The state of the teams' claims. Lock it before `Rounds::turn`.
     claims: Arc<tokio::sync::Mutex<Claims>>,
 }
 
@@ -124,7 +124,7 @@ impl BucketSharing {
         finished.map_err(|error| Error::Unavailable(error.to_string()))?
     }
 
-    /// Keeps the state current until `is_reached` says so, or the wait is over.
+    /// Runs rounds as changes arrive, until `is_reached` returns true or `wait_millis` has passed.
     async fn until(&self, wait_millis: u64, is_reached: &(dyn Fn(&State) -> bool + Sync)) -> Result<(), Error> {
         let deadline = deadline(wait_millis);
         let activity = &self.rounds.handler.objects.sets().activity;
@@ -162,7 +162,8 @@ impl BucketSharing {
         if self.rounds.is_outdated(buckets) {
             self.run(Input::Nothing).await?;
         }
-        // Later changes do not count, so that a stream of them cannot hold objects back for ever.
+        // Only the changes before this request are awaited, so that a stream of later ones cannot delay
+        // replication indefinitely.
         let mut required = BTreeMap::new();
         loop {
             let mut rounds = self.rounds.finished.subscribe();

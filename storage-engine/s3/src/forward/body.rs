@@ -12,7 +12,7 @@ use storage_object::{Body, BodyClaims, Error};
 /// The size of an aws-chunked chunk, as in the AWS SDKs.
 const CHUNK_BYTES: u64 = 64 << 10;
 
-/// How a verified body has ended. The HTTP client that reads the body reports neither.
+/// The checksums or the error with which a verified body has ended. The HTTP client that reads the body reports neither.
 #[derive(Default)]
 pub struct Outcome {
     /// The checksums that the client asked for, in base64 by algorithm.

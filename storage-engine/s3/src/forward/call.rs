@@ -9,7 +9,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use storage_object::migration::{OldRequest, Upstream};
 
-/// What the authorizer has decided about. It is in a request's extensions only if one of its buckets is being migrated.
+/// The old stores that an authorized request involves. It is in the request's extensions only during a migration.
 #[derive(Clone)]
 pub struct Route {
     pub operation: String,

@@ -25,7 +25,7 @@ use storage_model::version::Version;
 use storage_object::{DocumentKind, ObjectServices};
 use storage_services::account::{acl_of_object, object_acl_text};
 
-/// Headers that grant something, each with a list of grantees.
+/// The `x-amz-grant-*` headers, each with the permission that it gives to its list of grantees.
 const GRANT_HEADERS: [(&str, Permission); 5] = [
     ("x-amz-grant-read", Permission::Read),
     ("x-amz-grant-write", Permission::Write),
@@ -42,7 +42,7 @@ impl BucketRules {
     }
 }
 
-/// The list that a request asks for in its headers, by a name or by grants; `None`: it asks for none.
+/// Parses the canned ACL or the grants in a request's headers. Returns `None` if the request specifies no ACL.
 ///
 /// # Errors
 /// 400 for names and grantees that do not exist, and for both ways at once.
@@ -104,7 +104,7 @@ fn grantee(kind: &str, name: &str, users: &Users) -> S3Result<Grantee> {
     }
 }
 
-/// Reads a list from the body of a request. `current`: who owns what it is for.
+/// Parses the ACL in a request body. `current` is the owner of the bucket or object, which an ACL cannot change.
 fn of_document(document: AccessControlPolicy, current: &str, users: &Users) -> S3Result<Acl> {
     if document.owner.and_then(|owner| owner.id).is_some_and(|id| id != current) {
         return Err(s3_error!(AccessDenied, "The owner is {current}. An ACL cannot change the owner."));
@@ -124,7 +124,7 @@ fn of_document(document: AccessControlPolicy, current: &str, users: &Users) -> S
     Ok(Acl { owner: None, grants: given.into_iter().map(grant).collect::<S3Result<_>>()? })
 }
 
-/// A list as S3 shows it.
+/// Converts an ACL to the grants of an S3 response.
 fn shown(list: &Acl, owner: &str, bucket_owner: &str) -> Vec<dto::Grant> {
     let one = |grant: &Grant| {
         let id = match &grant.to {
@@ -162,7 +162,7 @@ fn not_supported() -> S3Error {
     )
 }
 
-/// Checks a list for something in a bucket where lists do not count: it must say what holds anyway.
+/// Checks an ACL for a bucket in which ACLs are disabled. It may grant only the access that exists without it.
 pub fn check_uncounted(list: &Acl, bucket_owner: &str, is_public: bool) -> S3Result<()> {
     let holds = |grant: &Grant| match &grant.to {
         Grantee::Owner | Grantee::BucketOwner => true,
@@ -173,7 +173,7 @@ pub fn check_uncounted(list: &Acl, bucket_owner: &str, is_public: bool) -> S3Res
     if list.grants.iter().all(holds) { Ok(()) } else { Err(not_supported()) }
 }
 
-/// Refuses lists that open something to the public where that is blocked.
+/// Refuses a public ACL if the bucket's public access block forbids it.
 fn check_block(list: &Acl, rules: &BucketRules) -> S3Result<()> {
     if list.is_public() && rules.block.block_public_acls == Some(true) {
         return Err(s3_error!(AccessDenied, "Public ACLs are blocked by the BlockPublicAcls setting of the bucket."));
@@ -260,7 +260,7 @@ fn acl_with_enforced_owner() -> S3Error {
     custom("InvalidBucketAclWithObjectOwnership", StatusCode::BAD_REQUEST, why)
 }
 
-/// The one list that a request for PutBucketAcl or PutObjectAcl names, in its headers or in its body.
+/// Parses the ACL of a PutBucketAcl or PutObjectAcl request, which is either in its headers or in its body.
 pub fn asked(
     headers: &HeaderMap,
     document: Option<AccessControlPolicy>,
@@ -360,7 +360,7 @@ pub async fn set_ownership(handler: &S3Handler, input: PutBucketOwnershipControl
 }
 
 pub async fn clear_ownership(handler: &S3Handler, input: DeleteBucketOwnershipControlsInput) -> S3Result<()> {
-    // As in S3 lists count from now on. The document stays, without a word, because a bucket that has none enforces its owner.
+    // As in S3, this enables ACLs. An empty document stays, because a bucket without one has `BucketOwnerEnforced`.
     let unsaid = Ownership::Unsaid.name().to_owned();
     handler.set_rule(&input.bucket, DocumentKind::Ownership, Some(unsaid)).await
 }

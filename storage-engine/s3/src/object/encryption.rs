@@ -22,7 +22,7 @@ use storage_object::bucket::state::DefaultEncryption;
 
 /// The header by which a client asks for encryption.
 const HEADER: &str = "x-amz-server-side-encryption";
-/// The header by which it names a master key.
+/// The header with which a client names the master key for SSE-KMS.
 pub const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
 /// The prefix of the SSE-C headers for the object itself, as opposed to the source of a copy.
@@ -35,7 +35,7 @@ pub struct GivenKey {
     pub md5: String,
 }
 
-/// Shows a client which key was used.
+/// Sets the SSE-C algorithm and the key's MD5 in a response, if the request had a key.
 macro_rules! show_key {
     ($output:expr, $given:expr) => {
         if let Some(given) = &$given {

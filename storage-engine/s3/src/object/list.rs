@@ -25,7 +25,7 @@ use s3s::{S3Request, S3Response, S3Result, s3_error};
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// Most rows of a page, as in S3; a client that asks for more gets this many.
+/// The maximum number of entries in a page of a listing, as in S3. A client that asks for more gets this many.
 const ROWS_MAX: i32 = 1000;
 /// How long a page may spend on deleted keys. Common clients wait 30 or 60 seconds for a response.
 const PAGE_TIME: Duration = Duration::from_secs(20);
@@ -50,7 +50,8 @@ impl Names {
             Some(_) => Err(s3_error!(InvalidArgument, "Invalid Encoding Method specified in Request.")),
         }
     }
-    /// The same, or encoded if the page has a name that XML cannot hold. The answer says so, as if it had been asked for.
+    /// Turns URL encoding on if the page has a name that XML cannot represent. The response then reports the encoding as if the
+    /// client had asked for it.
     fn that_fit(self, page: &ListPage) -> Names {
         let mut names = page.entries.iter().map(|entry| &entry.version.key).chain(&page.common_prefixes);
         Names(self.0 || names.any(|name| name.contains(is_beyond_xml)))
@@ -70,7 +71,7 @@ impl Names {
     }
 }
 
-/// One page; with `limit` 0 it only checks that the bucket exists.
+/// Reads one page of a listing. With a limit of 0, it only checks that the bucket exists.
 async fn page(handler: &S3Handler, extensions: &Extensions, bucket: &str, list: ListQuery) -> S3Result<ListPage> {
     if list.limit == 0 {
         handler.bucket_seen(extensions, bucket).await?;
@@ -91,7 +92,7 @@ async fn page(handler: &S3Handler, extensions: &Extensions, bucket: &str, list: 
     Ok(page)
 }
 
-/// Whose the versions of a bucket are.
+/// Looks up the owners of the versions in a listing.
 struct Owners<'a> {
     handler: &'a S3Handler,
     rules: &'a BucketRules,

@@ -17,7 +17,7 @@ use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::bucket::state::require_lock;
 use storage_object::{BucketLock, Error, ObjectServices, OpenedVersion, Protection};
 
-/// The protection that the headers of a write request.
+/// Parses the retention and legal hold in the Object Lock headers of a write request.
 macro_rules! asked {
     ($input:expr) => {
         $crate::object::lock::protection(
@@ -29,7 +29,7 @@ macro_rules! asked {
 }
 pub(crate) use asked;
 
-/// Fills the headers that show the guards of a version.
+/// Sets the Object Lock headers of a response from a version's retention and legal hold.
 macro_rules! show {
     ($out:expr, $guards:expr) => {{
         let guards = $guards;
@@ -130,7 +130,7 @@ pub async fn set_bucket(handler: &S3Handler, input: PutObjectLockConfigurationIn
     Ok(())
 }
 
-/// The period of a default retention; `None`: it is not given in exactly one unit.
+/// Parses the period of a default retention. Returns `None` unless exactly one of `days` and `years` is given.
 fn period(days: Option<i32>, years: Option<i32>) -> Option<S3Result<Period>> {
     let not_positive = || s3_error!(InvalidArgument, "Default retention period must be a positive integer value.");
     let count = |n: i32| u32::try_from(n).map_err(|_| not_positive());

@@ -34,7 +34,7 @@ pub async fn create(
     request: S3Request<CreateMultipartUploadInput>,
 ) -> S3Result<CreateMultipartUploadOutput> {
     let S3Request { input, headers, extensions, .. } = request;
-    // The object belongs to the trace of this request, although a later Complete makes it.
+    // The object belongs to the trace of this request, although CompleteMultipartUpload creates it later.
     let traced = traced("CreateMultipartUpload", &input.bucket, &input.key, &headers, &extensions);
     let checksum = upload_checksum(input.checksum_algorithm.as_ref(), input.checksum_type.as_ref())?;
     let checksum_type = checksum.as_ref().map(checksum_type);
@@ -211,7 +211,7 @@ fn with_key(expect: BodyClaims, given: Option<&GivenKey>) -> BodyClaims {
     BodyClaims { customer_key: given.map(|given| given.key.clone()), ..expect }
 }
 
-/// `bytes=first-last`; both are required and within the source.
+/// Parses the source range of UploadPartCopy, `bytes=first-last`. Both positions are required and must be within `size`.
 pub fn copy_range(text: &str, size: u64) -> S3Result<std::ops::Range<u64>> {
     match Range::parse(text) {
         Ok(Range::Int { first, last: Some(last) }) if last < size => Ok(first..last + 1),

@@ -94,13 +94,13 @@ impl ReadConditions {
     }
 }
 
-/// The bytes that a request asks for.
+/// The range or part of an object that a GET or HEAD asks for.
 struct RequestedBytes {
     range: Option<Range>,
     part: Option<i32>,
 }
 
-/// The bytes that it gets.
+/// The bytes of an object that a GET or HEAD is answered with, and the headers that describe them.
 #[derive(Debug, PartialEq)]
 struct ServedBytes {
     bytes: ops::Range<u64>,
@@ -312,7 +312,8 @@ fn part_page(birth: &Birth, marker: Option<i32>, most: Option<i32>) -> S3Result<
     })
 }
 
-/// Opens a version for reading: the one that the guard looked at, or from another store if it is not here yet.
+/// Opens a version for reading. It reuses the version that authorized the request, and proxies the read to another site if the
+/// version has not been replicated here yet.
 async fn open_anywhere(
     handler: &S3Handler,
     extensions: &Extensions,
@@ -328,12 +329,12 @@ async fn open_anywhere(
     opened.map_err(|e| handler.unread_by_id(e, id.is_some()))
 }
 
-/// When an object expires, if it is the latest version of its key.
+/// Returns the `x-amz-expiration` header of an object, if it is the latest version of its key.
 async fn expiration(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -> Option<String> {
     if opened.is_latest { lifecycle::expiration(handler, bucket, opened.version()).await } else { None }
 }
 
-/// The headers that say which other store a version was read from, or that the history leaves a doubt about it.
+/// Returns the header that names the site from which a version was proxied, or that marks the result of a view as uncertain.
 fn read_from(sender: &Sender, opened: &OpenedVersion) -> HeaderMap {
     if sender.view.as_ref().is_some_and(|view| !view.is_certain) {
         return HeaderMap::from_iter([(header("x-isthmus-uncertain"), HeaderValue::from_static("true"))]);
@@ -342,7 +343,7 @@ fn read_from(sender: &Sender, opened: &OpenedVersion) -> HeaderMap {
     place.into_iter().map(|place| (header("x-isthmus-read-from"), place)).collect()
 }
 
-/// `Expires` as its owner wrote it, for values that are no dates.
+/// Returns the `Expires` header as the client wrote it, for values that are not dates.
 fn expires(birth: &Birth) -> Option<(HeaderName, HeaderValue)> {
     Some((header("expires"), HeaderValue::try_from(birth.headers.get("expires")?).ok()?))
 }

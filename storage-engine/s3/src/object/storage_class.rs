@@ -12,7 +12,7 @@ use storage_object::ColdCopy;
 const HEADER: &str = "x-amz-storage-class";
 /// The class of objects without one.
 const STANDARD: &str = "STANDARD";
-/// Classes of buckets for general purposes.
+/// The storage classes of S3's general purpose buckets.
 const KNOWN: [&str; 8] = [
     STANDARD,
     "REDUCED_REDUNDANCY",

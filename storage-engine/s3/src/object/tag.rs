@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use storage_core::trace::TracedRequest;
 use storage_object::{DocumentKind, ObjectServices};
 
-/// Most tags of an object, as in S3.
+/// The maximum number of tags on an object, as in S3.
 pub const OBJECT_TAGS_MAX: usize = 10;
 /// The maximum number of tags on a bucket, as in S3.
 pub const BUCKET_TAGS_MAX: usize = 50;
-/// Most characters of a tag's key and of its value, as in S3.
+/// The maximum lengths of a tag's key and of its value, in characters, as in S3.
 const TAG_CHARS_MAX: (usize, usize) = (128, 256);
 
 /// Parses and validates the tag set in an `x-amz-tagging` header.
@@ -59,7 +59,7 @@ pub fn within_limits(set: BTreeMap<String, String>, most: usize) -> S3Result<BTr
     }
 }
 
-/// Refuses what S3 does not take from clients, and what could not be sent to its own buckets.
+/// Validates a client's tags as S3 does: only certain characters are allowed, and no key may begin with `aws:`.
 fn as_clients_may(set: BTreeMap<String, String>) -> S3Result<BTreeMap<String, String>> {
     let is_taken = |c: char| c.is_alphanumeric() || c.is_whitespace() || "+-=._:/@".contains(c);
     let other = set.iter().find_map(|(key, value)| {

@@ -28,9 +28,9 @@ use storage_model::version::MadeBy;
 use storage_object::operation::delete::DeleteOptions;
 use storage_object::{self as object, BodyClaims, Error, NewObject, ObjectServices};
 
-/// Most bytes of user metadata, names and values together, as in S3.
+/// The maximum size of an object's user metadata, names and values together, as in S3.
 const METADATA_BYTES_MAX: usize = 2048;
-/// Most keys of one DeleteObjects, as in S3.
+/// The maximum number of keys in one DeleteObjects request, as in S3.
 pub const DELETE_KEYS_MAX: usize = 1000;
 /// Deletes of one DeleteObjects that run at the same time; they share the syncs of the drives.
 const DELETES_TOGETHER: usize = 32;
@@ -219,7 +219,7 @@ fn seconds(date: Option<&Timestamp>) -> S3Result<Option<u64>> {
     Ok(date.map(lock::millis).transpose()?.map(|millis| millis / 1000))
 }
 
-/// Deleting something that does not exist succeeds, as in S3.
+/// Turns the error for a missing object into a success, because deleting one succeeds in S3.
 async fn absent_is_deleted(
     deleting: impl Future<Output = Result<object::Deleted, Error>>,
 ) -> Result<object::Deleted, Error> {
@@ -377,7 +377,7 @@ pub fn source_holds(unmet: Option<Unmet>) -> S3Result<()> {
     }
 }
 
-/// The bytes of a range as a body; an empty range reads nothing.
+/// Returns a byte range of an opened version as a body. An empty range reads nothing.
 pub fn bytes_of(opened: &object::OpenedVersion, range: std::ops::Range<u64>) -> object::Body {
     if range.is_empty() {
         return stream::empty().boxed();

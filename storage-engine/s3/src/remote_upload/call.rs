@@ -1,4 +1,4 @@
-//! Has the site that began an upload execute a call that this site has authorized.
+//! Forwards an authorized call on a multipart upload to the site that began the upload.
 use super::locate::{Location, RemoteUploads};
 use super::message::{Checksums, Chunk, Outcome, PartHead, Reply, Request, Step, unavailable};
 use super::transfer::{WINDOW_CHUNKS, split};
@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 /// How long a completion waits before it starts its response, which then keeps the client's connection alive.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How much longer it waits for its object, besides a second for each MiB.
+/// How much longer a completion waits for its object to be replicated here, in addition to one second for each MiB.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(25);
 

@@ -13,7 +13,7 @@ use storage_object::{Error, ObjectServices, Objects};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-/// The most requests that are on their way. It bounds their memory, and leaves most of the queue to admin commands.
+/// The maximum number of requests in flight. It bounds their memory, and leaves most of the queue to admin commands.
 const REQUESTS_MAX: usize = 32;
 /// The number of uploads whose site is remembered. Any other costs one more round trip.
 const KNOWN_MAX: usize = 1024;
@@ -21,7 +21,7 @@ const KNOWN_MAX: usize = 1024;
 const CHUNK_PATIENCE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// An upload and its site. Neither that nor its options ever change.
+/// A multipart upload, with the site that began it and its options. Neither of those ever changes.
 pub(super) struct Location {
     pub site: String,
     pub bucket: String,
@@ -30,7 +30,7 @@ pub(super) struct Location {
     pub options: Option<BTreeMap<String, String>>,
 }
 
-/// This store's way to the uploads of other sites.
+/// Locates the multipart uploads of other sites, and sends requests for them through the replicator.
 pub struct RemoteUploads {
     pub(super) objects: Objects,
     relay: Relay,

@@ -43,7 +43,7 @@ pub(super) enum Step {
     Abort,
 }
 
-/// What the client has declared about a part. The upload's site verifies it.
+/// The values that the client has declared for a part, which the upload's site verifies.
 #[derive(Serialize, Deserialize)]
 pub(super) struct PartHead {
     pub number: u16,

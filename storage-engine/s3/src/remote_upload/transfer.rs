@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const CHUNK_BYTES: usize = 512 << 10;
-/// The chunks of one part that are on their way at once. They fit in the memory that the listener reserves for an upload.
+/// The number of chunks of one part that are in flight at once. They fit in the memory that is reserved for an upload.
 pub(super) const WINDOW_CHUNKS: usize = 6;
 /// How long a slow client may take to fill a chunk before it is sent as it is.
 const FILL_TIMEOUT: Duration = Duration::from_secs(5);

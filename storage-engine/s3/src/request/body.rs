@@ -142,7 +142,7 @@ pub async fn outgoing(opened: &OpenedVersion, range: Range<u64>) -> S3Result<Str
             is_streamed |= !is_uncopied;
             if is_streamed { Download::start(account, opened, range, is_uncopied) } else { opened.read(range) }
         }
-        // Each window would be a request to another store.
+        // A proxied read is not split into windows, because each would be a request to another store.
         Some(_) => {
             budget::reserve(Need::download(size, true)).await?;
             throttled(opened.read(range))

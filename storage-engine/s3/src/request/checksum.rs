@@ -14,7 +14,7 @@ use storage_object::BodyClaims;
 /// Algorithms by their name in lower case, with the length of their value in bytes.
 const ALGORITHMS: [(&str, usize); 5] = [("crc32", 4), ("crc32c", 4), ("crc64nvme", 8), ("sha1", 20), ("sha256", 32)];
 
-/// Largest single upload, as in S3.
+/// The maximum size of one PutObject or UploadPart body, as in S3.
 pub const UPLOAD_BYTES_MAX: u64 = 5 << 30;
 
 /// Fills the five checksum fields of a response from a map (algorithm in lower case to base64).

@@ -64,7 +64,7 @@ fn too_large() -> S3Error {
     s3_error!(MaxMessageLengthExceeded, "The XML body is larger than 2 MiB.")
 }
 
-/// Headers about the chunks and the signature, both of which have been checked.
+/// The headers that describe the chunked encoding and the signature. They are removed once the body has been verified.
 const OF_THE_TRANSFER: [&str; 6] = [
     "authorization",
     "content-encoding",
@@ -82,7 +82,7 @@ pub fn is_chunked(headers: &HeaderMap) -> bool {
 /// The XML body of a request, in its extensions.
 #[derive(Clone)]
 enum XmlBody {
-    /// [`in_one_piece`] has read it.
+    /// A body that [`in_one_piece`] has read completely.
     Read(Bytes),
     /// `s3s` reads it, and [`copy_while_read`] collects it.
     Copied(Arc<Mutex<Vec<u8>>>),

@@ -22,7 +22,7 @@ const IN_UTF8: [(&str, &str); 4] = [
     ("content-type", "x-isthmus-content-type"),
 ];
 
-/// Dates that are conditions.
+/// The headers of conditional requests whose values are dates.
 const DATES: [&str; 4] = [
     "if-modified-since",
     "if-unmodified-since",
@@ -32,7 +32,7 @@ const DATES: [&str; 4] = [
 /// The date formats that `s3s` does not read: a one-digit day, RFC 850, and asctime.
 const FORMS: [&str; 3] = ["%a, %d %b %Y %H:%M:%S GMT", "%A, %d-%b-%y %H:%M:%S GMT", "%a %b %e %H:%M:%S %Y"];
 
-/// What becomes of a header.
+/// How a header must be rewritten for `s3s`.
 #[derive(Debug, PartialEq, Eq)]
 enum Change {
     Leave,

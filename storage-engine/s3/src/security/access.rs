@@ -121,13 +121,13 @@ pub struct Sender {
     /// The versions whose tags or ACLs decided the request. Operations must use these, because a version written since
     /// then was not authorized.
     seen: Vec<SeenVersion>,
-    /// The request is allowed by bucket ownership or an ACL, not by a policy.
+    /// Whether the request is allowed by bucket ownership or an ACL, and not by a policy.
     is_at_home: bool,
     /// Set if the request reads its bucket as it was at an earlier time.
     pub view: Option<Box<Viewed>>,
 }
 
-/// A version that decided about a request.
+/// An object version whose tags or ACL were used to authorize a request.
 #[derive(Clone)]
 struct SeenVersion {
     bucket: String,
@@ -410,7 +410,7 @@ impl Authorizer {
         if target.query.contains_key("uploadId") && (user.is_some() || is_ruled) {
             Box::pin(self.locate_upload(operation, &target, context)).await?;
         }
-        // Most requests are of users without policies in buckets without one: nobody asks anything about them.
+        // Most requests come from unrestricted users to buckets without a policy or ACLs, and need no evaluation.
         let is_judged =
             matches!(operation, "PutBucketInventoryConfiguration" | "PutBucketReplication" | "DeleteBucketReplication")
                 || operation.starts_with("List") && listen::is_asked(context.uri())
@@ -446,7 +446,7 @@ impl Authorizer {
                 _ => rules.clone(),
             };
             if matches!(operation, "CopyObject" | "UploadPartCopy") {
-                // The source is the last need of a copy.
+                // The last permission that a copy needs is that for its source.
                 source = rules.as_ref().and_then(|rules| rules.upstream.clone());
             }
             let permitted = match (&rules, need.is_of_new) {
@@ -543,7 +543,7 @@ impl Authorizer {
             };
             match stored {
                 Ok(Some(options)) => return Ok(options),
-                // The operation reports a missing upload, if the sender may know.
+                // The operation reports a missing upload itself, once the sender is authorized.
                 Ok(None) | Err(Error::NoSuchUpload) => {}
                 Err(error) => return Err(error::from_object(error, false)),
             }
@@ -552,8 +552,8 @@ impl Authorizer {
         Ok(options::of_request(operation, context.headers(), &body))
     }
 
-    /// Decides about one need. Returns whether that is because something belongs to the sender or a list grants it, and the
-    /// decision in words for the audit log.
+    /// Authorizes one action that a request needs. Returns whether ownership or an ACL allowed it, and the description of the
+    /// decision for the audit log.
     ///
     /// # Errors
     /// 403; 404 where the object that would decide does not exist and the sender may know it.
@@ -571,7 +571,7 @@ impl Authorizer {
         let is_of_object = action::is_of_object(action) && need.key.is_some();
         let of_user = user.iter().flat_map(|user| user.policies.iter().chain(&user.session)).map(|named| &named.policy);
         let reads_tags = is_of_object && of_user.chain(terms.policy).any(Policy::reads_tags);
-        // The tags of the object may decide, or its list where nothing else grants.
+        // The decision depends on the object if a policy tests its tags, or if only its ACL could still allow the request.
         let depends_on_object = reads_tags || is_of_object && verdict == Verdict::NothingGrants;
         if !depends_on_object {
             return permit(&request, terms).map(|verdict| (is_at_home(&verdict), self.in_words(&verdict)));
@@ -581,7 +581,7 @@ impl Authorizer {
         }
         let (bucket, key) = (need.bucket.as_deref().unwrap_or_default(), need.key.as_deref().unwrap_or_default());
         let id = version_id(need.version.as_deref())?;
-        // What is not here yet is read from another store, as the operation would.
+        // A version that has not been replicated here yet is read from another site, as the operation would do.
         let found = match action {
             "s3:GetObject" | "s3:GetObjectVersion" => self.objects.open_anywhere(bucket, key, id).await,
             _ => self.objects.open(bucket, key, id).await,
@@ -612,7 +612,7 @@ impl Authorizer {
         Ok((false, said))
     }
 
-    /// A decision for the audit log, if there is one.
+    /// Describes a decision for the audit log. Returns an empty string if auditing is off.
     fn in_words(&self, verdict: &Verdict<'_>) -> String {
         if self.is_audited { verdict.to_string() } else { String::new() }
     }
@@ -621,7 +621,7 @@ impl Authorizer {
         self.book.of(&self.objects, bucket).await.map_err(|e| error::from_object(e, false))
     }
 
-    /// Checks that a bucket belongs to whom the client expects.
+    /// Checks that the bucket's owner is the one that the request expects, if it names one.
     fn check_owner(&self, rules: &BucketRules, expected: Option<&HeaderValue>) -> S3Result<()> {
         let owner = rules.owner.as_deref().unwrap_or(&self.first_user);
         match expected {
@@ -667,7 +667,7 @@ fn may_list(
     terms.is_ok_and(|terms| access::decide(&request, terms.unwrap_or_default()).is_allowed())
 }
 
-/// Turns away clients of fenced buckets.
+/// Refuses requests to the buckets that a failover drill has fenced.
 fn fenced(fences: &Fences, context: &S3AccessContext<'_>) -> S3Result<()> {
     let Some(bucket) = context.s3_path().get_bucket_name() else { return Ok(()) };
     match fences.check(bucket, is_write(context.method())) {

@@ -32,9 +32,9 @@ pub use keep::{ArchivedFile, AuditArchive, AuditKeeper, BucketArchive};
 pub use pending::PendingLine;
 pub use send::{AuditReceiver, AuditSender};
 
-/// A file is followed by the next one from this size on.
+/// The size at which an audit log file is closed and the next one is started.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// A file that goes to a bucket is followed by the next one after this time, so that not much is outside it.
+/// The age at which an audit log file is closed for the audit bucket, so that few entries exist only on the local disk.
 const FILE_MILLIS_MAX: u64 = 60 * 60 * 1000;
 /// The largest setting that a line quotes.
 const DOCUMENT_BYTES_MAX: usize = 2 << 10;
@@ -50,7 +50,7 @@ pub struct AuditLog {
     current: Mutex<AuditFile>,
     /// The first file that has not been fully delivered to the webhook, or `None` if no file is needed for delivery.
     needed_from: Mutex<Option<FileName>>,
-    /// Lines are being lost, which is logged once.
+    /// Whether audit lines are being lost. The flag makes sure that this is logged only once.
     is_broken: AtomicBool,
 }
 
@@ -97,20 +97,20 @@ struct Line<'a> {
     time: String,
     request: &'a str,
     client: String,
-    /// `None`: nobody who is known.
+    /// The name of the authenticated user, or `None` if there is none.
     user: Option<&'a str>,
-    /// As it was sent, proven or not.
+    /// The access key that the request named, whether or not its signature was valid.
     #[serde(skip_serializing_if = "str::is_empty")]
     access_key: &'a str,
     operation: &'a str,
-    /// What an admin request is about.
+    /// The subject of an admin request, such as a user name.
     #[serde(skip_serializing_if = "Option::is_none")]
     target: Option<&'a String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bucket: &'a Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a String>,
-    /// Of requests that name their keys in the body.
+    /// The object keys of a request that names them in its body.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     keys: Vec<&'a String>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -197,8 +197,8 @@ impl AuditLog {
         }
     }
 
-    /// The files that nothing is added to any more and nobody waits for, the oldest first. A file with lines of an hour ago is
-    /// finished by this.
+    /// Returns the closed audit log files that are no longer needed for delivery, oldest first. The current file is closed
+    /// first if it has lines and is an hour old.
     ///
     /// # Errors
     /// The directory cannot be read, or a new file cannot be created.
@@ -218,7 +218,7 @@ impl AuditLog {
     fn current_file(&self) -> FileName {
         self.current.lock().name.clone()
     }
-    /// Keeps this file and later ones where they are.
+    /// Keeps `file` and all later files from being archived, because their lines have not all been delivered.
     fn needs_from(&self, file: &FileName) {
         *self.needed_from.lock() = Some(file.clone());
     }

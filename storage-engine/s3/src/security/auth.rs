@@ -30,8 +30,8 @@ pub const ANY_REGION: &str = "*";
 /// The regions that clients sign for by default. DuckDB uses the empty one.
 const REGIONS_OF_CLIENTS: [&str; 2] = ["us-east-1", ""];
 
-/// The query parameters that signature version 2 covers or that carry it. With any other one the holder of a presigned
-/// URL could make another request of it.
+/// The query parameters that Signature Version 2 covers, or that carry the signature. Any other is refused, because the holder
+/// of a presigned URL could add it to turn the URL into another request.
 const SIGNED_BY_V2: [&str; 27] = [
     "AWSAccessKeyId",
     "Expires",
@@ -62,7 +62,7 @@ const SIGNED_BY_V2: [&str; 27] = [
     SESSION_TOKEN,
 ];
 
-/// Most bytes of all header names and values of a request.
+/// The maximum total size of a request's header names and values.
 const HEADERS_BYTES_MAX: usize = 16 * 1024;
 
 /// Headers that stores use among themselves; from a client they could forge the origin of an object.
@@ -80,7 +80,7 @@ const SESSION_TOKEN: &str = "x-amz-security-token";
 
 /// How a request is authenticated.
 enum Mechanism<'a> {
-    /// Nobody signed it.
+    /// The request has no signature.
     Anonymous,
     Header(&'a str),
     Query(BTreeMap<String, String>),
@@ -204,7 +204,7 @@ fn old_signature() -> S3Error {
     )
 }
 
-/// Why a credential scope does not fit this endpoint.
+/// The reason why the credential scope of a signature does not match this endpoint.
 #[derive(Debug, thiserror::Error)]
 enum ScopeError<'a> {
     #[error("The region '{theirs}' is wrong; expecting '{region}'.")]
@@ -215,7 +215,7 @@ enum ScopeError<'a> {
     Malformed,
 }
 
-/// `<access key>/<date>/<region>/<service>/aws4_request`; s3s compares the date with x-amz-date.
+/// Checks a credential scope, `<access key>/<date>/<region>/<service>/aws4_request`. s3s checks the date itself.
 fn scope_matches<'a>(scope: &'a str, region: &'a str, service: &'a str) -> Result<(), ScopeError<'a>> {
     let mut from_end = scope.rsplit('/');
     match (from_end.next(), from_end.next(), from_end.next()) {
@@ -323,7 +323,7 @@ pub struct Secrets {
     accounts: Option<Arc<Accounts>>,
     /// Used for unknown access keys, so that they are treated like a wrong secret. Nobody can sign with it.
     unknown: SecretKey,
-    /// For its clock.
+    /// The object layer, which is only used for its clock.
     objects: Objects,
 }
 

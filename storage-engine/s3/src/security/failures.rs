@@ -13,7 +13,7 @@ use tokio::time::Instant;
 pub const PENALTY: Duration = Duration::from_secs(2);
 /// Failures are counted per this period.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Most pairs of client and key; the oldest is dropped first. 4,096 of them take less than 3 MiB.
+/// The maximum number of tracked pairs of client and access key. The oldest is dropped first. They take less than 3 MiB.
 const PAIRS_MAX: usize = 4096;
 /// Characters of an access key that are compared. Longer keys share a count; configured keys are never longer.
 const KEY_CHARS_MAX: usize = 128;

@@ -108,7 +108,7 @@ pub struct KnownRules(Mutex<Known>, Arc<Accounts>);
 struct Known {
     /// Signals that a restore has written configurations, which do not go through this cache.
     revivals: watch::Receiver<()>,
-    /// Counts changes, so that a slow reader does not bring back old rules.
+    /// Counts changes, so that a slow read cannot put outdated settings back into the cache.
     generation: u64,
     rules: BTreeMap<BucketId, Arc<BucketRules>>,
     /// Buckets with a change that failed. It may still take effect, so nothing is kept until the next one succeeds.

@@ -22,13 +22,13 @@ use storage_core::listen::read_limited;
 use storage_object::{Error, Objects};
 use storage_services::account::{Accounts, AssumeError, SessionKeys, TokenError};
 
-/// Most bytes of a call: a token and a policy.
+/// The maximum size of an STS request body, which can hold a web identity token and a policy.
 const CALL_BYTES_MAX: usize = 32 << 10;
 /// Most parameters of a call, so that their parsed form fits the connection's allowance. AWS's 50 session tags need 150.
 const FIELDS_MAX: usize = 256;
-/// Most bytes of the policy of a session; the token carries it.
+/// The maximum size of a session policy, which is embedded in the session token.
 const POLICY_BYTES_MAX: usize = 2048;
-/// How long a session may last, in seconds, and how long it does unless it is said.
+/// The allowed durations of a session, in seconds.
 const SECONDS: std::ops::RangeInclusive<u64> = 900..=86_400;
 const SECONDS_DEFAULT: u64 = 3_600;
 /// The parameters that are lists.
@@ -117,7 +117,7 @@ impl StsRoute {
         ))
     }
 
-    /// The name of who signed, for the answer and the audit log.
+    /// Returns the name of the user who signed an STS call, and records it for the audit log.
     fn signer(&self, signed: &Keys, labels: &RequestLabels) -> Result<String, Refusal> {
         let token = signed.token.as_ref().map(|token| token.0.as_str());
         let signer = self.accounts.now().signer(&signed.access_key, token, self.objects.now_millis());
@@ -172,7 +172,7 @@ impl StsRoute {
     }
 }
 
-/// The fields of a call, from its address and its body.
+/// The parameters of an STS call, from its query string and its body.
 struct Fields(BTreeMap<String, String>);
 
 impl Fields {
@@ -197,7 +197,7 @@ impl Fields {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Refuses fields that would have no effect.
+    /// Refuses any parameter that is not in `known`, because it would have no effect.
     fn only(&self, known: &[&str]) -> Result<(), Refusal> {
         let is_other = |name: &&String| {
             // The items of a list have names such as `Tags.member.1.Key`.
@@ -270,7 +270,7 @@ fn error_document(code: &str, why: &str) -> String {
     )
 }
 
-/// A text as XML holds it.
+/// Escapes text for XML.
 fn text(plain: &str) -> String {
     let mut out = String::with_capacity(plain.len());
     for c in plain.chars() {

@@ -37,7 +37,7 @@ const MIB: u64 = 1 << 20;
 pub const SMALL_BYTES: u64 = 32 << 10;
 /// The allowance of a connection: its task, its read buffer or an unfinished request head, TLS buffers and a small body.
 const CONNECTION_BYTES: u64 = 128 << 10;
-/// What hyper's read buffer may grow to.
+/// The size to which hyper's read buffer may grow.
 const LARGE_BUFFER_BYTES: u64 = 512 << 10;
 /// The budget beyond the allowances if neither the settings nor a cgroup state one.
 const TRANSFERS_DEFAULT_BYTES: u64 = 256 * MIB;
@@ -150,7 +150,7 @@ pub struct Account {
     user: AtomicU64,
     /// The size of the current request's body, if it is not small.
     body_bytes: AtomicU64,
-    /// Whether that body is object data which the object layer has not claimed yet, and whether it has claimed it.
+    /// Whether the request body is object data that the object layer has not claimed yet.
     offers_upload: AtomicBool,
     takes_turns: AtomicBool,
     has_turn: AtomicBool,
@@ -210,7 +210,7 @@ impl Account {
         self.activity.begin_request();
     }
 
-    /// Notes whose share of the pool the request of this task uses.
+    /// Records the user of the current task's request, whose share of the memory pool the request uses.
     pub(crate) fn note_user(name: &str) {
         // FNV-1a. Two users with the same hash would only share their place in the queue.
         let hash = name

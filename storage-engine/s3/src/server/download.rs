@@ -29,9 +29,9 @@ struct Patience {
 }
 
 impl Patience {
-    /// For clients of at least 1 MiB/s.
+    /// The time allowed in an uncopied download, which requires a client to take at least 1 MiB/s.
     const UNCOPIED: Patience = Patience::per_mib(Duration::from_secs(1));
-    /// For clients of at least 10 MiB/s.
+    /// The time allowed during a turn, which requires a client to take at least 10 MiB/s.
     const TURN: Patience = Patience::per_mib(Duration::from_millis(100));
 
     const fn per_mib(max: Duration) -> Patience {

@@ -287,7 +287,8 @@ impl RequestGate {
         answered.or_else(refused)
     }
 
-    /// Finishes and counts an answer, with its operation and, if sampled, its trace.
+    /// Corrects a response, adds its final headers and counts it in the metrics. `was_read` tells whether the
+    /// request body was read to its end.
     fn sent(
         &self,
         (operation, trace_id): (&str, Option<&str>),
@@ -379,12 +380,12 @@ fn login_failure(response: &HttpResponse) -> Option<&'static str> {
     reasons.into_iter().find(|(name, _)| *name == code).map(|(_, reason)| reason)
 }
 
-/// The code in an error document; empty if there is none.
+/// Returns the code in an S3 error document, or an empty string if it has none.
 fn code(document: &str) -> &str {
     document.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code)
 }
 
-/// The bucket in a path; empty if there is none.
+/// Returns the bucket name in a request path, or an empty string if it has none.
 fn bucket_of(path: &str) -> String {
     let path = path.strip_prefix('/').unwrap_or(path);
     percent::decode_path(path.split_once('/').map_or(path, |(bucket, _)| bucket)).unwrap_or_default()
@@ -444,7 +445,7 @@ fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
     }
 }
 
-/// Whether XML can hold these bytes as they are. Without an early exit the compiler checks many bytes at once.
+/// Whether XML can contain these bytes unescaped. The loop has no early exit, so that the compiler can vectorize it.
 fn is_plain(document: &[u8]) -> bool {
     document.iter().fold(true, |plain, byte| plain & ((*byte >= b' ') | (*byte == b'\n') | (*byte == b'\t')))
 }

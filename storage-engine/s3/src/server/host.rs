@@ -33,7 +33,7 @@ impl Domains {
             return None;
         }
         let below = |domain: &String| host.strip_suffix(domain.as_str())?.strip_suffix('.').map(str::to_owned);
-        // The longest, where one domain is below another.
+        // If one configured domain is a subdomain of another, the longest match wins.
         self.0.iter().filter_map(below).min_by_key(String::len).filter(|bucket| !bucket.is_empty())
     }
 
@@ -65,7 +65,7 @@ impl Domains {
             host.parse::<IpAddr>().is_err().then(|| first.to_ascii_lowercase())
         };
         let is_misread = match (&parts.method, parts.uri.path().trim_start_matches('/')) {
-            // A listener to the whole store, unless the host begins with the name of a bucket.
+            // This is a request for the events of the whole store, unless the host begins with the name of a bucket.
             (&Method::GET, "") if listen::is_call(&parts.method, &parts.uri) => match first_label() {
                 Some(first) => objects.bucket(&first).await.is_ok(),
                 None => false,

@@ -28,9 +28,9 @@ pub struct Labels {
     pub deleting_key: OnceLock<String>,
     /// Why the request was allowed or denied.
     pub verdict: OnceLock<String>,
-    /// What an admin request is about.
+    /// The subject of an admin request, such as a user name.
     pub target: OnceLock<String>,
-    /// What an admin request has changed.
+    /// The changes that an admin request has made.
     pub changes: OnceLock<RequestChanges>,
     /// The setting that an S3 request writes, or its hash.
     pub document: OnceLock<String>,

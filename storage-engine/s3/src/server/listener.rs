@@ -53,7 +53,7 @@ pub struct S3Listener {
     pub metrics: Arc<Metrics>,
 }
 
-/// What one connection uses of the listener.
+/// The state of one connection to the S3 listener.
 struct Session {
     listener: Arc<S3Listener>,
     handler: Arc<Handler>,

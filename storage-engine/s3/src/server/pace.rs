@@ -36,7 +36,7 @@ pub struct PaceLimit {
 pub const PACE_LIMIT: PaceLimit =
     PaceLimit { grace: Duration::from_secs(30), bytes_per_second: 1024, silence_max: Duration::from_secs(60) };
 
-/// Bytes received so far, and time spent waiting for them.
+/// The bytes of a request body that have arrived so far, and the time spent waiting for them.
 #[derive(Clone, Copy, Debug, Default)]
 struct PaceSoFar {
     waited: Duration,

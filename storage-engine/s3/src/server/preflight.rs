@@ -17,7 +17,7 @@ use s3s::{Body, HttpResponse, S3Result};
 use storage_core::percent;
 use storage_object::{DocumentKind, Error, Objects};
 
-/// The message of S3 when no rule allows a request.
+/// The error message that S3 returns when no CORS rule allows a request.
 const NOT_ALLOWED: &str = "CORSResponse: This CORS request is not allowed. This is usually because the evaluation of Origin, \
     request method / Access-Control-Request-Method or Access-Control-Request-Headers are not whitelisted by the resource's \
     CORS spec.";

@@ -113,7 +113,7 @@ impl RateLimiter {
 pub(crate) enum Throttle {
     /// This node has authorized the request of this user to this bucket.
     Here { limiter: Arc<RateLimiter>, subjects: [Option<String>; 2] },
-    /// This node transfers the body on the primary's order.
+    /// This node performs a direct transfer for the primary, which grants the bandwidth.
     Ordered(Credit),
 }
 

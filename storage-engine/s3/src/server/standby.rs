@@ -13,17 +13,18 @@ use storage_core::shared_buckets::entry::is_deleted;
 use storage_object::site_roles::{FailoverRoles, Role};
 use storage_object::{ObjectServices, Objects};
 
-/// What a write is, as far as a standby cares.
+/// The kind of a write, which decides whether and how a standby site refuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Intent {
     /// A balancer will resend the request to another site after status 425. It cannot do so after every 503, because a
     /// throttled client would then move all others. The header lacks the prefix `x-isthmus-`, which every release refuses.
     Resendable,
-    /// It changes a setting that is never replicated, so each site needs its own.
+    /// The request changes a setting that is never replicated, so each site needs its own.
     LocalSetting,
-    /// It changes another setting of a bucket, which only site replication brings to a standby.
+    /// The request changes any other bucket setting, which only site replication brings to a standby.
     Setting,
-    /// Its sender means this site even if it is a standby. Applications often have an administrator's key, so that is not enough.
+    /// The sender explicitly addresses this site even if it is a standby. An administrator's key alone does not show that,
+    /// because applications often have one.
     Repair,
     Delete,
     Other,

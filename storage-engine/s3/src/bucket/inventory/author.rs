@@ -16,7 +16,7 @@ const CONTEXT_BYTES_MAX: usize = 2 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Author {
-    /// `None`: an anonymous client.
+    /// The user who configured the inventory, or `None` for an anonymous client.
     principal: Option<Principal>,
     hlc: u64,
     context: RequestContext,

@@ -48,7 +48,7 @@ pub fn line(bucket: &str, columns: &[Column], entry: &ListEntry) -> Option<Strin
     Some(format!("\"{bucket}\",\"{}\"\n", values.join("\",\"")))
 }
 
-/// Delete markers leave the column empty.
+/// Returns `value` as the text of a column, or `None` for a delete marker, which leaves the column empty.
 fn of_object(entry: &ListEntry, value: impl ToString) -> Option<String> {
     (!entry.version.is_delete_marker()).then(|| value.to_string())
 }

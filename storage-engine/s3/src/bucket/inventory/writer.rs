@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 const LOOK_EVERY: Duration = Duration::from_secs(300);
-/// A file is made in memory, and ends with the page that takes it beyond this size.
+/// The target size of an inventory file. A file is built in memory, and ends with the listing page that exceeds this size.
 const FILE_BYTES: usize = 8 << 20;
 
 /// Writes the inventories of all buckets of one store.
@@ -123,7 +123,7 @@ impl InventoryWriter {
         self.put(inventory, &format!("{stem}.checksum"), "text/plain", md5.into()).await?;
         let note = |text: Option<&str>| {
             let mut all = named::read::<Inventory>(text);
-            // One that was changed meanwhile is due again.
+            // If the configuration was changed meanwhile, it stays due.
             if let Some(held) = all.get_mut(id).filter(|held| *held == inventory) {
                 held.written_millis = Some(now);
             }
@@ -139,7 +139,7 @@ impl InventoryWriter {
         }
     }
 
-    /// The compressed lines of the versions behind `after`, which moves on. It is `None` again at the end of the bucket.
+    /// Returns the next inventory file as compressed CSV, and advances `after`. That becomes `None` at the end of the bucket.
     async fn next_file(
         &self,
         bucket: &str,
@@ -159,7 +159,7 @@ impl InventoryWriter {
             if after.is_none() || file.get_ref().len() >= FILE_BYTES {
                 return file.finish().map_err(Error::Body);
             }
-            // Clients come first: this takes a quarter of the time.
+            // Pause so that the inventory runs only a quarter of the time, and leaves the drives to clients.
             sleep(storage_drive::REST_MAX.min(begun.elapsed() * 3)).await;
         }
     }
@@ -184,7 +184,7 @@ impl InventoryWriter {
 impl Inventory {
     fn is_due(&self, now: u64) -> bool {
         let rest_days = if self.is_weekly { 6 } else { 0 };
-        // A time ahead was written under a wrong clock.
+        // A report time in the future comes from a wrong clock, so the inventory is due then too.
         self.is_enabled && self.written_millis.is_none_or(|at| !(at..midnight_after(at, rest_days)).contains(&now))
     }
 }

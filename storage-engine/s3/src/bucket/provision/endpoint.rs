@@ -16,7 +16,7 @@ pub const OPERATION: &str = "EndpointSettings";
 /// The size above which a CA bundle is not passed on. A list of all public CAs is below it.
 const CA_BYTES_MAX: usize = 256 << 10;
 
-/// What a client's configuration must match. It travels as JSON, so no name may change.
+/// The settings of the S3 endpoint that a client's configuration must match. They are sent as JSON, so never rename a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

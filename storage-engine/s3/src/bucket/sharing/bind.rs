@@ -36,7 +36,7 @@ pub async fn bind(handler: &S3Handler, claim: &Claim) -> Outcome {
     }
 }
 
-/// Removes a bucket's claim. If that `is_gone` and asked for it, an empty bucket is deleted.
+/// Removes a bucket's claim. If the claim was deleted (`is_gone`) and asked for it, an empty bucket is deleted too.
 pub async fn unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<(), Error> {
     until_no_race(|| Box::pin(try_unbind(handler, name, is_gone))).await
 }

@@ -7,7 +7,7 @@ use storage_object::system::document::DocumentContent;
 use storage_object::{Error, ObjectServices, Objects};
 
 const PREFIX: &str = "bucket-bindings/";
-/// With 32,768 buckets, a page has about 400 KB.
+/// The number of system objects over which a peer's bindings are spread. With 32,768 buckets, each has about 400 KB.
 const PAGES: u32 = 16;
 
 /// The bindings of one peer, by bucket name.
@@ -18,7 +18,7 @@ pub fn page_of(bucket: &str) -> u32 {
     crc_fast::crc32_iscsi(bucket.as_bytes()) % PAGES
 }
 
-/// Reads the bindings of all peers. One that cannot be decoded returns with the next exchange.
+/// Reads the bindings of all peers. A binding that cannot be decoded is skipped, and the next exchange restores it.
 pub async fn load(objects: &Objects) -> Result<BTreeMap<String, Bindings>, Error> {
     let mut all: BTreeMap<String, Bindings> = BTreeMap::new();
     for document in objects.system().documents(PREFIX).await? {

@@ -24,20 +24,20 @@ use storage_object::{Bucket, DocumentKind, Error, ListQuery, ObjectServices, Ver
 /// The steps that one peer can cause: tombstones, a deletion and a creation.
 const STEPS_PER_PEER: usize = 3;
 
-/// What a round knows about one bucket name.
+/// The state of one bucket name during a round: the local bucket, and what each peer has reported about it.
 pub struct Case {
     pub local: Arc<Local>,
     pub peers: Vec<PeerCase>,
     pub windows: Arc<Windows>,
     pub classes: Arc<Classes>,
-    /// What the store itself uses the bucket for.
+    /// The store's own use of the bucket, such as the audit log, which keeps it from being shared.
     pub purpose: Option<&'static str>,
     pub receives_reports: bool,
     /// The local IDs in the name's bindings.
     pub bound_ids: Vec<String>,
 }
 
-/// What a round knows about one bucket name at one peer.
+/// The state of one bucket name at one peer during a round.
 #[derive(Default)]
 pub struct PeerCase {
     pub name: String,
@@ -87,7 +87,8 @@ impl Case {
 
     fn skipped(&self, scope: &Scope) -> Option<&'static str> {
         let Some(held) = &self.local.stored.held else { return self.purpose };
-        // A bucket that is shared stays so, or a tenant could end its replication by sending a report there.
+        // A bucket that is already shared stays shared. Otherwise a tenant could end its replication by
+        // sending an inventory there.
         let is_new = held.sharing.is_none() || held.bucket.is_only_here && held.team().is_none();
         let is_for_reports = self.receives_reports && is_new && !scope.include.contains(&self.local.name);
         self.purpose
@@ -196,7 +197,7 @@ impl Case {
         (!matches!(why, KeyError::Missing(_))).then(|| Obstacle::LacksKey(why.to_string()))
     }
 
-    /// Makes changes until no peer calls for another.
+    /// Applies changes to the local bucket until the peers' notices require no further one.
     pub async fn follow(&mut self, handler: &S3Handler) -> Result<(), Error> {
         for _ in 0..RACES_MAX + STEPS_PER_PEER * self.peers.len() {
             match Box::pin(self.step(handler)).await {
@@ -211,7 +212,7 @@ impl Case {
         Err(Error::Unavailable(format!("bucket {} is being modified concurrently", self.local.name)))
     }
 
-    /// Makes one change, and returns whether there was any.
+    /// Applies the next change that the local bucket needs, and returns whether there was one.
     async fn step(&mut self, handler: &S3Handler) -> Result<bool, Error> {
         let local = self.local.clone();
         for index in 0..self.peers.len() {
@@ -341,7 +342,7 @@ impl Case {
         Ok(true)
     }
 
-    /// Returns a peer that would send another bucket of this name.
+    /// Returns a peer that would replicate a different bucket with the same name to this site.
     pub fn rival(&self) -> Option<&str> {
         let own = self.local.notice.bucket.as_ref()?;
         let is_rival = |peer: &&PeerCase| {

@@ -20,7 +20,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// How far one bucket has been compared with the tombstones of one peer.
 pub struct Sweep {
     pub local_id: String,
-    /// The passes that have ended. A later one finds what was still on its way to either site.
+    /// The number of completed passes over the bucket. A later pass finds the changes that were still in flight to either site.
     pub passes: u32,
     after: Option<ListMarker>,
     due_at: Instant,
@@ -36,14 +36,14 @@ impl Sweep {
     }
 }
 
-/// The page whose answer is outstanding.
+/// A page of local versions that was sent to the peer, whose tombstones have not arrived yet.
 pub struct Asked {
     bucket: String,
     local_id: String,
     page: Result<ListPage, Error>,
 }
 
-/// Returns the next question for a peer, if one is due.
+/// Returns the next page of versions for which to request a peer's tombstones, if one is due.
 pub async fn ask(rounds: &Rounds, peer: &str) -> Option<Leftovers> {
     let (bucket, local_id, ids, after) = {
         let mut state = rounds.state.lock();
@@ -61,7 +61,7 @@ pub async fn ask(rounds: &Rounds, peer: &str) -> Option<Leftovers> {
     Some(Leftovers { bucket, ids, versions })
 }
 
-/// Returns the tombstones for a peer's question, if this site sends that bucket there.
+/// Returns this store's tombstones for the versions that a peer has listed, if this site replicates that bucket to it.
 pub async fn answer(rounds: &Rounds, peer: &str, asked: Leftovers) -> Result<Vec<String>, Error> {
     let notice = rounds.state.lock().peers.get(peer).and_then(|it| it.exchange.ours(&asked.bucket).cloned());
     if !notice.is_some_and(|ours| ours.consent.sends) {
@@ -84,7 +84,7 @@ pub async fn answer(rounds: &Rounds, peer: &str, asked: Leftovers) -> Result<Vec
     Ok(found)
 }
 
-/// Applies a peer's answer to the last question. An older peer answers with no tombstones.
+/// Applies the tombstones with which a peer has answered the last request. A peer on an earlier release sends none.
 pub async fn take(rounds: &Rounds, peer: &str, purges: &[String]) {
     let asked = rounds.state.lock().peers.get_mut(peer).and_then(|it| it.asked.take());
     let Some(Asked { bucket, local_id, page }) = asked else { return };

@@ -26,7 +26,7 @@ pub const AT_ONCE: usize = 64;
 /// When a changed name is read once more, because a write that failed or was cancelled can still take effect.
 const READ_AGAIN: Duration = Duration::from_secs(30);
 
-/// What a round begins with.
+/// The event that a round processes first.
 pub enum Input {
     Nothing,
     Scopes(BTreeMap<String, Vec<Scope>>, Windows),
@@ -38,7 +38,7 @@ pub enum Input {
 pub struct Rounds {
     pub handler: S3Handler,
     audit_bucket: Option<String>,
-    /// Held during a round. It is taken before `state`.
+    /// The lock that is held during a round, so that only one runs at a time. Take it before `state`.
     pub turn: tokio::sync::Mutex<()>,
     pub state: Mutex<State>,
     /// Notified when a round has published something.
@@ -308,7 +308,7 @@ impl Rounds {
         case
     }
 
-    /// Says what the store itself uses a bucket for.
+    /// Describes the store's own use of a bucket, which is the audit log or a drill. Returns `None` for an ordinary bucket.
     pub fn purpose(&self, bucket: &str) -> Option<&'static str> {
         let for_audit = (self.audit_bucket.as_deref() == Some(bucket)).then_some("it holds the site's audit log");
         for_audit.or(bucket.starts_with(name::DRILL_PREFIX).then_some("it belongs to a drill"))

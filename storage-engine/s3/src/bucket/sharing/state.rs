@@ -1,4 +1,4 @@
-//! What a store keeps in memory about its shared buckets and its peers.
+//! The in-memory state of a store's shared buckets and peers.
 use super::bindings::{Bindings, page_of};
 use super::follow::Case;
 use super::leftovers::{Asked, Sweep};
@@ -59,7 +59,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Whether a message is due.
+    /// Whether a message to the peer is due.
     pub fn has_news(&self) -> bool {
         self.exchange.has_news() || self.sweeps.values().any(Sweep::is_due)
     }

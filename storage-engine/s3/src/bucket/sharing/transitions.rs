@@ -34,7 +34,7 @@ fn fits(own: &LifecycleRule, rule: &LifecycleRule) -> bool {
     has_same_id && has_same_scope && precedes(own, rule)
 }
 
-/// What selects the objects of a rule, in whichever form and order a store writes it.
+/// The filter of a lifecycle rule, normalized so that the forms and orders that different stores write compare equal.
 #[derive(PartialEq)]
 struct Scope {
     prefix: String,

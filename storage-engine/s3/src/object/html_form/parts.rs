@@ -99,7 +99,8 @@ fn parameter(headers: &str, wanted: &str) -> Option<String> {
     }
 }
 
-/// A text up to its closing quote, and what follows. Browsers write a quote in a name as `%22`, others as `\"`.
+/// Parses a quoted string up to its closing quote, and returns it with the remaining text. Browsers write a quote in a name as
+/// `%22`, and other clients as `\"`.
 fn unquoted(text: &str) -> Option<(String, &str)> {
     let (mut value, mut is_escaped) = (String::new(), false);
     for (at, c) in text.char_indices() {
@@ -107,7 +108,7 @@ fn unquoted(text: &str) -> Option<(String, &str)> {
             '"' if !is_escaped => return Some((value.replace("%22", "\""), &text[at + 1..])),
             '\\' if !is_escaped => is_escaped = true,
             _ => {
-                // A path of Windows is no escape.
+                // The backslashes in a Windows path are not escapes.
                 if is_escaped && c != '"' && c != '\\' {
                     value.push('\\');
                 }
@@ -121,7 +122,7 @@ fn unquoted(text: &str) -> Option<(String, &str)> {
 
 /// Yields the bytes of the file as they arrive, up to the closing boundary.
 pub struct FileSplitter {
-    /// What follows the file.
+    /// The boundary that marks the end of the file.
     end: Vec<u8>,
     held: BytesMut,
 }
@@ -139,13 +140,13 @@ impl FileSplitter {
         if let Some(at) = find(&self.held, &self.end) {
             return (self.held.split_to(at).freeze(), true);
         }
-        // The end may have come in part.
+        // The buffer may end with the first bytes of the boundary.
         let sure = self.held.len().saturating_sub(self.end.len() - 1);
         (self.held.split_to(sure).freeze(), false)
     }
 }
 
-/// Where `wanted`, which begins with a CR, begins first.
+/// Returns the first position of `wanted` in `text`. `wanted` must begin with a CR.
 fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
     let mut from = 0;
     while let Some(at) = text[from..].iter().position(|byte| *byte == b'\r') {

@@ -28,7 +28,7 @@ pub struct FormPolicy {
 
 /// A condition on one field.
 struct Condition {
-    /// In lower case, without `$`.
+    /// The name of the form field, in lower case and without `$`.
     field: String,
     value: String,
     is_prefix: bool,

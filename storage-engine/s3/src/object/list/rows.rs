@@ -126,7 +126,7 @@ impl ListRows {
         self.element(name, |row| row.escape(text));
     }
 
-    /// A value that needs no escapes.
+    /// Writes an element whose value needs no XML escaping.
     fn value(&mut self, name: &str, value: impl std::fmt::Display) {
         self.element(name, |row| write!(row.0, "{value}").expect("a String takes everything"));
     }

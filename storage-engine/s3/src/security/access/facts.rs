@@ -13,7 +13,7 @@ pub fn tag_fact(prefix: &str, key: &str, value: &str) -> (String, Vec<String>) {
     (format!("{prefix}{}", key.to_lowercase()), vec![value.to_owned()])
 }
 
-/// The tags that a request gives an object, as conditions ask for them.
+/// Returns the condition keys and values for the tags that a request sets on an object.
 fn requested_tags(tags: &BTreeMap<String, String>) -> Vec<(String, Vec<String>)> {
     let mut facts: Vec<_> = tags.iter().map(|(key, value)| tag_fact(access::REQUESTED_TAG, key, value)).collect();
     if !tags.is_empty() {

@@ -21,7 +21,7 @@ use storage_object::{Error, ObjectServices, PastBucket, PastVersion};
 
 type Facts = BTreeMap<String, Vec<String>>;
 
-/// What a request in a view reads.
+/// The past state of a bucket that a request in a view reads, and the prefix to which it is limited.
 #[derive(Clone)]
 pub struct Viewed {
     pub past: PastBucket,
@@ -34,7 +34,7 @@ pub struct Viewed {
 /// The kinds of operation that a view has.
 #[derive(Clone, Copy)]
 enum Read {
-    /// It tells nothing about any object.
+    /// An operation on the bucket itself, which reveals nothing about any object.
     Bucket,
     Listing,
     Version {

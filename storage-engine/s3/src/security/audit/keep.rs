@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
-/// How often finished files are looked for.
+/// How often the audit directory is checked for finished files.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
@@ -96,7 +96,7 @@ impl AuditKeeper {
 impl AuditArchive for BucketArchive {
     async fn store(&self, file: ArchivedFile, body: Body) -> Result<(), Error> {
         let ArchivedFile { ref name, md5, size_bytes } = file;
-        // A process that died between the copy and the deletion left both.
+        // If a process crashed between copying and deleting the file, the bucket already has it.
         if let Ok(held) = self.objects.open(&self.bucket.name, name, None).await
             && held.version().birth.as_ref().is_some_and(|birth| birth.etag == hex::encode(md5))
         {

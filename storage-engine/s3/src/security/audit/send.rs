@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How often new lines are looked for.
+/// How often the audit log is checked for new lines to send.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The longest pause after a failed delivery.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ pub struct AuditSender {
     place: Mutex<Place>,
 }
 
-/// Where the next line begins.
+/// The position of the next audit line to send: a file and a byte offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Place {
     file: FileName,
@@ -59,7 +59,7 @@ impl AuditSender {
                 ))
             })?,
             Err(err) if err.kind() == io::ErrorKind::NotFound => {
-                // Kept before the first line comes: a process that dies without having sent any leaves them to the next.
+                // Save the position before the first line is written, so that a restart still sends the lines of this process.
                 let place = Place { file: log.current_file(), offset: 0 };
                 place.keep(&log.folder)?;
                 place
@@ -87,7 +87,7 @@ impl AuditSender {
         }
     }
 
-    /// Sends all lines that are there.
+    /// Sends all audit lines that have not been delivered yet.
     async fn send_new(&self) -> anyhow::Result<()> {
         let said = |e: io::Error| anyhow::anyhow!("{}: {e}", self.log.folder.display());
         let mut place = self.place.lock().await;
@@ -124,7 +124,7 @@ impl Place {
     }
 }
 
-/// The lines from this place on that have an end. A file that somebody moved away has none.
+/// Reads a batch of complete audit lines from `place` on. A file that no longer exists yields none.
 async fn whole_lines(folder: &Path, place: &Place) -> io::Result<Bytes> {
     let mut file = match File::open(place.file.within(folder)).await {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Bytes::new()),

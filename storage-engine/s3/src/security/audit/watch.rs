@@ -48,11 +48,11 @@ struct Watcher {
 #[derive(Default)]
 struct Buffer {
     lines: String,
-    /// The requests that came after these lines.
+    /// The number of requests that were dropped after these lines, because the buffer was full.
     missed: u64,
 }
 
-/// A watcher's place among the [`Watchers`], until it is dropped.
+/// The registration of one watcher in [`Watchers`]. Dropping it removes the watcher.
 struct Subscription {
     watchers: Arc<Watchers>,
     watcher: Arc<Watcher>,

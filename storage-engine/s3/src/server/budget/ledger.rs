@@ -62,7 +62,7 @@ impl<T> Ledger<T> {
         }
     }
 
-    /// Whether `claim` fits, overtakes nobody, and leaves half of the pool for turns.
+    /// Whether `claim` fits in the pool, overtakes no waiting request of its class, and leaves half of the pool for turns.
     pub(super) fn can_spare(&self, id: u64, claim: &Claim<T>) -> bool {
         self.waiting.iter().all(|(_, waiting)| waiting.class != claim.class)
             && self.used_bytes() - self.used_by_turns + claim.bytes <= self.capacity_bytes / 2

@@ -214,7 +214,7 @@ fn close_stalled<'a>(
 ) -> bool {
     let now = Instant::now();
     let mut wanted = wanted.peekable();
-    // A pool that is overdrawn is no reason to close anything.
+    // Connections are closed only for a waiting request, and not merely because the pool is overdrawn.
     if wanted.peek().is_none() {
         return false;
     }

@@ -35,7 +35,7 @@ impl ListeningSocket for RoutedConnections {
     }
 }
 
-/// What answers the requests of a connection.
+/// The component that answers the requests of a connection.
 pub(super) enum Handler {
     Gate(RequestGate),
     ForClient(Arc<dyn RequestRouter>),

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// The longest read without a permit. It never fills a buffer of 32 KiB.
 const READ_BYTES_MAX: u64 = (32 << 10) - 1;
-/// A connection is fast if it makes so many long reads within this time.
+/// A connection counts as fast if it makes this many long reads within this time.
 const FAST: (u32, Duration) = (12, Duration::from_millis(50));
 
 pub(super) struct BudgetedStream<T> {

@@ -29,7 +29,7 @@ struct Meter {
     size_bytes: u64,
     passed_bytes: u64,
     splitter: Option<ChunkSplitter>,
-    /// Bytes that are passed on once the reservation is granted.
+    /// The bytes that are held back until the memory reservation is granted.
     held_back: Option<(Bytes, Reserving)>,
 }
 

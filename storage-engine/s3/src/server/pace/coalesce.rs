@@ -17,7 +17,7 @@ pub(super) struct CoalescedBody<B> {
     body: B,
     small_frames: u8,
     gathered: BytesMut,
-    /// What follows the gathered bytes. The inner `None` is the end of the body.
+    /// The frame or error that follows the gathered bytes. The inner `None` is the end of the body.
     next: Option<Option<io::Result<Frame<Bytes>>>>,
 }
 

@@ -32,7 +32,7 @@ pub struct Allowance {
     pub(super) wait: Duration,
 }
 
-/// The way to the node that counts the bytes of all limited transfers.
+/// A client for the node that counts the bytes of all bandwidth-limited transfers.
 #[async_trait]
 pub trait AllowanceSource: Send + Sync + 'static {
     /// Returns that node's answer.
@@ -49,7 +49,7 @@ pub fn keep_to_limits(subjects: [Option<String>; 2], size_bytes: u64, source: Bo
     }
 }
 
-/// What one transfer has been granted. Only the task of that transfer uses it.
+/// The bytes that one transfer has been granted and has not used yet. Only the task of that transfer uses it.
 pub(crate) struct Credit {
     source: Box<dyn AllowanceSource>,
     subjects: [Option<String>; 2],

@@ -1,4 +1,4 @@
-//! [`WatchedRequest`]: a request as its watchers see it. Only values that are known to be no secret are shown.
+//! [`WatchedRequest`]: a request as its watchers see it. Only values that are known not to be secret are shown.
 use crate::request::text::query_pairs;
 use crate::security::audit::AuditedRequest;
 use crate::security::auth::RequestLabels;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const REDACTED: &str = "*REDACTED*";
-/// A longer name or value is cut off.
+/// The maximum length of a name or value that watchers see. Longer ones are truncated.
 const CHARS_MAX: usize = 1024;
 const PARAMETERS_MAX: usize = 64;
 /// How much is shown of an access key that the store does not know. It may be a secret key in the wrong field.
