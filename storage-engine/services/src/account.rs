@@ -118,12 +118,12 @@ pub struct Accounts {
     objects: Objects,
     now: RwLock<Arc<Roster>>,
     parts: Mutex<Parts>,
-    /// Where people change what is declared.
+    /// The name of the configuration file, for messages.
     place: OnceLock<String>,
     issuer_keys: IssuerKeys,
-    /// Reads the keys of issuers that are at an address.
+    /// The function that fetches the signing keys of web identity issuers from a URL.
     read_url: OnceLock<ReadUrl>,
-    /// One change at a time: the state must not go back.
+    /// Held during each change, so that an older state never replaces a newer one.
     changing: tokio::sync::Mutex<()>,
     sharing: sharing::State,
     members: members::State,
@@ -132,13 +132,13 @@ pub struct Accounts {
     changed: tokio::sync::watch::Sender<()>,
 }
 
-/// What the present state is made of.
+/// The inputs from which the current roster is built, and the state of their loading.
 #[derive(Default)]
 struct Parts {
     declared: Declaration,
     /// When `declared` took effect.
     declared_at: Moment,
-    /// The managed accounts as they are stored; `None`: they could not be read yet.
+    /// The managed accounts as they are stored, or `None` if they could not be read yet.
     made: Option<Arc<Stored>>,
     /// The stored accounts with the present configuration recorded in their history.
     active: Draft,
@@ -148,7 +148,7 @@ struct Parts {
     revision: u64,
     /// The last revision that may have affected the accounts of other sources.
     bulk_revision: u64,
-    /// Why the configuration was not taken when it was last read; `None`: it was.
+    /// Why the configuration was rejected when it was last read, or `None` if it was accepted.
     refused: Option<String>,
 }
 
@@ -156,7 +156,7 @@ impl Accounts {
     /// Creates the accounts from the configuration file. Accounts created at run time are missing until
     /// [`Accounts::read_made`] loads them.
     pub fn new(objects: Objects, declared: Declaration) -> Accounts {
-        // Settings with problems are refused before; without users nobody is let in.
+        // Invalid settings are rejected earlier. If any get here, the empty roster admits no user.
         let roster = Roster::of_configuration(&declared).unwrap_or_default();
         policy_warnings::log(&Default::default(), &roster.users);
         let now = RwLock::new(Arc::new(roster));
@@ -264,7 +264,7 @@ impl Accounts {
         self.changed.subscribe()
     }
 
-    /// Keeps why the configuration was not taken. Returns what was kept before.
+    /// Records why the configuration was rejected, or `None` if it was accepted. Returns the previous reason.
     fn refuse(&self, why: Option<String>) -> Option<String> {
         let before = std::mem::replace(&mut self.parts.lock().refused, why);
         self.show_trouble();

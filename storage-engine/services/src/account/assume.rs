@@ -227,7 +227,7 @@ fn narrowed(mut user: User, policy: Option<Value>) -> Option<Arc<User>> {
         let policy = Policy::parse(&document, Owner::Users).ok()?;
         let policy = Arc::new(NamedPolicy { name: "the policy of the session".into(), policy });
         if user.is_unrestricted {
-            // What it may do is only what the session may do, so policies decide about it from now on.
+            // An unrestricted user may do only what the session policy allows, so that becomes the user's only policy.
             (user.is_unrestricted, user.policies) = (false, vec![policy.clone()]);
         }
         user.session = Some(policy);

@@ -362,7 +362,7 @@ impl ManagedAccounts {
         bail!("access key {access_key:?} not found among the keys created with the CLI")
     }
 
-    /// The policies and groups that somebody has; groups have no groups.
+    /// Returns the policies and the groups of a user or group, for changing them. A group has no list of groups.
     fn held(&mut self, holder: &Holder) -> anyhow::Result<(&mut Vec<String>, Option<&mut Vec<String>>)> {
         match holder {
             Holder::User(name) => self.user(name).map(|user| (&mut user.policies, Some(&mut user.groups))),
@@ -376,7 +376,7 @@ pub(super) fn rejected(why: anyhow::Error) -> storage_object::Error {
     storage_object::Error::Invalid(why.to_string())
 }
 
-/// The entries that nothing brought.
+/// Returns the entries that were created at this store, which are those without a source.
 fn own<T: Clone>(all: &BTreeMap<String, T>, from: fn(&T) -> &Option<String>) -> BTreeMap<String, T> {
     all.iter().filter(|(_, one)| from(one).is_none()).map(|(name, one)| (name.clone(), one.clone())).collect()
 }
@@ -386,7 +386,7 @@ fn is_own(what: &str, name: &str, from: &Option<String>) -> anyhow::Result<()> {
     bail!("the {what} {name} comes from {from}; change it there")
 }
 
-/// Adds what was brought; `wins`: in the place of what has the same name.
+/// Adds the imported entries in `brought` to `held`. An existing name is replaced if `wins` is set, and is an error otherwise.
 fn merge<T>(
     what: &str,
     held: &mut BTreeMap<String, T>,

@@ -11,7 +11,7 @@ use std::mem::take;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Kind {
-    /// Everything that does not belong to one name.
+    /// The one entry for the state that belongs to no particular account.
     Common,
     History,
     Policy,

@@ -38,7 +38,7 @@ pub struct History {
     namesakes: BTreeMap<String, BTreeMap<String, Namesake>>,
     /// Entries were dropped from `removed`, so any new name may have been used before.
     has_overflowed: bool,
-    /// Fields of a later version.
+    /// Fields written by a newer release, preserved unchanged.
     #[serde(flatten)]
     unknown: Map<String, Value>,
 }
@@ -182,7 +182,8 @@ impl History {
         self.namesakes.entry(name.to_owned()).or_default().insert(format!("{SAME_AT}{site}"), Namesake::Inherited);
     }
 
-    /// Gives a user what refers to earlier users and namesakes. Returns false if there are none.
+    /// Lets a user inherit the buckets and grants of earlier users and namesakes with the same name. Returns
+    /// false if there are none.
     pub(super) fn inherit(&mut self, name: &str) -> bool {
         let mut has_changed = self.recreated.remove(name).is_some();
         for namesake in self.namesakes.get_mut(name).into_iter().flat_map(BTreeMap::values_mut) {

@@ -85,7 +85,7 @@ impl Accounts {
 }
 
 impl Transaction<'_> {
-    /// Records that everything which names a user of `from` so far means somebody else.
+    /// Marks the name of a user from the source `from` as reused now, so that existing references to it mean an earlier user.
     fn start_history(&mut self, name: &str, from: &str) {
         if self.draft.table.source(&Id::new(Kind::User, name)) == Some(from) {
             self.draft.set(Id::new(Kind::History, name), Some(Entry::History(NameHistory::recreated_at(self.now))));

@@ -13,9 +13,9 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Shortest time between two readings of the keys of one issuer.
+/// The shortest time between two fetches of one issuer's signing keys.
 const PAUSE_MILLIS: u64 = 30_000;
-/// After this time keys are read again, so that those that were withdrawn do not count for ever.
+/// The age at which cached signing keys are fetched again, so that withdrawn keys stop being accepted.
 const KEYS_AGE_MILLIS: u64 = 600_000;
 /// How far the clocks of issuer and store may be apart.
 const SKEW_SECONDS: f64 = 30.0;
@@ -63,11 +63,11 @@ pub struct IssuerKeys(tokio::sync::Mutex<BTreeMap<String, KnownKeys>>);
 
 struct KnownKeys {
     place: KeyPlace,
-    /// Unix milliseconds before which nobody reads them again.
+    /// The earliest time at which the issuer's keys may be fetched again, in Unix milliseconds.
     next_millis: u64,
     read_millis: u64,
     keys: Vec<PublicKey>,
-    /// Why the last reading failed.
+    /// Why the last fetch of the issuer's keys failed.
     error: Option<String>,
 }
 
@@ -172,7 +172,7 @@ async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> anyhow::Resu
     Ok(set.keys)
 }
 
-/// Judges what a token claims whose signature holds.
+/// Validates the claims of a token whose signature has been verified, and returns its subject.
 fn subject(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis: u64) -> Result<Subject, TokenError> {
     let audiences = texts(claims.get("aud"));
     let client = claims.get("azp").and_then(Value::as_str).map(|client| format!("{AUTHORIZED_PARTY}{client}"));

@@ -12,12 +12,12 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// The head of a token.
+/// The header of a JSON Web Token.
 #[derive(Clone, Debug, Deserialize)]
 struct Head {
     alg: String,
     kid: Option<String>,
-    /// Extensions that must be understood; there are none.
+    /// The extensions that a verifier must understand. This store supports none.
     crit: Option<Value>,
 }
 

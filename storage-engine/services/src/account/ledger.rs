@@ -20,7 +20,7 @@ pub(super) const SESSION_SECRETS: Id = Id::COMMON;
 /// The start of the instance that mirrors a policy or group from one site's configuration. The site's ID follows.
 pub(super) const MIRROR: &str = "site:";
 
-/// A record, and what this store has made of it. Only the record is sent to other sites.
+/// A shared record, with the state that this store derives from it. Only the record is sent to other sites.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Slot {

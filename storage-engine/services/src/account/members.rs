@@ -39,9 +39,9 @@ pub enum Request {
     Configure { sources: BTreeSet<String>, targets: BTreeSet<String> },
     /// Returns the poll to send to a member. `round` counts the polls since the last complete update or error.
     Begin { member: String, round: u32, waits: bool },
-    /// Returns the update for a member's poll.
+    /// Returns the update that answers a member's poll.
     Give { member: String, poll: Poll },
-    /// Takes a member's update.
+    /// Applies a member's update.
     Take { member: String, update: Update },
     /// Returns the status of a member, for the directions that both sites allow.
     Status { member: String, sends: bool, receives: bool },
@@ -77,7 +77,7 @@ impl Default for State {
 }
 
 impl State {
-    /// Notes a commit, which the members lack if it has changed a record.
+    /// Records a commit. If it has changed the ledger, every member is now behind.
     pub fn committed(&self, before: &Ledger, after: &Ledger, now_millis: u64) {
         if before.digests != after.digests {
             self.progress.lock().values_mut().for_each(|progress| progress.changed(now_millis));
@@ -85,7 +85,6 @@ impl State {
     }
 }
 
-/// Answers a replicator's request. The accounts must be loaded.
 /// Whether this store accepts the account changes of another site.
 pub fn has_members(accounts: &Accounts) -> bool {
     Membership::of(&accounts.table()).is_some_and(|membership| !membership.sources.is_empty())

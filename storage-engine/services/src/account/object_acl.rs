@@ -18,7 +18,7 @@ struct MarkedUser {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Marks {
-    /// By the name as the ACL spells it.
+    /// The mark of each user in the ACL, by the name that the ACL uses.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     users: BTreeMap<String, MarkedUser>,
 }
@@ -38,7 +38,7 @@ impl Marks {
 }
 
 impl Accounts {
-    /// A team's user has no mark, because its name identifies it at every site.
+    /// Returns a user's mark with this site's ID. A team's user has none, because its name identifies it at every site.
     fn marked(&self, name: &str) -> Option<MarkedUser> {
         let source = self.table().source(&Id::new(Kind::User, name)).map(str::to_owned);
         let mark = mark_of(self, name).filter(|_| !grants::is_source(&source))?;

@@ -19,10 +19,10 @@ use super::table::Draft;
 use membership::Membership;
 use std::collections::BTreeSet;
 
-/// Follows the name of an attached policy or group that another site has removed.
+/// The suffix for the name of an attached policy or group that another site has removed.
 const DELETED: &str = "@deleted";
 
-/// What a transaction contributes besides its changed entries.
+/// The input of a reconciliation, apart from the entries that the transaction has changed.
 #[derive(Clone, Default)]
 pub(super) struct Input {
     /// The ID of this site.
@@ -35,7 +35,7 @@ pub(super) struct Input {
     pub records: Vec<(Id, Record)>,
 }
 
-/// One reconciliation.
+/// The state of one reconciliation between the local accounts and the ledger.
 struct Pass<'a> {
     draft: &'a mut Draft,
     declared: &'a Declaration,

@@ -15,7 +15,7 @@ use storage_object::{Bucket, BucketDocument, DocumentKind, Error, ObjectServices
 
 /// Appended to the name of an earlier user. The CLI and resources do not allow parentheses in names.
 const DELETED: &str = "(deleted)";
-/// Follows the name of another site's user, before the ID of that site and a closing parenthesis.
+/// The start of the suffix that marks another site's user. That site's ID and a closing parenthesis follow it.
 const AT_SITE: &str = "(at ";
 /// Condition keys whose values name a user.
 const USER_KEYS: [&str; 3] = ["aws:username", "aws:userid", "aws:principalarn"];

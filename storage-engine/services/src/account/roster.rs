@@ -67,7 +67,7 @@ impl Declaration {
                 ("access key", access_key)
             }
         };
-        // One of the same name can have been made before. It may go.
+        // A managed account of the same name may exist from earlier, and may be removed.
         let is_made = match request {
             AccountRequest::RemoveUser { user } => made.users.contains_key(user),
             AccountRequest::RemoveGroup { group } => made.groups.contains_key(group),
@@ -132,7 +132,7 @@ struct Key {
     secret: String,
     /// 0 for a key in the configuration or in a resource.
     created_millis: u64,
-    /// Unix milliseconds from which on it is refused.
+    /// When the key expires, in Unix milliseconds.
     ends_millis: Option<u64>,
 }
 

@@ -101,7 +101,7 @@ impl Mint {
         format!("{token}.{}", BASE64_URL_SAFE_NO_PAD.encode(mac))
     }
 
-    /// `what` keeps the uses of the secret apart, and the lengths the texts.
+    /// Computes an HMAC with the session secret. `what` separates its uses, and length prefixes keep the inputs unambiguous.
     fn mac(&self, what: &str, access_key: &str, said: &str) -> Hmac<Sha256> {
         let mut mac = Hmac::<Sha256>::new_from_slice(self.0.0.as_bytes()).expect("a key of any length will do");
         for part in [what, access_key, said] {

@@ -40,7 +40,7 @@ pub enum Request {
     Begin { peer: String, round: u32 },
     /// Returns the update for a peer's poll.
     Give { peer: String, poll: Poll },
-    /// Takes a peer's update, and applies the copy once it is complete.
+    /// Applies a peer's update to the local copy, and activates the copy once it is complete.
     Take { peer: String, update: Update },
     /// Records the result of a refresh.
     Refreshed { peer: String, error: Option<String> },
@@ -54,9 +54,9 @@ pub enum Request {
     Compare { users: UserDigests },
     /// Records which names mean other users in the object ACLs of a peer.
     Separate { peer: String, namesakes: Namesakes },
-    /// Concerns the accounts that any member of a site replication may change.
+    /// A request about the accounts that any member of a site replication may change.
     Members(members::Request),
-    /// Concerns the keys of teams.
+    /// A request about the access keys of teams.
     Grants(grants::Request),
     /// Returns the valid access keys among a leaked one and those that were issued through it.
     Leaked { access_key: String },
@@ -68,7 +68,7 @@ pub enum Request {
 #[non_exhaustive]
 pub enum Response {
     Done,
-    /// The copy needs another poll.
+    /// The local copy is still incomplete, so the peer must be polled again.
     Incomplete,
     Poll(Poll),
     Update(Update),
@@ -86,7 +86,7 @@ pub enum Response {
 #[derive(Default)]
 pub(super) struct State {
     freshness: Mutex<Freshness>,
-    /// This site's shared accounts, and the revision that they were made from.
+    /// This site's shared accounts in partitions, and the revision from which they were built.
     own: Mutex<Option<(u64, Arc<Partitions>)>>,
     copies: tokio::sync::Mutex<BTreeMap<String, Received>>,
     offers: Mutex<BTreeMap<String, Offers>>,

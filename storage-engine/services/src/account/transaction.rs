@@ -40,12 +40,12 @@ pub struct Transaction<'a> {
     pub(super) shared: reconcile::Input,
 }
 
-/// The reasons for which a transaction can be refused at its end.
+/// The validations that a transaction must pass when it ends.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Checks {
-    /// Also broken references and the loss of the last administrator.
+    /// The capacity is checked, and so are broken references and the loss of the last administrator.
     All,
-    /// Only a full store. The changes were decided elsewhere, and invalid accounts are reported instead.
+    /// Only the capacity is checked. The changes were decided elsewhere, so invalid accounts are reported instead of refused.
     Capacity,
     None,
 }

@@ -24,7 +24,7 @@ pub fn all_of(version: &Version) -> Vec<VersionChange> {
     let purge = version.purged();
     if let Some(birth) = &version.birth {
         let (born, origin) = (birth.order.hlc, &birth.order.origin);
-        // A null version is deleted by a record of its own, which nobody ever saw alive.
+        // The deletion of a null version has a record of its own, which never was a live version.
         let was_alive = purge.is_none_or(|purge| purge.hlc != born);
         let is_expiry = version.is_expiry_marker() || birth.made_by == MadeBy::LIFECYCLE;
         let creation = if is_expiry { EventName::ExpiredByMarker } else { creation(birth) };
@@ -61,7 +61,7 @@ fn creation(birth: &Birth) -> EventName {
     }
 }
 
-/// Writes that are under way may be logged this much later than younger ones.
+/// How much later a write in progress may be logged than writes with newer timestamps.
 const LATE_MAX_MILLIS: u64 = 60_000;
 /// The maximum number of delivered events to remember. With more within [`LATE_MAX_MILLIS`], some may be delivered twice.
 const RECENT_MAX: usize = 65_536;
@@ -96,16 +96,16 @@ impl DeliveryCursor {
     /// Returns the events of a version that the target has not received yet. `here` identifies this site.
     pub fn news(&self, version: &Version, here: &Origin) -> Vec<VersionChange> {
         let newest = version.max_hlc();
-        // A drive may log later what happened before. What a lifecycle does is dated by when it was due.
+        // A drive may log an event from before the registration late. Lifecycle events are dated by when they were due.
         let is_before =
             |news: &VersionChange| news.origin == *here && !news.name.is_of_lifecycle() && news.at <= self.since;
-        // The clock of another site says nothing about when something came here.
+        // Another site's timestamp says nothing about when its change arrived here.
         let is_old =
             |news: &VersionChange| news.origin == *here && news.at.millis() + LATE_MAX_MILLIS <= self.through.millis();
         let mut all = all_of(version);
         all.retain(|news| {
             let is_known = self.recent.contains(&(news.at, version.id, news.name)) || is_before(news);
-            // The newest part is why the feed shows it, however late that is.
+            // The newest change is the reason why the version is in the feed, so it is delivered however old it is.
             !is_known && (news.at == newest || !is_old(news))
         });
         all

@@ -18,9 +18,9 @@ use storage_model::version::{Hlc, Version};
 use storage_object::{Bucket, Error, ObjectServices, Objects, Versioning};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Changes read at a time.
+/// The number of changes that are read from the change feed at a time.
 const BATCH: usize = 100;
-/// Clients and proxies close a connection that is silent for longer.
+/// The longest time without output, because clients and proxies close a connection that stays silent for longer.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Delay before the store is read again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

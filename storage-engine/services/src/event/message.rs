@@ -49,7 +49,7 @@ pub fn record(context: &Context<'_>, rule_id: &str, version: &Version, news: &Ve
     let at = i64::try_from(news.at.millis()).ok().and_then(|at| jiff::Timestamp::from_millisecond(at).ok());
     let mut object = json!({
         "key": percent::encode_event_key(&version.key),
-        // Later events of a key have greater ones.
+        // The later of two events for one key has the greater sequencer.
         "sequencer": format!("{:016X}", news.at.bits()),
     });
     if let Some(birth) = version.birth.as_ref().filter(|birth| birth.kind == VersionKind::Object) {

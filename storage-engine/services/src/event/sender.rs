@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// Changes read at a time; with records of a few KiB that is some MiB.
+/// The number of changes that are read from the change feed at a time. With records of a few KiB, that is a few MiB.
 const BATCH: usize = 500;
 /// The maximum number of keys whose events are delivered concurrently.
 const KEYS_AT_ONCE: usize = 16;
@@ -66,11 +66,11 @@ pub(super) struct Sender {
     pub first_user: Arc<str>,
 }
 
-/// Where it is in the feed.
+/// A sender's position in the change feed, and the events that it has delivered.
 struct Place {
     cursor: Option<Cursor>,
     told: DeliveryCursor,
-    /// When it was kept last; `None`: nothing has changed since.
+    /// When the position was last saved.
     kept_at: Instant,
     is_kept: bool,
 }
@@ -101,7 +101,8 @@ impl Sender {
                         () = stop.cancelled() => return self.keep(worker, &mut place).await,
                         read = &mut read => break read,
                         () = sleep_until(place.kept_at + KEEP_EVERY), if !place.is_kept => self.keep(worker, &mut place).await,
-                        // A read that works does not return until there is a change.
+                        // A successful read blocks until there is a change, so waiting this long without an
+                        // error shows that reads work.
                         () = sleep(READ_WORKS_AFTER), if has_read_failed && place.is_kept => {
                             has_read_failed = false;
                             worker.wait(NO_EVENTS);
@@ -182,7 +183,7 @@ impl Sender {
                 news.filter(|news| !is_imported(news) && (self.receiver.takes_replicated || news.origin == *here));
             by_key.entry(&event.version.key).or_default().extend(news.map(|news| (version.clone(), news)));
         }
-        // A version that was changed again comes with its last change, and brings the earlier ones.
+        // A version appears in the feed at its last change but yields its earlier events too, so sort them by time.
         by_key.values_mut().for_each(|news| news.make_contiguous().sort_by_key(|(_, news)| news.at));
         let mut waiting: Vec<KeyChanges> = by_key.into_values().filter(|news| !news.is_empty()).collect();
         let mut pause = PAUSE.0;
@@ -221,7 +222,7 @@ impl Sender {
                 tokio::select! {
                     () = stop.cancelled() => return false,
                     () = sleep(pause) => {}
-                    // Perhaps nobody wants these events any more.
+                    // The new configuration may no longer select these events.
                     Ok(()) = rules.changed() => {}
                 }
             }

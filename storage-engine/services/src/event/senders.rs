@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Pause before buckets are looked at again that could not be read.
+/// The pause before the buckets that could not be read are checked again.
 const AGAIN: Duration = Duration::from_secs(2);
-/// How long senders may take to keep their places at a stop.
+/// How long the senders may take to save their positions when the store stops.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Starts and stops the tasks that deliver a store's bucket events.
@@ -27,7 +27,7 @@ pub struct EventSenders {
     first_user: Arc<str>,
 }
 
-/// A sender under way.
+/// A handle to a running sender, through which it gets new rules or is stopped.
 struct Running {
     rules: watch::Sender<Arc<Notifications>>,
     stop: CancellationToken,

@@ -28,7 +28,7 @@ pub struct Message {
     changes: Vec<(String, Option<Grant>)>,
 }
 
-/// What a store accepts from one peer, and what it has from it.
+/// A store's report to one peer: the grants that it accepts from that peer, and those that it has.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Receipt {
@@ -43,7 +43,7 @@ pub struct Receipt {
 struct Held {
     store: String,
     version: String,
-    /// Whether somebody else has the ID of the current key.
+    /// Whether another user already has the ID of the grant's current key.
     has_collision: bool,
 }
 
@@ -83,7 +83,7 @@ impl Receipt {
         Message { base: self.digest.clone(), changes: changes.collect() }
     }
 
-    /// Takes the revocations of the peer that sent this receipt, and forgets a former peer that has no grants left.
+    /// Applies the revocations of the peer that sent this receipt, and forgets a former peer that has no grants left.
     pub(super) fn apply(&self, registry: &mut Registry, peer: &str) {
         let settings = &mut registry.settings;
         for (class, revoked) in &self.revoked {

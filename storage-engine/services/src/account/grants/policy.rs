@@ -30,7 +30,7 @@ const WRITE: &[&str] = &[
     "s3:ListBucketMultipartUploads",
     "s3:GetBucketLocation",
 ];
-/// What ReadWrite allows beyond Read and Write.
+/// The actions that the level `ReadWrite` allows in addition to those of `Read` and `Write`.
 const MANAGE: &[&str] =
     &["s3:DeleteObject*", "s3:PutObjectVersionTagging", "s3:PutObjectLegalHold", "s3:RestoreObject"];
 /// Where ACLs are enabled, the writer of an object would have these as its owner.

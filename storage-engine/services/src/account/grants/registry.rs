@@ -88,7 +88,7 @@ pub struct Key {
     pub is_orphaned: bool,
 }
 
-/// What a change of the registry needs from the store.
+/// The facts about the store that are needed to change the registry.
 pub struct Context<'a> {
     pub now_millis: u64,
     pub is_full: bool,

@@ -20,7 +20,7 @@ pub enum Request {
     Next { peer: String },
     /// Applies a peer's message. Returns a [`Response::Receipt`], unless the peer has the current one.
     Answer { peer: String, message: Message },
-    /// Takes a peer's receipt.
+    /// Applies a peer's receipt.
     Take { peer: String, receipt: Receipt },
     /// Revokes keys on behalf of their teams, and returns the remaining ones as [`Response::Keys`].
     Revoke(Revocations),
@@ -50,17 +50,17 @@ pub struct Desired {
     pub kept_namespaces: BTreeSet<String>,
 }
 
-/// What a BucketClass says about access.
+/// The access settings of a BucketClass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Class {
-    /// Names, or prefixes followed by `*`.
+    /// The namespaces that may use the class, as names or as prefixes followed by `*`.
     pub namespaces: Vec<String>,
     pub peers: BTreeSet<String>,
     pub compliance_retention: bool,
 }
 
-/// One BucketAccess.
+/// The desired state of one BucketAccess resource.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Wanted {
     /// Distinguishes a recreated resource, which inherits no key.
@@ -91,7 +91,7 @@ pub enum Login {
     Own { access_key: String, secret_key: Secret },
     /// With the token of this ServiceAccount in the resource's namespace.
     ServiceAccount(String),
-    /// As before, because the team's key cannot be read now.
+    /// The login stays unchanged, because the team's key cannot be read now.
     Unchanged,
 }
 

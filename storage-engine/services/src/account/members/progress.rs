@@ -36,7 +36,7 @@ impl Progress {
         self.behind_millis.get_or_insert(now_millis);
     }
 
-    /// Notes a poll of the member, which `lacks` some records or has all.
+    /// Records a poll from the member. `lacks` tells whether the member is missing some records.
     pub fn polled(&mut self, poll: &Poll, lacks: bool, now_millis: u64) {
         let since = self.behind_millis.unwrap_or(now_millis).max(poll.applied_millis.min(now_millis));
         self.behind_millis = (lacks || poll.is_collecting).then_some(since);

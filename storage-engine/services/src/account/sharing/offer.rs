@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(120);
 /// The offers to one peer.
 #[derive(Default)]
 pub(super) struct Offers {
-    /// The marker and the size of the last offer.
+    /// The marker policy's name and the size of the last offer.
     last: Option<(String, usize)>,
     is_confirmed: bool,
     /// The size of the last offer that was applied.
