@@ -75,7 +75,7 @@ impl Front {
         Front { forwarder, shared, readers, route, forwarded, uploads, to_replicator, transfers }
     }
 
-    /// Waits for a route that can be used. It is [`Route::Wait`] only if the request, which began at `begun`, has to give up.
+    /// Waits for a usable route. Returns [`Route::Wait`] only if the request, which began at `begun`, has waited too long.
     async fn usable_route(&self, begun: Instant) -> Route {
         while begun.elapsed() < ROUTE_WAIT_MAX {
             let route = self.route.borrow().clone();

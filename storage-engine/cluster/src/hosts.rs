@@ -1,4 +1,4 @@
-//! [`Hosts`]: this node's drives in each of its erasure sets, and its way to the drives of any set.
+//! [`Hosts`]: this node's drives in each of its erasure sets, and its connections to the drives of any set.
 use crate::NodeSet;
 use crate::drives::{DriveHost, DriveNetwork, Placement, ShardDrives};
 use crate::net::{ORDERS_PROTOCOL, Purpose, Sign, Socket};

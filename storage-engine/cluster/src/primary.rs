@@ -38,7 +38,7 @@ const LEASE_GAP_MAX: Duration = Duration::from_secs(5);
 /// How long a handover waits for the requests in progress, and then for their last writes.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 const SETTLE_MAX: Duration = Duration::from_millis(300);
-/// How long a conversion keeps clients waiting, in the hope that it ends at once.
+/// How long a term that converts a store from one machine delays requests, because the conversion often ends at once.
 const CONVERSION_WAIT: Duration = Duration::from_secs(3);
 /// How long a primary that is stopped or moved waits for uploads. Service managers usually allow 90 seconds for a stop.
 pub const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(70);
@@ -56,10 +56,10 @@ pub struct Primary {
     pub uploads: Uploads,
     /// Cancelled when the term takes no new requests.
     pub closing: CancellationToken,
-    /// Cancelled when its last requests have ended or are given up.
+    /// Cancelled when the term's last requests have finished or were abandoned.
     pub ended: CancellationToken,
     sets: Vec<NodeSet>,
-    /// The drives of each of those sets.
+    /// The drives of each erasure set in `sets`, in the same order.
     drives: Vec<ClusterDrives>,
     /// The new pools whose nodes may format their directories.
     formatting: Mutex<Vec<PoolId>>,
@@ -345,7 +345,7 @@ impl Leader {
         }
     }
 
-    /// Offers the primary to requests until its term has to end.
+    /// Routes requests to this primary until its term has to end, and returns the reason.
     async fn serve(&self, primary: &Arc<Primary>, stage: Stage, stop: &CancellationToken) -> End {
         let [begun, mut leased_at, mut best_connected_at] = [Instant::now(); 3];
         loop {
@@ -408,7 +408,7 @@ fn check_set(nodes: &Nodes, set: NodeSet, map: &ClusterMap) -> Result<(), Takeov
 /// Raises the write quorum for the next term, if every write is on every drive. The smaller read quorum could miss any other.
 async fn finish_conversion(primary: &Primary, map: ClusterMap) -> Result<(), TermError> {
     primary.drives.iter().for_each(ClusterDrives::close);
-    // The writes that were cut off record their misses.
+    // Give the interrupted writes time to record which drives they have missed.
     sleep(SETTLE_MAX).await;
     primary.store.objects().settle().await;
     if primary.has_missed_nothing() && primary.has_lease() {

@@ -19,7 +19,7 @@ const LOAD_MAX: Duration = Duration::from_secs(5);
 /// A store that only reads.
 pub struct Reader {
     pub store: TermStore,
-    /// Why it cannot answer S3 requests.
+    /// Why this read-only store cannot answer S3 requests, if it cannot.
     pub problem: Option<String>,
     created: Instant,
     _drives: Vec<ClusterDrives>,

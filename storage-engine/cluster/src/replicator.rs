@@ -15,7 +15,7 @@ use storage_engine::object::locations::Locations;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// A node, as a place for the replicator.
+/// A node of the store, with the state of its replicator.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReplicatorNode {

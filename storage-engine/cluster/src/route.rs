@@ -30,9 +30,9 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Clone, Default)]
 pub enum Route {
     Here(Arc<Primary>),
-    /// To the primary on this other node.
+    /// Forward the request to the primary on the node with this ID.
     To(usize),
-    /// Nowhere yet, because a primary is expected soon.
+    /// Hold the request, because a primary is expected soon.
     #[default]
     Wait,
     ReadOnly,
@@ -58,7 +58,7 @@ impl Route {
         }
     }
 
-    /// Returns the route of a node that is not the primary, and has had none for `vacant`.
+    /// Returns the route of a node that is not the primary. `vacant` is how long the store has been without one.
     fn elsewhere(nodes: &Nodes, vacant: Duration) -> Route {
         let wait = if nodes.has_majority(|_| true) { ELECTION_WAIT } else { MINORITY_WAIT };
         match nodes.primary() {

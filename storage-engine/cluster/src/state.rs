@@ -106,7 +106,7 @@ pub struct Directory {
     pub problem: Option<String>,
 }
 
-/// What a primary says about its term.
+/// The state of its term that a primary publishes to the other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Primacy {
@@ -123,7 +123,7 @@ pub struct Primacy {
     pub unwritable: BTreeMap<usize, String>,
 }
 
-/// What a node says about its part in running the site's replicator.
+/// The state of the site's replicator on one node, as that node publishes it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -138,7 +138,7 @@ pub struct ReplicatorState {
     pub problems: BTreeMap<String, String>,
 }
 
-/// What a node tells the others.
+/// The state that a node publishes to the other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeState {
@@ -223,7 +223,7 @@ impl NodeState {
     }
 }
 
-/// What is known about one node.
+/// The last known state of one node, as another node sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Peer {
     /// `clock_ahead_seconds` is relative to this node's clock.

@@ -57,7 +57,7 @@ struct Place {
     /// Held while a thread uses the directory, so that a hung one takes only one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
     saved: Mutex<Option<Saved>>,
-    /// What this process has last written there.
+    /// The Raft state that this process last wrote to the directory.
     written: Mutex<Option<Saved>>,
     warning: Once,
 }

@@ -33,7 +33,7 @@ struct Pending {
     requests: BTreeMap<u64, (oneshot::Sender<Reply>, UntilReply)>,
 }
 
-/// What a request keeps until its reply arrives, even if its caller no longer waits.
+/// The resources that a request holds until its reply arrives, even if its caller no longer waits.
 #[derive(Default)]
 pub(super) struct UntilReply {
     pub window: Option<OwnedSemaphorePermit>,
@@ -107,7 +107,7 @@ impl Shared {
             if let (Some((mirror, bucket)), Reply::Called { head, ceiling, count, .. }) = (mirror, &reply) {
                 mirror.note_call(bucket, *head, *ceiling, *count);
             }
-            // The caller may be gone.
+            // Sending fails if the caller no longer waits for the reply.
             drop((window, answer.send(reply)));
         }
     }

@@ -155,7 +155,7 @@ impl NodeDrive {
 }
 
 impl StoreDrive for NodeDrive {
-    /// The work is done beside the drive, but the primary decides on it, because only it knows which blobs are in use.
+    /// The drive's node does the maintenance work, but the primary directs it, because only it knows which blobs are in use.
     fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
         Some(self)
     }

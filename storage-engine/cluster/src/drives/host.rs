@@ -37,7 +37,7 @@ struct HostState {
     /// The session of the latest primary.
     leading: Option<Arc<SessionState>>,
     members: MemberList,
-    /// The drives from which this node rebuilds its shards. They include its own, so they own the host.
+    /// The drives from which this node rebuilds its shards. The reference is weak, because they refer back to this host.
     shard_drives: Weak<ShardDrives>,
     is_closed: bool,
 }
@@ -80,7 +80,7 @@ impl HostedSlot {
         holds
     }
 
-    /// Replaces the drive by a new one.
+    /// Closes the slot's drive, and formats a new one in its place.
     pub fn make(&self, plan: JoinPlan) {
         Handle::current().block_on(self.close());
         self.fill(self.source.make_local(plan));
@@ -126,7 +126,7 @@ impl DriveHost {
             if !slot.content().is_ok_and(|(_, drive)| drive.takes_writes()) {
                 slot.blocking(move |slot| host.reopen(slot)).await;
             }
-            // A damaged log is read in vain each time.
+            // The pause grows with the duration of a failed attempt, because each attempt reads a damaged log again.
             let pause = if slot.content().is_ok() { Duration::ZERO } else { begun.elapsed() * 20 };
             sleep(pause.clamp(CHECK_INTERVAL, CHECK_PAUSE_MAX)).await;
         }

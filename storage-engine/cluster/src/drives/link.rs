@@ -26,7 +26,7 @@ const DOWN_TICKS: u32 = 5;
 const SILENT_TICKS: u32 = 75;
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// The way to the drives of the other nodes.
+/// The network through which a node reaches the drives of the other nodes.
 #[async_trait]
 pub trait DriveNetwork: Send + Sync + 'static {
     /// Opens an authenticated connection whose other end is passed to that node's [`DriveHost::serve`](super::DriveHost::serve).
@@ -34,7 +34,7 @@ pub trait DriveNetwork: Send + Sync + 'static {
     /// Whether the node has shown signs of life recently. This is only a hint.
     fn is_up(&self, node: usize) -> bool;
     fn name(&self, node: usize) -> String;
-    /// Takes the result of a speed test of the link to the node.
+    /// Records the result of a speed test of the link to a node.
     fn note_speed(&self, _node: usize, _is_slow: bool) {}
     /// Whether the node's release verifies and rebuilds the shards of its drives when the primary orders that.
     fn takes_orders(&self, _node: usize) -> bool {

@@ -26,7 +26,7 @@ struct Admitted {
 }
 
 impl TermMembers {
-    /// Adds the list of a node. A node that comes late may know later positions, but no longer decides about drives.
+    /// Adds the member list of a node. Once the term's list is settled, a late one can only advance its log positions.
     pub fn receive(&self, node: usize, list: MemberList) {
         let mut state = self.0.lock();
         match &mut state.settled {

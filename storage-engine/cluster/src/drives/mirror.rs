@@ -46,7 +46,7 @@ impl RemoteMirror {
             self.listeners.notify(&known.unsynced, head);
             known.unsynced.retain(|other| *other == bucket);
         }
-        // The reply to another call of the same batch may have advanced the head.
+        // The reply to another call of the same batch may already have advanced the log's head.
         if known.unsynced.insert(bucket) {
             self.listeners.notify(&BTreeSet::from([bucket]), head);
         }

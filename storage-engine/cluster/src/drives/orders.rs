@@ -16,7 +16,7 @@ use storage_engine::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-/// The orders that the primary has not ended yet, by their numbers.
+/// The shard maintenance requests (orders) that the primary has not ended yet, by their numbers.
 #[derive(Default)]
 pub(super) struct Orders(Mutex<HashMap<u64, Order>>);
 
@@ -27,7 +27,7 @@ struct Order {
     inline_shard: Option<(Uuid, Bytes)>,
 }
 
-/// An order that has arrived, and can be ended from now on.
+/// A shard maintenance request (order) that has been registered, so that the primary can cancel it.
 pub(super) struct BegunOrder<'a> {
     orders: &'a Orders,
     number: u64,
@@ -65,7 +65,7 @@ impl Orders {
 }
 
 impl BegunOrder<'_> {
-    /// Does the work, and returns the outcome for the primary. Returns `None` as soon as the order or its session ends.
+    /// Executes the order, and returns the outcome for the primary. Returns `None` as soon as the order or its session ends.
     pub async fn carry_out(
         self,
         order: &[u8],
@@ -87,7 +87,7 @@ impl BegunOrder<'_> {
     }
 }
 
-/// Attaches the other drives. That uses sessions in turn, so the future must be boxed.
+/// Attaches the other drives, from which shards are rebuilt. The future is boxed, because attaching uses sessions recursively.
 fn sources(others: Option<Arc<ShardDrives>>) -> BoxFuture<'static, Option<ShardSources>> {
     Box::pin(async move {
         let others = others?;

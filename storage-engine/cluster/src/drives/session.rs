@@ -153,7 +153,7 @@ impl Session {
         Ok(Reply::Called { reply, head, ceiling: drive.ceiling(), count: drive.count(bucket) })
     }
 
-    /// Carries out an order like a change: it ends with its session, and the next session waits until it has.
+    /// Executes an order with the fencing of a change: it is cancelled with its session, and the next session waits for that.
     async fn carry_out(&self, handle: u64, number: u64, order: Bytes) -> Result<Reply, RequestError> {
         let running = self.state.orders.begin(number, handle);
         let _changing = self.state.changing.read().await;

@@ -10,7 +10,8 @@ pub struct ShardDrives {
 }
 
 impl ShardDrives {
-    /// Connects to nothing yet. For as long as the result exists, this node's drives in the set rebuild their shards from it.
+    /// Creates the set's drives without connecting yet. While the result exists, this node's drives in the
+    /// set use it to rebuild their shards.
     pub fn new(placement: Placement) -> Arc<ShardDrives> {
         let drives = Arc::new(ShardDrives { placement, attached: OnceCell::new() });
         if let Some((_, host)) = &drives.placement.local {

@@ -68,7 +68,8 @@ impl SlotSource for NodeSource {
         self.runtime.block_on(self.attach())
     }
 
-    /// Only the node can say that the drive has left. If the node does not answer, its drives go offline anyway.
+    /// Whether the slot's directory still has the drive. This is true unless its node says otherwise, because the drives of a
+    /// node that does not answer go offline anyway.
     fn holds(&self, incarnation: Option<Uuid>) -> bool {
         !matches!(self.runtime.block_on(self.ask(SourceOp::Holds(incarnation))), Ok((_, Reply::Flag(false))))
     }

@@ -25,7 +25,7 @@ const GRACE: Duration = Duration::from_millis(250);
 /// How often a slot without a drive is tried again for direct transfers.
 const REATTACH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// One node's ways to the drives of an erasure set.
+/// The layout of an erasure set, and how one node reaches its drives, locally or over the network.
 #[derive(Clone)]
 pub struct Placement {
     pub layout: Layout,

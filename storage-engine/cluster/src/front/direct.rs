@@ -120,7 +120,7 @@ impl Front {
         Some(self.readers.standby.objects().for_pools(&pools))
     }
 
-    /// Carries out the primary's order to read, and returns the body of the response.
+    /// Starts the download that the primary has ordered, and returns the body of the response.
     async fn begin_download(&self, Ordered { order, limited, mut replies }: Ordered) -> Option<s3s::Body> {
         let Order::Read(order) = order else { return None };
         let objects = self.objects_for_shards().await?;

@@ -13,8 +13,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 /// The most that a drive connection reads in one system call. rustls itself asks for between 4 KiB and one record.
 const READ_BYTES: usize = 128 << 10;
-/// The most that it writes in one: a drive's piece of a stripe over four data drives, with its headers. With rustls's 64 KiB,
-/// that piece takes five calls, and each full one is just too long for one segmentation offload.
+/// The most that a drive connection writes in one system call: one shard of a stripe over four data drives, with its headers.
+/// With rustls's 64 KiB, that takes five calls, and each full one is just too long for one segmentation offload.
 const WRITE_BYTES: usize = 272 << 10;
 
 /// Gives a connection the buffers for shards. Other connections are too many for that, and are mostly idle.

@@ -15,7 +15,7 @@ const DELAY_MAX: Duration = Duration::from_secs(120);
 /// The long uploads of this node's clients.
 #[derive(Default)]
 pub struct ClientUploads {
-    /// When each began, in that order.
+    /// The start time of each running upload, oldest first.
     running: Mutex<BTreeMap<u64, Instant>>,
     /// Since when each node has had its drives open.
     open_since: Mutex<BTreeMap<usize, Instant>>,

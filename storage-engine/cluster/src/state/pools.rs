@@ -143,7 +143,7 @@ pub fn too_old_to_share(nodes: &Nodes) -> Vec<&str> {
     old.map(|(node, _)| nodes.topology.member(node).name.as_str()).collect()
 }
 
-/// What the primary does about pools.
+/// The primary's next actions on pools.
 #[derive(Default)]
 pub struct Plan {
     /// The new pools whose nodes may format their directories.

@@ -19,7 +19,7 @@ struct CurrentPrimary {
 }
 
 impl Front {
-    /// Makes the transfer of the current request keep to its bandwidth limits, if it has any.
+    /// Applies the bandwidth limits of the current request, if it has any, to its direct transfer.
     pub(super) fn keep_to_limits(&self, limited: Option<[Option<String>; 2]>, size_bytes: u64) {
         let Some(subjects) = limited else { return };
         let (shared, standby) = (self.shared.clone(), self.readers.standby.clone());

@@ -68,7 +68,7 @@ pub struct Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        // The store itself can fail a body, and the client must not be blamed for that.
+        // An error in the body may come from the store itself, and must then not be reported as the client's fault.
         let error = match error {
             Error::Body(error) => error.downcast().unwrap_or_else(Error::Body),
             other => other,
@@ -88,7 +88,7 @@ impl From<Failure> for Error {
     }
 }
 
-/// The node that has forwarded one request.
+/// The primary's handle to the node that has forwarded one request, through which it orders a direct transfer.
 struct Delegate {
     shared: Arc<Shared>,
     node: usize,
@@ -101,7 +101,7 @@ struct Delegate {
     progress: Mutex<Progress>,
     /// Makes a planned end of the term wait for the request.
     admission: Mutex<Option<TaskTrackerToken>>,
-    /// The end of the term, if the node can repeat its upload in the next one.
+    /// The token that is cancelled when the term closes. It is only set if the node can repeat its upload in the next term.
     closing: Option<CancellationToken>,
 }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// An order that has arrived for a request.
+/// The primary's order to transfer the body of a forwarded request, with the connection for the replies.
 pub struct Ordered {
     pub order: Order,
     /// The user and the bucket of the request, if a bandwidth limit applies to it.
@@ -17,7 +17,8 @@ pub struct Ordered {
     pub replies: Replies,
 }
 
-/// The way back to the primary. Dropping it before [`finish`](Self::finish) tells the primary that the transfer has failed.
+/// The connection for the replies to an order. Dropping it before [`finish`](Self::finish) tells the primary
+/// that the transfer has failed.
 pub struct Replies {
     socket: Socket,
     give_back: oneshot::Sender<Socket>,

@@ -31,11 +31,11 @@ const ATTEMPTS_MAX: usize = 4;
 struct Upload {
     head: Parts,
     body: SharedBody,
-    /// What has become of the body, once it has been read.
+    /// The result of writing the body to the drives, once the body has been read.
     received: Option<Result<(Objects, (WriteOrder, WrittenBody)), Failure>>,
 }
 
-/// How far one attempt has come.
+/// The progress of one attempt to send an upload to a primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// The primary may read the body itself.
@@ -125,8 +125,8 @@ impl Front {
         }
     }
 
-    /// Carries out the primary's order, and reports the outcome unless the primary has changed. `note_taken` is used
-    /// when the first bytes of the client's body are read, after which the order cannot be declined.
+    /// Executes the primary's order to store a body, and reports the outcome unless the primary has changed. `note_taken` is
+    /// signalled when the first bytes of the client's body are read, after which the order cannot be declined.
     async fn store(
         &self,
         Ordered { order, limited, replies }: Ordered,
