@@ -10,7 +10,7 @@ pub(crate) struct Lease {
     term: AtomicU64,
     /// The end of the lease, counted from `origin`.
     end_micros: AtomicU64,
-    /// The highest term whose lease has ended for good. A late renewal cannot undo that.
+    /// The highest term whose lease has ended permanently. A late renewal cannot undo that.
     revoked_term: AtomicU64,
 }
 
