@@ -36,7 +36,7 @@ pub fn append(out: &mut BytesMut, message: &[u8]) {
 /// Reads messages from a body, then the raw bytes after them.
 pub struct MessageReader<B> {
     body: B,
-    /// Received and not yet read.
+    /// The bytes that have been received but not read yet.
     buffer: BytesMut,
 }
 
@@ -88,7 +88,7 @@ where
         Box::pin(stream::iter(buffered).chain(later))
     }
 
-    /// Bytes as they arrive; `None` at a clean end.
+    /// Returns the next bytes of the body as they arrive, or `None` at a clean end.
     async fn more(&mut self) -> std::io::Result<Option<Bytes>> {
         while let Some(frame) = self.body.frame().await {
             let frame = frame.map_err(std::io::Error::other)?;

@@ -234,7 +234,7 @@ impl From<ApiAnswer> for ApiReply {
     }
 }
 
-/// Kind, HLC bits, origin, text.
+/// A bucket configuration on the wire: its kind, HLC bits, origin and text.
 type DocumentRow = (String, u64, String, Option<String>);
 
 fn row(document: &BucketDocument) -> DocumentRow {
@@ -242,7 +242,7 @@ fn row(document: &BucketDocument) -> DocumentRow {
     (kind.name().to_owned(), stamp.hlc.bits(), stamp.origin.as_str().to_owned(), text.clone())
 }
 
-/// Documents from rows. Kinds that this build does not know are left out.
+/// Converts rows to bucket configurations. Kinds that this release does not know are left out.
 fn documents(rows: Vec<DocumentRow>) -> Vec<BucketDocument> {
     let document = |(kind, hlc, origin, text): DocumentRow| {
         let stamp = Stamp::new(Hlc::from_bits(hlc), Origin::new(&origin));

@@ -25,11 +25,11 @@ use tokio::time::timeout;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// How long a reader waits for the next chunk.
 const CHUNK_MAX: Duration = Duration::from_secs(30);
-/// A replicator that took a read asks for the next one within this time; until then it counts as present.
+/// How long a replicator counts as connected after its last poll for reads.
 const ABSENCE_MAX: Duration = Duration::from_secs(2);
-/// Reads that wait for a replicator.
+/// The maximum number of proxied reads that wait for a replicator.
 const READS_MAX: usize = 1_024;
-/// Chunks of one body that wait for their reader.
+/// The number of chunks of one proxied body that are buffered for its reader.
 const CHUNKS: usize = 4;
 
 /// The queue of proxied reads that are waiting for a replicator to take or answer them. Cheap to clone.
@@ -79,12 +79,12 @@ impl RemoteReads {
                     }
                 }
             }
-            // The reader learns it because its channel closes.
+            // The waiting reader sees its channel close.
             _ => {}
         }
     }
 
-    /// Queues a read; `None`: no replicator would take it.
+    /// Queues a proxied read. Returns `None` if no replicator would take it.
     fn ask(
         &self,
         bucket: &str,
@@ -99,7 +99,7 @@ impl RemoteReads {
         self.queue.push(number, read, reader, READS_MAX)
     }
 
-    /// The bytes of a range, as they arrive.
+    /// Streams a byte range of a version from another site.
     fn read(&self, bucket: &str, key: &str, version: VersionId, range: Range<u64>) -> Body {
         let length = range.end - range.start;
         let (sender, chunks) = mpsc::channel(CHUNKS);

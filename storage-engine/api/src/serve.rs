@@ -42,7 +42,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-/// Most connections; a replicator holds one, and two while it replaces it.
+/// The maximum number of connections. A replicator holds one, or two while it replaces that.
 const CONNECTIONS_MAX: usize = 64;
 /// How long a TLS handshake must have taken before a new connection may replace it at that limit.
 const STALL: Duration = Duration::from_millis(500);
@@ -52,7 +52,7 @@ pub const REQUESTS_MAX: u32 = 2048;
 pub const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 /// Flow control window of a connection: bytes of all its bodies that are not stored yet.
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
-/// Bytes of one answer that wait to be sent.
+/// The maximum number of bytes of one response that are buffered for sending.
 const SEND_BYTES: usize = 512 << 10;
 /// The maximum size of an HTTP/2 frame. It spans four TLS records, so that a body needs few frames.
 pub const FRAME_BYTES: u32 = 64 << 10;
@@ -61,7 +61,7 @@ pub const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Age at which a connection is closed; callers replace theirs earlier.
 const LIFETIME: Duration = Duration::from_secs(3600);
-/// Longest wait of a replicator for reads; then it asks again.
+/// How long a replicator's poll for proxied reads waits before it returns empty.
 const WANTED_MAX: Duration = Duration::from_secs(30);
 
 /// The listen address, TLS files and allowed clients of the private API.
@@ -450,7 +450,7 @@ fn builder() -> http2::Builder<TokioExecutor> {
     builder
 }
 
-/// Reads what a request asks for; the rest of its body is still to be read.
+/// Decodes the call at the start of a request, and returns it with a reader for the rest of the body.
 async fn read(request: hyper::Request<Incoming>) -> Result<(ApiCall, MessageReader<Incoming>), Error> {
     let (head, body) = request.into_parts();
     let operation = head.uri.path().strip_prefix(PATH_PREFIX).filter(|_| head.method == Method::POST);

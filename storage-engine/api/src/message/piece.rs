@@ -25,7 +25,7 @@ impl PieceRequest {
     /// Returns the operation's name, which is the last part of the URL path.
     pub fn operation(&self) -> &'static str {
         match self {
-            // An earlier store would keep the bytes plain; it does not know this name.
+            // An earlier release would store the bytes unencrypted, so it must get an operation name that it refuses.
             PieceRequest::Put { layout, .. } if layout.is_encrypted => "PutEncryptedPiece",
             PieceRequest::Put { .. } => "PutPiece",
             PieceRequest::Held { .. } => "HeldPieces",

@@ -8,20 +8,21 @@ use storage_model::version::Origin;
 use storage_model::wire::{self, Fields};
 use storage_object::{Applied, BucketUsage, ConsumerUsage, Quota, Redundancy};
 
-/// Slot, reason for being offline, free bytes, total bytes.
+/// A drive's health on the wire: its slot, the reason for being offline, and its free and total bytes.
 type DriveRow = (u32, Option<String>, u64, u64);
-/// Slot, name of the stage, how far that is in thousandths, seconds left.
+/// A drive's healing on the wire: its slot, the name of the stage, the progress in thousandths, and the seconds left.
 type HealingRow = (u32, String, u32, Option<u64>);
-/// Dead bytes in logs, kept for locks, kept for readers.
+/// The unreclaimed space on the wire: dead bytes in logs, bytes kept for Object Lock, and bytes kept for readers.
 type DeadRow = (u64, u64, u64);
-/// Tolerated drive failures, parity, lost versions, damaged versions, reason.
+/// The redundancy on the wire: tolerated drive failures, parity, lost versions, damaged versions and the reason.
 type RedundancyRow = (Option<u32>, u32, u64, u64, Option<String>);
-/// Owner, start and end of its validity.
+/// A certificate on the wire: its owner, and the start and end of its validity.
 type CertificateRow = (String, u64, u64);
-/// Bucket, its objects, their bytes, most bytes, most objects.
+/// A bucket's usage on the wire: its name, objects and bytes, and its quotas for bytes and for objects.
 type UsageRow = (String, u64, u64, Option<u64>, Option<u64>);
 
-/// Bucket, consumer, versions that wait, their bytes, since when, when it last moved, whether it keeps versioning.
+/// A change feed consumer on the wire: its bucket and name, the versions and bytes in its backlog, since when they have waited,
+/// when it last advanced, and whether it keeps versioning enabled.
 type ConsumerRow = (String, String, u64, u64, Option<u64>, u64, bool);
 
 impl ApiReply {

@@ -19,7 +19,7 @@ macro_rules! calls {
                 match self {
                     ApiCall::Hello => "Hello",
                     ApiCall::Piece { request, .. } => request.operation(),
-                    // An earlier store would keep the bytes plain; it does not know this name.
+                    // An earlier release would store the bytes unencrypted, so it must get an operation name that it refuses.
                     ApiCall::Apply { version, .. } if is_encrypted(version) => "ApplyEncrypted",
                     $(ApiCall::$name { .. } => stringify!($name),)*
                 }

@@ -43,7 +43,7 @@ fn whole(bytes: Bytes) -> UnsyncBoxBody<Bytes, Infallible> {
     Full::new(bytes).boxed_unsync()
 }
 
-/// The head and the messages after it, encoded while they are sent.
+/// Builds a response body from the reply `head` and the messages after it, which are encoded as they are sent.
 fn in_pieces(head: Vec<u8>, messages: Box<dyn Iterator<Item = Vec<u8>> + Send>) -> UnsyncBoxBody<Bytes, Infallible> {
     let mut messages = std::iter::once(head).chain(messages);
     let pieces = std::iter::from_fn(move || {
@@ -57,7 +57,7 @@ fn in_pieces(head: Vec<u8>, messages: Box<dyn Iterator<Item = Vec<u8>> + Send>) 
     StreamBody::new(stream::iter(pieces)).boxed_unsync()
 }
 
-/// The head and the bytes. If the bytes break off, the trailers say why.
+/// Builds a response body from the reply `head` and object data. If the data fails, the trailers carry the error.
 fn with_bytes(head: Bytes, bytes: Body) -> UnsyncBoxBody<Bytes, Infallible> {
     let bytes = bytes.map(|piece| piece.map_or_else(|err| Frame::trailers(to_trailers(err)), Frame::data));
     let frames = stream::once(std::future::ready(Frame::data(head))).chain(bytes).map(Ok);
