@@ -106,8 +106,8 @@ impl StoreNode {
         self.objects.sets().store_drives().iter().any(|drive| drive.health().offline.is_some())
     }
 
-    /// Creates a bucket and sets its quota. On an existing one it else only turns object lock on, and versioning if it was
-    /// never set; later choices of users stay.
+    /// Creates a bucket and sets its quota. On an existing bucket, it also enables Object Lock, and versioning if that was
+    /// never set, where they are configured. Later changes by users stay.
     async fn make_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         self.ensure_bucket(bucket).await?;
         let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };

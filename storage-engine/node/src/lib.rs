@@ -46,7 +46,7 @@ const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::node")];
 
 /// How often the file of the master keys is read again.
 const KEYS_INTERVAL: Duration = Duration::from_secs(60);
-/// The same while something is wrong with them.
+/// How often the master key file is read again while there is a problem with the keys.
 const KEYS_RETRY: Duration = Duration::from_secs(3);
 
 /// How long a start waits for new drives to be formatted. The healer finishes that in the background.
@@ -91,7 +91,7 @@ pub enum StartError {
 pub struct StoreNode {
     objects: Objects,
     accounts: Arc<Accounts>,
-    /// Reads the users of the configuration again; `None`: they stay as they are.
+    /// The function that reloads the configured users, or `None` if they are never reloaded.
     read_again: Option<ReadAgain>,
     gate: s3::RequestGate,
     limits: config::Limits,
@@ -101,7 +101,7 @@ pub struct StoreNode {
     /// The certificate of the S3 listener; without one it speaks plain HTTP.
     certificate: Option<Arc<ServerCertificate>>,
     api: Option<Api>,
-    /// `None` over drives that are never replaced.
+    /// The healers of the erasure sets, or `None` if the drives are never replaced.
     healer: Option<Healers>,
     /// `None` unless the node has opened its drives itself.
     configured_pools: Option<ConfiguredPools>,
@@ -177,7 +177,7 @@ impl StoreNode {
                 return Err(error);
             }
         };
-        // If too few drives answer, it is tried again while the node runs.
+        // If too few drives answer, the accounts are loaded later, while the node runs.
         let _ = node.accounts.read_made().await;
         Ok(node)
     }

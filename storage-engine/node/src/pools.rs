@@ -28,7 +28,7 @@ const IF_LOST: &str = "If the pool is permanently lost, see `isthmus storage poo
 
 type States = BTreeMap<PoolId, PoolState>;
 
-/// What a configured pool needs.
+/// The action that a configured pool requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
     Nothing,
@@ -150,7 +150,7 @@ impl ConfiguredPools {
         }
     }
 
-    /// Gives every pool what it needs, and returns the first error.
+    /// Opens, formats or closes each configured pool as its state requires, and returns the first error.
     async fn apply(&self, objects: &Objects, pools: &[PoolSettings], states: &States) -> Result<(), StartError> {
         let (attached, mut lacks_a_pool) = (attached(objects), objects.pools_problem().is_some());
         let mut outcome = Ok(());
