@@ -177,12 +177,12 @@ pub fn decide<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> Verdict<'a> 
     match allowed {
         _ if has_all => Verdict::Unrestricted,
         Some((policy, statement)) => Verdict::Allowed { policy, statement: &statement.name },
-        None => by_owners(request, terms),
+        None => decide_by_owner_and_acls(request, terms),
     }
 }
 
 /// Decides a request that no policy statement covers: owners may use their own buckets and objects, and ACLs can allow others.
-fn by_owners<'a>(request: &AccessRequest<'_>, terms: Terms<'_>) -> Verdict<'a> {
+fn decide_by_owner_and_acls<'a>(request: &AccessRequest<'_>, terms: Terms<'_>) -> Verdict<'a> {
     let user = request.user.map(|user| user.name.as_str());
     let is_mine = |owner: Option<&str>| owner.is_some() && owner == user;
     // Ownership never allows CreateBucket or ListBuckets, and bypassing retention always needs an explicit permission.

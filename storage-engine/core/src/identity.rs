@@ -206,7 +206,7 @@ impl Identity {
 
     /// Runs [`keep_fresh`](Self::keep_fresh) as `worker`, whose name tells the identities of one process apart.
     pub async fn keep_fresh_as(self: Arc<Self>, worker: Worker, stop: CancellationToken) {
-        fresh::keep(worker, &self.files.certificate, || self.reload(), &stop).await;
+        fresh::reload_periodically(worker, &self.files.certificate, || self.reload(), &stop).await;
     }
 }
 
@@ -263,11 +263,11 @@ impl FileBytes {
 /// Reads a bundle and checks that every certificate can be a root and every list can be parsed.
 async fn read_bundle(bundle: &CaBundle) -> Result<CaBundleBytes, Error> {
     let authorities = read(&bundle.authorities).await?;
-    roots(&bundle.authorities, &authorities)?;
+    parse_root_store(&bundle.authorities, &authorities)?;
     let revocations = match &bundle.revocations {
         Some(path) => {
             let bytes = read(path).await?;
-            revoked(path, &bytes)?;
+            parse_revocation_lists(path, &bytes)?;
             Some(bytes)
         }
         None => None,
@@ -275,11 +275,11 @@ async fn read_bundle(bundle: &CaBundle) -> Result<CaBundleBytes, Error> {
     Ok(CaBundleBytes { authorities, revocations })
 }
 
-fn revoked(path: &Path, pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, Error> {
-    sections(path, pem, "certificate revocation list")
+fn parse_revocation_lists(path: &Path, pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, Error> {
+    parse_pem_sections(path, pem, "certificate revocation list")
 }
 
-fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, Error> {
+fn parse_root_store(path: &Path, pem: &[u8]) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(path, pem)? {
         roots.add(authority).map_err(|err| unusable(path, err))?;
@@ -299,11 +299,11 @@ fn configs(files: &IdentityFiles, bytes: &FileBytes) -> Result<Configs, Error> {
     let mut proofs: BTreeMap<CaBundle, Arc<dyn ClientCertVerifier>> = BTreeMap::new();
     for (bundle, read) in files.authorities.iter().zip(&bytes.authorities).chain(&bytes.others) {
         let path = &bundle.authorities;
-        let own = roots(path, &read.authorities)?;
+        let own = parse_root_store(path, &read.authorities)?;
         all.extend(own.roots.iter().cloned());
         let mut proof = WebPkiClientVerifier::builder_with_provider(Arc::new(own), provider.clone());
         if let (Some(path), Some(pem)) = (&bundle.revocations, &read.revocations) {
-            proof = proof.with_crls(revoked(path, pem)?).enforce_revocation_expiration();
+            proof = proof.with_crls(parse_revocation_lists(path, pem)?).enforce_revocation_expiration();
         }
         proofs.insert(bundle.clone(), proof.build().map_err(|err| unusable(path, err))?);
     }
@@ -342,18 +342,18 @@ fn server_verifier(
     let mut verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
     for (bundle, read) in files.authorities.iter().zip(&bytes.authorities) {
         if let (Some(path), Some(pem)) = (&bundle.revocations, &read.revocations) {
-            verifier = verifier.with_crls(revoked(path, pem)?).enforce_revocation_expiration();
+            verifier = verifier.with_crls(parse_revocation_lists(path, pem)?).enforce_revocation_expiration();
         }
     }
     verifier.build().map_err(|err| unusable(&files.certificate, err))
 }
 
 fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    sections(path, bytes, "certificate")
+    parse_pem_sections(path, bytes, "certificate")
 }
 
 /// Parses all sections of one type in a PEM file, which must have at least one.
-fn sections<T: PemObject>(path: &Path, bytes: &[u8], what: &str) -> Result<Vec<T>, Error> {
+fn parse_pem_sections<T: PemObject>(path: &Path, bytes: &[u8], what: &str) -> Result<Vec<T>, Error> {
     let found: Vec<T> = T::pem_slice_iter(bytes).collect::<Result<_, _>>().map_err(|err| malformed(path, &err))?;
     if found.is_empty() {
         return Err(Error::Pem { path: path.into(), reason: format!("the file contains no {what}") });

@@ -92,7 +92,7 @@ impl Permission {
     }
 
     /// Returns the bucket ACL permission that allows `action`, apart from [`Permission::FullControl`].
-    fn for_bucket(action: &str) -> Option<Permission> {
+    fn needed_on_bucket(action: &str) -> Option<Permission> {
         match action {
             "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => Some(Permission::Read),
             "s3:PutObject" | "s3:AbortMultipartUpload" | "s3:ListMultipartUploadParts" => Some(Permission::Write),
@@ -103,7 +103,7 @@ impl Permission {
     }
 
     /// Returns the object ACL permission that allows `action`, apart from [`Permission::FullControl`].
-    fn for_object(action: &str) -> Option<Permission> {
+    fn needed_on_object(action: &str) -> Option<Permission> {
         match action {
             "s3:GetObject" | "s3:GetObjectVersion" | "s3:GetObjectAttributes" | "s3:GetObjectVersionAttributes" => {
                 Some(Permission::Read)
@@ -194,8 +194,8 @@ impl Acl {
         ignore_public: bool,
     ) -> Result<Option<&Grant>, PublicIgnored> {
         let needed = match kind {
-            ListKind::Bucket => Permission::for_bucket(action),
-            ListKind::Object => Permission::for_object(action),
+            ListKind::Bucket => Permission::needed_on_bucket(action),
+            ListKind::Object => Permission::needed_on_object(action),
         };
         let Some(needed) = needed else { return Ok(None) };
         let owner = self.owner.as_deref().or(bucket_owner);

@@ -158,11 +158,11 @@ impl Condition {
             None => (Quantifier::Only, operator),
             Some(("ForAllValues", plain)) => (Quantifier::Every, plain),
             Some(("ForAnyValue", plain)) => (Quantifier::Some, plain),
-            Some(_) => return Err(unknown(operator)),
+            Some(_) => return Err(unknown_operator(operator)),
         };
         if plain == "Null" {
             let [value] = values else { bail!("the Null operator takes exactly one value") };
-            let is_absent = Some(boolean(value)?);
+            let is_absent = Some(parse_boolean(value)?);
             let (tests, is_negated, if_exists) = (Vec::new(), false, false);
             return Ok(Condition { name, is_absent, tests, is_negated, if_exists, quantifier });
         }
@@ -170,11 +170,11 @@ impl Condition {
             Some(plain) => (plain, true),
             None => (plain, false),
         };
-        let (kind, is_negated) = positive(plain);
+        let (kind, is_negated) = split_negation(plain);
         // MinIO's clients may write a key's name as an ARN. Requests are evaluated with the bare name.
         let prefix = if name == KMS_KEY { "arn:aws:kms:" } else { "" };
         let values = values.iter().map(|value| value.strip_prefix(prefix).unwrap_or(value));
-        let tests = values.map(|value| test(&kind, value, has_variables).ok_or_else(|| unknown(operator))?);
+        let tests = values.map(|value| parse_test(&kind, value, has_variables).ok_or_else(|| unknown_operator(operator))?);
         let tests = tests.collect::<anyhow::Result<_>>()?;
         Ok(Condition { name, is_absent: None, tests, is_negated, if_exists, quantifier })
     }
@@ -268,19 +268,19 @@ impl Condition {
     }
 }
 
-fn unknown(operator: &str) -> anyhow::Error {
+fn unknown_operator(operator: &str) -> anyhow::Error {
     anyhow!("unsupported condition operator {operator:?}")
 }
 
 /// Returns a condition operator without its `Not`, and whether it had one.
-fn positive(operator: &str) -> (String, bool) {
+fn split_negation(operator: &str) -> (String, bool) {
     let plain = operator.replacen("Not", "", 1);
     let is_negated = plain != operator;
     (plain, is_negated)
 }
 
 /// Parses one value of a condition whose operator is `kind`. Returns `None` if the operator is unknown.
-fn test(kind: &str, value: &str, has_variables: bool) -> Option<anyhow::Result<Test>> {
+fn parse_test(kind: &str, value: &str, has_variables: bool) -> Option<anyhow::Result<Test>> {
     let comparison = |of: &str| match kind.strip_prefix(of)? {
         "Equals" => Some(Comparison::Equal),
         "LessThan" => Some(Comparison::Less),
@@ -294,19 +294,19 @@ fn test(kind: &str, value: &str, has_variables: bool) -> Option<anyhow::Result<T
         return Some(number.map(|n| Test::Number(comparison, n)).ok_or_else(|| anyhow!("{value:?} is not a number")));
     }
     if let Some(comparison) = comparison("Date") {
-        let date = date(value).ok_or_else(|| anyhow!("{value:?} is not an ISO 8601 date or a Unix time"));
+        let date = parse_date(value).ok_or_else(|| anyhow!("{value:?} is not an ISO 8601 date or a Unix time"));
         return Some(date.map(|date| Test::Date(comparison, date)));
     }
     Some(match kind {
         "StringEquals" if !has_variables || !value.contains("${") => Ok(Test::Text(Pattern::exact(value))),
-        "StringEquals" => Pattern::parse(&literal(value), true).map(Test::Text),
+        "StringEquals" => Pattern::parse(&escape_wildcards(value), true).map(Test::Text),
         "StringEqualsIgnoreCase" => {
             // Stored policies may have an unsupported variable here, and must still load. It stays text and gets a warning.
-            let pattern = has_variables.then(|| Pattern::parse(&literal(value), true).ok()).flatten();
+            let pattern = has_variables.then(|| Pattern::parse(&escape_wildcards(value), true).ok()).flatten();
             Ok(Test::TextAnyCase(pattern.unwrap_or_else(|| Pattern::exact(value))))
         }
         "StringLike" | "ArnLike" | "ArnEquals" => Pattern::parse(value, has_variables).map(Test::Text),
-        "Bool" => boolean(value).map(Test::Bool),
+        "Bool" => parse_boolean(value).map(Test::Bool),
         "IpAddress" => {
             let network = value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from));
             network.map(Test::Address).map_err(|_| anyhow!("{value:?} is not an IP address or a CIDR range"))
@@ -316,7 +316,7 @@ fn test(kind: &str, value: &str, has_variables: bool) -> Option<anyhow::Result<T
 }
 
 /// Escapes the wildcards `*` and `?` so that they match only themselves. Policy variables are left unchanged.
-fn literal(value: &str) -> String {
+fn escape_wildcards(value: &str) -> String {
     let mut out = String::new();
     let mut is_variable = false;
     for c in value.chars() {
@@ -329,12 +329,12 @@ fn literal(value: &str) -> String {
     out
 }
 
-fn boolean(value: &str) -> anyhow::Result<bool> {
+fn parse_boolean(value: &str) -> anyhow::Result<bool> {
     value.to_ascii_lowercase().parse().map_err(|_| anyhow!("{value:?} is neither true nor false"))
 }
 
 /// Parses a date in ISO 8601 or in Unix seconds.
-fn date(value: &str) -> Option<Timestamp> {
+fn parse_date(value: &str) -> Option<Timestamp> {
     let seconds = value.parse::<i64>().ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
     seconds.or_else(|| value.parse().ok()).or_else(|| format!("{value}T00:00:00Z").parse().ok())
 }
@@ -360,8 +360,8 @@ impl Test {
             Test::Number(comparison, wanted) => {
                 value.parse::<f64>().is_ok_and(|value| comparison.holds(value.partial_cmp(wanted)))
             }
-            Test::Date(comparison, wanted) => date(value).is_some_and(|at| comparison.holds(Some(at.cmp(wanted)))),
-            Test::Bool(wanted) => boolean(value).is_ok_and(|value| value == *wanted),
+            Test::Date(comparison, wanted) => parse_date(value).is_some_and(|at| comparison.holds(Some(at.cmp(wanted)))),
+            Test::Bool(wanted) => parse_boolean(value).is_ok_and(|value| value == *wanted),
             Test::Address(network) => value.parse::<IpAddr>().is_ok_and(|address| network.contains(&address)),
         }
     }

@@ -36,7 +36,7 @@ impl Pattern {
             if let Some(inner) = rest.strip_prefix("${").filter(|_| has_variables) {
                 let (name, after) =
                     inner.split_once('}').ok_or_else(|| anyhow!("the variable in {text:?} has no closing brace"))?;
-                pieces.push(variable(name)?);
+                pieces.push(parse_variable(name)?);
                 rest = after;
                 continue;
             }
@@ -60,9 +60,9 @@ impl Pattern {
     /// Whether the pattern matches all of `text`. A variable that has no value in the request matches nothing.
     pub fn matches(&self, text: &str, facts: &dyn Facts) -> bool {
         if !self.0.iter().any(|piece| matches!(piece, Piece::Variable(..))) {
-            return fits(&self.0, text);
+            return matches_pieces(&self.0, text);
         }
-        self.resolve(facts).is_some_and(|pieces| fits(&pieces, text))
+        self.resolve(facts).is_some_and(|pieces| matches_pieces(&pieces, text))
     }
 
     /// Whether the pattern matches all of `text`, ignoring case. Case is also ignored in the values of policy variables.
@@ -74,7 +74,7 @@ impl Pattern {
             other => other,
         };
         self.resolve(facts)
-            .is_some_and(|pieces| fits(&pieces.into_iter().map(lower_piece).collect::<Vec<_>>(), &lower(text)))
+            .is_some_and(|pieces| matches_pieces(&pieces.into_iter().map(lower_piece).collect::<Vec<_>>(), &lower(text)))
     }
 
     /// Whether the pattern has neither wildcards nor variables.
@@ -127,7 +127,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-fn variable(name: &str) -> anyhow::Result<Piece> {
+fn parse_variable(name: &str) -> anyhow::Result<Piece> {
     if let "*" | "?" | "$" = name {
         return Ok(Piece::Text(name.into()));
     }
@@ -146,7 +146,7 @@ fn variable(name: &str) -> anyhow::Result<Piece> {
 
 /// Whether the pieces of a pattern match all of `text`. After a mismatch it backtracks only to the last `*`,
 /// which is enough to find every match.
-fn fits(pieces: &[Piece], text: &str) -> bool {
+fn matches_pieces(pieces: &[Piece], text: &str) -> bool {
     let (mut piece, mut at) = (0, 0);
     let mut last_any: Option<(usize, usize)> = None;
     loop {

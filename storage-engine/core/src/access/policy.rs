@@ -98,7 +98,7 @@ impl Policy {
     pub fn parse(document: &Value, owner: Owner<'_>) -> Result<Policy, String> {
         let view = View::of_policy(document);
         let document = document.as_object().ok_or("A policy must be a JSON object.")?;
-        only_fields(document, &["Version", "Id", "ID", "Statement"]).map_err(|why| why.to_string())?;
+        check_known_fields(document, &["Version", "Id", "ID", "Statement"]).map_err(|why| why.to_string())?;
         let has_variables = match document.get("Version").map(Value::as_str) {
             None => false,
             Some(Some(WITHOUT_VARIABLES)) => false,
@@ -193,7 +193,7 @@ impl Statement {
             "NotResource",
             "Condition",
         ];
-        only_fields(fields, &FIELDS)?;
+        check_known_fields(fields, &FIELDS)?;
         let name = match fields.get("Sid") {
             None => format!("statement {}", index + 1),
             Some(Value::String(sid)) if sid.is_empty() => format!("statement {}", index + 1),
@@ -207,23 +207,23 @@ impl Statement {
         };
         // MinIO ignores the Principal of a user policy, which is harmless only if it is everybody.
         let names_users =
-            fields.get("Principal").is_some_and(|named| principals(named).ok() != Some(Principals::Everybody));
+            fields.get("Principal").is_some_and(|named| parse_principals(named).ok() != Some(Principals::Everybody));
         let principals = match owner {
             Owner::Bucket(_) => {
-                let Except { named, is_negated } = one_of(fields, "Principal", "NotPrincipal")?;
-                Some(Except { named: principals(named)?, is_negated })
+                let Except { named, is_negated } = field_or_negation(fields, "Principal", "NotPrincipal")?;
+                Some(Except { named: parse_principals(named)?, is_negated })
             }
             Owner::Users if names_users || fields.contains_key("NotPrincipal") => {
                 bail!("A user policy must not have a Principal: it applies to the users it is attached to.");
             }
             Owner::Users => None,
         };
-        let Except { named, is_negated } = one_of(fields, "Action", "NotAction")?;
+        let Except { named, is_negated } = field_or_negation(fields, "Action", "NotAction")?;
         let mut actions = BTreeSet::new();
         let mut listed_actions = BTreeSet::new();
         let mut other_actions = Vec::new();
         let mut has_every_action = false;
-        for text in words(named).context("Policy has invalid action")? {
+        for text in string_list(named).context("Policy has invalid action")? {
             let meant = action::named(text);
             let is_known = !meant.is_empty() || action::is_known_elsewhere(text);
             ensure!(is_known, "Policy has invalid action: {text:?} is not an S3 action");
@@ -237,7 +237,7 @@ impl Statement {
             actions.extend(meant);
         }
         let excepted_actions =
-            words(named).filter(|_| is_negated).map(|all| all.into_iter().map(String::from).collect());
+            string_list(named).filter(|_| is_negated).map(|all| all.into_iter().map(String::from).collect());
         if is_negated {
             actions = action::named("*").into_iter().filter(|name| !actions.contains(name)).collect();
         }
@@ -245,12 +245,12 @@ impl Statement {
         let resources = if actions.is_empty() {
             Except { named: Vec::new(), is_negated: false }
         } else {
-            let Except { named, is_negated } = one_of(fields, "Resource", "NotResource")?;
-            let named = words(named).context("Policy has invalid resource")?;
+            let Except { named, is_negated } = field_or_negation(fields, "Resource", "NotResource")?;
+            let named = string_list(named).context("Policy has invalid resource")?;
             let named = named.into_iter().map(|text| resource(text, owner, has_variables)).collect::<Result<_, _>>()?;
             Except { named, is_negated }
         };
-        let conditions = fields.get("Condition").map_or(Ok(Vec::new()), |block| conditions(block, has_variables))?;
+        let conditions = fields.get("Condition").map_or(Ok(Vec::new()), |block| parse_conditions(block, has_variables))?;
         Ok(Statement {
             name,
             effect,
@@ -312,13 +312,13 @@ impl Statement {
 
 /// Whether a statement's resources name buckets or objects, and do not cover all of them.
 fn selects_buckets(fields: &Map<String, Value>) -> bool {
-    let named = fields.get("Resource").and_then(words).unwrap_or_default();
+    let named = fields.get("Resource").and_then(string_list).unwrap_or_default();
     let is_all = |text: &&str| text.trim_start_matches(BUCKET_ARN).trim_matches(['*', '/']).is_empty();
     fields.contains_key("NotResource")
         || named.iter().any(|text| text.starts_with(BUCKET_ARN)) && !named.iter().any(is_all)
 }
 
-fn only_fields(given: &Map<String, Value>, known: &[&str]) -> anyhow::Result<()> {
+fn check_known_fields(given: &Map<String, Value>, known: &[&str]) -> anyhow::Result<()> {
     match given.keys().find(|name| !known.contains(&name.as_str())) {
         Some(unknown) => bail!("Unknown field {}", unknown.escape_debug()),
         None => Ok(()),
@@ -326,7 +326,7 @@ fn only_fields(given: &Map<String, Value>, known: &[&str]) -> anyhow::Result<()>
 }
 
 /// Returns the value of the field `name` or of its `negated` form. A statement must have exactly one of the two.
-fn one_of<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> anyhow::Result<Except<&'v Value>> {
+fn field_or_negation<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> anyhow::Result<Except<&'v Value>> {
     match (fields.get(name), fields.get(negated)) {
         (Some(named), None) => Ok(Except { named, is_negated: false }),
         (None, Some(named)) => Ok(Except { named, is_negated: true }),
@@ -336,7 +336,7 @@ fn one_of<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> anyh
 }
 
 /// Reads a JSON string or list of strings. Returns `None` for any other value, and for an empty list.
-fn words(value: &Value) -> Option<Vec<&str>> {
+fn string_list(value: &Value) -> Option<Vec<&str>> {
     match value {
         Value::String(one) => Some(vec![one]),
         Value::Array(all) if !all.is_empty() => all.iter().map(Value::as_str).collect(),
@@ -344,13 +344,13 @@ fn words(value: &Value) -> Option<Vec<&str>> {
     }
 }
 
-fn principals(value: &Value) -> anyhow::Result<Principals> {
+fn parse_principals(value: &Value) -> anyhow::Result<Principals> {
     let invalid = |what: &str| {
         anyhow!("Invalid principal in policy: {what}; write \"*\" or {{\"AWS\": \"{USER_ARN}<name of the user>\"}}")
     };
     let named = match value {
         Value::String(all) if all == "*" => return Ok(Principals::Everybody),
-        Value::Object(kinds) if kinds.len() == 1 => kinds.get("AWS").and_then(words),
+        Value::Object(kinds) if kinds.len() == 1 => kinds.get("AWS").and_then(string_list),
         _ => None,
     };
     let mut users = BTreeSet::new();
@@ -381,7 +381,7 @@ fn resource(text: &str, owner: Owner<'_>, has_variables: bool) -> anyhow::Result
     Pattern::parse(text, has_variables).map_err(|why| invalid(&format!("cannot be parsed: {why}")))
 }
 
-fn conditions(block: &Value, has_variables: bool) -> anyhow::Result<Vec<Condition>> {
+fn parse_conditions(block: &Value, has_variables: bool) -> anyhow::Result<Vec<Condition>> {
     let invalid = |why: &str| anyhow!("Policy has invalid condition: {why}");
     let mut conditions = Vec::new();
     for (operator, lines) in block.as_object().ok_or_else(|| invalid("Condition must be a JSON object"))? {
@@ -390,8 +390,8 @@ fn conditions(block: &Value, has_variables: bool) -> anyhow::Result<Vec<Conditio
             .ok_or_else(|| invalid(&format!("{operator:?} must be a JSON object of condition keys")))?
         {
             let values: Option<Vec<String>> = match values {
-                Value::Array(all) if !all.is_empty() => all.iter().map(scalar).collect(),
-                one => scalar(one).map(|one| vec![one]),
+                Value::Array(all) if !all.is_empty() => all.iter().map(scalar_text).collect(),
+                one => scalar_text(one).map(|one| vec![one]),
             };
             let values = values.ok_or_else(|| invalid(&format!("{name:?} needs a value or a list of values")))?;
             conditions.push(
@@ -403,7 +403,7 @@ fn conditions(block: &Value, has_variables: bool) -> anyhow::Result<Vec<Conditio
 }
 
 /// Returns a JSON string, number or boolean as text.
-fn scalar(value: &Value) -> Option<String> {
+fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(_) | Value::Bool(_) => Some(value.to_string()),

@@ -35,7 +35,7 @@ impl Reach<'_> {
                 return self.read_at;
             }
             let passed = tail.entries.iter().take_while(|entry| entry.lsn <= place);
-            passed.map(|entry| age(&entry.record, self.origin)).max().unwrap_or(Hlc::ZERO)
+            passed.map(|entry| last_local_write(&entry.record, self.origin)).max().unwrap_or(Hlc::ZERO)
         };
         let mut ends: Vec<Hlc> = tails.iter().map(end).chain((0..self.silent).map(|_| self.read_at)).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
@@ -44,7 +44,7 @@ impl Reach<'_> {
 }
 
 /// Returns the latest HLC timestamp at which this store wrote any part of a record.
-fn age(record: &Record, origin: &Origin) -> Hlc {
+fn last_local_write(record: &Record, origin: &Origin) -> Hlc {
     let version = &record.version;
     let tags = version.tags.as_ref().map(|tags| &tags.stamp);
     let access = version.access.as_ref().map(|list| &list.stamp);
@@ -64,7 +64,7 @@ pub fn keep(merged: &mut MergedFeed, tails: &[DriveTail], reach: &Reach<'_>) {
 /// there were any.
 pub fn hold_back(merged: &mut MergedFeed, tails: &[DriveTail], through: Hlc, origin: &Origin) -> bool {
     let mut places: BTreeMap<usize, Lsn> = merged.places.iter().copied().collect();
-    let early = merged.settled.iter().filter(|settled| age(&settled.record, origin) > through);
+    let early = merged.settled.iter().filter(|settled| last_local_write(&settled.record, origin) > through);
     let early: BTreeSet<(String, VersionId)> =
         early.map(|settled| (settled.record.key().to_owned(), settled.record.id())).collect();
     if early.is_empty() {

@@ -95,7 +95,7 @@ pub fn merge(
         let verdict = match decided.get(&(key.0.to_owned(), key.1)) {
             Some(Some(record)) => VersionFinding::Show(group.event(record.clone().into())),
             Some(None) => VersionFinding::Pass,
-            None => group.judge(write_quorum, is_past),
+            None => group.decide_delivery(write_quorum, is_past),
         };
         match verdict {
             VersionFinding::Pass => {}
@@ -135,14 +135,14 @@ enum VersionFinding {
 }
 
 impl VersionGroup<'_> {
-    fn judge(&self, write_quorum: usize, is_past: &dyn Fn(&Version) -> bool) -> VersionFinding {
-        let record = self.newest();
+    fn decide_delivery(&self, write_quorum: usize, is_past: &dyn Fn(&Version) -> bool) -> VersionFinding {
+        let record = self.newest_record();
         if is_past(&record.version) {
             return VersionFinding::Pass;
         }
         let votes = self.shown.iter().filter(|(_, _, r)| !r.is_staged());
         let holders = votes.filter(|(_, _, r)| r.ballot == record.ballot && is_alike(r, &record)).count();
-        match holders >= write_quorum || self.is_flagged(&record) {
+        match holders >= write_quorum || self.is_known_committed(&record) {
             true => VersionFinding::Show(self.event(record)),
             // `pending_since` may be older than the change, if an earlier one waits for a consumer; the stamps show
             // its real age.
@@ -154,7 +154,7 @@ impl VersionGroup<'_> {
     }
 
     /// Whether the flags in the records prove that a write quorum has the version's creation, if any, and all later changes.
-    fn is_flagged(&self, record: &EncodedRecord) -> bool {
+    fn is_known_committed(&self, record: &EncodedRecord) -> bool {
         let is_born = record.version.birth.is_some();
         if is_born && !record.acked {
             return false;
@@ -166,7 +166,7 @@ impl VersionGroup<'_> {
 
     /// Merges the drives' records of the newest write attempt. Permanent deletes and Object Lock settings are taken from every
     /// attempt, but other components are not, because they may belong to an aborted one.
-    fn newest(&self) -> EncodedRecord {
+    fn newest_record(&self) -> EncodedRecord {
         // Among equal ballots, start from the acknowledged record, to which the others usually add nothing.
         let shown = self.shown.iter().map(|(_, _, r)| *r);
         let newest = shown.clone().max_by_key(|r| (r.ballot, r.acked, !r.is_staged())).expect("a group has an entry");

@@ -137,7 +137,7 @@ impl StoreCursor {
     }
 
     /// Returns the positions in `mark`, each with this cursor's position in the same set. Drained pools are left out.
-    fn beside(&self, mark: &StoreCursor) -> Option<Vec<(Option<Position>, Position)>> {
+    fn paired_positions(&self, mark: &StoreCursor) -> Option<Vec<(Option<Position>, Position)>> {
         let decode = |cursor: &Cursor| Position::from_bytes(&cursor.0);
         let pair = |(id, mark)| Some((self.sets.get(id).map(decode).transpose().ok()?, decode(mark).ok()?));
         mark.sets.iter().filter(|(id, _)| !self.retired.contains(&id.pool)).map(pair).collect()
@@ -145,7 +145,7 @@ impl StoreCursor {
 }
 
 impl Cursor {
-    fn with<T: Default>(&self, mark: &Cursor, compare: impl FnOnce(StoreCursor, StoreCursor) -> Option<T>) -> T {
+    fn compare_decoded<T: Default>(&self, mark: &Cursor, compare: impl FnOnce(StoreCursor, StoreCursor) -> Option<T>) -> T {
         let both = StoreCursor::parse(Some(self)).ok().zip(StoreCursor::parse(Some(mark)).ok());
         both.and_then(|(here, mark)| compare(here, mark)).unwrap_or_default()
     }
@@ -162,10 +162,10 @@ impl Cursor {
     /// Whether a reader at this position has received everything acknowledged before `mark`. Returns `false` if that is
     /// unknown, as for a cursor from another store or after drives were replaced.
     pub fn has_passed(&self, mark: &Cursor) -> bool {
-        self.with(mark, |here, mark| {
+        self.compare_decoded(mark, |here, mark| {
             let may_lack_moved = here.first_rounds > 0 && here.spans_pools();
             let is_past =
-                here.beside(&mark)?.iter().all(|(at, mark)| at.as_ref().is_some_and(|at| at.has_passed(mark)));
+                here.paired_positions(&mark)?.iter().all(|(at, mark)| at.as_ref().is_some_and(|at| at.has_passed(mark)));
             Some(is_past && !may_lack_moved && !here.is_partial)
         })
     }
@@ -173,13 +173,13 @@ impl Cursor {
     /// Whether the store has lost data since its change feed ended at `mark`. `self` must be the current end of the
     /// feed.
     pub fn has_lost(&self, mark: &Cursor) -> bool {
-        self.with(mark, |here, mark| {
+        self.compare_decoded(mark, |here, mark| {
             let has_lost =
                 |(at, mark): &(Option<Position>, _)| at.as_ref().map_or(!here.is_partial, |at| at.has_lost(mark));
             // The mark may be older than the abandoned pool, and so have no position in it.
             let has_abandoned =
                 here.retired.contains(&ABANDONED) && !mark.retired.contains(&ABANDONED) && !mark.is_partial;
-            Some(has_abandoned || here.beside(&mark)?.iter().any(has_lost))
+            Some(has_abandoned || here.paired_positions(&mark)?.iter().any(has_lost))
         })
     }
 }

@@ -12,7 +12,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Calls `reload` every [`RELOAD_INTERVAL`] until `stop` is cancelled. `file` names the certificate in log messages.
 /// The future may be dropped at any time.
-pub(super) async fn keep<F>(worker: Worker, file: &Path, reload: impl Fn() -> F, stop: &CancellationToken)
+pub(super) async fn reload_periodically<F>(worker: Worker, file: &Path, reload: impl Fn() -> F, stop: &CancellationToken)
 where
     F: Future<Output = Result<bool, Error>>,
 {
@@ -20,7 +20,7 @@ where
     while stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some() {
         let file = file.display();
         let outcome = worker.pass(async { reload().await.inspect_err(|error| worker::fail_quietly(error)) }).await;
-        match last.news_from(outcome) {
+        match last.change_to_log(outcome) {
             None => {}
             Some(ReloadNews::Reloaded) => crate::info!(%file, "The certificate was reloaded."),
             Some(ReloadNews::Restored) => {
@@ -47,7 +47,7 @@ enum ReloadNews {
 struct LastError(Option<String>);
 
 impl LastError {
-    fn news_from(&mut self, outcome: Result<bool, Error>) -> Option<ReloadNews> {
+    fn change_to_log(&mut self, outcome: Result<bool, Error>) -> Option<ReloadNews> {
         let error = outcome.as_ref().err().map(ToString::to_string);
         let before = std::mem::replace(&mut self.0, error.clone());
         match (outcome, error) {
@@ -71,13 +71,13 @@ mod tests {
     fn a_broken_file_is_logged_once_and_so_is_its_repair() {
         let mut last = LastError::default();
         let broken_news = |text: &str| Some(ReloadNews::Broken(format!("cannot load tls.crt: {text}")));
-        assert_eq!(last.news_from(Ok(false)), None);
-        assert_eq!(last.news_from(broken("cut")), broken_news("cut"));
-        assert_eq!(last.news_from(broken("cut")), None);
-        assert_eq!(last.news_from(broken("empty")), broken_news("empty"), "another trouble is news");
-        assert_eq!(last.news_from(Ok(false)), Some(ReloadNews::Restored));
-        assert_eq!(last.news_from(Ok(false)), None);
-        assert_eq!(last.news_from(broken("empty")), broken_news("empty"), "it came back");
-        assert_eq!(last.news_from(Ok(true)), Some(ReloadNews::Reloaded));
+        assert_eq!(last.change_to_log(Ok(false)), None);
+        assert_eq!(last.change_to_log(broken("cut")), broken_news("cut"));
+        assert_eq!(last.change_to_log(broken("cut")), None);
+        assert_eq!(last.change_to_log(broken("empty")), broken_news("empty"), "another trouble is news");
+        assert_eq!(last.change_to_log(Ok(false)), Some(ReloadNews::Restored));
+        assert_eq!(last.change_to_log(Ok(false)), None);
+        assert_eq!(last.change_to_log(broken("empty")), broken_news("empty"), "it came back");
+        assert_eq!(last.change_to_log(Ok(true)), Some(ReloadNews::Reloaded));
     }
 }

@@ -75,7 +75,7 @@ impl ServerCertificate {
 
     /// Reloads the certificate files every minute until `stop` is cancelled. The future may be dropped at any time.
     pub async fn keep_fresh(&self, stop: &CancellationToken) {
-        fresh::keep(Worker::start("certificate/s3"), &self.certificate, || self.reload(), stop).await;
+        fresh::reload_periodically(Worker::start("certificate/s3"), &self.certificate, || self.reload(), stop).await;
     }
 }
 

@@ -165,7 +165,7 @@ impl<'r> History<'r> {
             };
             days.map(|days| midnight_after(born, days))
         })?;
-        due(&marker, Fate::RemoveMarker, at, Some(rule))
+        action_for(&marker, Fate::RemoveMarker, at, Some(rule))
     }
 
     fn expire(&self, version: &Version) -> Option<Due> {
@@ -182,7 +182,7 @@ impl<'r> History<'r> {
         while let Some(removed) = self.removed.iter().find(|marker| marker.order.version_id == id(at)) {
             at = Hlc::from_millis(midnight_after(removed.removed_at.max(at).millis(), 0));
         }
-        due(version, Fate::Expire, at, rule)
+        action_for(version, Fate::Expire, at, rule)
     }
 
     fn purge(&self, version: &Version, newer_at: Hlc) -> Option<Due> {
@@ -191,7 +191,7 @@ impl<'r> History<'r> {
                 rule.noncurrent.filter(|limit| self.exceeds(*limit) && rule_applies(self.rules, rule, version))?;
             Some(midnight_after(newer_at.millis(), limit.days))
         })?;
-        due(version, Fate::Purge, at, Some(rule))
+        action_for(version, Fate::Purge, at, Some(rule))
     }
 
     /// Returns the removal of an expiry marker that was created for a version older than `below`, and so hides `below` by
@@ -200,7 +200,7 @@ impl<'r> History<'r> {
         let (above, order) = (marker.birth.as_ref()?, &below.birth.as_ref()?.order);
         let was_unknown = marker.is_expiry_marker() && above.base.as_ref().is_some_and(|base| base < order);
         let is_due_too = self.rules.expiry(below).is_some_and(|(at, _)| at <= above.order.hlc);
-        if was_unknown && !is_due_too { due(marker, Fate::Uncover, above.order.hlc, None) } else { None }
+        if was_unknown && !is_due_too { action_for(marker, Fate::Uncover, above.order.hlc, None) } else { None }
     }
 }
 
@@ -218,7 +218,7 @@ pub fn take_stored(history: &mut History<'_>, version: &Version, stored_millis: 
     due
 }
 
-fn due(version: &Version, fate: Fate, at: Hlc, rule: Option<usize>) -> Option<Due> {
+fn action_for(version: &Version, fate: Fate, at: Hlc, rule: Option<usize>) -> Option<Due> {
     let birth = version.birth.as_ref()?;
     let guards = version.guards();
     // Only a purge removes bytes. It is dated after the retention, or the drives would refuse it.

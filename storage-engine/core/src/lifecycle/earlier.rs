@@ -66,7 +66,7 @@ impl Sieve {
         if due.fate != Fate::Purge || due.rule != Some(earlier.rule) {
             return Some(due);
         }
-        match judge(&due.order, successor.as_ref(), earlier.until) {
+        match decide_expiry(&due.order, successor.as_ref(), earlier.until) {
             Verdict::Expires => return Some(due),
             Verdict::Stays => self.spared += Amount::of(&due.version),
             Verdict::ExpiresIfOldest => self.undecided = Some(due),
@@ -88,7 +88,7 @@ impl Sieve {
 }
 
 /// Decides whether the window may expire a noncurrent version.
-fn judge(version: &Order, successor: Option<&Successor>, until: Hlc) -> Verdict {
+fn decide_expiry(version: &Order, successor: Option<&Successor>, until: Hlc) -> Verdict {
     if version.hlc > until {
         return Verdict::Expires;
     }

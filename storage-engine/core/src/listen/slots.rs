@@ -89,7 +89,7 @@ impl ConnectionSlots {
     fn try_take(self: &Arc<Self>, address: IpAddr) -> Admission {
         let mut table = self.table.lock();
         let is_exempt = table.exempt.iter().any(|network| network.contains(&address.to_canonical()));
-        let address = one_client(address);
+        let address = client_network(address);
         let is_address_full =
             !is_exempt && table.per_address.get(&address).is_some_and(|open| *open >= self.limits.per_address_max);
         if is_address_full || table.open.len() >= self.limits.connections_max {
@@ -153,7 +153,7 @@ impl Drop for Entry {
 }
 
 /// What counts as one client: an IPv4 address, or the 64-bit prefix that an IPv6 subscriber gets.
-fn one_client(address: IpAddr) -> IpAddr {
+fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from(u128::from(v6) >> 64 << 64)),
         v4 => v4,

@@ -86,7 +86,7 @@ impl<T> TimeoutStream<T> {
     }
 
     /// Applies the write timeout to the result of a write: a pending write starts the timer, and a completed one clears it.
-    fn written(&mut self, context: &mut Context<'_>, done: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn apply_write_timeout(&mut self, context: &mut Context<'_>, done: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let Poll::Ready(result) = &done {
             if std::mem::take(&mut self.is_writing) {
                 self.activity.end_wait();
@@ -132,7 +132,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<T> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let done = Pin::new(&mut this.io).poll_write(context, bytes);
-        this.written(context, done)
+        this.apply_write_timeout(context, done)
     }
     fn poll_write_vectored(
         self: Pin<&mut Self>,
@@ -141,7 +141,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<T> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let done = Pin::new(&mut this.io).poll_write_vectored(context, bytes);
-        this.written(context, done)
+        this.apply_write_timeout(context, done)
     }
     fn is_write_vectored(&self) -> bool {
         self.io.is_write_vectored()
@@ -151,7 +151,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<T> {
         let mut done = Pin::new(&mut this.io).poll_flush(context);
         // TLS buffers what was written, so a flush can wait for the client too.
         if done.is_pending() || this.is_writing {
-            done = this.written(context, done.map_ok(|()| 0)).map_ok(drop);
+            done = this.apply_write_timeout(context, done.map_ok(|()| 0)).map_ok(drop);
         }
         ready!(done)?;
         this.activity.flushed();

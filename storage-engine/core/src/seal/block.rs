@@ -61,7 +61,7 @@ impl DataKey {
     pub fn wrap(&self, master: &[u8; KEY_BYTES], place: &[u8]) -> Vec<u8> {
         let (key, salt) = self.random.split_at(KEY_BYTES);
         let mut wrapped = key.to_vec();
-        cipher(&once(master, salt, place))
+        cipher(&derive_wrapping_key(master, salt, place))
             .seal_in_place_append_tag(nonce(0), Aad::empty(), &mut wrapped)
             .expect("a key is shorter than what one nonce may seal");
         [salt, &wrapped].concat()
@@ -74,7 +74,7 @@ impl DataKey {
     pub fn unwrap(wrapped: &[u8], master: &[u8; KEY_BYTES], place: &[u8]) -> Result<DataKey, Unopened> {
         let (salt, sealed) = wrapped.split_at_checked(SALT_BYTES).ok_or(Unopened)?;
         let mut sealed = sealed.to_vec();
-        let opened = cipher(&once(master, salt, place)).open_in_place(nonce(0), Aad::empty(), &mut sealed);
+        let opened = cipher(&derive_wrapping_key(master, salt, place)).open_in_place(nonce(0), Aad::empty(), &mut sealed);
         let random = [opened.map_err(|_| Unopened)?, salt].concat();
         Ok(DataKey::new(random.try_into().map_err(|_| Unopened)?))
     }
@@ -115,7 +115,7 @@ pub fn random_of(key: &DataKey) -> &[u8; RANDOM_BYTES] {
 }
 
 /// Derives the single-use key that wraps one data key, from the master key, a salt and the associated data.
-fn once(master: &[u8; KEY_BYTES], salt: &[u8], place: &[u8]) -> [u8; KEY_BYTES] {
+fn derive_wrapping_key(master: &[u8; KEY_BYTES], salt: &[u8], place: &[u8]) -> [u8; KEY_BYTES] {
     let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, master));
     mac.update(b"isthmus data key");
     mac.update(salt);

@@ -54,7 +54,7 @@ pub fn state(
     let Some(theirs) = theirs else { return unconfirmed("the bucket") };
     let agreed = ours.agreed(theirs);
     if let Some(rejection) = theirs.rejection {
-        return Some((Conflict, rejected(peer, rejection)));
+        return Some((Conflict, describe_rejection(peer, rejection)));
     }
     if !agreed.is_given() {
         let lacking =
@@ -103,7 +103,7 @@ pub fn state(
                 let message = format!("{peer} has a bucket of this name that is not the same team's; {remedy}");
                 return Some((Conflict, message));
             }
-            let differences = names(here.union(&there));
+            let differences = setting_names(here.union(&there));
             let cause = if differences.is_empty() { "their history" } else { &differences };
             let command = if agreed.receives {
                 format!("`{resolve} --merge-with {peer}`")
@@ -120,7 +120,7 @@ pub fn state(
     }
 }
 
-fn rejected(peer: &str, rejection: Rejection) -> String {
+fn describe_rejection(peer: &str, rejection: Rejection) -> String {
     let why = match rejection {
         Rejection::NameInUse => {
             "it has a bucket of this name outside the class; rename one of them, or assign that one"
@@ -131,14 +131,14 @@ fn rejected(peer: &str, rejection: Rejection) -> String {
     format!("{peer} does not take the bucket: {why}")
 }
 
-fn names<'a>(settings: impl Iterator<Item = &'a Setting>) -> String {
+fn setting_names<'a>(settings: impl Iterator<Item = &'a Setting>) -> String {
     settings.map(|setting| setting.name()).collect::<Vec<_>>().join(", ")
 }
 
 /// Describes the differences that remain between two copies that are in sync.
 fn warnings(peer: &str, (ours, own): (&Notice, &SharedBucket), (theirs, other): (&Notice, &SharedBucket)) -> String {
     let mut found = Vec::new();
-    let differences = names(own.differences(other).iter().filter(|setting| ours.compares(theirs, **setting)));
+    let differences = setting_names(own.differences(other).iter().filter(|setting| ours.compares(theirs, **setting)));
     if !differences.is_empty() {
         found.push(format!("each site keeps its own {differences}"));
     }

@@ -131,14 +131,14 @@ impl<'a> Admission<'a> {
         let teams = self.totals.get(&claim.id.namespace).into_iter().flatten();
         let own = teams.filter(|(team, _)| team.is_same(&wanted.team));
         let total = own.fold(Total::default(), |sum, (_, total)| sum.plus(*total));
-        total.check(claim, growth).map_err(|it| it.reason.because(it.message + &self.unbound(&wanted.team)))?;
+        total.check(claim, growth).map_err(|it| it.reason.because(it.message + &self.unbound_buckets_hint(&wanted.team)))?;
         self.count(&wanted, growth);
         self.inventory.insert(claim.bucket.clone(), Some(wanted));
         Ok(())
     }
 
     /// Names the buckets that count against a team's limits although it has no resource for them.
-    fn unbound(&self, team: &Team) -> String {
+    fn unbound_buckets_hint(&self, team: &Team) -> String {
         let unbound = self.inventory.values().flatten().filter(|it| it.claim.is_none() && it.team.is_same(team));
         let names = Vec::from_iter(unbound.take(NAMED_MAX).map(|it| it.bucket.as_str())).join(", ");
         if names.is_empty() {
@@ -166,8 +166,8 @@ impl Total {
             (_, Some(limit)) if growth.bytes > 0 && after.bytes > u128::from(limit) => format!(
                 "allows a namespace {}, and this quota would exceed that by {}; lower a quota, or have an \
                  administrator remove a bucket (retained buckets and recoverable data count too)",
-                quantity(limit.into()),
-                quantity(after.bytes - u128::from(limit))
+                format_exact_size(limit.into()),
+                format_exact_size(after.bytes - u128::from(limit))
             ),
             _ => return Ok(()),
         };
@@ -176,7 +176,7 @@ impl Total {
 }
 
 /// Formats a size exactly, in the largest unit that divides it.
-fn quantity(bytes: u128) -> String {
+fn format_exact_size(bytes: u128) -> String {
     let units = [(40, "Ti"), (30, "Gi"), (20, "Mi"), (10, "Ki")];
     let (shift, unit) = units.into_iter().find(|(shift, _)| bytes.trailing_zeros() >= *shift).unwrap_or((0, " bytes"));
     format!("{}{unit}", bytes >> shift)

@@ -29,7 +29,7 @@ impl Policy {
             let found = (self.missing_version_twins(statement))
                 .chain(self.bucket_actions_on_objects(statement))
                 .chain(statement.object_actions_on_buckets())
-                .chain(statement.conditions.iter().filter_map(|condition| statement.inapplicable(condition)))
+                .chain(statement.conditions.iter().filter_map(|condition| statement.inapplicable_key_warning(condition)))
                 .chain(statement.conditions.iter().filter_map(missing_set_operator))
                 .chain(statement.literal_variable())
                 .chain(statement.actions_without_effect())
@@ -92,7 +92,7 @@ impl Policy {
                 format!(
                     "the resource {path:?} matches only objects, so it has no effect on bucket actions ({}), unlike in \
                      MinIO; add the resource {bucket:?}, or list only object actions",
-                    show(missed)
+                    summarize_actions(missed)
                 )
             })
         })
@@ -131,13 +131,13 @@ impl Statement {
             format!(
                 "the resources match only buckets, so they have no effect on object actions ({}); add a resource such \
                  as {objects:?}",
-                show(missed)
+                summarize_actions(missed)
             )
         })
     }
 
     /// Reports the actions whose requests never have the key of a condition.
-    fn inapplicable(&self, condition: &Condition) -> Option<String> {
+    fn inapplicable_key_warning(&self, condition: &Condition) -> Option<String> {
         let key = condition.key();
         let has_key = |name: &str| applies(key, name);
         // IfExists and ForAllValues are how a statement deliberately mixes actions with and without the key.
@@ -152,7 +152,7 @@ impl Statement {
             format!(
                 "the condition key {key:?} is not available for {}, so the condition is always {} there; remove the \
                  condition, or move such actions to another statement",
-                show(missed),
+                summarize_actions(missed),
                 condition.holds_without_key()
             )
         })
@@ -209,7 +209,7 @@ fn missing_set_operator(condition: &Condition) -> Option<String> {
 }
 
 /// Lists the first few actions, and counts the others.
-fn show(mut actions: Vec<&str>) -> String {
+fn summarize_actions(mut actions: Vec<&str>) -> String {
     actions.sort_unstable();
     actions.dedup();
     let shown: Vec<String> = actions.iter().take(ACTIONS_SHOWN).map(|name| format!("s3:{name}")).collect();
