@@ -68,7 +68,7 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
         Error::PreconditionFailed(what) => {
             s3_error!(PreconditionFailed, "At least one of the preconditions you specified did not hold: {what}.")
         }
-        Error::DeleteMarker { version_id, .. } => delete_marker(version_id.to_string(), by_id),
+        Error::DeleteMarker { version_id, .. } => delete_marker_error(version_id.to_string(), by_id),
         Error::InvalidPart(n) => s3_error!(InvalidPart, "Part {n} was not uploaded, or its ETag does not match."),
         Error::InvalidPartOrder => s3_error!(InvalidPartOrder, "Parts are not in ascending order."),
         Error::EntityTooSmall(n) => {
@@ -107,13 +107,13 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
             s3_error!(ServiceUnavailable, "{why}. Please try again.")
         }
         Error::Expired => s3_error!(error, InternalError),
-        Error::Keys(why @ KeyError::Unset) => S3Error::with_message(S3ErrorCode::NotImplemented, sentence(&why)),
+        Error::Keys(why @ KeyError::Unset) => S3Error::with_message(S3ErrorCode::NotImplemented, key_error_sentence(&why)),
         Error::Keys(KeyError::Unknown(name)) => {
             custom("KMS.NotFoundException", StatusCode::BAD_REQUEST, format!("Invalid keyId '{name}'."))
         }
-        Error::Keys(why @ KeyError::Missing(_)) => custom(KEY_MISSING, StatusCode::SERVICE_UNAVAILABLE, sentence(&why)),
+        Error::Keys(why @ KeyError::Missing(_)) => custom(KEY_MISSING, StatusCode::SERVICE_UNAVAILABLE, key_error_sentence(&why)),
         Error::CustomerKey(why) => S3Error::with_message(S3ErrorCode::InvalidRequest, why),
-        Error::Guarded(why) => s3_error!(AccessDenied, "Access Denied because {}.", locked(why)),
+        Error::Guarded(why) => s3_error!(AccessDenied, "Access Denied because {}.", object_lock_message(why)),
         Error::Invalid(_) if error.is_too_large() => {
             s3_error!(EntityTooLarge, "The parts of this upload exceed the maximum object size of 5 TiB.")
         }
@@ -122,7 +122,7 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
 }
 
 /// Returns the message for a request that Object Lock refuses, with a readable date.
-fn locked(why: GuardRefusal) -> String {
+fn object_lock_message(why: GuardRefusal) -> String {
     const BYPASS: &str = "; overriding it requires x-amz-bypass-governance-retention, and a user with \
         s3:BypassGovernanceRetention in a policy or bypass_governance: true in the configuration";
     let (mode, until_millis, remedy) = match why {
@@ -134,7 +134,7 @@ fn locked(why: GuardRefusal) -> String {
 }
 
 /// Formats a master key error as a complete sentence.
-fn sentence(why: &KeyError) -> String {
+fn key_error_sentence(why: &KeyError) -> String {
     let text = why.to_string();
     let mut letters = text.chars();
     letters.next().map(|first| first.to_uppercase().chain(letters).collect::<String>() + ".").unwrap_or_default()
@@ -142,7 +142,7 @@ fn sentence(why: &KeyError) -> String {
 
 /// Returns the error for reading a delete marker: `NoSuchKey` if it was read as the latest version, and `MethodNotAllowed` if
 /// the request named its version ID.
-fn delete_marker(version_id: String, by_id: bool) -> S3Error {
+fn delete_marker_error(version_id: String, by_id: bool) -> S3Error {
     let marker = (header("x-amz-delete-marker"), "true".to_owned());
     let id = (header("x-amz-version-id"), version_id);
     if by_id {

@@ -62,7 +62,7 @@ pub(super) fn intercept<'a>(handler: &'a S3Handler, mut call: Call<'a>) -> BoxFu
         }
         if !allow::is_forwarded(operation) {
             // The settings of the bucket are read from the local copy.
-            return if call.method.is_safe() && route.key.is_empty() { Ok(None) } else { Err(frozen(route)) };
+            return if call.method.is_safe() && route.key.is_empty() { Ok(None) } else { Err(refused_during_migration(route)) };
         }
         let mut reply = if call.method.is_safe() {
             read(upstream, &call).await?
@@ -84,7 +84,7 @@ pub(super) fn intercept<'a>(handler: &'a S3Handler, mut call: Call<'a>) -> BoxFu
     })
 }
 
-fn frozen(route: &Route) -> s3s::S3Error {
+fn refused_during_migration(route: &Route) -> s3s::S3Error {
     s3_error!(
         InvalidBucketState,
         "{} is not allowed while bucket {} is being migrated. Make the change at the old store, or after the cutover.",

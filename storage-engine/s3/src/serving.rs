@@ -151,7 +151,7 @@ fn may_lack(objects: &Objects, bucket: &str) -> bool {
     objects.failover_roles().may_lack(bucket, || objects.is_incomplete())
 }
 
-fn behind() -> S3Error {
+fn site_behind_error() -> S3Error {
     s3_error!(
         ServiceUnavailable,
         "This site may lack writes of another site; see `isthmus failover status`. Please try again."
@@ -160,7 +160,7 @@ fn behind() -> S3Error {
 
 /// Refuses the listing of a bucket, or with `*` of all buckets, if the site knows that it would be incomplete.
 pub(crate) fn check_listing(objects: &Objects, bucket: &str) -> S3Result<()> {
-    if may_lack(objects, bucket) { Err(behind()) } else { Ok(()) }
+    if may_lack(objects, bucket) { Err(site_behind_error()) } else { Ok(()) }
 }
 
 /// Returns the error that replaces a 404 with this code, if the site knows that it may be untrue.
@@ -171,7 +171,7 @@ pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, code: &str) -> Opti
         "NoSuchKey" | "NoSuchVersion" => objects.failover_roles().may_lack(bucket, || false),
         _ => false,
     };
-    is_doubtful.then(behind)
+    is_doubtful.then(site_behind_error)
 }
 
 fn answer(status: StatusCode, code: impl Serialize, message: &str) -> HttpResponse {

@@ -99,12 +99,12 @@ struct Pending {
 }
 
 impl State {
-    fn chosen(&self) -> Option<&str> {
+    fn chosen_replicator(&self) -> Option<&str> {
         self.replicators.iter().find(|(_, seen)| seen.is_within(GRACE)).map(|(name, _)| name.as_str())
     }
 
     fn take(&mut self, replicator: &str) -> Option<Command> {
-        if self.is_closed || self.chosen() != Some(replicator) {
+        if self.is_closed || self.chosen_replicator() != Some(replicator) {
             return None;
         }
         let pending = self.commands.iter_mut().find(|pending| pending.taken_by.is_none())?;
@@ -123,7 +123,7 @@ impl State {
             Some(name) => {
                 (self.replicators.get(name).is_some_and(|seen| seen.is_within(SILENCE_MAX)), RelayError::Unanswered)
             }
-            None => (is_new || self.chosen().is_some(), RelayError::NoReplicator),
+            None => (is_new || self.chosen_replicator().is_some(), RelayError::NoReplicator),
         };
         if can_reply && !self.is_closed && sent.elapsed() < COMMAND_MAX {
             return None;

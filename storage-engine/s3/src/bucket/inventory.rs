@@ -67,7 +67,7 @@ pub async fn get(
     input: dto::GetBucketInventoryConfigurationInput,
 ) -> S3Result<dto::GetBucketInventoryConfigurationOutput> {
     let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
-    Ok(dto::GetBucketInventoryConfigurationOutput { inventory_configuration: Some(shown(input.id, held)) })
+    Ok(dto::GetBucketInventoryConfigurationOutput { inventory_configuration: Some(to_s3_configuration(input.id, held)) })
 }
 
 pub async fn list(
@@ -76,7 +76,7 @@ pub async fn list(
 ) -> S3Result<dto::ListBucketInventoryConfigurationsOutput> {
     let all = named::all(handler, &input.bucket, KIND).await?;
     Ok(dto::ListBucketInventoryConfigurationsOutput {
-        inventory_configuration_list: Some(all.into_iter().map(|(id, held)| shown(id, held)).collect()),
+        inventory_configuration_list: Some(all.into_iter().map(|(id, held)| to_s3_configuration(id, held)).collect()),
         is_truncated: Some(false),
         ..Default::default()
     })
@@ -147,7 +147,7 @@ fn read(asked: dto::InventoryConfiguration) -> S3Result<Inventory> {
     })
 }
 
-fn shown(id: String, held: Inventory) -> dto::InventoryConfiguration {
+fn to_s3_configuration(id: String, held: Inventory) -> dto::InventoryConfiguration {
     let encryption = dto::InventoryEncryption {
         sses3: held.master_key.is_none().then(dto::SSES3::default),
         ssekms: held.master_key.map(|key_id| dto::SSEKMS { key_id }),

@@ -113,7 +113,7 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
         return Err(malformed("The Status of a rule must be Enabled or Disabled."));
     }
     match (&rule.prefix, &rule.filter) {
-        (None, Some(filter)) if is_one(filter) => {}
+        (None, Some(filter)) if has_at_most_one_condition(filter) => {}
         (Some(_), None) => {}
         _ => return Err(malformed("A rule needs either a Filter or a Prefix. Combine several conditions with And.")),
     }
@@ -132,7 +132,7 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
         if expiration.date.as_ref().is_some_and(|date| !is_midnight(date)) {
             return Err(s3_error!(InvalidArgument, "'Date' must be at midnight GMT"));
         }
-        positive("Days' for Expiration", expiration.days)?;
+        check_positive_days("Days' for Expiration", expiration.days)?;
     }
     if let Some(expiration) = of_versions {
         if expiration.noncurrent_days.is_none() {
@@ -141,11 +141,11 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
                  With mc, add --noncurrent-expire-days 1.",
             ));
         }
-        positive("NoncurrentDays' for NoncurrentVersionExpiration", expiration.noncurrent_days)?;
-        positive("NewerNoncurrentVersions' for NoncurrentVersionExpiration", expiration.newer_noncurrent_versions)?;
+        check_positive_days("NoncurrentDays' for NoncurrentVersionExpiration", expiration.noncurrent_days)?;
+        check_positive_days("NewerNoncurrentVersions' for NoncurrentVersionExpiration", expiration.newer_noncurrent_versions)?;
     }
     let Some(abort) = of_uploads else { return Ok(()) };
-    positive("DaysAfterInitiation' for AbortIncompleteMultipartUpload", abort.days_after_initiation)
+    check_positive_days("DaysAfterInitiation' for AbortIncompleteMultipartUpload", abort.days_after_initiation)
 }
 
 /// Validates the transitions of a lifecycle rule, and returns whether it has any.
@@ -207,7 +207,7 @@ fn check_filter(rule: &LifecycleRule) -> S3Result<()> {
     Ok(())
 }
 
-fn positive(what: &str, days: Option<i32>) -> S3Result<()> {
+fn check_positive_days(what: &str, days: Option<i32>) -> S3Result<()> {
     match days {
         Some(days) if days < 1 => Err(s3_error!(InvalidArgument, "'{what} action must be a positive integer")),
         _ => Ok(()),
@@ -215,7 +215,7 @@ fn positive(what: &str, days: Option<i32>) -> S3Result<()> {
 }
 
 /// Whether a filter has at most one condition; several must be under `And`.
-fn is_one(filter: &LifecycleRuleFilter) -> bool {
+fn has_at_most_one_condition(filter: &LifecycleRuleFilter) -> bool {
     let conditions = [
         filter.and.is_some(),
         filter.prefix.is_some(),

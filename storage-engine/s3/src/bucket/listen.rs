@@ -60,7 +60,7 @@ pub async fn begin<I, O: Default>(
     request: &S3Request<I>,
     bucket: Option<&str>,
 ) -> S3Result<S3Response<O>> {
-    let wanted = wanted(&request.uri)?;
+    let wanted = parse_wanted_events(&request.uri)?;
     if !can_send(&handler.events, &wanted.rule) {
         // After NotImplemented, `mc` would claim that the store cannot be watched at all.
         return Err(s3_error!(InvalidArgument, "This store never sends the events {}.", wanted.rule.events.join(", ")));
@@ -132,7 +132,7 @@ fn is_mc(user_agent: &str) -> bool {
     products.any(|(name, _)| matches!(name, "mc" | "mc.exe" | "mcli" | "minio-client"))
 }
 
-fn wanted(uri: &Uri) -> S3Result<Wanted> {
+fn parse_wanted_events(uri: &Uri) -> S3Result<Wanted> {
     let query = query_pairs(uri.query().unwrap_or_default());
     let query = query.ok_or_else(|| s3_error!(InvalidURI, "The query string is not valid."))?;
     let mut wanted = Wanted { rule: SendRule::default(), ping: None };
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_client_says_what_it_wants_to_hear() {
-        let read = |query: &str| wanted(&as_list(&format!("/logs?{query}").parse().unwrap()));
+        let read = |query: &str| parse_wanted_events(&as_list(&format!("/logs?{query}").parse().unwrap()));
         let all =
             read("events=s3%3AObjectCreated%3A*&events=s3:ObjectAccessed:*&prefix=in%2F&suffix=.csv&ping=5").unwrap();
         assert_eq!(all.rule.events, ["s3:ObjectCreated:*", "s3:ObjectAccessed:*"]);

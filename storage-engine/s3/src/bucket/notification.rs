@@ -75,7 +75,7 @@ pub(super) fn rules(asked: NotificationConfiguration) -> S3Result<Notifications>
     let functions = asked.lambda_function_configurations.into_iter().flatten();
     let functions = functions.map(|f| (Destination::Function, f.id, f.lambda_function_arn, f.events, f.filter));
     let rule = |(destination, id, arn, events, filter): (_, Option<String>, _, Vec<s3s::dto::Event>, _)| {
-        let (prefix, suffix) = ends(filter)?;
+        let (prefix, suffix) = prefix_and_suffix(filter)?;
         let events = events.into_iter().map(|event| event.as_ref().to_owned()).collect();
         Ok(SendRule { id: id.unwrap_or_default(), destination, arn, events, prefix, suffix })
     };
@@ -83,7 +83,7 @@ pub(super) fn rules(asked: NotificationConfiguration) -> S3Result<Notifications>
 }
 
 /// Returns the key prefix and suffix of a notification filter. The names of its rules are case-insensitive.
-fn ends(filter: Option<NotificationConfigurationFilter>) -> S3Result<(String, String)> {
+fn prefix_and_suffix(filter: Option<NotificationConfigurationFilter>) -> S3Result<(String, String)> {
     let (mut prefix, mut suffix) = (None, None);
     for rule in filter.and_then(|filter| filter.key).and_then(|key| key.filter_rules).into_iter().flatten() {
         let name = rule.name.as_ref().map_or("", |name| name.as_str()).to_ascii_lowercase();

@@ -41,7 +41,7 @@ pub async fn get(
             }
         }
     }
-    configuration.rules.extend(others.into_iter().map(|destination| shown(destination, is_minio_client)));
+    configuration.rules.extend(others.into_iter().map(|destination| to_s3_rule(destination, is_minio_client)));
     Ok(dto::GetBucketReplicationOutput { replication_configuration: Some(configuration) })
 }
 
@@ -50,14 +50,14 @@ pub fn minio_arn(destination: &Destination) -> String {
     format!("arn:minio:replication::{}:{}", destination.name, destination.bucket)
 }
 
-fn shown(destination: &Destination, is_minio_client: bool) -> dto::ReplicationRule {
+fn to_s3_rule(destination: &Destination, is_minio_client: bool) -> dto::ReplicationRule {
     let arn = if is_minio_client { minio_arn(destination) } else { format!("arn:aws:s3:::{}", destination.bucket) };
     let switch = |is_on: bool| if is_on { "Enabled" } else { "Disabled" }.to_owned();
     dto::ReplicationRule {
         id: Some(destination.name.clone()),
         status: switch(!destination.is_suspended).into(),
         priority: Some(i32::try_from(destination.priority).unwrap_or(i32::MAX)),
-        filter: Some(shown_filter(&destination.selection.filter)),
+        filter: Some(to_s3_filter(&destination.selection.filter)),
         delete_marker_replication: Some(dto::DeleteMarkerReplication {
             status: Some(switch(destination.sends_delete_markers).into()),
         }),
@@ -71,7 +71,7 @@ fn shown(destination: &Destination, is_minio_client: bool) -> dto::ReplicationRu
 }
 
 /// A filter has exactly one child element: several conditions are wrapped in `And`.
-fn shown_filter(filter: &ObjectFilter) -> dto::ReplicationRuleFilter {
+fn to_s3_filter(filter: &ObjectFilter) -> dto::ReplicationRuleFilter {
     let tag = |(key, value): (&String, &String)| dto::Tag { key: Some(key.clone()), value: Some(value.clone()) };
     let mut tags: Vec<dto::Tag> = filter.tags.iter().map(tag).collect();
     let prefix = Some(filter.prefix.clone());

@@ -41,13 +41,13 @@ impl CountedRequest {
             bucket: bucket.to_owned(),
             filters,
             operation: operation.to_owned(),
-            body_bytes: length(headers).unwrap_or(0),
+            body_bytes: content_length(headers).unwrap_or(0),
         })
     }
 
     /// Adds the request to the metrics. Bytes are taken from the declared lengths, and only counted on success.
     pub fn count(&self, metrics: &Metrics, response: &HttpResponse) {
-        let answered = || response.body().size_hint().exact().or(length(response.headers())).unwrap_or(0);
+        let answered = || response.body().size_hint().exact().or(content_length(response.headers())).unwrap_or(0);
         let bytes = if response.status().is_success() { (self.body_bytes, answered()) } else { (0, 0) };
         for filter in &self.filters {
             metrics.filters.count(&self.bucket, filter, &self.operation, response.status().as_u16(), bytes);
@@ -63,7 +63,7 @@ pub struct Traffic {
 
 impl Traffic {
     pub fn of(request: &Parts) -> Traffic {
-        Traffic { body_bytes: length(&request.headers).unwrap_or(0), is_head: request.method == Method::HEAD }
+        Traffic { body_bytes: content_length(&request.headers).unwrap_or(0), is_head: request.method == Method::HEAD }
     }
 
     /// Counts the declared lengths of a successful request and its response, and returns them.
@@ -71,14 +71,14 @@ impl Traffic {
         if !response.status().is_success() || self.is_head {
             return (0, 0);
         }
-        let sent = length(response.headers()).or(response.body().size_hint().exact()).unwrap_or(0);
+        let sent = content_length(response.headers()).or(response.body().size_hint().exact()).unwrap_or(0);
         metrics.received_bytes.fetch_add(self.body_bytes, Relaxed);
         metrics.sent_bytes.fetch_add(sent, Relaxed);
         (self.body_bytes, sent)
     }
 }
 
-fn length(headers: &HeaderMap) -> Option<u64> {
+fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get("x-amz-decoded-content-length").or(headers.get("content-length"))?.to_str().ok()?.parse().ok()
 }
 
@@ -87,7 +87,7 @@ pub async fn get(
     input: dto::GetBucketMetricsConfigurationInput,
 ) -> S3Result<dto::GetBucketMetricsConfigurationOutput> {
     let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
-    Ok(dto::GetBucketMetricsConfigurationOutput { metrics_configuration: Some(shown(input.id, held)) })
+    Ok(dto::GetBucketMetricsConfigurationOutput { metrics_configuration: Some(to_s3_configuration(input.id, held)) })
 }
 
 pub async fn list(
@@ -96,7 +96,7 @@ pub async fn list(
 ) -> S3Result<dto::ListBucketMetricsConfigurationsOutput> {
     let all = named::all(handler, &input.bucket, KIND).await?;
     Ok(dto::ListBucketMetricsConfigurationsOutput {
-        metrics_configuration_list: Some(all.into_iter().map(|(id, held)| shown(id, held)).collect()),
+        metrics_configuration_list: Some(all.into_iter().map(|(id, held)| to_s3_configuration(id, held)).collect()),
         is_truncated: Some(false),
         ..Default::default()
     })
@@ -119,6 +119,6 @@ pub async fn clear(handler: &S3Handler, input: dto::DeleteBucketMetricsConfigura
     Ok(())
 }
 
-fn shown(id: String, prefix: String) -> dto::MetricsConfiguration {
+fn to_s3_configuration(id: String, prefix: String) -> dto::MetricsConfiguration {
     dto::MetricsConfiguration { id, filter: (!prefix.is_empty()).then_some(dto::MetricsFilter::Prefix(prefix)) }
 }

@@ -96,7 +96,7 @@ impl BucketSharing {
                 self.run(Input::Message { peer, message, answers: false }).await
             }
             Request::Next { peer, wait_millis } => {
-                self.until(wait_millis, &|state| state.peers.get(&peer).is_none_or(Peer::has_news)).await?;
+                self.run_rounds_until(wait_millis, &|state| state.peers.get(&peer).is_none_or(Peer::has_news)).await?;
                 let leftovers = Box::pin(leftovers::ask(&self.rounds, &peer)).await;
                 // A message must not acknowledge what a round in progress has yet to apply.
                 let _turn = self.rounds.turn.lock().await;
@@ -106,7 +106,7 @@ impl BucketSharing {
                 Ok(Response::Message(message))
             }
             Request::Status { after, wait_millis } => {
-                self.until(wait_millis, &|state| Some(state.revision) != after).await?;
+                self.run_rounds_until(wait_millis, &|state| Some(state.revision) != after).await?;
                 let state = self.rounds.state.lock();
                 Ok(if Some(state.revision) == after { Response::Done } else { Response::Status(state.status()) })
             }
@@ -125,7 +125,7 @@ impl BucketSharing {
     }
 
     /// Runs rounds as changes arrive, until `is_reached` returns true or `wait_millis` has passed.
-    async fn until(&self, wait_millis: u64, is_reached: &(dyn Fn(&State) -> bool + Sync)) -> Result<(), Error> {
+    async fn run_rounds_until(&self, wait_millis: u64, is_reached: &(dyn Fn(&State) -> bool + Sync)) -> Result<(), Error> {
         let deadline = deadline(wait_millis);
         let activity = &self.rounds.handler.objects.sets().activity;
         loop {

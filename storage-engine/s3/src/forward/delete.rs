@@ -62,7 +62,7 @@ pub async fn forward(upstream: &Upstream, call: &Call<'_>, request: OldRequest) 
     }
     if let Some(labels) = call.extensions.get::<RequestLabels>() {
         let results =
-            delete.objects.iter().zip(reasons).map(|(named, reason)| audited(named, reason, &deleted, &errors));
+            delete.objects.iter().zip(reasons).map(|(named, reason)| audit_result(named, reason, &deleted, &errors));
         _ = labels.results.set(results.collect());
     }
     let deleted = Some(deleted).filter(|_| delete.quiet != Some(true));
@@ -115,7 +115,7 @@ fn parse_error(entry: &str) -> dto::Error {
     dto::Error { code, key, message, version_id }
 }
 
-fn audited(named: &ObjectIdentifier, decided: String, deleted: &[DeletedObject], errors: &[dto::Error]) -> KeyResult {
+fn audit_result(named: &ObjectIdentifier, decided: String, deleted: &[DeletedObject], errors: &[dto::Error]) -> KeyResult {
     let version = named.version_id.clone().filter(|id| !id.is_empty());
     let is_named = |key: &Option<String>, id: &Option<String>| {
         key.as_ref() == Some(&named.key) && id.as_ref().filter(|id| !id.is_empty()) == version.as_ref()

@@ -80,11 +80,11 @@ struct ForwardedBody(Arc<Mutex<Body>>);
 /// Converts a reply to the response of an operation. [`insert_body`] completes it.
 pub fn respond<O: Default>(reply: Reply) -> S3Response<O> {
     let mut response = S3Response::new(O::default());
-    fill(reply, &mut response.headers, &mut response.extensions);
+    copy_reply_into(reply, &mut response.headers, &mut response.extensions);
     response
 }
 
-fn fill(reply: Reply, headers: &mut HeaderMap, extensions: &mut Extensions) {
+fn copy_reply_into(reply: Reply, headers: &mut HeaderMap, extensions: &mut Extensions) {
     for (name, value) in &reply.headers {
         if [OF_VERSION, OF_SUCCESS, allow::CONTENT].into_iter().any(|names| is_listed(names, name.as_str())) {
             headers.append(name.clone(), value.clone());

@@ -46,7 +46,7 @@ impl BucketRules {
 ///
 /// # Errors
 /// 400 for names and grantees that do not exist, and for both ways at once.
-fn in_headers(headers: &HeaderMap, users: &Users) -> S3Result<Option<Acl>> {
+fn parse_acl_headers(headers: &HeaderMap, users: &Users) -> S3Result<Option<Acl>> {
     let text = |name: &str| -> S3Result<Option<&str>> {
         let text = headers.get(name).map(|value| value.to_str()).transpose();
         text.map_err(|_| s3_error!(InvalidArgument, "The value of the {name} header is not valid text."))
@@ -105,7 +105,7 @@ fn grantee(kind: &str, name: &str, users: &Users) -> S3Result<Grantee> {
 }
 
 /// Parses the ACL in a request body. `current` is the owner of the bucket or object, which an ACL cannot change.
-fn of_document(document: AccessControlPolicy, current: &str, users: &Users) -> S3Result<Acl> {
+fn parse_acl_body(document: AccessControlPolicy, current: &str, users: &Users) -> S3Result<Acl> {
     if document.owner.and_then(|owner| owner.id).is_some_and(|id| id != current) {
         return Err(s3_error!(AccessDenied, "The owner is {current}. An ACL cannot change the owner."));
     }
@@ -125,7 +125,7 @@ fn of_document(document: AccessControlPolicy, current: &str, users: &Users) -> S
 }
 
 /// Converts an ACL to the grants of an S3 response.
-fn shown(list: &Acl, owner: &str, bucket_owner: &str) -> Vec<dto::Grant> {
+fn to_s3_grants(list: &Acl, owner: &str, bucket_owner: &str) -> Vec<dto::Grant> {
     let one = |grant: &Grant| {
         let id = match &grant.to {
             Grantee::Owner => Some(owner.to_owned()),
@@ -150,7 +150,7 @@ fn private() -> Acl {
 
 /// Returns the ACL that is shown for an object without one.
 pub fn of_private_object(bucket_owner: &str) -> GetObjectAclOutput {
-    let grants = Some(shown(&private(), bucket_owner, bucket_owner));
+    let grants = Some(to_s3_grants(&private(), bucket_owner, bucket_owner));
     GetObjectAclOutput { grants, owner: Some(owner(bucket_owner)), ..Default::default() }
 }
 
@@ -199,7 +199,7 @@ pub fn of_new_object(
     if !rules.has_lists() && extensions.get::<LikeMinio>().is_some() && headers.contains_key("x-amz-acl") {
         return Ok(None);
     }
-    let asked = in_headers(headers, &handler.accounts.now().users)?;
+    let asked = parse_acl_headers(headers, &handler.accounts.now().users)?;
     let bucket_owner = handler.owner_of(rules);
     if !rules.has_lists() {
         let check = |list| check_uncounted(&list, bucket_owner, sender.is_open_to_all(bucket, key));
@@ -234,7 +234,7 @@ impl NewBucketAccess {
             Ownership::named(name.as_str()).ok_or_else(invalid)
         };
         let ownership = asked.map_or(Ok(handler.ownership), named)?;
-        let list = in_headers(headers, &handler.accounts.now().users)?;
+        let list = parse_acl_headers(headers, &handler.accounts.now().users)?;
         let is_private = |list: &Acl| check_uncounted(list, "", false).is_ok();
         let is_enforced = ownership == Ownership::Enforced;
         if is_enforced && !list.as_ref().is_none_or(is_private) {
@@ -267,9 +267,9 @@ pub fn asked(
     current: &str,
     users: &Users,
 ) -> S3Result<Acl> {
-    match (in_headers(headers, users)?, document) {
+    match (parse_acl_headers(headers, users)?, document) {
         (Some(list), None) => Ok(list),
-        (None, Some(document)) => of_document(document, current, users),
+        (None, Some(document)) => parse_acl_body(document, current, users),
         (Some(_), Some(_)) => Err(s3_error!(UnexpectedContent, "This request does not support content")),
         (None, None) => Err(s3_error!(MissingSecurityHeader, "Your request was missing a required header: x-amz-acl")),
     }
@@ -279,7 +279,7 @@ pub async fn bucket(handler: &S3Handler, input: GetBucketAclInput) -> S3Result<G
     let rules = handler.rules(&input.bucket).await?;
     let whose = handler.owner_of(&rules);
     let list = rules.acl.clone().filter(|_| rules.has_lists()).unwrap_or_else(private);
-    let grants = Some(shown(&list, whose, whose));
+    let grants = Some(to_s3_grants(&list, whose, whose));
     Ok(GetBucketAclOutput { grants, owner: Some(owner(whose)) })
 }
 
@@ -306,7 +306,7 @@ pub async fn object(handler: &S3Handler, request: S3Request<GetObjectAclInput>) 
         Some(_) if rules.has_lists() => rules.acl_of(opened.version()).into_owned(),
         _ => private(),
     };
-    let grants = Some(shown(&list, &whose, bucket_owner));
+    let grants = Some(to_s3_grants(&list, &whose, bucket_owner));
     Ok(GetObjectAclOutput { grants, owner: Some(owner(&whose)), ..Default::default() })
 }
 

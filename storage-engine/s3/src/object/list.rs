@@ -52,7 +52,7 @@ impl Names {
     }
     /// Turns URL encoding on if the page has a name that XML cannot represent. The response then reports the encoding as if the
     /// client had asked for it.
-    fn that_fit(self, page: &ListPage) -> Names {
+    fn encoded_if_needed(self, page: &ListPage) -> Names {
         let mut names = page.entries.iter().map(|entry| &entry.version.key).chain(&page.common_prefixes);
         Names(self.0 || names.any(|name| name.contains(is_beyond_xml)))
     }
@@ -104,7 +104,7 @@ impl Owners<'_> {
     }
 }
 
-fn wanted(prefix: Option<&String>, delimiter: Option<&String>, after: Option<String>, limit: i32) -> ListQuery {
+fn list_query(prefix: Option<&String>, delimiter: Option<&String>, after: Option<String>, limit: i32) -> ListQuery {
     let delimiter = delimiter.filter(|d| !d.is_empty()).cloned();
     let after = after.filter(|a| !a.is_empty()).map(|key| ListMarker { key, version: None });
     let limit = usize::try_from(limit).unwrap_or_default();
@@ -121,9 +121,9 @@ pub async fn objects(
     let input = request.input;
     let names = Names::new(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys, "max-keys")?;
-    let list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), input.marker.clone(), limit);
+    let list = list_query(input.prefix.as_ref(), input.delimiter.as_ref(), input.marker.clone(), limit);
     let page = page(handler, &request.extensions, &input.bucket, list).await?;
-    let names = names.that_fit(&page);
+    let names = names.encoded_if_needed(&page);
     let owners = Owners { handler, rules: sender(&request.extensions)?.rules()? };
     // Without a delimiter clients continue from the last key they got, and S3 returns no marker.
     let next = page.next.as_ref().filter(|_| input.delimiter.is_some() || page.entries.is_empty());
@@ -152,9 +152,9 @@ pub async fn objects_v2(
         Some(token) if !token.is_empty() => Some(key_of(token)?),
         _ => input.start_after.clone(),
     };
-    let list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), after, limit);
+    let list = list_query(input.prefix.as_ref(), input.delimiter.as_ref(), after, limit);
     let page = page(handler, &request.extensions, &input.bucket, list).await?;
-    let names = names.that_fit(&page);
+    let names = names.encoded_if_needed(&page);
     let rows = page.entries.len() + page.common_prefixes.len();
     let owners = Owners { handler, rules: sender(&request.extensions)?.rules()? };
     let with_owner = Some(&owners).filter(|_| input.fetch_owner == Some(true));
@@ -182,7 +182,7 @@ pub async fn versions(
     let input = request.input;
     let names = Names::new(input.encoding_type.as_ref())?;
     let limit = limit(input.max_keys, "max-keys")?;
-    let mut list = wanted(input.prefix.as_ref(), input.delimiter.as_ref(), input.key_marker.clone(), limit);
+    let mut list = list_query(input.prefix.as_ref(), input.delimiter.as_ref(), input.key_marker.clone(), limit);
     list.versions = true;
     if let Some(id) = version_id(input.version_id_marker.as_deref())? {
         let marker = list.after.as_mut();
@@ -192,7 +192,7 @@ pub async fn versions(
         marker.version = Some(id);
     }
     let page = page(handler, &request.extensions, &input.bucket, list).await?;
-    let names = names.that_fit(&page);
+    let names = names.encoded_if_needed(&page);
     let owners = Owners { handler, rules: sender(&request.extensions)?.rules()? };
     let details = Details::of(&request.uri, &request.extensions, &input.bucket, true);
     Ok(ListRows::of_versions(&page, &names, &owners, details.as_ref()).within(ListObjectVersionsOutput {

@@ -143,7 +143,7 @@ fn period(days: Option<i32>, years: Option<i32>) -> Option<S3Result<Period>> {
 
 pub async fn retention(handler: &S3Handler, input: GetObjectRetentionInput) -> S3Result<GetObjectRetentionOutput> {
     let opened = open_locked(handler, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let retention = opened.version().guards().retention().ok_or_else(unguarded)?;
+    let retention = opened.version().guards().retention().ok_or_else(no_lock_configuration)?;
     let mode = Some(ObjectLockRetentionMode::from_static(retention.mode.name()));
     let retain_until_date = Some(timestamp(retention.until_millis));
     Ok(GetObjectRetentionOutput { retention: Some(ObjectLockRetention { mode, retain_until_date }) })
@@ -177,7 +177,7 @@ pub async fn hold(handler: &S3Handler, input: GetObjectLegalHoldInput) -> S3Resu
     let opened = open_locked(handler, &input.bucket, &input.key, input.version_id.as_deref()).await?;
     let guards = opened.version().guards();
     if !guards.was_held() {
-        return Err(unguarded());
+        return Err(no_lock_configuration());
     }
     Ok(GetObjectLegalHoldOutput {
         legal_hold: Some(ObjectLockLegalHold { status: Some(hold_status(guards.is_held())) }),
@@ -207,6 +207,6 @@ async fn open_locked(handler: &S3Handler, bucket: &str, key: &str, id: Option<&s
     handler.open(bucket, key, id).await
 }
 
-fn unguarded() -> s3s::S3Error {
+fn no_lock_configuration() -> s3s::S3Error {
     s3_error!(NoSuchObjectLockConfiguration, "The specified object does not have a ObjectLock configuration.")
 }

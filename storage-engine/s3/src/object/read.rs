@@ -202,7 +202,7 @@ pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3R
         if_modified_since: input.if_modified_since,
         if_unmodified_since: input.if_unmodified_since,
     };
-    hold(&conditions, &opened, birth)?;
+    check_preconditions(&conditions, &opened, birth)?;
     let range = input.range.filter(|_| range_applies(&headers, birth));
     let span = RequestedBytes { range, part: input.part_number }.of(birth)?;
     let mut output = GetObjectOutput::default();
@@ -215,7 +215,7 @@ pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3R
     }
     output.tag_count = Some(tag_count(&opened)).filter(|n| *n > 0).and_then(|n| i32::try_from(n).ok());
     output.body = Some(outgoing(&opened, span.bytes).await?);
-    let mut headers = read_from(sender, &opened);
+    let mut headers = provenance_headers(sender, &opened);
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
@@ -234,7 +234,7 @@ pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S
         if_modified_since: input.if_modified_since,
         if_unmodified_since: input.if_unmodified_since,
     };
-    hold(&conditions, &opened, birth)?;
+    check_preconditions(&conditions, &opened, birth)?;
     let range = input.range.filter(|_| range_applies(&headers, birth));
     let span = RequestedBytes { range, part: input.part_number }.of(birth)?;
     let mut output = HeadObjectOutput::default();
@@ -252,7 +252,7 @@ pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S
     output.content_type = input.response_content_type.or(output.content_type);
     output.expires = input.response_expires.or(output.expires);
     let mut headers = tag::count_header(tag_count(&opened));
-    headers.extend(read_from(sender, &opened));
+    headers.extend(provenance_headers(sender, &opened));
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
@@ -335,7 +335,7 @@ async fn expiration(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -
 }
 
 /// Returns the header that names the site from which a version was proxied, or that marks the result of a view as uncertain.
-fn read_from(sender: &Sender, opened: &OpenedVersion) -> HeaderMap {
+fn provenance_headers(sender: &Sender, opened: &OpenedVersion) -> HeaderMap {
     if sender.view.as_ref().is_some_and(|view| !view.is_certain) {
         return HeaderMap::from_iter([(header("x-isthmus-uncertain"), HeaderValue::from_static("true"))]);
     }
@@ -370,7 +370,7 @@ fn range_applies(headers: &HeaderMap, birth: &Birth) -> bool {
     }
 }
 
-fn hold(conditions: &ReadConditions, opened: &OpenedVersion, birth: &Birth) -> S3Result<()> {
+fn check_preconditions(conditions: &ReadConditions, opened: &OpenedVersion, birth: &Birth) -> S3Result<()> {
     let millis = birth.order.hlc.millis();
     match conditions.unmet(&birth.etag, millis) {
         None => Ok(()),

@@ -42,14 +42,14 @@ pub fn set(headers: &mut BTreeMap<String, String>, asked: Option<&StorageClass>)
 
 /// Returns the storage class of a version, as listings report it.
 pub fn of(birth: &Birth, cold: Option<&ColdCopy>) -> String {
-    named(birth, cold).unwrap_or_else(|| STANDARD.to_owned())
+    explicit_class(birth, cold).unwrap_or_else(|| STANDARD.to_owned())
 }
 
 /// Returns the storage class for GET and HEAD responses, which omit the standard class.
 pub fn said(birth: &Birth, cold: Option<&ColdCopy>) -> Option<StorageClass> {
-    named(birth, cold).map(StorageClass::from)
+    explicit_class(birth, cold).map(StorageClass::from)
 }
 
-fn named(birth: &Birth, cold: Option<&ColdCopy>) -> Option<String> {
+fn explicit_class(birth: &Birth, cold: Option<&ColdCopy>) -> Option<String> {
     cold.map(|cold| &cold.class).or(birth.headers.get(HEADER)).cloned()
 }

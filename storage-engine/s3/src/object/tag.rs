@@ -24,7 +24,7 @@ const TAG_CHARS_MAX: (usize, usize) = (128, 256);
 pub fn from_header(value: Option<&str>) -> S3Result<BTreeMap<String, String>> {
     let Some(value) = value else { return Ok(BTreeMap::new()) };
     let set = text::tags(value).ok_or_else(|| s3_error!(InvalidArgument, "The header x-amz-tagging is not valid."))?;
-    as_clients_may(within_limits(set, OBJECT_TAGS_MAX)?)
+    validate_client_tags(within_limits(set, OBJECT_TAGS_MAX)?)
 }
 
 /// Parses and validates the tag set in the `tagging` field of an upload form.
@@ -42,7 +42,7 @@ pub fn from_document(document: Tagging, most: usize) -> S3Result<BTreeMap<String
             return Err(s3_error!(InvalidTag, "Cannot provide multiple tags with the same key."));
         }
     }
-    as_clients_may(within_limits(set, most)?)
+    validate_client_tags(within_limits(set, most)?)
 }
 
 pub fn within_limits(set: BTreeMap<String, String>, most: usize) -> S3Result<BTreeMap<String, String>> {
@@ -60,7 +60,7 @@ pub fn within_limits(set: BTreeMap<String, String>, most: usize) -> S3Result<BTr
 }
 
 /// Validates a client's tags as S3 does: only certain characters are allowed, and no key may begin with `aws:`.
-fn as_clients_may(set: BTreeMap<String, String>) -> S3Result<BTreeMap<String, String>> {
+fn validate_client_tags(set: BTreeMap<String, String>) -> S3Result<BTreeMap<String, String>> {
     let is_taken = |c: char| c.is_alphanumeric() || c.is_whitespace() || "+-=._:/@".contains(c);
     let other = set.iter().find_map(|(key, value)| {
         let other = key.chars().chain(value.chars()).find(|c| !is_taken(*c))?;

@@ -148,7 +148,7 @@ pub async fn outgoing(opened: &OpenedVersion, range: Range<u64>) -> S3Result<Str
             throttled(opened.read(range))
         }
     };
-    let first = body.try_next().await.map_err(unreadable)?.ok_or_else(|| short(size))?;
+    let first = body.try_next().await.map_err(unreadable)?.ok_or_else(|| short_read_error(size))?;
     if is_streamed {
         let frames = stream::once(async { Ok(first) }).chain(body).map_ok(Frame::data);
         return Ok(StreamingBlob::from(s3s::Body::http_body_unsync(StreamBody::new(frames))));
@@ -163,10 +163,10 @@ async fn collect(first: Bytes, mut rest: Body, size: u64) -> S3Result<Bytes> {
     while let Some(bytes) = rest.try_next().await.map_err(unreadable)? {
         whole.extend_from_slice(&bytes);
     }
-    if whole.len() as u64 == size { Ok(whole.freeze()) } else { Err(short(size)) }
+    if whole.len() as u64 == size { Ok(whole.freeze()) } else { Err(short_read_error(size)) }
 }
 
-fn short(size: u64) -> S3Error {
+fn short_read_error(size: u64) -> S3Error {
     s3_error!(InternalError, "Reading the object returned fewer than the expected {size} bytes.")
 }
 

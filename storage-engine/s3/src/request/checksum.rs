@@ -82,7 +82,7 @@ pub fn claims(
     trailing: Option<TrailingHeaders>,
 ) -> S3Result<(BodyClaims, Option<AnnouncedTrailers>)> {
     let mut expect = BodyClaims { md5: content_md5(headers)?, size_bytes, ..BodyClaims::default() };
-    for (name, value) in stated(headers, |value| value)? {
+    for (name, value) in checksum_headers(headers, |value| value)? {
         expect.checksums.insert(name.into(), Some(value));
     }
     let announced = announced(headers, trailing)?;
@@ -107,7 +107,7 @@ pub fn claims(
 /// Returns the checksums that a CompleteMultipartUpload request states for the entire object, as base64 by algorithm. A
 /// composite checksum may end in the number of parts.
 pub fn of_whole(headers: &HeaderMap) -> S3Result<BTreeMap<String, String>> {
-    let all = stated(headers, |value| value.split_once('-').map_or(value, |(sum, _)| sum))?;
+    let all = checksum_headers(headers, |value| value.split_once('-').map_or(value, |(sum, _)| sum))?;
     Ok(all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
@@ -129,7 +129,7 @@ pub fn verify(headers: &HeaderMap, document: &[u8]) -> S3Result<()> {
     {
         return Err(s3_error!(BadDigest, "Content-MD5 does not match what was received."));
     }
-    for (name, value) in stated(headers, |value| value)? {
+    for (name, value) in checksum_headers(headers, |value| value)? {
         let sum: Vec<u8> = match name {
             "crc32" => s3s::crypto::Crc32::checksum(document).as_ref().to_vec(),
             "crc32c" => s3s::crypto::Crc32c::checksum(document).as_ref().to_vec(),
@@ -168,7 +168,7 @@ fn content_md5(headers: &HeaderMap) -> S3Result<Option<[u8; 16]>> {
 }
 
 /// Reads the `x-amz-checksum-*` headers. `sum_of` returns the part of a value that must be a checksum in base64.
-fn stated(headers: &HeaderMap, sum_of: impl Fn(&str) -> &str) -> S3Result<Vec<(&'static str, String)>> {
+fn checksum_headers(headers: &HeaderMap, sum_of: impl Fn(&str) -> &str) -> S3Result<Vec<(&'static str, String)>> {
     let mut all = Vec::new();
     for (name, length) in ALGORITHMS {
         let Some(value) = text(headers, &format!("x-amz-checksum-{name}"))? else { continue };

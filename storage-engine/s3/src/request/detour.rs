@@ -54,7 +54,7 @@ impl S3Route for Detour {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let answered = self.inner.call(self.normalize(request).await?).await.map_err(unwritable)?;
+        let answered = self.inner.call(self.normalize(request).await?).await.map_err(internal_error)?;
         let (parts, body) = answered.into_parts();
         let mut response = S3Response::new(body);
         (response.status, response.headers, response.extensions) =
@@ -99,7 +99,7 @@ fn without_signature(uri: &Uri) -> Uri {
     format!("{}?{}", uri.path(), query.join("&")).parse().unwrap_or_else(|_| uri.clone())
 }
 
-fn unwritable(error: HttpError) -> S3Error {
+fn internal_error(error: HttpError) -> S3Error {
     S3Error::with_source(S3ErrorCode::InternalError, error.into())
 }
 

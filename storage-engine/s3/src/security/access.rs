@@ -287,7 +287,7 @@ fn permit<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> S3Result<Verdict
 }
 
 /// Whether ownership or an ACL allowed the request, and not a policy.
-fn is_at_home(verdict: &Verdict<'_>) -> bool {
+fn is_allowed_by_owner_or_acl(verdict: &Verdict<'_>) -> bool {
     matches!(verdict, Verdict::Owned(_) | Verdict::Granted(..))
 }
 
@@ -454,9 +454,9 @@ impl Authorizer {
                     let resource = access::resource(need.bucket.as_deref().unwrap_or_default(), need.key.as_deref());
                     let request = AccessRequest { user: case.user, action: need.action, resource, facts: case.facts };
                     permit_with_new(&request, rules.terms(case.user, None)?, is_at_home)
-                        .map(|verdict| (false, self.in_words(&verdict)))
+                        .map(|verdict| (false, self.describe_for_audit(&verdict)))
                 }
-                _ => self.judge(&mut case, need, rules.as_deref()).await,
+                _ => self.authorize_need(&mut case, need, rules.as_deref()).await,
             };
             let (is_owned, reason) = permitted?;
             is_at_home |= is_owned;
@@ -557,14 +557,14 @@ impl Authorizer {
     ///
     /// # Errors
     /// 403; 404 where the object that would decide does not exist and the sender may know it.
-    async fn judge(&self, case: &mut Case<'_>, need: &Need, rules: Option<&BucketRules>) -> S3Result<(bool, String)> {
+    async fn authorize_need(&self, case: &mut Case<'_>, need: &Need, rules: Option<&BucketRules>) -> S3Result<(bool, String)> {
         let (user, action) = (case.user, need.action);
         let resource = access::resource(need.bucket.as_deref().unwrap_or_default(), need.key.as_deref());
         // The source of a copy has a version ID of its own.
         let facts = with_version(case.facts, need.version.as_deref());
         let request = AccessRequest { user, action, resource, facts: &*facts };
         let Some(rules) = rules else {
-            return permit(&request, Terms::default()).map(|verdict| (false, self.in_words(&verdict)));
+            return permit(&request, Terms::default()).map(|verdict| (false, self.describe_for_audit(&verdict)));
         };
         let terms = rules.terms(user, None)?;
         let verdict = access::decide(&request, terms);
@@ -574,7 +574,7 @@ impl Authorizer {
         // The decision depends on the object if a policy tests its tags, or if only its ACL could still allow the request.
         let depends_on_object = reads_tags || is_of_object && verdict == Verdict::NothingGrants;
         if !depends_on_object {
-            return permit(&request, terms).map(|verdict| (is_at_home(&verdict), self.in_words(&verdict)));
+            return permit(&request, terms).map(|verdict| (is_allowed_by_owner_or_acl(&verdict), self.describe_for_audit(&verdict)));
         }
         if let Some(upstream) = &rules.upstream {
             return Box::pin(self.judge_at_old_store(case, need, rules, upstream, verdict.is_allowed())).await;
@@ -595,7 +595,7 @@ impl Authorizer {
                 let target = Target { bucket: need.bucket.clone(), key: need.key.clone(), query: BTreeMap::new() };
                 return match verdict.is_allowed() || may_list(user, case.facts, Some(rules), &target) {
                     true => Err(error::from_object(absent, id.is_some())),
-                    false => permit(&request, terms).map(|verdict| (false, self.in_words(&verdict))),
+                    false => permit(&request, terms).map(|verdict| (false, self.describe_for_audit(&verdict))),
                 };
             }
             Err(error) => return Err(error::from_object(error, id.is_some())),
@@ -607,13 +607,13 @@ impl Authorizer {
         }
         let request = AccessRequest { facts: &facts, ..request };
         let verdict = permit(&request, rules.terms(user, Some(&list))?)?;
-        let said = self.in_words(&verdict);
+        let said = self.describe_for_audit(&verdict);
         case.seen.push(SeenVersion { bucket: bucket.into(), key: key.into(), id, opened });
         Ok((false, said))
     }
 
     /// Describes a decision for the audit log. Returns an empty string if auditing is off.
-    fn in_words(&self, verdict: &Verdict<'_>) -> String {
+    fn describe_for_audit(&self, verdict: &Verdict<'_>) -> String {
         if self.is_audited { verdict.to_string() } else { String::new() }
     }
 

@@ -202,7 +202,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// The directory cannot be read, or a new file cannot be created.
-    fn finished(&self, now_millis: u64) -> io::Result<Vec<FileName>> {
+    fn finished_files(&self, now_millis: u64) -> io::Result<Vec<FileName>> {
         let mut current = self.current.lock();
         if current.size_bytes > 0 && now_millis.saturating_sub(current.begun_millis) >= FILE_MILLIS_MAX {
             current.file.sync_data()?;
@@ -219,7 +219,7 @@ impl AuditLog {
         self.current.lock().name.clone()
     }
     /// Keeps `file` and all later files from being archived, because their lines have not all been delivered.
-    fn needs_from(&self, file: &FileName) {
+    fn retain_from(&self, file: &FileName) {
         *self.needed_from.lock() = Some(file.clone());
     }
 

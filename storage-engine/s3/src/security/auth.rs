@@ -156,30 +156,30 @@ fn mechanism(headers: &HeaderMap, query: Vec<(String, String)>) -> S3Result<Mech
 fn admit_header(value: &str, headers: &HeaderMap, region: &str, service: &str) -> S3Result<()> {
     let malformed = |why: String| S3Error::with_message(s3s::S3ErrorCode::AuthorizationHeaderMalformed, why);
     let Some(fields) = value.strip_prefix("AWS4-HMAC-SHA256") else {
-        return Err(old_signature());
+        return Err(unsupported_signature());
     };
     let field = |wanted: &str| fields.split(',').find_map(|f| f.trim().strip_prefix(wanted)?.strip_prefix('='));
     let scope =
         field("Credential").ok_or_else(|| malformed("The Authorization header has no Credential field.".into()))?;
-    scope_matches(scope, region, service).map_err(|why| malformed(why.to_string()))?;
+    check_credential_scope(scope, region, service).map_err(|why| malformed(why.to_string()))?;
     let signed = field("SignedHeaders")
         .ok_or_else(|| malformed("The Authorization header has no SignedHeaders field.".into()))?;
-    headers_signed(signed, headers)
+    check_signed_headers(signed, headers)
 }
 
 fn admit_query(query: &BTreeMap<String, String>, headers: &HeaderMap, region: &str) -> S3Result<()> {
     let field =
         |name: &str| query.get(name).map(String::as_str).ok_or_else(|| query_error(&format!("{name} is missing.")));
     if field("X-Amz-Algorithm")? != "AWS4-HMAC-SHA256" {
-        return Err(old_signature());
+        return Err(unsupported_signature());
     }
     field("X-Amz-Signature")?;
-    scope_matches(field("X-Amz-Credential")?, region, "s3").map_err(|why| query_error(&why.to_string()))?;
+    check_credential_scope(field("X-Amz-Credential")?, region, "s3").map_err(|why| query_error(&why.to_string()))?;
     match field("X-Amz-Expires")?.parse::<u64>() {
         Ok(1..=PRESIGNED_SECONDS_MAX) => {}
         _ => return Err(query_error("X-Amz-Expires must be between 1 and 604800 seconds.")),
     }
-    headers_signed(field("X-Amz-SignedHeaders")?, headers)
+    check_signed_headers(field("X-Amz-SignedHeaders")?, headers)
 }
 
 fn admit_old_query(query: &BTreeMap<String, String>, now_millis: u64) -> S3Result<()> {
@@ -197,7 +197,7 @@ fn query_error(why: &str) -> S3Error {
     S3Error::with_message(s3s::S3ErrorCode::AuthorizationQueryParametersError, why.to_owned())
 }
 
-fn old_signature() -> S3Error {
+fn unsupported_signature() -> S3Error {
     s3_error!(
         InvalidRequest,
         "The authorization mechanism is not supported. Please use AWS4-HMAC-SHA256 (signature version 4)."
@@ -216,7 +216,7 @@ enum ScopeError<'a> {
 }
 
 /// Checks a credential scope, `<access key>/<date>/<region>/<service>/aws4_request`. s3s checks the date itself.
-fn scope_matches<'a>(scope: &'a str, region: &'a str, service: &'a str) -> Result<(), ScopeError<'a>> {
+fn check_credential_scope<'a>(scope: &'a str, region: &'a str, service: &'a str) -> Result<(), ScopeError<'a>> {
     let mut from_end = scope.rsplit('/');
     match (from_end.next(), from_end.next(), from_end.next()) {
         (Some("aws4_request"), Some(named), Some(theirs))
@@ -234,7 +234,7 @@ fn scope_matches<'a>(scope: &'a str, region: &'a str, service: &'a str) -> Resul
 }
 
 /// Checks that `host`, the time of a view and every `x-amz-*` header are signed, and that every signed header was sent.
-fn headers_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
+fn check_signed_headers(signed: &str, headers: &HeaderMap) -> S3Result<()> {
     let signed: Vec<&str> = signed.split(';').collect();
     if let Some(missing) = signed.iter().find(|name| !headers.contains_key(**name)) {
         return Err(s3_error!(AccessDenied, "The signed header {missing} was not sent."));

@@ -38,7 +38,7 @@ impl Failures {
     /// Returns how much longer this client and access key are throttled, or `None` if they are not.
     pub fn wait(&self, client: IpAddr, access_key: &str, now: Instant) -> Option<Duration> {
         let counts = self.counts.lock();
-        let count = counts.get(&(client, short(access_key)))?;
+        let count = counts.get(&(client, truncate_key(access_key)))?;
         let left = WINDOW.checked_sub(now.saturating_duration_since(count.since))?;
         (count.failures >= self.most && !left.is_zero()).then_some(left)
     }
@@ -46,7 +46,7 @@ impl Failures {
     /// Counts an invalid signature.
     pub fn failed(&self, client: IpAddr, access_key: &str, now: Instant) {
         let mut counts = self.counts.lock();
-        let pair = (client, short(access_key));
+        let pair = (client, truncate_key(access_key));
         if counts.len() >= PAIRS_MAX && !counts.contains_key(&pair) {
             counts.retain(|_, c| now.saturating_duration_since(c.since) < WINDOW);
             let oldest = counts.iter().min_by_key(|(_, c)| c.since).map(|(pair, _)| pair.clone());
@@ -62,7 +62,7 @@ impl Failures {
     }
 }
 
-fn short(access_key: &str) -> String {
+fn truncate_key(access_key: &str) -> String {
     access_key.chars().take(KEY_CHARS_MAX).collect()
 }
 

@@ -109,7 +109,7 @@ impl StsRoute {
         let result = match action {
             "AssumeRoleWithWebIdentity" => self.with_web_identity(&fields, labels).await?,
             "AssumeRole" => self.assume(&fields, &keys.ok_or_else(unsigned)?, labels).await?,
-            _ => self.who(&fields, &keys.ok_or_else(unsigned)?, labels)?,
+            _ => self.get_caller_identity(&fields, &keys.ok_or_else(unsigned)?, labels)?,
         };
         Ok(format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{action}Response xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\">\
@@ -130,16 +130,16 @@ impl StsRoute {
         Ok(name)
     }
 
-    fn who(&self, fields: &Fields, signed: &Keys, labels: &RequestLabels) -> Result<String, Refusal> {
+    fn get_caller_identity(&self, fields: &Fields, signed: &Keys, labels: &RequestLabels) -> Result<String, Refusal> {
         let _ = labels.name.set("GetCallerIdentity".into());
-        fields.only(&[])?;
-        let name = text(&self.signer(signed, labels)?);
+        fields.refuse_unknown(&[])?;
+        let name = escape_xml(&self.signer(signed, labels)?);
         Ok(format!("<Arn>{USER_ARN}{name}</Arn><UserId>{name}</UserId><Account></Account>"))
     }
 
     async fn assume(&self, fields: &Fields, signed: &Keys, labels: &RequestLabels) -> Result<String, Refusal> {
         let _ = labels.name.set("AssumeRole".into());
-        fields.only(&[
+        fields.refuse_unknown(&[
             "RoleArn",
             "RoleSessionName",
             "DurationSeconds",
@@ -151,23 +151,23 @@ impl StsRoute {
         let name = self.signer(signed, labels)?;
         let keys =
             self.accounts.begin_session(&signed.access_key, fields.seconds()?, fields.policy()?).await.map_err(from)?;
-        Ok(credentials(&keys) + &assumed(&name, fields))
+        Ok(credentials(&keys) + &assumed_role_xml(&name, fields))
     }
 
     async fn with_web_identity(&self, fields: &Fields, labels: &RequestLabels) -> Result<String, Refusal> {
         let _ = labels.name.set("AssumeRoleWithWebIdentity".into());
-        fields.only(&["RoleArn", "RoleSessionName", "DurationSeconds", "Policy", "WebIdentityToken"])?;
+        fields.refuse_unknown(&["RoleArn", "RoleSessionName", "DurationSeconds", "Policy", "WebIdentityToken"])?;
         let token = fields.get("WebIdentityToken").unwrap_or_default();
         let begun = self.accounts.begin_web_session(token, fields.seconds()?, fields.policy()?).await;
         let (keys, issuer, subject) = begun.map_err(from)?;
         let name = format!("{}:{}", issuer.name, subject.name);
         let _ = labels.user.set(name.clone());
-        let (said, audience, provider) = (text(&subject.name), text(&subject.audience), text(&issuer.issuer));
+        let (said, audience, provider) = (escape_xml(&subject.name), escape_xml(&subject.audience), escape_xml(&issuer.issuer));
         Ok(format!(
             "{}{}<SubjectFromWebIdentityToken>{said}</SubjectFromWebIdentityToken><Audience>{audience}</Audience>\
              <Provider>{provider}</Provider>",
             credentials(&keys),
-            assumed(&name, fields)
+            assumed_role_xml(&name, fields)
         ))
     }
 }
@@ -198,7 +198,7 @@ impl Fields {
     }
 
     /// Refuses any parameter that is not in `known`, because it would have no effect.
-    fn only(&self, known: &[&str]) -> Result<(), Refusal> {
+    fn refuse_unknown(&self, known: &[&str]) -> Result<(), Refusal> {
         let is_other = |name: &&String| {
             // The items of a list have names such as `Tags.member.1.Key`.
             let name = name.split(".member.").next().filter(|list| LISTS.contains(list)).unwrap_or(name.as_str());
@@ -255,8 +255,8 @@ fn credentials(keys: &SessionKeys) -> String {
     )
 }
 
-fn assumed(name: &str, fields: &Fields) -> String {
-    let (name, session) = (text(name), text(fields.get("RoleSessionName").unwrap_or_default()));
+fn assumed_role_xml(name: &str, fields: &Fields) -> String {
+    let (name, session) = (escape_xml(name), escape_xml(fields.get("RoleSessionName").unwrap_or_default()));
     format!(
         "<AssumedRoleUser><Arn>{USER_ARN}{name}</Arn><AssumedRoleId>{name}:{session}</AssumedRoleId></AssumedRoleUser>"
     )
@@ -266,12 +266,12 @@ fn error_document(code: &str, why: &str) -> String {
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<ErrorResponse xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\">\
          <Error><Type>Sender</Type><Code>{code}</Code><Message>{}</Message></Error></ErrorResponse>",
-        text(why)
+        escape_xml(why)
     )
 }
 
 /// Escapes text for XML.
-fn text(plain: &str) -> String {
+fn escape_xml(plain: &str) -> String {
     let mut out = String::with_capacity(plain.len());
     for c in plain.chars() {
         match c {

@@ -38,7 +38,7 @@ impl Patience {
         Patience { left: max, max }
     }
 
-    fn note(&mut self, waited: Duration, bytes: usize) {
+    fn record_wait(&mut self, waited: Duration, bytes: usize) {
         let earned = self.max.mul_f64(bytes as f64 / 1_048_576.0);
         self.left = (self.left + earned).saturating_sub(waited).min(self.max);
     }
@@ -97,7 +97,7 @@ impl Download {
     /// Returns `None` if the download is windowed, or has just become so.
     async fn next_uncopied(&mut self) -> io::Result<Option<Bytes>> {
         let Some((body, passed_at, passed_bytes)) = &mut self.uncopied else { return Ok(None) };
-        self.patience.note(passed_at.elapsed(), *passed_bytes);
+        self.patience.record_wait(passed_at.elapsed(), *passed_bytes);
         if !self.patience.left.is_zero() || self.account.pressure() == Pressure::Ample {
             let frame = body.try_next().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
             (*passed_at, *passed_bytes) = (Instant::now(), frame.len());
@@ -147,7 +147,7 @@ impl Download {
         });
         let since = Instant::now();
         if let Ok(passed) = timeout(self.patience.left, &mut ready).await {
-            self.patience.note(since.elapsed(), size);
+            self.patience.record_wait(since.elapsed(), size);
             passed
         } else {
             self.fall_behind();

@@ -102,7 +102,7 @@ impl RequestGate {
             // Browsers send it without a signature, before the signed request.
             let line = self.pending_line(None, (&parts, &path, from), &operation, start, true);
             let response = Box::pin(self.preflight(&parts, &path)).await?;
-            let response = self.sent(("Preflight", None), response, end.was_seen(), start);
+            let response = self.finish_response(("Preflight", None), response, end.was_seen(), start);
             if let Some(mut line) = line {
                 _ = operation.name.set("Preflight".into());
                 line.write(&response, "");
@@ -195,7 +195,7 @@ impl RequestGate {
         }
         response.headers_mut().extend(for_pages);
         let trace_id = operation.trace_id.get().map(String::as_str);
-        let mut response = self.sent((name, trace_id), response, end.was_seen(), start);
+        let mut response = self.finish_response((name, trace_id), response, end.was_seen(), start);
         let admin_error = is_admin.then(|| admin::finish(&mut response));
         let bytes = traffic.count(&self.metrics, &response);
         if !is_admin {
@@ -210,7 +210,7 @@ impl RequestGate {
         if let Some(line) = &mut audited {
             let document = response.body().bytes().unwrap_or_default();
             let error =
-                if response.status().as_u16() < 400 { "" } else { std::str::from_utf8(&document).map_or("", code) };
+                if response.status().as_u16() < 400 { "" } else { std::str::from_utf8(&document).map_or("", error_code) };
             let error = admin_error.as_deref().unwrap_or(error);
             line.write(&response, error);
         }
@@ -255,7 +255,7 @@ impl RequestGate {
     fn add_to_history(&self, operation: &str, (received_bytes, sent_bytes): (u64, u64), response: &HttpResponse) {
         let status = response.status().as_u16();
         let document = if status < 400 { None } else { response.body().bytes() };
-        let code = document.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok()).map_or("", code);
+        let code = document.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok()).map_or("", error_code);
         self.provisioner.handler.requests.count(&Answered { operation, status, code, received_bytes, sent_bytes });
     }
 
@@ -265,7 +265,7 @@ impl RequestGate {
             return Some(s3_error!(AccessDenied, "Access Denied"));
         }
         let document = response.body().bytes()?;
-        serving::doubt_absence(&self.objects, &bucket_of(path), code(std::str::from_utf8(&document).ok()?))
+        serving::doubt_absence(&self.objects, &bucket_of(path), error_code(std::str::from_utf8(&document).ok()?))
     }
 
     async fn answer_admin(&self, parts: Parts, body: Body, labels: &RequestLabels) -> Result<HttpResponse, HttpError> {
@@ -280,7 +280,7 @@ impl RequestGate {
     }
 
     async fn preflight(&self, parts: &Parts, path: &str) -> Result<HttpResponse, HttpError> {
-        let answered = match names_fit(path) {
+        let answered = match check_bucket_and_key(path) {
             Ok(()) => preflight::answer(&self.objects, &self.cors_origins, parts, path).await,
             Err(error) => Err(error),
         };
@@ -289,14 +289,14 @@ impl RequestGate {
 
     /// Corrects a response, adds its final headers and counts it in the metrics. `was_read` tells whether the
     /// request body was read to its end.
-    fn sent(
+    fn finish_response(
         &self,
         (operation, trace_id): (&str, Option<&str>),
         mut response: HttpResponse,
         was_read: bool,
         start: Instant,
     ) -> HttpResponse {
-        dress(operation, &self.region, &mut response);
+        correct_response(operation, &self.region, &mut response);
         preflight::add_vary(response.headers_mut());
         if !was_read {
             // The rest of the body would be read as the next request.
@@ -315,7 +315,7 @@ impl RequestGate {
         }
         self.admit_signature(parts).await?;
         self.domains.check(&self.objects, parts).await?;
-        names_fit(path)?;
+        check_bucket_and_key(path)?;
         if is_write(&parts.method)
             && let Some(why) = self.objects.writes_wait()
         {
@@ -376,12 +376,12 @@ fn login_failure(response: &HttpResponse) -> Option<&'static str> {
     let document = response.body().bytes()?;
     let reasons =
         [("SignatureDoesNotMatch", "signature"), ("RequestTimeTooSkewed", "clock"), ("AccessDenied", "denied")];
-    let code = code(std::str::from_utf8(&document).ok()?);
+    let code = error_code(std::str::from_utf8(&document).ok()?);
     reasons.into_iter().find(|(name, _)| *name == code).map(|(_, reason)| reason)
 }
 
 /// Returns the code in an S3 error document, or an empty string if it has none.
-fn code(document: &str) -> &str {
+fn error_code(document: &str) -> &str {
     document.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code)
 }
 
@@ -392,7 +392,7 @@ fn bucket_of(path: &str) -> String {
 }
 
 /// Validates the bucket name and the key. Unlike `s3s`, it says what is wrong with them.
-fn names_fit(path: &str) -> S3Result<()> {
+fn check_bucket_and_key(path: &str) -> S3Result<()> {
     let (bucket, key) = path.strip_prefix('/').and_then(|p| p.split_once('/')).unwrap_or((path.trim_matches('/'), ""));
     if !bucket.is_empty() {
         let bucket =
@@ -407,10 +407,10 @@ fn names_fit(path: &str) -> S3Result<()> {
 }
 
 /// Corrects responses where s3s differs from S3.
-fn dress(operation: &str, region: &str, response: &mut HttpResponse) {
+fn correct_response(operation: &str, region: &str, response: &mut HttpResponse) {
     let id = entropy::request_id().as_simple().to_string();
     if response.status().as_u16() >= 400 {
-        rewrite(response, |document| complete(document, region, &id));
+        rewrite(response, |document| complete_error_document(document, region, &id));
     }
     listen::tell(response);
     forward::insert_body(response);
@@ -452,8 +452,8 @@ fn is_plain(document: &[u8]) -> bool {
 
 /// Adds the request ID to an error response, and a message if `s3s` gave only a code. A client that signed for another region
 /// learns the right one.
-fn complete(document: &str, region: &str, id: &str) -> String {
-    let message = match code(document) {
+fn complete_error_document(document: &str, region: &str, id: &str) -> String {
+    let message = match error_code(document) {
         _ if document.contains("<Message>") => None,
         // The causes share one answer, so that nobody can find out which keys exist.
         "SignatureDoesNotMatch" => Some(
@@ -467,7 +467,7 @@ fn complete(document: &str, region: &str, id: &str) -> String {
         _ => Some("The request is not valid."),
     };
     let message = message.map(|m| format!("<Message>{m}</Message>")).unwrap_or_default();
-    let region = match code(document) {
+    let region = match error_code(document) {
         "AuthorizationHeaderMalformed" | "AuthorizationQueryParametersError" => format!("<Region>{region}</Region>"),
         _ => String::new(),
     };

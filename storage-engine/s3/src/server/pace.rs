@@ -96,7 +96,7 @@ struct TimedBody<B> {
 }
 
 impl<B> TimedBody<B> {
-    fn arrived(&mut self, bytes: usize) {
+    fn record_arrival(&mut self, bytes: usize) {
         if let Some(since) = self.waiting.take() {
             self.pace.waited += since.elapsed();
         }
@@ -136,7 +136,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for TimedBody<B>
         let this = self.get_mut();
         if let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) {
             let frame = frame.map(|f| f.map_err(io::Error::other));
-            this.arrived(frame.as_ref().and_then(|f| f.as_ref().ok()?.data_ref().map(Bytes::len)).unwrap_or(0));
+            this.record_arrival(frame.as_ref().and_then(|f| f.as_ref().ok()?.data_ref().map(Bytes::len)).unwrap_or(0));
             if frame.is_none() || this.body.is_end_stream() {
                 this.end.store(true, Ordering::Relaxed);
             }

@@ -16,22 +16,22 @@ const OF_VERSIONS: [Column; 3] = [
 ];
 /// The columns that a configuration may ask for, in S3's order.
 pub const OPTIONAL: [Column; 10] = [
-    ("Size", |entry, birth| of_object(entry, birth.size_bytes)),
+    ("Size", |entry, birth| unless_delete_marker(entry, birth.size_bytes)),
     ("LastModifiedDate", |_, birth| date(birth.order.hlc.millis())),
-    ("ETag", |entry, birth| of_object(entry, percent::encode_path(&birth.etag))),
+    ("ETag", |entry, birth| unless_delete_marker(entry, percent::encode_path(&birth.etag))),
     ("StorageClass", |entry, birth| {
-        of_object(entry, percent::encode_path(&storage_class::of(birth, entry.cold.as_deref())))
+        unless_delete_marker(entry, percent::encode_path(&storage_class::of(birth, entry.cold.as_deref())))
     }),
-    ("IsMultipartUploaded", |entry, birth| of_object(entry, birth.etag.contains('-'))),
-    ("EncryptionStatus", |entry, birth| of_object(entry, encryption(entry, birth))),
+    ("IsMultipartUploaded", |entry, birth| unless_delete_marker(entry, birth.etag.contains('-'))),
+    ("EncryptionStatus", |entry, birth| unless_delete_marker(entry, encryption(entry, birth))),
     ("ObjectLockRetainUntilDate", |entry, _| date(entry.version.guards().retention()?.until_millis)),
     ("ObjectLockMode", |entry, _| Some(entry.version.guards().retention()?.mode.name().to_owned())),
     ("ObjectLockLegalHoldStatus", |entry, _| {
-        of_object(entry, if entry.version.guards().is_held() { "ON" } else { "OFF" })
+        unless_delete_marker(entry, if entry.version.guards().is_held() { "ON" } else { "OFF" })
     }),
     ("ChecksumAlgorithm", |entry, birth| {
         let algorithm = birth.checksums.keys().next().map_or("crc64nvme", String::as_str);
-        of_object(entry, percent::encode_path(algorithm).to_uppercase())
+        unless_delete_marker(entry, percent::encode_path(algorithm).to_uppercase())
     }),
 ];
 
@@ -49,7 +49,7 @@ pub fn line(bucket: &str, columns: &[Column], entry: &ListEntry) -> Option<Strin
 }
 
 /// Returns `value` as the text of a column, or `None` for a delete marker, which leaves the column empty.
-fn of_object(entry: &ListEntry, value: impl ToString) -> Option<String> {
+fn unless_delete_marker(entry: &ListEntry, value: impl ToString) -> Option<String> {
     (!entry.version.is_delete_marker()).then(|| value.to_string())
 }
 

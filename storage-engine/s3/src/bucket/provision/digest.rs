@@ -30,9 +30,9 @@ pub fn of_configuration(kind: DocumentKind, text: &str) -> Option<(&'static str,
         DocumentKind::Ownership if text == Ownership::Enforced.name() => return None,
         DocumentKind::Ownership => ("ownership controls", json!(text)),
         DocumentKind::PublicAccess => ("public access block", json!(text)),
-        DocumentKind::Notifications => ("notifications", without(parsed(), &["id"])),
+        DocumentKind::Notifications => ("notifications", without_nested_fields(parsed(), &["id"])),
         DocumentKind::Inventories => {
-            ("inventories", without(parsed(), &["author", "destination_id", "written_millis"]))
+            ("inventories", without_nested_fields(parsed(), &["author", "destination_id", "written_millis"]))
         }
         DocumentKind::RequestMetrics => ("request metrics", parsed()),
     };
@@ -46,7 +46,7 @@ fn without_rule_ids(text: &str) -> Option<String> {
 }
 
 /// Removes these fields from every object below the top level.
-fn without(mut value: Value, fields: &[&str]) -> Value {
+fn without_nested_fields(mut value: Value, fields: &[&str]) -> Value {
     let children: Vec<&mut Value> = match &mut value {
         Value::Object(map) => map.values_mut().collect(),
         Value::Array(list) => list.iter_mut().collect(),
@@ -56,7 +56,7 @@ fn without(mut value: Value, fields: &[&str]) -> Value {
         if let Value::Object(map) = child {
             map.retain(|name, _| !fields.contains(&name.as_str()));
         }
-        *child = without(child.take(), fields);
+        *child = without_nested_fields(child.take(), fields);
     }
     value
 }

@@ -29,7 +29,7 @@ pub fn check(handler: &S3Handler, claim: &Claim) -> Outcome {
 
 /// Gives an admitted claim its bucket and its settings. It writes nothing if they are in place.
 pub async fn bind(handler: &S3Handler, claim: &Claim) -> Outcome {
-    match until_no_race(|| Box::pin(try_bind(handler, claim))).await {
+    match retry_on_race(|| Box::pin(try_bind(handler, claim))).await {
         Ok(outcome) => outcome,
         Err(Error::Invalid(why) | Error::Conflict(why)) => Err(Reason::InvalidSetting.because(why)),
         Err(error) => Err(Reason::StoreUnavailable.because(error)),
@@ -38,20 +38,20 @@ pub async fn bind(handler: &S3Handler, claim: &Claim) -> Outcome {
 
 /// Removes a bucket's claim. If the claim was deleted (`is_gone`) and asked for it, an empty bucket is deleted too.
 pub async fn unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<(), Error> {
-    until_no_race(|| Box::pin(try_unbind(handler, name, is_gone))).await
+    retry_on_race(|| Box::pin(try_unbind(handler, name, is_gone))).await
 }
 
 /// Removes the policy with which a claim has made a bucket public. Any other policy stays.
 pub async fn make_private(handler: &S3Handler, name: &str) -> Result<(), Error> {
-    until_no_race(|| Box::pin(try_make_private(handler, name))).await
+    retry_on_race(|| Box::pin(try_make_private(handler, name))).await
 }
 
 /// Gives a bucket to a team, or to none. The claim of another team loses it.
 pub async fn assign(handler: &S3Handler, name: &str, team: Option<&Team>) -> Result<(), Error> {
-    until_no_race(|| Box::pin(try_assign(handler, name, team))).await
+    retry_on_race(|| Box::pin(try_assign(handler, name, team))).await
 }
 
-async fn until_no_race<'a, T>(attempt: impl Fn() -> BoxFuture<'a, Result<T, Error>>) -> Result<T, Error> {
+async fn retry_on_race<'a, T>(attempt: impl Fn() -> BoxFuture<'a, Result<T, Error>>) -> Result<T, Error> {
     for _ in 0..RACES_MAX {
         match attempt().await {
             Err(error) if is_race(&error) || matches!(error, Error::BucketNotEmpty) => {}
@@ -83,7 +83,7 @@ async fn try_bind(handler: &S3Handler, claim: &Claim) -> Result<Outcome, Error> 
     if !change.is_empty(&local) {
         change.commit(handler, &local).await?;
         let verb = held.map_or("created", |held| if held.claim().is_some() { "updated" } else { "bound" });
-        record(handler, &team.namespace, &claim.id.name, format!("{verb} bucket {name}"));
+        audit_change(handler, &team.namespace, &claim.id.name, format!("{verb} bucket {name}"));
     }
     Ok(Ok(()))
 }
@@ -198,13 +198,13 @@ async fn try_unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<()
         Box::pin(objects.bucket_admin().delete_stored_bucket(&held)).await?;
         handler
             .note_deleted_bucket(name, DeleteAuthor::Resource { name: format!("{}/{}", team.namespace, claim.name) });
-        record(handler, &team.namespace, &claim.name, format!("deleted the empty bucket {name}"));
+        audit_change(handler, &team.namespace, &claim.name, format!("deleted the empty bucket {name}"));
         return Ok(());
     }
     let mut sharing = held.sharing.as_deref().cloned().unwrap_or_default();
     sharing.unbind();
     objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await?;
-    record(handler, &team.namespace, &claim.name, format!("retained bucket {name}"));
+    audit_change(handler, &team.namespace, &claim.name, format!("retained bucket {name}"));
     Ok(())
 }
 
@@ -223,7 +223,7 @@ async fn try_make_private(handler: &S3Handler, name: &str) -> Result<(), Error> 
     let change = prepare(handler, &local, held.bucket.clone(), sharing, [(Setting::Policy, None)].into())?;
     change.commit(handler, &local).await?;
     let claim = held.claim().map_or("-", |claim| claim.name.as_str());
-    record(handler, &team.namespace, claim, format!("ended public access to bucket {name}"));
+    audit_change(handler, &team.namespace, claim, format!("ended public access to bucket {name}"));
     Ok(())
 }
 
@@ -246,7 +246,7 @@ async fn try_assign(handler: &S3Handler, name: &str, team: Option<&Team>) -> Res
     change.commit(handler, &local).await
 }
 
-fn record(handler: &S3Handler, namespace: &str, claim: &str, change: String) {
+fn audit_change(handler: &S3Handler, namespace: &str, claim: &str, change: String) {
     storage_core::info!(namespace, claim, change, "Applied a Bucket resource.");
     handler.objects.audit_changes(&format!("Bucket {namespace}/{claim}"), vec![change]);
 }

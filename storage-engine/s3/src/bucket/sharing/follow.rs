@@ -58,7 +58,7 @@ impl Case {
             let selected = scope::select(&peer.scopes, &self.local.name, &self.local.notice, peer.theirs.as_deref());
             peer.rejection = selected.as_ref().err().copied();
             let bucket = self.local.notice.bucket.as_ref().or(peer.theirs.as_ref().and_then(|it| it.bucket.as_ref()));
-            let is_strict = bucket.and_then(|it| terms(&self.classes, it)).is_some_and(|class| class.is_strict);
+            let is_strict = bucket.and_then(|it| class_terms(&self.classes, it)).is_some_and(|class| class.is_strict);
             peer.scope = selected.unwrap_or_default().filter(|scope| scope.class.is_some() || !is_strict);
         }
     }
@@ -66,7 +66,7 @@ impl Case {
     /// Returns this store's notice for a peer.
     pub fn notice(&self, peer: &PeerCase) -> Notice {
         let Some(scope) = &peer.scope else { return Notice { rejection: peer.rejection, ..Notice::default() } };
-        let skipped = self.skipped(scope).map(str::to_owned);
+        let skipped = self.skip_reason(scope).map(str::to_owned);
         let class = scope.class.as_ref().map(|class| class.name.clone());
         let obstacle = peer.obstacle.clone();
         let mut notice = Notice { consent: scope.consent(), skipped, class, obstacle, ..self.local.notice.clone() };
@@ -82,10 +82,10 @@ impl Case {
 
     fn forbids_public(&self, bucket: &SharedBucket) -> bool {
         let mut of_scopes = self.peers.iter().filter_map(|peer| peer.scope.as_ref()?.class.as_ref());
-        of_scopes.any(|it| !it.allows_public) || terms(&self.classes, bucket).is_some_and(|it| !it.allows_public)
+        of_scopes.any(|it| !it.allows_public) || class_terms(&self.classes, bucket).is_some_and(|it| !it.allows_public)
     }
 
-    fn skipped(&self, scope: &Scope) -> Option<&'static str> {
+    fn skip_reason(&self, scope: &Scope) -> Option<&'static str> {
         let Some(held) = &self.local.stored.held else { return self.purpose };
         // A bucket that is already shared stays shared. Otherwise a tenant could end its replication by
         // sending an inventory there.
@@ -97,7 +97,7 @@ impl Case {
     }
 
     fn scopes(&self) -> Vec<&Scope> {
-        self.peers.iter().filter_map(|peer| peer.scope.as_deref()).filter(|it| self.skipped(it).is_none()).collect()
+        self.peers.iter().filter_map(|peer| peer.scope.as_deref()).filter(|it| self.skip_reason(it).is_none()).collect()
     }
 
     /// Returns the windows of the bucket. `shared_history_days` is the history window of the scopes that share it.
@@ -106,7 +106,7 @@ impl Case {
         let subject = Subject {
             bucket: &self.local.name,
             class: class.as_deref(),
-            saved_class_window: terms(&self.classes, bucket).and_then(|class| class.window.as_ref()),
+            saved_class_window: class_terms(&self.classes, bucket).and_then(|class| class.window.as_ref()),
             claimed_history_days: sharing.claimed_days(),
             shared_history_days,
         };
@@ -146,7 +146,7 @@ impl Case {
         bucket: &SharedBucket,
         shared_history_days: Option<u32>,
     ) {
-        sharing.is_strict = terms(&self.classes, bucket).is_some_and(|class| class.is_strict);
+        sharing.is_strict = class_terms(&self.classes, bucket).is_some_and(|class| class.is_strict);
         sharing
             .set_windows(&self.effective(sharing, bucket, shared_history_days), handler.objects.hlc_clock().present());
 
@@ -192,7 +192,7 @@ impl Case {
     }
 
     /// Returns the obstacle of a bucket whose default encryption needs a master key that the store was not given.
-    fn lacking_key(&self, handler: &S3Handler) -> Option<Obstacle> {
+    fn missing_key_obstacle(&self, handler: &S3Handler) -> Option<Obstacle> {
         let why = setting::check_keys(handler, &self.local.stored.held.as_ref()?.bucket).err()?;
         (!matches!(why, KeyError::Missing(_))).then(|| Obstacle::LacksKey(why.to_string()))
     }
@@ -200,7 +200,7 @@ impl Case {
     /// Applies changes to the local bucket until the peers' notices require no further one.
     pub async fn follow(&mut self, handler: &S3Handler) -> Result<(), Error> {
         for _ in 0..RACES_MAX + STEPS_PER_PEER * self.peers.len() {
-            match Box::pin(self.step(handler)).await {
+            match Box::pin(self.apply_next_change(handler)).await {
                 Ok(false) => return Ok(()),
                 Ok(true) | Err(Error::BucketNotEmpty | Error::NoSuchBucket(_)) => {}
                 Err(error) if is_race(&error) => {}
@@ -213,7 +213,7 @@ impl Case {
     }
 
     /// Applies the next change that the local bucket needs, and returns whether there was one.
-    async fn step(&mut self, handler: &S3Handler) -> Result<bool, Error> {
+    async fn apply_next_change(&mut self, handler: &S3Handler) -> Result<bool, Error> {
         let local = self.local.clone();
         for index in 0..self.peers.len() {
             self.peers[index].obstacle = None;
@@ -234,7 +234,7 @@ impl Case {
                 step = merge::next_step(&ours, &theirs, Usage { is_empty: true, ..usage });
             }
             let obstacle = match step.or_else(|| merge::reasserted(&ours, &theirs).map(Step::Write)) {
-                None => self.lacking_key(handler).filter(|_| ours.agreed(&theirs).receives),
+                None => self.missing_key_obstacle(handler).filter(|_| ours.agreed(&theirs).receives),
                 Some(Step::Write(wanted)) if ours.class.is_some() && wanted.team().map(|it| it.class) != ours.class => {
                     Some(Obstacle::CannotApply(
                         "a change of the class: run `isthmus bucket assign` or `unassign` at each site".into(),
@@ -300,7 +300,7 @@ impl Case {
             return change.commit(handler, local).await.map(|()| !change.is_empty(local));
         }
         let before = local.sharing().cloned().unwrap_or_else(|| Sharing { ids: own.ids.clone(), ..Sharing::default() });
-        let stays_here = terms(&self.classes, own).is_some_and(|it| !it.has_peers && (it.is_strict || !was_shared));
+        let stays_here = class_terms(&self.classes, own).is_some_and(|it| !it.has_peers && (it.is_strict || !was_shared));
         let mut sharing = Sharing { is_selected: false, stays_here, declared_at: BTreeMap::new(), ..before.clone() };
         self.set_windows(handler, &mut sharing, own, None);
         let versioning = if sharing.recovery.is_some() { Versioning::Enabled } else { held.bucket.versioning };
@@ -316,7 +316,7 @@ impl Case {
         let name = &self.local.name;
         let own = self.local.notice.bucket.as_ref().ok_or_else(|| Error::NoSuchBucket(name.clone()))?;
         let refusal = |why: String| Error::Conflict(format!("cannot resolve bucket {name}: {why}"));
-        let wanted = merge_with.map_or_else(|| self.kept(own), |peer| self.merged(handler, own, peer));
+        let wanted = merge_with.map_or_else(|| self.revived_bucket(own), |peer| self.merged(handler, own, peer));
         let change = self.change(handler, &wanted.map_err(|why| refusal(why.to_string()))?);
         if let Some(why) = &change.refused {
             return Err(refusal(format!("this site cannot apply {why}")));
@@ -353,7 +353,7 @@ impl Case {
         self.peers.iter().find(is_rival).map(|peer| peer.name.as_str())
     }
 
-    fn kept(&self, own: &SharedBucket) -> anyhow::Result<SharedBucket> {
+    fn revived_bucket(&self, own: &SharedBucket) -> anyhow::Result<SharedBucket> {
         if let Some(peer) = self.rival() {
             bail!("{peer} has another bucket of this name; use --merge-with {peer}");
         }
@@ -384,7 +384,7 @@ impl Case {
 }
 
 /// Returns the terms of a bucket's class, if this site has ever had that class.
-fn terms<'a>(classes: &'a Classes, bucket: &SharedBucket) -> Option<&'a ClassTerms> {
+fn class_terms<'a>(classes: &'a Classes, bucket: &SharedBucket) -> Option<&'a ClassTerms> {
     classes.get(&bucket.team()?.class)
 }
 

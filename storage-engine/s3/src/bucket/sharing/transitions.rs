@@ -5,7 +5,7 @@ use s3s::dto::{LifecycleRule, Tag};
 /// otherwise get a rule of their own.
 pub fn add(mut rules: Vec<LifecycleRule>, held: Vec<LifecycleRule>) -> Vec<LifecycleRule> {
     for mut own in held.into_iter().filter(has_transitions) {
-        if let Some(rule) = rules.iter_mut().find(|rule| fits(&own, rule)) {
+        if let Some(rule) = rules.iter_mut().find(|rule| can_join_rule(&own, rule)) {
             rule.transitions = own.transitions;
             rule.noncurrent_version_transitions = own.noncurrent_version_transitions;
             continue;
@@ -28,10 +28,10 @@ fn has_transitions(rule: &LifecycleRule) -> bool {
 }
 
 /// Whether the transitions of `own` can be part of a shared rule.
-fn fits(own: &LifecycleRule, rule: &LifecycleRule) -> bool {
+fn can_join_rule(own: &LifecycleRule, rule: &LifecycleRule) -> bool {
     let has_same_id = own.id.is_some() && own.id == rule.id;
     let has_same_scope = own.status == rule.status && Scope::of(own) == Scope::of(rule);
-    has_same_id && has_same_scope && precedes(own, rule)
+    has_same_id && has_same_scope && transitions_precede_expiry(own, rule)
 }
 
 /// The filter of a lifecycle rule, normalized so that the forms and orders that different stores write compare equal.
@@ -62,7 +62,7 @@ impl Scope {
 
 /// Whether S3 accepts the transitions of `own` beside the expirations of `rule`: they must be earlier, and both must have
 /// days or both dates. MinIO omits a number of days that is 0, and `None` sorts first.
-fn precedes(own: &LifecycleRule, rule: &LifecycleRule) -> bool {
+fn transitions_precede_expiry(own: &LifecycleRule, rule: &LifecycleRule) -> bool {
     let expiration = rule.expiration.clone().unwrap_or_default();
     let of_latest = own.transitions.iter().flatten().all(|it| match (expiration.days, &expiration.date) {
         (Some(_), _) => it.date.is_none() && it.days < expiration.days,

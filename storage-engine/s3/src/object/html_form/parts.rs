@@ -86,7 +86,7 @@ fn parameter(headers: &str, wanted: &str) -> Option<String> {
     loop {
         let (name, after) = rest.split_once('=')?;
         let (value, after) = match after.trim_start().strip_prefix('"') {
-            Some(quoted) => unquoted(quoted)?,
+            Some(quoted) => parse_quoted(quoted)?,
             None => {
                 let end = after.find(';').unwrap_or(after.len());
                 (after[..end].trim().to_owned(), &after[end..])
@@ -101,7 +101,7 @@ fn parameter(headers: &str, wanted: &str) -> Option<String> {
 
 /// Parses a quoted string up to its closing quote, and returns it with the remaining text. Browsers write a quote in a name as
 /// `%22`, and other clients as `\"`.
-fn unquoted(text: &str) -> Option<(String, &str)> {
+fn parse_quoted(text: &str) -> Option<(String, &str)> {
     let (mut value, mut is_escaped) = (String::new(), false);
     for (at, c) in text.char_indices() {
         match c {

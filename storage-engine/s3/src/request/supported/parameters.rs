@@ -73,7 +73,7 @@ impl Routed<'_> {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let decoded = if name.contains('%') { percent::decode_query(name) } else { None };
             let name = decoded.as_deref().unwrap_or(name);
-            if let Some(advice) = self.objection(name, value) {
+            if let Some(advice) = self.refusal_advice(name, value) {
                 return Err(refusal("query parameter", name, advice));
             }
         }
@@ -81,7 +81,7 @@ impl Routed<'_> {
     }
 
     /// Returns the advice for a parameter that must be refused.
-    fn objection(&self, name: &str, value: &str) -> Option<&'static str> {
+    fn refusal_advice(&self, name: &str, value: &str) -> Option<&'static str> {
         if let Some(advice) = parameter_advice(name, self.has_key) {
             return Some(advice);
         }

@@ -12,7 +12,7 @@ use storage_object::migration::Upstream;
 
 impl Authorizer {
     /// Decides about one need with the tags that the object has at the old store. `is_allowed_untagged` is the decision
-    /// without them. Returns the same as [`Authorizer::judge`].
+    /// without them. Returns the same as [`Authorizer::authorize_need`].
     pub(super) async fn judge_at_old_store(
         &self,
         case: &mut Case<'_>,
@@ -40,7 +40,7 @@ impl Authorizer {
         let resource = access::resource(need.bucket.as_deref().unwrap_or_default(), Some(key));
         let request = AccessRequest { user: case.user, action: need.action, resource, facts: &facts };
         let verdict = permit(&request, rules.terms(case.user, Some(&acl::PRIVATE))?)?;
-        Ok((false, self.in_words(&verdict)))
+        Ok((false, self.describe_for_audit(&verdict)))
     }
 }
 

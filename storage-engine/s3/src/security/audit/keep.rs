@@ -80,7 +80,7 @@ impl AuditKeeper {
     /// # Errors
     /// A file could not be read or uploaded. That file and all later ones stay in the directory.
     pub async fn keep_finished(&self) -> Result<(), Error> {
-        for name in self.log.finished(self.objects.now_millis()).map_err(Error::Body)? {
+        for name in self.log.finished_files(self.objects.now_millis()).map_err(Error::Body)? {
             let path = name.within(&self.log.folder);
             let (md5, size_bytes) = digest(&path).await.map_err(Error::Body)?;
             let body = ReaderStream::new(File::open(&path).await.map_err(Error::Body)?).boxed();

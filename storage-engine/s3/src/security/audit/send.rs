@@ -61,12 +61,12 @@ impl AuditSender {
             Err(err) if err.kind() == io::ErrorKind::NotFound => {
                 // Save the position before the first line is written, so that a restart still sends the lines of this process.
                 let place = Place { file: log.current_file(), offset: 0 };
-                place.keep(&log.folder)?;
+                place.save(&log.folder)?;
                 place
             }
             Err(err) => return Err(err),
         };
-        log.needs_from(&place.file);
+        log.retain_from(&place.file);
         Ok(AuditSender { log, receiver, place: Mutex::new(place) })
     }
 
@@ -94,7 +94,7 @@ impl AuditSender {
         loop {
             // Looked up before the lines are read: a file that has a later one gets no more lines.
             let next = files(&self.log.folder).map_err(said)?.into_iter().find(|name| *name > place.file);
-            let lines = whole_lines(&self.log.folder, &place).await.map_err(said)?;
+            let lines = read_complete_lines(&self.log.folder, &place).await.map_err(said)?;
             let reached = match (lines.len() as u64, next) {
                 (0, None) => return Ok(()),
                 (0, Some(file)) => Place { file, offset: 0 },
@@ -104,9 +104,9 @@ impl AuditSender {
                 }
             };
             let log = self.log.clone();
-            let saved = tokio::task::spawn_blocking(move || reached.keep(&log.folder).map(|()| reached)).await;
+            let saved = tokio::task::spawn_blocking(move || reached.save(&log.folder).map(|()| reached)).await;
             let reached = saved.unwrap_or_else(|error| Err(error.into())).map_err(said)?;
-            self.log.needs_from(&reached.file);
+            self.log.retain_from(&reached.file);
             *place = reached;
         }
     }
@@ -119,13 +119,13 @@ impl Place {
     }
 
     /// Saves the position. An empty file after a power failure would keep the store from starting.
-    fn keep(&self, folder: &Path) -> io::Result<()> {
+    fn save(&self, folder: &Path) -> io::Result<()> {
         durable::write(&folder.join(POSITION), format!("{} {}\n", self.file, self.offset), durable::ORDINARY)
     }
 }
 
 /// Reads a batch of complete audit lines from `place` on. A file that no longer exists yields none.
-async fn whole_lines(folder: &Path, place: &Place) -> io::Result<Bytes> {
+async fn read_complete_lines(folder: &Path, place: &Place) -> io::Result<Bytes> {
     let mut file = match File::open(place.file.within(folder)).await {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Bytes::new()),
         opened => opened?,
@@ -151,7 +151,7 @@ mod tests {
         let long = usize::try_from(BATCH_BYTES_MAX).unwrap() + 1;
         log.append(vec![b'x'; long], 0).unwrap();
         log.append(b"next".to_vec(), 0).unwrap();
-        let lines = whole_lines(dir.path(), &Place { file: log.current_file(), offset: 0 }).await.unwrap();
+        let lines = read_complete_lines(dir.path(), &Place { file: log.current_file(), offset: 0 }).await.unwrap();
         assert_eq!(lines.len(), long + 1);
     }
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -192,11 +192,11 @@ mod tests {
         let log = Arc::new(AuditLog::open(dir.path(), 9_000).unwrap());
         let sender = AuditSender::new(log.clone(), receiver.clone()).unwrap();
         log.append(b"3".to_vec(), 0).unwrap();
-        let waits: Vec<_> = log.finished(9_000).unwrap();
+        let waits: Vec<_> = log.finished_files(9_000).unwrap();
         assert_eq!(waits.len(), 2, "only what nobody waits for may be moved: {waits:?}");
         receiver.is_away.store(false, Ordering::Relaxed);
         sender.send_new().await.unwrap();
         assert_eq!(*receiver.lines.lock(), "of a start that sent nothing\n1\n2\n3\n");
-        assert_eq!(log.finished(9_000).unwrap().len(), 3);
+        assert_eq!(log.finished_files(9_000).unwrap().len(), 3);
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct Meters {
     used: [BTreeMap<String, Meter>; 2],
 }
 
-fn charged(meter: Duration, now: Duration, amount: u64, per_second: NonZeroU64) -> Duration {
+fn meter_after_charge(meter: Duration, now: Duration, amount: u64, per_second: NonZeroU64) -> Duration {
     meter.max(now) + Duration::from_nanos(amount.saturating_mul(1_000_000_000) / per_second)
 }
 
@@ -60,7 +60,7 @@ impl Meters {
         for (subject, name) in subjects.into_iter().enumerate() {
             let Some((limit, meter)) = self.of(subject, name) else { continue };
             if let Some(rate) = limit.requests_per_second
-                && charged(meter.requests, now, 1, rate) > now + BURST
+                && meter_after_charge(meter.requests, now, 1, rate) > now + BURST
             {
                 return Err(Exceeded { subject, is_bandwidth: false, per_second: rate.get() });
             }
@@ -73,7 +73,7 @@ impl Meters {
         }
         for (subject, name) in subjects.into_iter().enumerate() {
             if let Some((RateLimit { requests_per_second: Some(rate), .. }, meter)) = self.of(subject, name) {
-                meter.requests = charged(meter.requests, now, 1, rate);
+                meter.requests = meter_after_charge(meter.requests, now, 1, rate);
             }
         }
         Ok(is_paced)
@@ -96,7 +96,7 @@ impl Meters {
         let mut paid_at = now;
         for (subject, name) in subjects.into_iter().enumerate() {
             if let Some((RateLimit { bytes_per_second: Some(rate), .. }, meter)) = self.of(subject, name) {
-                meter.bytes = charged(meter.bytes, now, bytes, rate);
+                meter.bytes = meter_after_charge(meter.bytes, now, bytes, rate);
                 paid_at = paid_at.max(meter.bytes);
             }
         }
