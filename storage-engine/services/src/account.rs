@@ -265,14 +265,14 @@ impl Accounts {
     }
 
     /// Records why the configuration was rejected, or `None` if it was accepted. Returns the previous reason.
-    fn refuse(&self, why: Option<String>) -> Option<String> {
+    fn record_rejection(&self, why: Option<String>) -> Option<String> {
         let before = std::mem::replace(&mut self.parts.lock().refused, why);
-        self.show_trouble();
+        self.report_problems();
         before
     }
 
     /// Reports the account problems that an operator must fix in the store's health.
-    fn show_trouble(&self) {
+    fn report_problems(&self) {
         let refused = self.parts.lock().refused.clone();
         let misfits = self.now().misfits.clone();
         let all: Vec<String> = refused.into_iter().chain(misfits).chain(self.sharing.problems()).collect();
@@ -287,7 +287,7 @@ pub fn accounts_for_term(shared: &Accounts, objects: Objects) -> Accounts {
     Accounts { place: shared.place.clone(), read_url: shared.read_url.clone(), ..accounts }
 }
 
-fn dice() -> commands::Dice {
+fn random_credentials() -> commands::Dice {
     commands::Dice {
         access_key: entropy::access_key("ISTK"),
         secret_key: entropy::secret_key(),

@@ -92,7 +92,7 @@ impl Accounts {
         let unknown: Vec<String> = subject.claimed.extract_if(.., |name| !is_policy(name)).collect();
         let user = roster.web_user(&issuer.name, &subject.name, &subject.claimed);
         // Only the claims that policies read go into the session token, because every request carries it.
-        let in_session = user.clone().and_then(|user| narrowed(user, policy.clone()));
+        let in_session = user.clone().and_then(|user| with_session_policy(user, policy.clone()));
         let needed = in_session.iter().flat_map(|user| needed_claims(user));
         let claims = needed.map(|key| (key.to_owned(), subject.claim(key))).collect();
         let claimed = subject.claimed.clone();
@@ -179,7 +179,7 @@ impl Roster {
                 }
                 return self
                     .web_user(issuer, subject, claimed)
-                    .and_then(|user| narrowed(User { claims: claims.clone(), ..user }, session.policy))
+                    .and_then(|user| with_session_policy(User { claims: claims.clone(), ..user }, session.policy))
                     // A policy that has begun to read another claim may deny by it, so the client must log in again.
                     .filter(|user| needed_claims(user).all(|key| claims.contains_key(key)))
                     .ok_or(SignerError::Ended);
@@ -193,7 +193,7 @@ impl Roster {
             None => Ok(owner.clone()),
             // The key was restricted after the session began, and the session policy must not replace that.
             Some(_) if owner.session.is_some() => Err(SignerError::Ended),
-            policy => narrowed((**owner).clone(), policy).ok_or(SignerError::Ended),
+            policy => with_session_policy((**owner).clone(), policy).ok_or(SignerError::Ended),
         }
     }
 
@@ -222,7 +222,7 @@ impl Roster {
 }
 
 /// Restricts `user` by a session policy. Returns `None` if the policy is no longer valid.
-fn narrowed(mut user: User, policy: Option<Value>) -> Option<Arc<User>> {
+fn with_session_policy(mut user: User, policy: Option<Value>) -> Option<Arc<User>> {
     if let Some(document) = policy {
         let policy = Policy::parse(&document, Owner::Users).ok()?;
         let policy = Arc::new(NamedPolicy { name: "the policy of the session".into(), policy });

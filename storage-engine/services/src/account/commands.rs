@@ -211,7 +211,7 @@ impl ManagedAccounts {
             AccountRequest::Follow { peer, accounts } => self.follow(declared, &peer, accounts),
             AccountRequest::FollowOnly { peers } => self.follow_only(&peers),
             AccountRequest::AddUser { user, policies, groups, key } => {
-                is_name("user", &user)?;
+                check_name("user", &user)?;
                 let exists = self.users.contains_key(&user);
                 ensure!(!exists, "user {user:?} already exists; change it with `user attach` or `key add`");
                 let id = Some(dice.user_id.clone());
@@ -233,7 +233,7 @@ impl ManagedAccounts {
                 }
             }
             AccountRequest::AddGroup { group, policies } => {
-                is_name("group", &group)?;
+                check_name("group", &group)?;
                 let exists = self.groups.contains_key(&group);
                 ensure!(!exists, "group {group:?} already exists; change it with `group attach`");
                 self.groups.insert(group, ManagedGroup { policies, ..ManagedGroup::default() });
@@ -243,9 +243,9 @@ impl ManagedAccounts {
                 self.groups.remove(&group);
             }
             AccountRequest::AddPolicy { policy, document, replace } => {
-                is_name("policy", &policy)?;
+                check_name("policy", &policy)?;
                 if let Some(held) = self.policies.get(&policy) {
-                    is_own("policy", &policy, &held.from)?;
+                    check_local("policy", &policy, &held.from)?;
                     if held.is_generated {
                         bail!("policy {policy:?} belongs to a key or a disabled group; change that instead");
                     }
@@ -254,12 +254,12 @@ impl ManagedAccounts {
                 self.policies.entry(policy).or_default().document = document;
             }
             AccountRequest::RemovePolicy { policy } => {
-                let unknown = none("policy", &policy, self.policies.keys());
-                is_own("policy", &policy, &self.policies.get(&policy).context(unknown)?.from)?;
+                let unknown = not_found_message("policy", &policy, self.policies.keys());
+                check_local("policy", &policy, &self.policies.get(&policy).context(unknown)?.from)?;
                 self.policies.remove(&policy);
             }
             AccountRequest::Attach { to, policies, groups } => {
-                let (held_policies, held_groups) = self.held(&to)?;
+                let (held_policies, held_groups) = self.attachments_of(&to)?;
                 add(held_policies, policies);
                 match held_groups {
                     Some(held) => add(held, groups),
@@ -267,9 +267,9 @@ impl ManagedAccounts {
                 }
             }
             AccountRequest::Detach { from, policies, groups } => {
-                let (held_policies, held_groups) = self.held(&from)?;
-                take(held_policies, &policies)?;
-                take(held_groups.unwrap_or(&mut Vec::new()), &groups)?;
+                let (held_policies, held_groups) = self.attachments_of(&from)?;
+                detach(held_policies, &policies)?;
+                detach(held_groups.unwrap_or(&mut Vec::new()), &groups)?;
             }
             AccountRequest::AddKey { user, key } => return self.add_key(user, key, dice, now_millis).map(Some),
             AccountRequest::RotateKey { user, key, overlap_millis } => {
@@ -295,9 +295,9 @@ impl ManagedAccounts {
     /// Returns the accounts created with the CLI at this store, without those from resources, peers or imports.
     pub fn exported(&self) -> ManagedAccounts {
         ManagedAccounts {
-            users: own(&self.users, |user| &user.from),
-            groups: own(&self.groups, |group| &group.from),
-            policies: own(&self.policies, |policy| &policy.from),
+            users: local_entries(&self.users, |user| &user.from),
+            groups: local_entries(&self.groups, |group| &group.from),
+            policies: local_entries(&self.policies, |policy| &policy.from),
             id: self.id.clone(),
             ..ManagedAccounts::default()
         }
@@ -338,15 +338,15 @@ impl ManagedAccounts {
     }
 
     pub(super) fn user(&mut self, name: &str) -> anyhow::Result<&mut ManagedUser> {
-        let unknown = none("user", name, self.users.keys());
+        let unknown = not_found_message("user", name, self.users.keys());
         let user = self.users.get_mut(name).context(unknown)?;
-        is_own("user", name, &user.from).map(|()| user)
+        check_local("user", name, &user.from).map(|()| user)
     }
 
     fn group(&mut self, name: &str) -> anyhow::Result<&mut ManagedGroup> {
-        let unknown = none("group", name, self.groups.keys());
+        let unknown = not_found_message("group", name, self.groups.keys());
         let group = self.groups.get_mut(name).context(unknown)?;
-        is_own("group", name, &group.from).map(|()| group)
+        check_local("group", name, &group.from).map(|()| group)
     }
 
     pub(super) fn key(&mut self, access_key: &str) -> anyhow::Result<&mut ManagedKey> {
@@ -356,14 +356,14 @@ impl ManagedAccounts {
         }
         for (name, user) in &mut self.users {
             if let Some(key) = user.keys.iter_mut().find(|key| key.access_key == access_key) {
-                return is_own("user", name, &user.from).map(|()| key);
+                return check_local("user", name, &user.from).map(|()| key);
             }
         }
         bail!("access key {access_key:?} not found among the keys created with the CLI")
     }
 
     /// Returns the policies and the groups of a user or group, for changing them. A group has no list of groups.
-    fn held(&mut self, holder: &Holder) -> anyhow::Result<(&mut Vec<String>, Option<&mut Vec<String>>)> {
+    fn attachments_of(&mut self, holder: &Holder) -> anyhow::Result<(&mut Vec<String>, Option<&mut Vec<String>>)> {
         match holder {
             Holder::User(name) => self.user(name).map(|user| (&mut user.policies, Some(&mut user.groups))),
             Holder::Group(name) => self.group(name).map(|group| (&mut group.policies, None)),
@@ -377,11 +377,11 @@ pub(super) fn rejected(why: anyhow::Error) -> storage_object::Error {
 }
 
 /// Returns the entries that were created at this store, which are those without a source.
-fn own<T: Clone>(all: &BTreeMap<String, T>, from: fn(&T) -> &Option<String>) -> BTreeMap<String, T> {
+fn local_entries<T: Clone>(all: &BTreeMap<String, T>, from: fn(&T) -> &Option<String>) -> BTreeMap<String, T> {
     all.iter().filter(|(_, one)| from(one).is_none()).map(|(name, one)| (name.clone(), one.clone())).collect()
 }
 
-fn is_own(what: &str, name: &str, from: &Option<String>) -> anyhow::Result<()> {
+fn check_local(what: &str, name: &str, from: &Option<String>) -> anyhow::Result<()> {
     let Some(from) = from else { return Ok(()) };
     bail!("the {what} {name} comes from {from}; change it there")
 }
@@ -394,7 +394,7 @@ fn merge<T>(
     wins: bool,
 ) -> anyhow::Result<()> {
     for (name, one) in brought {
-        is_name(what, &name)?;
+        check_name(what, &name)?;
         if held.contains_key(&name) && !wins {
             bail!("{what} {name:?} already exists at this site; remove it here or at the source");
         }
@@ -411,7 +411,7 @@ fn add(held: &mut Vec<String>, more: Vec<String>) {
     }
 }
 
-fn take(held: &mut Vec<String>, names: &[String]) -> anyhow::Result<()> {
+fn detach(held: &mut Vec<String>, names: &[String]) -> anyhow::Result<()> {
     if let Some(absent) = names.iter().find(|name| !held.contains(name)) {
         bail!("{absent:?} is not attached; currently attached: [{}]", held.join(", "));
     }
@@ -419,7 +419,7 @@ fn take(held: &mut Vec<String>, names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn none<'a>(what: &str, name: &str, there: impl Iterator<Item = &'a String>) -> String {
+fn not_found_message<'a>(what: &str, name: &str, there: impl Iterator<Item = &'a String>) -> String {
     let mut there: Vec<&str> = there.map(String::as_str).take(SUGGESTIONS_MAX + 1).collect();
     if let Some(last) = there.get_mut(SUGGESTIONS_MAX) {
         *last = "and others";
@@ -434,7 +434,7 @@ pub fn is_valid_name(name: &str) -> bool {
     (1..=128).contains(&name.len()) && name.bytes().all(fits)
 }
 
-fn is_name(what: &str, name: &str) -> anyhow::Result<()> {
+fn check_name(what: &str, name: &str) -> anyhow::Result<()> {
     ensure!(is_valid_name(name), "invalid {what} name {name:?}: use 1 to 128 letters, digits and + = , . @ _ -");
     Ok(())
 }

@@ -52,7 +52,7 @@ impl Accounts {
         parts.made = Some(Arc::new(stored));
         self.rebuild(&mut parts)?;
         drop(parts);
-        self.show_trouble();
+        self.report_problems();
         Ok(())
     }
 
@@ -113,12 +113,12 @@ impl Accounts {
                 super::policy_warnings::log_one(&roster.users, &id.name);
             }
             parts.active = Draft::of(draft.table);
-            self.enter(&mut parts, roster, is_bulk);
+            self.publish_roster(&mut parts, roster, is_bulk);
         } else {
             self.rebuild(&mut parts)?;
         }
         drop(parts);
-        self.show_trouble();
+        self.report_problems();
         Ok(true)
     }
 
@@ -141,11 +141,11 @@ impl Accounts {
         parts.active = active;
         parts.declared = declared;
         parts.declared_at = since;
-        self.enter(parts, roster, true);
+        self.publish_roster(parts, roster, true);
         Ok(())
     }
 
-    fn enter(&self, parts: &mut Parts, roster: Roster, is_bulk: bool) {
+    fn publish_roster(&self, parts: &mut Parts, roster: Roster, is_bulk: bool) {
         parts.revision += 1;
         if is_bulk {
             parts.bulk_revision = parts.revision;

@@ -50,7 +50,7 @@ pub async fn read_again(accounts: &Accounts, read: ReadAgain) {
     if let Err(why) = &taken {
         worker::fail_quietly(why);
     }
-    let before = accounts.refuse(taken.as_ref().err().cloned());
+    let before = accounts.record_rejection(taken.as_ref().err().cloned());
     match taken {
         Ok(true) => storage_core::info!("Reloaded users, groups and policies from the configuration."),
         Ok(false) if before.is_some() => storage_core::info!("The accounts in the configuration are valid again."),

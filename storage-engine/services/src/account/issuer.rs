@@ -52,7 +52,7 @@ impl Subject {
     pub(super) fn claim(&self, key: &str) -> Vec<String> {
         match key.strip_prefix(storage_core::access::CLAIM).and_then(|name| self.claims.get(name)) {
             Some(Value::String(text)) if !text.is_empty() => vec![text.clone()],
-            other => texts(other),
+            other => claim_values(other),
         }
     }
 }
@@ -101,7 +101,7 @@ impl IssuerKeys {
     ) -> Result<Subject, TokenError> {
         let keys = self.keys(issuer, token.key_id(), read_url, now_millis).await?;
         match keys.iter().any(|key| token.is_signed_by(key)) {
-            true => subject(issuer, &token.claims, now_millis),
+            true => validate_claims(issuer, &token.claims, now_millis),
             false => Err(TokenError::Invalid(format!(
                 "the signature of the web identity token matches no key of issuer {}",
                 issuer.name
@@ -173,8 +173,8 @@ async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> anyhow::Resu
 }
 
 /// Validates the claims of a token whose signature has been verified, and returns its subject.
-fn subject(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis: u64) -> Result<Subject, TokenError> {
-    let audiences = texts(claims.get("aud"));
+fn validate_claims(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis: u64) -> Result<Subject, TokenError> {
+    let audiences = claim_values(claims.get("aud"));
     let client = claims.get("azp").and_then(Value::as_str).map(|client| format!("{AUTHORIZED_PARTY}{client}"));
     let matches = |name: &&String| audiences.contains(name) || client.as_ref() == Some(name);
     let audience = issuer.audiences.iter().find(matches).ok_or_else(|| {
@@ -192,7 +192,7 @@ fn subject(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis: u64) -
     }
     let name = claims.get("sub").and_then(Value::as_str).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| TokenError::Invalid("the web identity token has no sub claim".into()))?.to_owned();
-    let claimed = issuer.policies_claim.as_ref().map(|claim| texts(find_claim(claims, claim))).unwrap_or_default();
+    let claimed = issuer.policies_claim.as_ref().map(|claim| claim_values(find_claim(claims, claim))).unwrap_or_default();
     Ok(Subject { name, audience: audience.clone(), claimed, claims: claims.clone() })
 }
 
@@ -206,7 +206,7 @@ fn find_claim<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Valu
 }
 
 /// The texts in a claim: a list, or one text with commas.
-fn texts(claim: Option<&Value>) -> Vec<String> {
+fn claim_values(claim: Option<&Value>) -> Vec<String> {
     let split = |text: &str| text.split(',').map(|part| part.trim().to_owned()).collect::<Vec<_>>();
     let all: Vec<String> = match claim {
         Some(Value::String(text)) => split(text),

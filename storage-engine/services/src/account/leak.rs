@@ -53,7 +53,7 @@ impl Transaction<'_> {
     pub fn revoke_leaked(&mut self, leaked: &str) -> Vec<String> {
         let table = self.draft.table.clone();
         let mut revoked = Vec::new();
-        for (id, key) in affected(&self.declared, &table, leaked).filter(|(id, _)| table.source(id).is_none()) {
+        for (id, key) in exposed_keys(&self.declared, &table, leaked).filter(|(id, _)| table.source(id).is_none()) {
             let mut key = key.clone();
             key.set_disabled(true);
             self.draft.set(id.clone(), Some(Entry::Key(key)));
@@ -68,13 +68,13 @@ impl Accounts {
     pub(super) fn valid_after_leak(&self, leaked: &str) -> BTreeSet<String> {
         let (declared, table) = self.snapshot();
         let (roster, now_millis) = (self.now(), self.objects.now_millis());
-        let all = affected(&declared, &table, leaked).map(|(id, _)| id.access_key.as_str()).chain([leaked]);
+        let all = exposed_keys(&declared, &table, leaked).map(|(id, _)| id.access_key.as_str()).chain([leaked]);
         all.filter(|key| roster.secret_of_key(key, now_millis).is_some()).map(String::from).collect()
     }
 }
 
 /// Returns the stored keys that whoever has the `leaked` one may know.
-fn affected<'a>(
+fn exposed_keys<'a>(
     declared: &Declaration,
     table: &'a Table,
     leaked: &str,

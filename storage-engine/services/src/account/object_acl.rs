@@ -39,7 +39,7 @@ impl Marks {
 
 impl Accounts {
     /// Returns a user's mark with this site's ID. A team's user has none, because its name identifies it at every site.
-    fn marked(&self, name: &str) -> Option<MarkedUser> {
+    fn marked_user(&self, name: &str) -> Option<MarkedUser> {
         let source = self.table().source(&Id::new(Kind::User, name)).map(str::to_owned);
         let mark = mark_of(self, name).filter(|_| !grants::is_source(&source))?;
         Some(MarkedUser { site: self.objects.origin().to_string(), mark })
@@ -53,7 +53,7 @@ pub fn object_acl_text(accounts: &Accounts, acl: &Acl, earlier: Option<&AccessLi
         _ => None,
     });
     let named_here = grantees.chain(acl.owner.iter().filter(|_| earlier.is_none()));
-    let mut users = BTreeMap::from_iter(named_here.filter_map(|name| Some((name.clone(), accounts.marked(name)?))));
+    let mut users = BTreeMap::from_iter(named_here.filter_map(|name| Some((name.clone(), accounts.marked_user(name)?))));
     let kept = earlier.and_then(|list| Marks::of(list).users.remove(&Acl::of_text(&list.text).owner?));
     users.extend(acl.owner.clone().zip(kept));
     serde_json::to_string(&Stored { acl, marks: Marks { users } }).expect("an ACL has plain fields")

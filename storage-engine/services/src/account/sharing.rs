@@ -236,6 +236,6 @@ pub async fn share_accounts(accounts: &Accounts, request: Request) -> Result<Res
             Response::Separated(Box::pin(accounts.separate(&peer, &namesakes)).await?)
         }
     };
-    accounts.show_trouble();
+    accounts.report_problems();
     Ok(response)
 }

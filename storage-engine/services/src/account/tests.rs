@@ -183,12 +183,12 @@ async fn a_user_who_lost_a_policy_is_shut_out_and_the_health_says_so() {
     let key = accounts.carry_out(request).await.unwrap().key.unwrap().access_key;
     let team = std::mem::take(&mut declared.groups);
     assert_eq!(accounts.declare(declared.clone()), Ok(true));
-    accounts.refuse(None);
+    accounts.record_rejection(None);
     assert_eq!(accounts.now().secret(&key, 0), None);
     assert!(objects.accounts_trouble().is_some_and(|why| why.contains("the group team, which does not exist")));
     declared.groups = team;
     assert_eq!(accounts.declare(declared), Ok(true));
-    accounts.refuse(None);
+    accounts.record_rejection(None);
     assert!(accounts.now().secret(&key, 0).is_some() && objects.accounts_trouble().is_none());
 }
 

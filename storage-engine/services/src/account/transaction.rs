@@ -10,7 +10,7 @@ use super::recreated::Moment;
 use super::table::{Draft, Table};
 use super::{
     ACCOUNTS_CAPACITY_BYTES, AccountList, AccountRequest, Accounts, Declaration, GivenKey, Holder, KeyRestriction,
-    ManagedAccounts, ManagedPolicy, NewKey, Roster, Secret, dice, grants, list, scope,
+    ManagedAccounts, ManagedPolicy, NewKey, Roster, Secret, grants, list, random_credentials, scope,
 };
 use crate::config;
 use serde_json::{Value, json};
@@ -134,7 +134,7 @@ impl Transaction<'_> {
         self.edit(ids, |part, declared| {
             declared.forbids(&request, part, place).map(anyhow::Error::msg).map_or(Ok(()), Err)?;
             let before = part.clone();
-            let key = part.change_with(declared, request, dice(), now.millis)?;
+            let key = part.change_with(declared, request, random_credentials(), now.millis)?;
             part.record_changes(&before, now);
             Ok(key)
         })
@@ -169,7 +169,7 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Error::Invalid`], also if any user has the key already.
     pub fn add_key(&mut self, user: &str, given: GivenKey) -> Result<NewKey, Error> {
-        let (key, shown) = given.complete(user, dice(), self.now.millis).map_err(rejected)?;
+        let (key, shown) = given.complete(user, random_credentials(), self.now.millis).map_err(rejected)?;
         let ids = [Kind::User, Kind::ConfiguredUser, Kind::History].map(|kind| Id::new(kind, user));
         self.edit(ids.into(), |part, declared| {
             if declared.has_user(user) {

@@ -118,7 +118,7 @@ impl Notifications {
                 return Err(RuleError::SameId(rule.id.clone()));
             }
             if let Some(other) = self.rules[..at].iter().find(|other| other.overlaps(rule)) {
-                return Err(RuleError::Overlap(other.in_words(), rule.in_words()));
+                return Err(RuleError::Overlap(other.describe(), rule.describe()));
             }
         }
         Ok(())
@@ -178,7 +178,7 @@ impl SendRule {
             && EventName::ALL.iter().any(is_shared)
     }
 
-    fn in_words(&self) -> String {
+    fn describe(&self) -> String {
         let id = if self.id.is_empty() { "a configuration without an ID" } else { &self.id };
         format!("{id} ({} of '{}…{}')", self.events.join(", "), self.prefix, self.suffix)
     }

@@ -88,7 +88,7 @@ impl Sender {
     }
 
     async fn follow(&self, worker: &Worker, stop: &CancellationToken) {
-        let Some(mut place) = stop.run_until_cancelled(self.begin(worker)).await.flatten() else { return };
+        let Some(mut place) = stop.run_until_cancelled(self.load_position(worker)).await.flatten() else { return };
         worker.wait(NO_EVENTS);
         let mut has_read_failed = false;
         loop {
@@ -98,9 +98,9 @@ impl Sender {
                 let mut read = std::pin::pin!(read);
                 loop {
                     tokio::select! {
-                        () = stop.cancelled() => return self.keep(worker, &mut place).await,
+                        () = stop.cancelled() => return self.save_position(worker, &mut place).await,
                         read = &mut read => break read,
-                        () = sleep_until(place.kept_at + KEEP_EVERY), if !place.is_kept => self.keep(worker, &mut place).await,
+                        () = sleep_until(place.kept_at + KEEP_EVERY), if !place.is_kept => self.save_position(worker, &mut place).await,
                         // A successful read blocks until there is a change, so waiting this long without an
                         // error shows that reads work.
                         () = sleep(READ_WORKS_AFTER), if has_read_failed && place.is_kept => {
@@ -114,12 +114,12 @@ impl Sender {
             match read {
                 Ok(batch) if batch.bucket != self.bucket.id.0.as_simple().to_string() => return,
                 Ok(batch) => {
-                    if !self.tell(worker, &batch.events, &mut place, stop).await {
-                        return self.keep(worker, &mut place).await;
+                    if !self.deliver_all(worker, &batch.events, &mut place, stop).await {
+                        return self.save_position(worker, &mut place).await;
                     }
                     (place.cursor, place.is_kept) = (Some(batch.cursor), false);
                     if place.kept_at.elapsed() >= KEEP_EVERY {
-                        self.keep(worker, &mut place).await;
+                        self.save_position(worker, &mut place).await;
                     }
                 }
                 Err(Error::NoSuchBucket(_)) => return,
@@ -142,7 +142,7 @@ impl Sender {
     }
 
     /// Reads the target's saved position. Returns `None` if the bucket is gone or the target is not registered.
-    async fn begin(&self, worker: &Worker) -> Option<Place> {
+    async fn load_position(&self, worker: &Worker) -> Option<Place> {
         loop {
             match self.objects.feed().consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
                 Ok(held) => {
@@ -160,7 +160,7 @@ impl Sender {
     }
 
     /// Saves the position. If that fails, a crash repeats more events until a later attempt succeeds.
-    async fn keep(&self, worker: &Worker, place: &mut Place) {
+    async fn save_position(&self, worker: &Worker, place: &mut Place) {
         place.kept_at = Instant::now();
         let (Some(cursor), false) = (&place.cursor, place.is_kept) else { return };
         let (bucket, consumer) = (&self.bucket.name, consumer_of(&self.receiver.name));
@@ -170,7 +170,7 @@ impl Sender {
     }
 
     /// Delivers these changes until the target has accepted all of them. Returns `false` if it was stopped first.
-    async fn tell(&self, worker: &Worker, events: &[FeedEvent], place: &mut Place, stop: &CancellationToken) -> bool {
+    async fn deliver_all(&self, worker: &Worker, events: &[FeedEvent], place: &mut Place, stop: &CancellationToken) -> bool {
         let here = self.objects.origin();
         let migration = self.objects.bucket(&self.bucket.name).await.unwrap_or_else(|_| self.bucket.clone()).migration;
         // The old store has sent the events of the changes that a migration imports.
@@ -195,7 +195,7 @@ impl Sender {
             let is_refused = AtomicBool::new(false);
             let one = async |mut news: KeyChanges| {
                 while let Some((version, first)) = news.front().filter(|_| !is_refused.load(Ordering::Relaxed)) {
-                    match self.tell_one(version, first).await {
+                    match self.deliver_one(version, first).await {
                         Ok(()) => {
                             told.lock().note(version.id, first, here);
                             news.pop_front();
@@ -230,7 +230,7 @@ impl Sender {
         true
     }
 
-    async fn tell_one(&self, version: &Version, news: &VersionChange) -> anyhow::Result<()> {
+    async fn deliver_one(&self, version: &Version, news: &VersionChange) -> anyhow::Result<()> {
         let rules = self.rules.borrow().clone();
         let matched = self.receiver.minio_format.names(news.name).find_map(|name| {
             let rule = rules.rule(&self.receiver.name, name, &version.key)?;

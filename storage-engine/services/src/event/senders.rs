@@ -69,16 +69,16 @@ impl EventSenders {
         let look = async {
             let worker = Worker::start("events");
             let mut revivals = self.objects.bucket_service().watch_revivals();
-            self.look_at_all(&worker).await;
+            self.queue_all_buckets(&worker).await;
             loop {
                 let changed = tokio::select! {
                     changed = self.book.changed() => changed,
                     Ok(()) = revivals.changed() => {
-                        self.look_at_all(&worker).await;
+                        self.queue_all_buckets(&worker).await;
                         continue;
                     }
                     Ok(()) = allowed.changed() => {
-                        self.look_at_all(&worker).await;
+                        self.queue_all_buckets(&worker).await;
                         continue;
                     }
                 };
@@ -104,7 +104,7 @@ impl EventSenders {
     }
 
     /// Queues every bucket to be checked. Retries until the buckets can be listed.
-    async fn look_at_all(&self, worker: &Worker) {
+    async fn queue_all_buckets(&self, worker: &Worker) {
         let warning = "Cannot list the buckets to send their events; retrying.";
         loop {
             if let Some(buckets) = worker.try_pass(warning, self.objects.buckets()).await {

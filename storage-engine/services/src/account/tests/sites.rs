@@ -53,7 +53,7 @@ fn may(accounts: &Accounts, user: &str, action: &str) -> bool {
 }
 
 fn trouble(accounts: &Accounts) -> String {
-    accounts.show_trouble();
+    accounts.report_problems();
     accounts.objects.accounts_trouble().unwrap_or_default()
 }
 
