@@ -59,7 +59,7 @@ impl Route {
     }
 
     /// Returns the route of a node that is not the primary. `vacant` is how long the store has been without one.
-    fn elsewhere(nodes: &Nodes, vacant: Duration) -> Route {
+    fn follower_route(nodes: &Nodes, vacant: Duration) -> Route {
         let wait = if nodes.has_majority(|_| true) { ELECTION_WAIT } else { MINORITY_WAIT };
         match nodes.primary() {
             Some((node, _)) if node != nodes.own => Route::To(node),
@@ -84,7 +84,7 @@ pub async fn follow(
         let primary = serving.borrow_and_update().clone().filter(|primary| primary.has_lease());
         let primacy = primary.as_ref().map(|primary| primary.primacy());
         let vacant = vacant_since.get_or_insert_with(Instant::now).elapsed();
-        let next = primary.map_or_else(|| Route::elsewhere(&nodes, vacant), Route::Here);
+        let next = primary.map_or_else(|| Route::follower_route(&nodes, vacant), Route::Here);
         let role = next.role();
         if matches!(next, Route::Here(_) | Route::To(_)) {
             vacant_since = None;

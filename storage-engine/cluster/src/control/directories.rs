@@ -141,7 +141,7 @@ impl Place {
         block.store(&disk::Directory::new(&self.path))
     }
 
-    fn named(&self, error: io::Error) -> io::Error {
+    fn with_path(&self, error: io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("cannot write to {}: {error}", self.path.display()))
     }
 }
@@ -237,7 +237,7 @@ impl Directories {
         let latest = self.latest.clone();
         let write = move |place: &Place| {
             let Some((saved, creates)) = latest.lock().clone() else { return Ok(()) };
-            place.save(&saved, creates).map_err(|error| place.named(error))
+            place.save(&saved, creates).map_err(|error| place.with_path(error))
         };
         place.blocking(write).await
     }
@@ -281,7 +281,7 @@ impl Directories {
             }
             timeout(SAVE_MAX, place.blocking(move |place| place.format(store)))
                 .await?
-                .map_err(|error| place.named(error))?;
+                .map_err(|error| place.with_path(error))?;
         }
         Ok(())
     }

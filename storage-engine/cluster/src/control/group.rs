@@ -34,7 +34,7 @@ pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
         saved = directories.ahead_of(&saved).unwrap_or(saved);
         let is_member = saved.group.id.pool == shared.pool().id;
         let file = Arc::new(StateFile { directories: directories.clone(), saved: Mutex::new(saved) });
-        let ended = if is_member { take_part(shared, &file).await } else { observe(shared, &file).await };
+        let ended = if is_member { run_raft(shared, &file).await } else { observe(shared, &file).await };
         shared.update(|state| (state.is_voter, state.is_candidate) = (false, false));
         if let Some((_, consensus)) = shared.consensus.send_replace(None) {
             consensus.shutdown().await;
@@ -52,12 +52,12 @@ pub async fn run(shared: &Arc<Shared>, directories: &Arc<Directories>) {
     }
 }
 
-fn blank(shared: &Shared, group: Group, is_founder: bool) -> Saved {
+fn blank_state(shared: &Shared, group: Group, is_founder: bool) -> Saved {
     Saved { node: shared.node, serial: 0, group, is_founder, raft: None }
 }
 
 fn later_group(shared: &Shared, own: GroupId) -> Option<Saved> {
-    shared.nodes().latest_group().filter(|group| group.id > own).map(|group| blank(shared, group, false))
+    shared.nodes().latest_group().filter(|group| group.id > own).map(|group| blank_state(shared, group, false))
 }
 
 /// Waits until the node knows its store and a Raft group of it.
@@ -66,7 +66,7 @@ async fn first_state(shared: &Shared, directories: &Directories) -> Saved {
         let nodes = shared.nodes();
         if let Some(store) = nodes.own().store.or_else(|| founding::store_to_join(&nodes)) {
             shared.update(|state| state.store = Some(store));
-            let of_others = || shared.nodes().latest_group().map(|group| blank(shared, group, false));
+            let of_others = || shared.nodes().latest_group().map(|group| blank_state(shared, group, false));
             if let Some(saved) = directories.load(store).or_else(of_others) {
                 return saved;
             }
@@ -75,7 +75,7 @@ async fn first_state(shared: &Shared, directories: &Directories) -> Saved {
             tracing::info!(%store, ?stage, "Setting up the store on all nodes.");
             shared.update(|state| state.store = Some(store));
             let id = GroupId { generation: 0, id: entropy::id(), pool: FIRST_POOL };
-            return blank(shared, Group { store, id, map: ClusterMap::new(stage) }, true);
+            return blank_state(shared, Group { store, id, map: ClusterMap::new(stage) }, true);
         }
         sleep(TICK).await;
     }
@@ -128,7 +128,7 @@ async fn tick_or_recover(shared: &Shared) -> Option<Saved> {
     tracing::warn!("Recovering the store with a new Raft group.");
     let latest = shared.nodes().latest_group()?;
     let id = GroupId { generation: latest.id.generation + 1, id: entropy::id(), pool: shared.pool().id };
-    Some(blank(shared, Group { id, ..latest }, true))
+    Some(blank_state(shared, Group { id, ..latest }, true))
 }
 
 /// Whether a leaving pool has handed the elections to `group`, which has had no term yet and could elect a leader now.
@@ -139,7 +139,7 @@ fn awaits_founder(nodes: &Nodes, group: &Group) -> bool {
 }
 
 /// Runs Raft until this node has to change to another group, and returns its state for that one.
-async fn take_part(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Saved> {
+async fn run_raft(shared: &Arc<Shared>, file: &Arc<StateFile>) -> io::Result<Saved> {
     let saved = file.saved.lock().clone();
     let Saved { mut group, is_founder, raft, .. } = saved.clone();
     // Drives are formatted before the node's first vote. A directory that is empty later has lost its drive.

@@ -107,12 +107,12 @@ impl NodeDrive {
         Some(NodeDrive { link, slot, handle, epoch, mirror, remote, is_closed, calls, reads, shards })
     }
 
-    fn retired(&self) -> Option<&'static str> {
+    fn retirement_reason(&self) -> Option<&'static str> {
         self.is_closed.load(Ordering::Acquire).then_some("the drive is being replaced")
     }
 
     async fn ask(&self, request: Request) -> Reply {
-        if let Some(why) = self.retired() {
+        if let Some(why) = self.retirement_reason() {
             return Reply::Gone(why.to_owned());
         }
         let (records, shards) = match &self.link.route {
@@ -359,7 +359,7 @@ impl DriveMirror for NodeDrive {
     fn is_avoided(&self) -> bool;
     fn health(&self) -> DriveStatus {
         let status = self.mirror.health();
-        let gone = self.link.ended().or(self.retired());
+        let gone = self.link.ended().or(self.retirement_reason());
         let was_closed_here =
             matches!(&self.link.route, Route::Local(session) if session.host.drive(self.handle).is_none());
         DriveStatus {
@@ -371,7 +371,7 @@ impl DriveMirror for NodeDrive {
         }
     }
     fn takes_writes(&self) -> bool {
-        self.link.takes_writes && self.link.ended().or(self.retired()).is_none() && self.mirror.takes_writes()
+        self.link.takes_writes && self.link.ended().or(self.retirement_reason()).is_none() && self.mirror.takes_writes()
     }
 }
 

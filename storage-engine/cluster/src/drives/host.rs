@@ -83,10 +83,10 @@ impl HostedSlot {
     /// Closes the slot's drive, and formats a new one in its place.
     pub fn make(&self, plan: JoinPlan) {
         Handle::current().block_on(self.close());
-        self.fill(self.source.make_local(plan));
+        self.set_drive(self.source.make_local(plan));
     }
 
-    fn fill(&self, opened: Result<LocalDrive, OpenError>) {
+    fn set_drive(&self, opened: Result<LocalDrive, OpenError>) {
         let handle = u64::from_le_bytes(entropy::secret());
         *self.content.lock() = Some(opened.map(|drive| (handle, drive)).map_err(Vacancy::from));
     }
@@ -141,7 +141,7 @@ impl DriveHost {
             Handle::current().block_on(slot.close());
         }
         if !self.state.lock().is_closed {
-            slot.fill(self.read_superblock(slot).and_then(|()| slot.source.open_local()));
+            slot.set_drive(self.read_superblock(slot).and_then(|()| slot.source.open_local()));
         }
     }
 

@@ -206,10 +206,10 @@ messages! {
 /// Decodes a frame as a greeting, a request and a reply, and encodes each result again. The protocol's tests use it.
 #[doc(hidden)]
 pub fn reencode(frame: &Bytes) -> [Option<Vec<u8>>; 3] {
-    fn again<T: Wire>(frame: &Bytes) -> Option<Vec<u8>> {
+    fn reencode_as<T: Wire>(frame: &Bytes) -> Option<Vec<u8>> {
         let mut out = Output::default();
         <(u64, T)>::decode(frame)?.put(&mut out);
         Some(out.slices().collect::<Vec<_>>().concat())
     }
-    [again::<Greeting>(frame), again::<Request>(frame), again::<Reply>(frame)]
+    [reencode_as::<Greeting>(frame), reencode_as::<Request>(frame), reencode_as::<Reply>(frame)]
 }

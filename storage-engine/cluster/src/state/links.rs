@@ -3,22 +3,22 @@ use crate::state::pools::PoolStage;
 use crate::state::{NodeState, Nodes};
 use std::collections::BTreeSet;
 
-fn complains(nodes: &Nodes, of: usize, about: usize) -> bool {
+fn reports_bad_link(nodes: &Nodes, of: usize, about: usize) -> bool {
     nodes.state(of).is_some_and(|state| state.bad_links.contains(&about))
 }
 
 /// Whether the links between a node and most others are bad, so that the fault is on its side.
-fn is_the_cause(nodes: &Nodes, node: usize) -> bool {
+fn has_mostly_bad_links(nodes: &Nodes, node: usize) -> bool {
     let others: Vec<usize> = nodes.serving().map(|(other, _)| other).filter(|other| *other != node).collect();
-    let bad = others.iter().filter(|other| complains(nodes, node, **other) || complains(nodes, **other, node));
+    let bad = others.iter().filter(|other| reports_bad_link(nodes, node, **other) || reports_bad_link(nodes, **other, node));
     bad.count() * 2 > others.len()
 }
 
 /// Whether a node's link is slow or loses packets. A slow link shows only to the nodes that send much, so one witness is enough
 /// if its other links are good.
 pub fn has_bad_link(nodes: &Nodes, node: usize) -> bool {
-    is_the_cause(nodes, node)
-        || nodes.up().any(|(other, _)| complains(nodes, other, node) && !is_the_cause(nodes, other))
+    has_mostly_bad_links(nodes, node)
+        || nodes.up().any(|(other, _)| reports_bad_link(nodes, other, node) && !has_mostly_bad_links(nodes, other))
 }
 
 /// Returns a node that is better connected than this one. If another node has just handed over for that reason, the links are
@@ -32,7 +32,7 @@ pub fn better_primary(nodes: &Nodes) -> Option<usize> {
     };
     let (own, its) = (unreachable(nodes.own()), unreachable(nodes.state(successor)?));
     let is_first = nodes.up().all(|(node, state)| node == nodes.own || !state.has_yielded);
-    (its.is_subset(&own) && (its != own || (is_first && is_the_cause(nodes, nodes.own)))).then_some(successor)
+    (its.is_subset(&own) && (its != own || (is_first && has_mostly_bad_links(nodes, nodes.own)))).then_some(successor)
 }
 
 #[cfg(test)]
