@@ -189,7 +189,7 @@ impl ApiServer {
     }
 
     /// Does the TLS handshake and checks that the certificate belongs to an allowed caller.
-    async fn prove(
+    async fn authenticate(
         &self,
         tcp: Box<dyn Stream>,
     ) -> Result<(TlsStream<Box<dyn Stream>>, identity::CertificateSubject), (&'static str, String)> {
@@ -385,7 +385,7 @@ pub async fn serve_connection(
     stop: CancellationToken,
 ) {
     let from = from.to_string();
-    let proven = tokio::time::timeout(HANDSHAKE_MAX, server.prove(tcp)).await;
+    let proven = tokio::time::timeout(HANDSHAKE_MAX, server.authenticate(tcp)).await;
     let (line, named) = match proven.unwrap_or_else(|_| Err(("handshake", "the TLS handshake timed out".into()))) {
         Ok(proven) => proven,
         Err((reason, detail)) => {

@@ -148,7 +148,7 @@ impl ApiReply {
             },
             4 => ApiAnswer::Version(tag::take_version(&mut f)?.map(Box::new)),
             5 => ApiAnswer::Bytes { size_bytes: f.need(tag::SIZE_BYTES)? },
-            6 => ApiAnswer::Applied(applied(f.need(tag::APPLIED)?)?),
+            6 => ApiAnswer::Applied(decode_applied(f.need(tag::APPLIED)?)?),
             7 => ApiAnswer::Versions,
             8 => ApiAnswer::Cursor(tag::take_cursor(&mut f, tag::CURSOR)?),
             9 => ApiAnswer::Done,
@@ -258,7 +258,7 @@ fn take_health(f: &mut Fields) -> Result<StoreHealth, wire::Error> {
         event_troubles: f.take(tag::EVENT_TROUBLES)?.unwrap_or_default(),
         tier_troubles: f.take(tag::TIER_TROUBLES)?.unwrap_or_default(),
         inventory_troubles: f.take(tag::INVENTORY_TROUBLES)?.unwrap_or_default(),
-        buckets: f.take::<Vec<UsageRow>>(tag::USAGE)?.unwrap_or_default().into_iter().map(usage).collect(),
+        buckets: f.take::<Vec<UsageRow>>(tag::USAGE)?.unwrap_or_default().into_iter().map(decode_usage).collect(),
         cluster: tag::take_some_json(f, tag::CLUSTER)?,
         pools: tag::take_some_json(f, tag::POOLS)?.unwrap_or_default(),
         pools_problem: f.take(tag::POOLS_PROBLEM)?,
@@ -272,7 +272,7 @@ fn take_health(f: &mut Fields) -> Result<StoreHealth, wire::Error> {
     })
 }
 
-fn usage((bucket, objects, bytes, most_bytes, most_objects): UsageRow) -> BucketUsage {
+fn decode_usage((bucket, objects, bytes, most_bytes, most_objects): UsageRow) -> BucketUsage {
     BucketUsage { bucket, objects, bytes, quota: Quota { bytes: most_bytes, objects: most_objects } }
 }
 
@@ -323,7 +323,7 @@ fn applied_number(applied: Applied) -> u32 {
         Applied::NeedsBody => 4,
     }
 }
-fn applied(number: u32) -> Result<Applied, wire::Error> {
+fn decode_applied(number: u32) -> Result<Applied, wire::Error> {
     match number {
         1 => Ok(Applied::Applied),
         2 => Ok(Applied::AlreadyPresent),

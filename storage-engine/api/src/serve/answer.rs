@@ -24,13 +24,13 @@ pub(super) type RequestOutcome = Result<(ApiAnswer, Payload), Error>;
 pub(super) fn respond(outcome: RequestOutcome) -> HttpAnswer {
     let status = outcome.as_ref().map_or_else(status_of, |_| 200);
     let body = match outcome {
-        Err(error) => whole(framed(&error_to_bytes(&error))),
+        Err(error) => full_body(framed(&error_to_bytes(&error))),
         Ok((answer, follows)) => {
             let head = ApiReply::from(answer).to_bytes();
             match follows {
-                Payload::Nothing => whole(framed(&head)),
-                Payload::Messages(messages) => in_pieces(head, messages),
-                Payload::Bytes(bytes) => with_bytes(framed(&head), bytes),
+                Payload::Nothing => full_body(framed(&head)),
+                Payload::Messages(messages) => messages_body(head, messages),
+                Payload::Bytes(bytes) => data_body(framed(&head), bytes),
             }
         }
     };
@@ -39,12 +39,12 @@ pub(super) fn respond(outcome: RequestOutcome) -> HttpAnswer {
     response
 }
 
-fn whole(bytes: Bytes) -> UnsyncBoxBody<Bytes, Infallible> {
+fn full_body(bytes: Bytes) -> UnsyncBoxBody<Bytes, Infallible> {
     Full::new(bytes).boxed_unsync()
 }
 
 /// Builds a response body from the reply `head` and the messages after it, which are encoded as they are sent.
-fn in_pieces(head: Vec<u8>, messages: Box<dyn Iterator<Item = Vec<u8>> + Send>) -> UnsyncBoxBody<Bytes, Infallible> {
+fn messages_body(head: Vec<u8>, messages: Box<dyn Iterator<Item = Vec<u8>> + Send>) -> UnsyncBoxBody<Bytes, Infallible> {
     let mut messages = std::iter::once(head).chain(messages);
     let pieces = std::iter::from_fn(move || {
         let mut piece = BytesMut::new();
@@ -58,7 +58,7 @@ fn in_pieces(head: Vec<u8>, messages: Box<dyn Iterator<Item = Vec<u8>> + Send>) 
 }
 
 /// Builds a response body from the reply `head` and object data. If the data fails, the trailers carry the error.
-fn with_bytes(head: Bytes, bytes: Body) -> UnsyncBoxBody<Bytes, Infallible> {
+fn data_body(head: Bytes, bytes: Body) -> UnsyncBoxBody<Bytes, Infallible> {
     let bytes = bytes.map(|piece| piece.map_or_else(|err| Frame::trailers(to_trailers(err)), Frame::data));
     let frames = stream::once(std::future::ready(Frame::data(head))).chain(bytes).map(Ok);
     StreamBody::new(frames).boxed_unsync()
