@@ -44,7 +44,7 @@ impl StoreNode {
         for (bucket, result) in buckets.into_iter().zip(results) {
             match result {
                 Ok(()) => {}
-                Err(error) if self.must_wait(&error) => {
+                Err(error) if self.is_deferrable(&error) => {
                     storage_core::warn!(
                         bucket = bucket.name,
                         %error,
@@ -64,7 +64,7 @@ impl StoreNode {
     }
 
     /// Whether a write failed because drives are offline or full. The store can still serve reads then.
-    fn must_wait(&self, error: &object::Error) -> bool {
+    fn is_deferrable(&self, error: &object::Error) -> bool {
         matches!(error, object::Error::Full) || (matches!(error, object::Error::Unavailable(_)) && self.lacks_drives())
     }
 

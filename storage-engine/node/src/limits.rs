@@ -9,7 +9,7 @@ use storage_services::config::{Limits, MEMORY_BYTES_MIN};
 pub(super) fn for_this_process(configured: &Limits, drives: usize) -> Limits {
     descriptors::share_among(drives);
     let files = OpenFileLimit::of_process();
-    let limits = fit(configured, cgroup::memory_limit_bytes(), files, descriptors::of_drives(drives));
+    let limits = fit_to_resources(configured, cgroup::memory_limit_bytes(), files, descriptors::of_drives(drives));
     let BudgetShares { total_bytes: memory_bytes, connections_max, .. } = BudgetShares::of(&limits);
     if connections_max < configured.connections_max {
         storage_core::warn!(
@@ -34,13 +34,13 @@ pub(super) fn for_this_process(configured: &Limits, drives: usize) -> Limits {
 /// caches of their indexes.
 pub(super) fn share_among_drives(configured: &Limits, drives: usize) {
     descriptors::share_among(drives);
-    let limits = fit(configured, cgroup::memory_limit_bytes(), OpenFileLimit::of_process(), 0);
+    let limits = fit_to_resources(configured, cgroup::memory_limit_bytes(), OpenFileLimit::of_process(), 0);
     storage_drive::index::lsm::set_cache_bytes(BudgetShares::of(&limits).total_bytes as usize / 2 / drives.max(1));
 }
 
 /// The budget defaults to a quarter of the cgroup's limit. The rest is for the index, replication and the page cache, which
 /// the cgroup also counts.
-fn fit(configured: &Limits, cgroup_bytes: Option<u64>, files: OpenFileLimit, files_of_drives: usize) -> Limits {
+fn fit_to_resources(configured: &Limits, cgroup_bytes: Option<u64>, files: OpenFileLimit, files_of_drives: usize) -> Limits {
     let connections = files.for_s3(configured.connections_max as usize, files_of_drives);
     let limits = Limits {
         connections_max: u32::try_from(connections).unwrap_or(u32::MAX),
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn the_setting_overrides_the_cgroup_and_few_open_files_mean_few_connections() {
         let fitted = |memory_bytes, cgroup_bytes, files| {
-            let limits = fit(&Limits { memory_bytes, ..Limits::default() }, cgroup_bytes, OpenFileLimit(files), 384);
+            let limits = fit_to_resources(&Limits { memory_bytes, ..Limits::default() }, cgroup_bytes, OpenFileLimit(files), 384);
             (limits.memory_bytes, limits.connections_max)
         };
         assert_eq!(fitted(None, None, 65_536), (None, 1024));
@@ -74,7 +74,7 @@ mod tests {
     fn the_limit_per_address_is_lowered_with_the_total() {
         let per_address = |connections_per_address_max, cgroup_bytes, files| {
             let configured = Limits { connections_per_address_max, ..Limits::default() };
-            fit(&configured, cgroup_bytes, OpenFileLimit(files), 384).connections_per_address_max
+            fit_to_resources(&configured, cgroup_bytes, OpenFileLimit(files), 384).connections_per_address_max
         };
         assert_eq!(per_address(512, None, 65_536), 512);
         assert_eq!(per_address(512, Some(256 << 20), 65_536), 128);

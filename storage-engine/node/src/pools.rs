@@ -38,7 +38,7 @@ enum Need {
     Close,
 }
 
-fn need(id: PoolId, is_attached: bool, states: &States, lacks_a_pool: bool) -> Need {
+fn need_of_pool(id: PoolId, is_attached: bool, states: &States, lacks_a_pool: bool) -> Need {
     // A pool that has never stored the map takes itself for the first one, and so says nothing about lower IDs.
     let is_below_first = states.keys().next().is_some_and(|first| id < *first);
     match states.get(&id) {
@@ -99,7 +99,7 @@ impl ConfiguredPools {
             // Without its first pool, another one might later take itself for the whole store.
             let first = &self.at_start[0];
             let need = if attached(objects).contains(&first.id) { Need::Nothing } else { Need::Open };
-            return self.provide(objects, first, need).await.map_err(|error| {
+            return self.apply_need(objects, first, need).await.map_err(|error| {
                 StartError::Pools(format!(
                     "{error}. Too few other drives answer to tell whether the pool was removed; if it was, delete it from \
                      the configuration"
@@ -155,14 +155,14 @@ impl ConfiguredPools {
         let (attached, mut lacks_a_pool) = (attached(objects), objects.pools_problem().is_some());
         let mut outcome = Ok(());
         for pool in pools {
-            let need = need(pool.id, attached.contains(&pool.id), states, lacks_a_pool);
+            let need = need_of_pool(pool.id, attached.contains(&pool.id), states, lacks_a_pool);
             lacks_a_pool |= need == Need::Open;
-            outcome = outcome.and(self.provide(objects, pool, need).await);
+            outcome = outcome.and(self.apply_need(objects, pool, need).await);
         }
         outcome
     }
 
-    async fn provide(&self, objects: &Objects, pool: &PoolSettings, need: Need) -> Result<(), StartError> {
+    async fn apply_need(&self, objects: &Objects, pool: &PoolSettings, need: Need) -> Result<(), StartError> {
         let (id, store) = (pool.id, self.store);
         match need {
             Need::Nothing => {}
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn only_a_pool_that_a_complete_map_lacks_is_formatted() {
         let states = States::from([(2, PoolState::Removed), (3, PoolState::Drained), (4, PoolState::Draining)]);
-        let needs = |is_attached, lacks_a_pool| [1, 2, 3, 4, 5].map(|id| need(id, is_attached, &states, lacks_a_pool));
+        let needs = |is_attached, lacks_a_pool| [1, 2, 3, 4, 5].map(|id| need_of_pool(id, is_attached, &states, lacks_a_pool));
         use Need::*;
         assert_eq!(needs(false, false), [Open, Nothing, Nothing, Open, OpenOrFormat]);
         assert_eq!(needs(false, true), [Open, Nothing, Nothing, Open, Nothing]);
