@@ -129,9 +129,9 @@ impl Purpose {
 pub struct Hello {
     pub protocols: Protocols,
     pub release: String,
-    /// `None` from an operator's command.
+    /// The settings that both nodes must agree on, or `None` if an operator's command has opened the connection.
     pub agreement: Option<Agreement>,
-    /// `None` in the reply.
+    /// The purpose of the connection, or `None` in the reply.
     pub purpose: Option<Purpose>,
 }
 

@@ -26,7 +26,7 @@ pub struct ReplicatorNode {
     pub is_primary: bool,
     /// Whether its pool has left the store.
     pub is_removed: bool,
-    /// `None` if the node is down, or cannot run the replicator.
+    /// The state of the node's replicator, or `None` if the node is down or cannot run one.
     pub state: Option<ReplicatorState>,
 }
 

@@ -93,7 +93,7 @@ pub struct Group {
     pub map: ClusterMap,
 }
 
-/// What one drive directory contains.
+/// The contents of one drive directory, as its node reports them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directory {
@@ -190,7 +190,7 @@ pub struct NodeState {
     pub has_yielded: bool,
     /// The nodes that started while an upload that is still running here had already begun.
     pub missed_by_uploads: BTreeSet<usize>,
-    /// `None` on a node that cannot run the replicator.
+    /// The state of the node's replicator, or `None` if the node cannot run one.
     pub replicator: Option<ReplicatorState>,
 }
 

@@ -60,7 +60,7 @@ pub struct Options {
     pub store: Arc<dyn StateStore>,
 }
 
-/// What one node knows about the group.
+/// One node's view of the Raft group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
     /// The leader, if it is this node or this node has heard from it recently.

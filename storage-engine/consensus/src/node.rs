@@ -30,7 +30,7 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the reply to a heartbeat waits for a running save.
 const HEARTBEAT_SAVE_WAIT: Duration = Duration::from_millis(20);
-/// An ID above that of every node. It appears in messages and in saved state.
+/// A node ID above that of every real node, for which a leader votes to step down. It appears in messages and saved state.
 const NOBODY: u64 = 255;
 
 pub(crate) struct Node {

@@ -33,7 +33,7 @@ pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long requests in progress may take after their connection is asked to close.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// The largest request line and headers that are buffered; more is answered with 431.
+/// The maximum size of a request line with its headers. A larger one is answered with status 431.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the HTTP/1.1 settings for a connection that is wrapped in a [`TimeoutStream`].

@@ -14,7 +14,8 @@ pub struct Window {
     /// Selects the buckets of this class's teams, whatever their names are.
     pub class: Option<String>,
     pub days: u32,
-    /// A history window that the operator has set too. Unlike the recovery window, it also expires the earlier history.
+    /// The history window in days, if the operator has set one too. Unlike the recovery window, it also
+    /// expires earlier history.
     pub history_days: Option<u32>,
 }
 
@@ -37,9 +38,9 @@ impl Window {
 /// The recovery window that a resource gives one bucket by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedWindow {
-    /// `None` if the bucket must have no window.
+    /// The length of the window in days, or `None` if the bucket must have no window.
     pub days: Option<u32>,
-    /// The kind and the name of the resource.
+    /// The kind and name of the resource that sets the window.
     pub resource: String,
 }
 
@@ -62,7 +63,7 @@ pub struct Windows {
     pub named: BTreeMap<String, Overrides>,
 }
 
-/// What a bucket's settings depend on, apart from the site's windows.
+/// The facts about a bucket that decide its effective settings, apart from the site's windows.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Subject<'a> {
     pub bucket: &'a str,

@@ -98,19 +98,19 @@ pub struct StoreNode {
     clock: Arc<dyn Clock>,
     listen: SocketAddr,
     listener: Option<TcpListener>,
-    /// The certificate of the S3 listener; without one it speaks plain HTTP.
+    /// The certificate of the S3 listener. Without one, the listener serves plain HTTP.
     certificate: Option<Arc<ServerCertificate>>,
     api: Option<Api>,
     /// The healers of the erasure sets, or `None` if the drives are never replaced.
     healer: Option<Healers>,
-    /// `None` unless the node has opened its drives itself.
+    /// The configured pools, or `None` unless the node has opened its drives itself.
     configured_pools: Option<ConfiguredPools>,
-    /// `None` if the audit log stays in its directory.
+    /// The task that archives the audit log, or `None` if the log stays in its directory.
     audit_keeper: Option<AuditKeeper>,
     audit: Option<Arc<AuditLog>>,
     audit_sender: Option<AuditSender>,
     events: Arc<EventRegistry>,
-    /// `None` if events are not delivered. They are then kept for their targets.
+    /// The tasks that deliver bucket events, or `None` if events are not delivered. They are then kept for their targets.
     event_senders: Option<EventSenders>,
     /// The connection to each notification target, by name.
     event_connections: BTreeMap<String, Arc<dyn EventReceiver>>,

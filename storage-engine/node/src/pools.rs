@@ -32,7 +32,7 @@ type States = BTreeMap<PoolId, PoolState>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
     Nothing,
-    /// The store has data there, so empty directories are an error.
+    /// Open the pool. The store has data there, so empty directories are an error.
     Open,
     OpenOrFormat,
     Close,

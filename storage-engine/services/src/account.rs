@@ -128,7 +128,7 @@ pub struct Accounts {
     sharing: sharing::State,
     members: members::State,
     grants: grants::State,
-    /// Signals each new roster.
+    /// Signals each change of the roster.
     changed: tokio::sync::watch::Sender<()>,
 }
 

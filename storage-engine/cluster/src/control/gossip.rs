@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const HEARTBEAT: Duration = Duration::from_millis(250);
-/// Silence is counted in ticks, so a pause of this node blames nobody.
+/// The interval in which a node's silence is counted. Counting ticks keeps a pause of this node from marking others as down.
 const TICK: Duration = Duration::from_millis(125);
 /// A node is down after this many ticks without a heartbeat.
 const SILENT_TICKS_MAX: u32 = 12;
@@ -29,7 +29,7 @@ const SEND_MAX: Duration = Duration::from_secs(10);
 #[derive(Serialize, Deserialize)]
 struct Heartbeat {
     now_millis: u64,
-    /// `None` if the state has not changed.
+    /// The sender's state, or `None` if it has not changed since the last heartbeat.
     state: Option<NodeState>,
 }
 

@@ -28,7 +28,7 @@ use uuid::Uuid;
 
 /// The flow control window of each kind of request to one drive, in KiB. It bounds the memory on both nodes.
 const WINDOW_KIB: usize = 4 << 10;
-/// Longer reads use the connection for shard files.
+/// The largest read that uses the connection for records. Longer ones use the connection for shard files.
 const SHORT_READ_BYTES: u64 = 32 << 10;
 
 /// Numbers the shard files that this process writes.

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use storage_engine::wire::plain::put_number;
 
-/// Shorter byte strings are copied.
+/// The size from which a byte string is referenced in the output. Shorter ones are copied.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 /// The most memory that is kept between two writes.
 const SPARE_BYTES_MAX: usize = 256 << 10;

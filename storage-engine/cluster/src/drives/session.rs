@@ -26,7 +26,7 @@ type OpenShard = Arc<tokio::sync::Mutex<Option<Box<dyn ShardStream>>>>;
 /// What the connections of a session share.
 pub(super) struct SessionState {
     pub id: Uuid,
-    /// `None` unless the session is a primary's.
+    /// The primary's fencing token, or `None` if the session is not a primary's.
     fence: Option<Fence>,
     ended: CancellationToken,
     /// Shared with all earlier sessions. It is held for reading by the changes that carry no epoch of their own.

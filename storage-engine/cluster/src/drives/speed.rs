@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 const TEST_BYTES: usize = 512 << 10;
 /// No shard file has this number, so every release discards the bytes and replies.
 const NO_STREAM: u64 = u64::MAX;
-/// Time is counted in ticks, so a process that is starved does not blame the link.
+/// The interval in which a speed test is timed. Counting ticks keeps a starved process from marking the link as slow.
 const TICK: Duration = Duration::from_millis(25);
 /// A link that carries less than this in a tick, which is about 16 Mbit/s, is slow.
 const TICK_BYTES_MIN: u64 = 50_000;

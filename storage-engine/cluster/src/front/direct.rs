@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 
 /// The requests for which this node offers a direct transfer.
 pub struct Transfers {
-    /// It starts at random, so that an order for a request of an earlier process finds no ticket.
+    /// The next ticket number. It starts at random, so that an order for a request of an earlier process matches no ticket.
     next_ticket: AtomicU64,
     offered: Mutex<BTreeMap<u64, oneshot::Sender<Ordered>>>,
 }

@@ -36,7 +36,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// A response can have all headers of the request that stored the object, and those of S3.
 const HEADERS_MAX: usize = 160;
 
-/// Where a request comes from.
+/// The client that sent a forwarded request, and what the forwarding node offers for it.
 #[derive(Clone, Copy)]
 pub struct Origin {
     pub client: Connection,

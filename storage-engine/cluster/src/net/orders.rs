@@ -18,7 +18,7 @@ const IDLE_CONNECTIONS_MAX: usize = 128;
 /// How long an unused connection may take to prove that it is alive, as when a firewall has forgotten it.
 const REVIVE_MAX: Duration = Duration::from_secs(2);
 
-/// What an exchange is about.
+/// The subject of an exchange: a direct transfer, or a request for bandwidth.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {

@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sign {
-    /// A heartbeat took as long as a retransmission does.
+    /// A heartbeat was delayed by as much as a TCP retransmission takes.
     LateHeartbeat,
     SlowTransfer,
 }

@@ -7,7 +7,7 @@ use tokio::net::lookup_host;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A lookup that takes longer has waited for a name server that does not answer.
+/// The duration from which a lookup counts as slow, because it has waited for a name server that does not answer.
 const SLOW: Duration = Duration::from_secs(2);
 /// How many lookups in a row must be slow or fail before that is reported.
 const REPORTED_AFTER: u32 = 2;

@@ -40,14 +40,14 @@ pub struct ActivityLog {
 #[derive(Default)]
 struct State {
     buckets: BTreeMap<BucketId, Entry>,
-    /// The last write to each bucket.
+    /// The bucket names by the number of their last write.
     objects: BTreeMap<u64, Arc<str>>,
     settings: BTreeMap<u64, Arc<str>>,
     /// The numbers of the last change, of the last that ends a reader's wait, and of the last that any reader has seen.
     last: u64,
     last_urgent: u64,
     last_read: u64,
-    /// Changes up to this number may be missing.
+    /// The number up to which changes may be missing, because the log has dropped old entries.
     dropped: u64,
 }
 

@@ -116,8 +116,8 @@ pub fn merge(
             Some(at) => merged.places.push((tail.slot, tail.entries[at - 1].lsn)),
         }
     }
-    // A change that is logged after an undecided one on every drive waits with it. Otherwise it would be shown again
-    // from the same place, as fast as it can be read, until the undecided one is decided.
+    // A change that every drive logged after an undecided one is held back with it. Otherwise it would be delivered again and
+    // again from the same position, until the undecided one is resolved.
     let places: BTreeMap<usize, Lsn> = merged.places.iter().copied().collect();
     let is_dealt_with = |(slot, lsn): &(usize, Lsn)| places.get(slot).is_some_and(|place| lsn <= place);
     merged.settled.retain(|s| s.seen.is_empty() || s.seen.iter().any(is_dealt_with));

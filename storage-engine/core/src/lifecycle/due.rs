@@ -177,7 +177,7 @@ impl<'r> History<'r> {
             Some(at) => (at, None),
             None => self.rules.expiry(version).map(|(at, rule)| (at, Some(rule)))?,
         };
-        // Whoever removed the marker wants the object back, at least until the next midnight.
+        // A user who removed the expiry marker wants the object back, so it does not expire again before the next midnight.
         let id = |at| Version::expiry_marker(&version.key, order, at).id;
         while let Some(removed) = self.removed.iter().find(|marker| marker.order.version_id == id(at)) {
             at = Hlc::from_millis(midnight_after(removed.removed_at.max(at).millis(), 0));

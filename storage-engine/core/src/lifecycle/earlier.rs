@@ -18,14 +18,14 @@ pub struct EarlierHistory {
 /// Removes the actions on the earlier history from those of one key. It takes the versions from newest to oldest.
 pub struct Sieve {
     earlier: Option<EarlierHistory>,
-    /// The version above the next one, which may have been deleted since.
+    /// The previously evaluated version, which is the next newer one. It may have been deleted since.
     successor: Option<Successor>,
     /// An action that applies only if the key has no older version.
     undecided: Option<Due>,
     spared: Amount,
 }
 
-/// What is known about the write that made a version noncurrent.
+/// The write that made a version noncurrent.
 struct Successor {
     order: Order,
     base: Option<Order>,
@@ -41,7 +41,7 @@ enum Verdict {
 }
 
 impl Sieve {
-    /// Starts with a key. Without an earlier history, every action passes.
+    /// Starts filtering the actions of one key. Without an earlier history, every action passes.
     pub fn new(earlier: Option<EarlierHistory>) -> Sieve {
         Sieve { earlier, successor: None, undecided: None, spared: Amount::default() }
     }

@@ -9,7 +9,7 @@ use s3s::xml::{DeError, DeResult, Deserializer};
 
 const ROOT: &str = "LifecycleConfiguration";
 const MINIMUM_BYTES: u64 = 128 << 10;
-/// Bounds the recursion. A rule nests four levels.
+/// The maximum nesting of XML elements, which bounds the recursion. A rule nests four levels.
 const DEPTH_MAX: usize = 16;
 
 /// Which transitions skip objects smaller than 128 KiB.

@@ -4,9 +4,9 @@ use rustix::process::{Resource, getrlimit};
 
 /// The peer listener takes two shares; the private API, the admin port and the admin socket take one each.
 const SHARES_OF_LISTENERS: usize = 5;
-/// Left for outgoing connections, the journal and files that are open only briefly.
+/// The shares of the open file limit that are left for outgoing connections, the journal and briefly opened files.
 const SHARES_SPARE: usize = 4;
-/// The S3 listener always gets this many. With many drives and few files, it takes them from the spare shares.
+/// The minimum number of shares for the S3 listener. With many drives and a low limit, they come from the spare shares.
 const SHARES_OF_S3_MIN: usize = 4;
 const SHARES: usize = 32;
 

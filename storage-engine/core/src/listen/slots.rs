@@ -152,7 +152,7 @@ impl Drop for Entry {
     }
 }
 
-/// What counts as one client: an IPv4 address, or the 64-bit prefix that an IPv6 subscriber gets.
+/// Returns the address under which a client's connections are counted: its IPv4 address, or its IPv6 /64 prefix.
 fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from(u128::from(v6) >> 64 << 64)),

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// The next change that a store must make to follow a peer's bucket. The store applies steps until none is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Store these tombstones.
+    /// Store these tombstones, which combine the local ones with those of the peer.
     Remember(Generations),
     /// Delete the bucket, provided that it is still empty.
     Delete,

@@ -1,4 +1,4 @@
-//! The question of what new windows would change in each bucket, and its answer.
+//! The request and response types for previewing what new recovery and history windows would change in each bucket.
 use crate::bucket_pattern;
 use serde::{Deserialize, Serialize};
 use storage_model::version::{Version, VersionKind};
@@ -48,11 +48,11 @@ impl std::ops::AddAssign for Amount {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OldVersions {
-    /// Those that are past the window, and expire by the next midnight.
+    /// The noncurrent versions that are past the window, and expire by the next midnight.
     pub due: Amount,
-    /// Those that expire when they leave the window.
+    /// The noncurrent versions that expire later, when they leave the window.
     pub later: Amount,
-    /// The earlier history, which the window leaves alone.
+    /// The noncurrent versions of the earlier history, which the window does not expire.
     pub spared: Amount,
     /// Whether every key was read. Otherwise the amounts are lower bounds.
     pub is_complete: bool,

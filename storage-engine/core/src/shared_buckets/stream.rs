@@ -18,7 +18,7 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The most memory that one peer's notices may take, measured as JSON.
 const RECEIVED_BYTES_MAX: usize = 256 << 20;
 
-/// A position in a stream.
+/// A position in one store's stream of notices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Position {
     stream: String,

@@ -8,7 +8,7 @@ use storage_drive::sync::Mutex;
 use tokio::time::Instant;
 
 const STEP_SECONDS: u64 = 10;
-/// The number of steps in an hour.
+/// The number of intervals (steps) into which the last hour is divided.
 const STEPS_MAX: u64 = 360;
 /// The most kinds of failure that one step tells apart, and that a report lists. Further ones are only in the totals.
 const KINDS_MAX: usize = 20;
@@ -69,7 +69,7 @@ pub(crate) struct Answered<'a> {
     pub sent_bytes: u64,
 }
 
-/// The operation, the status and the error code.
+/// The kind of a failed request: its operation, HTTP status and error code.
 type FailureKind = (String, u16, String);
 
 /// The number of failures of each kind, and when the last one happened.

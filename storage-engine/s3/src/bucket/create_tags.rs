@@ -24,7 +24,7 @@ pub fn of(extensions: &Extensions) -> S3Result<BTreeMap<String, String>> {
                 tag_set.extend(element.list_content::<s3s::dto::Tag>("Tag")?);
                 return Ok(());
             }
-            // The other elements hold text, or fields with text.
+            // The other elements contain text, or child elements with text.
             element.for_each_element(|field, _| field.text(|_| Ok(())))
         })
     });

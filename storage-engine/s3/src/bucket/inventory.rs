@@ -31,7 +31,7 @@ struct Inventory {
     has_all_versions: bool,
     /// The prefix of the keys that the inventory lists.
     prefix: Option<String>,
-    /// The optional columns.
+    /// The optional columns that the inventory includes.
     fields: Vec<String>,
     destination: String,
     /// The ID of the destination bucket. A bucket that is recreated under the same name may belong to another user.
@@ -57,7 +57,7 @@ impl Inventory {
     }
 }
 
-/// The destination buckets of the inventories in a bucket's stored configuration.
+/// Returns the destination buckets of the inventories in a bucket's stored configuration.
 pub(super) fn destinations(text: Option<&str>) -> Vec<String> {
     named::read::<Inventory>(text).into_values().map(|inventory| inventory.destination).collect()
 }

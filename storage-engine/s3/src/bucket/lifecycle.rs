@@ -214,7 +214,7 @@ fn check_positive_days(what: &str, days: Option<i32>) -> S3Result<()> {
     }
 }
 
-/// Whether a filter has at most one condition; several must be under `And`.
+/// Whether a lifecycle filter has at most one condition. Several conditions must be wrapped in `And`.
 fn has_at_most_one_condition(filter: &LifecycleRuleFilter) -> bool {
     let conditions = [
         filter.and.is_some(),

@@ -12,7 +12,7 @@ pub const ALGORITHM: &str = "x-amz-checksum-algorithm";
 pub const BYPASS: &str = "x-amz-bypass-governance-retention";
 pub const METADATA: &str = "x-amz-meta-";
 
-/// A list of names. One that ends in `-` is a prefix.
+/// A list of header or parameter names. A name that ends in `-` is a prefix.
 pub type Names = &'static [&'static str];
 
 pub const CONTENT: Names =

@@ -7,7 +7,7 @@ use hyper::{HeaderMap, Method, StatusCode, Uri};
 use s3s::HttpResponse;
 use storage_object::{Completeness, Objects};
 
-/// What a health URL checks.
+/// The condition that a health URL checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HealthCheck {
     /// The process answers.

@@ -26,7 +26,7 @@ use storage_object::copies::References;
 use storage_object::site_roles::FailoverRoles;
 use storage_object::{Body, BodyClaims, NewObject, ObjectServices, PartRef, Upload, UploadChecksum, UploadedPart};
 
-/// Highest part number, as in S3.
+/// The highest part number of a multipart upload, as in S3.
 const PARTS_MAX: u16 = 10_000;
 
 pub async fn create(

@@ -106,7 +106,7 @@ struct ServedBytes {
     bytes: ops::Range<u64>,
     content_range: Option<String>,
     parts: Option<i32>,
-    /// The checksums of exactly these bytes, if they are a part.
+    /// The checksums of the served bytes, if they are exactly one part of the object.
     checksums: Option<BTreeMap<String, String>>,
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use storage_model::version::Birth;
 use storage_object::ColdCopy;
 
-/// The header with which an object keeps its class.
+/// The name of the stored header that holds an object's storage class.
 const HEADER: &str = "x-amz-storage-class";
 /// The class of objects without one.
 const STANDARD: &str = "STANDARD";

@@ -129,7 +129,7 @@ pub async fn clear_object(
     Ok(DeleteObjectTaggingOutput { version_id })
 }
 
-/// Replaces the tags of a version. Returns the version id to show; `None` if the bucket never had versioning.
+/// Replaces the tags of a version. Returns the version ID for the response, or `None` if the bucket never had versioning.
 async fn set(
     handler: &S3Handler,
     bucket: &str,

@@ -32,7 +32,7 @@ use storage_object::{self as object, BodyClaims, Error, NewObject, ObjectService
 const METADATA_BYTES_MAX: usize = 2048;
 /// The maximum number of keys in one DeleteObjects request, as in S3.
 pub const DELETE_KEYS_MAX: usize = 1000;
-/// Deletes of one DeleteObjects that run at the same time; they share the syncs of the drives.
+/// The number of keys of one DeleteObjects request that are deleted concurrently, so that they share the drives' syncs.
 const DELETES_TOGETHER: usize = 32;
 
 /// The content headers of a request, to be stored with the object.
@@ -214,7 +214,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteObjectInput>) 
     })
 }
 
-/// A date of a condition in whole seconds, as S3 shows dates.
+/// Converts the date of a condition to whole seconds, which is the precision of S3's dates.
 fn seconds(date: Option<&Timestamp>) -> S3Result<Option<u64>> {
     Ok(date.map(lock::millis).transpose()?.map(|millis| millis / 1000))
 }
@@ -361,7 +361,7 @@ pub fn header_conditions(headers: &HeaderMap) -> S3Result<object::Conditions> {
     Ok(conditions(read("if-match")?, read("if-none-match")?))
 }
 
-/// Bucket, key and version id of a copy source.
+/// Returns the bucket, key and version ID of a copy source.
 pub fn source(source: &CopySource) -> S3Result<(&str, &str, Option<&str>)> {
     match source {
         CopySource::Bucket { bucket, key, version_id } => Ok((bucket, key, version_id.as_deref())),

@@ -152,7 +152,7 @@ async fn store(handler: S3Handler, upload: [String; 3], head: PartHead, arriving
 
 struct Joiner {
     arriving: mpsc::Receiver<Delivery>,
-    /// The chunks that have overtaken the next one.
+    /// The chunks that have arrived before the next one in sequence.
     early: BTreeMap<u32, Delivery>,
     sequence: u32,
     end: Arc<OnceLock<Checksums>>,

@@ -25,7 +25,7 @@ pub const DOCUMENT_BYTES_MAX: usize = 2 << 20;
 /// The most bytes that are copied of the body of CreateBucket. The largest allowed tag set is smaller.
 const COPY_BYTES_MAX: usize = 256 << 10;
 
-/// Query parameters of a PUT whose body is a document.
+/// The query parameters that mark a PUT whose body is XML or a JSON policy, and not object data.
 const DOCUMENTS: [&str; 16] = [
     "acl",
     "cors",
@@ -84,7 +84,7 @@ pub fn is_chunked(headers: &HeaderMap) -> bool {
 enum XmlBody {
     /// A body that [`in_one_piece`] has read completely.
     Read(Bytes),
-    /// `s3s` reads it, and [`copy_while_read`] collects it.
+    /// A body that `s3s` reads, and of which [`copy_while_read`] collects a copy.
     Copied(Arc<Mutex<Vec<u8>>>),
 }
 

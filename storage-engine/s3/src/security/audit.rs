@@ -36,7 +36,7 @@ pub use send::{AuditReceiver, AuditSender};
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The age at which an audit log file is closed for the audit bucket, so that few entries exist only on the local disk.
 const FILE_MILLIS_MAX: u64 = 60 * 60 * 1000;
-/// The largest setting that a line quotes.
+/// The maximum size of a setting that an audit line quotes.
 const DOCUMENT_BYTES_MAX: usize = 2 << 10;
 /// Where the console asks for its user's permissions. With the parameter `event`, it reports what the user is doing.
 const CONSOLE_PATH: &str = "/_isthmus/console/permissions";

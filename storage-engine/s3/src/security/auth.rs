@@ -75,7 +75,7 @@ const RESERVED: [&str; 6] = [
     "x-amz-replication-status",
 ];
 
-/// The header or query parameter with the token of a session.
+/// The name of the header or query parameter that carries a session token.
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
 /// How a request is authenticated.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The delay for responses to invalid signatures, once a client has had too many failures.
 pub const PENALTY: Duration = Duration::from_secs(2);
-/// Failures are counted per this period.
+/// The period over which authentication failures are counted.
 const WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of tracked pairs of client and access key. The oldest is dropped first. They take less than 3 MiB.
 const PAIRS_MAX: usize = 4096;

@@ -31,7 +31,7 @@ const POLICY_BYTES_MAX: usize = 2048;
 /// The allowed durations of a session, in seconds.
 const SECONDS: std::ops::RangeInclusive<u64> = 900..=86_400;
 const SECONDS_DEFAULT: u64 = 3_600;
-/// The parameters that are lists.
+/// The STS parameters whose values are lists.
 const LISTS: [&str; 2] = ["Tags", "TransitiveTagKeys"];
 
 /// Whether a request is an STS call. S3 has no POST to the root path, so the two cannot be confused.
@@ -55,7 +55,7 @@ struct Keys {
     token: Option<SessionToken>,
 }
 
-/// Why a call failed: the status, and the code and message of the answer.
+/// The failure of an STS call: the HTTP status, the error code and the message.
 struct Refusal(StatusCode, &'static str, String);
 
 fn refusal(code: &'static str, why: impl Into<String>) -> Refusal {

@@ -361,14 +361,14 @@ pub(super) fn refused(error: S3Error) -> Result<HttpResponse, HttpError> {
     error.to_http_response().map_err(|e| HttpError::new(Box::new(e)))
 }
 
-/// The answer to a client with too many failed logins.
+/// Returns the error for a client with too many failed logins.
 fn slow_down(wait: Duration) -> S3Error {
     let seconds = wait.as_secs() + 1;
     let error = s3_error!(SlowDown, "Too many wrong signatures for this access key; try again in {seconds} s.");
     error::with_headers(error, [(error::header("retry-after"), seconds.to_string())])
 }
 
-/// The reason of a failed login, one of `LOGIN_FAILURES`; for answers given before the operation was known.
+/// Returns the reason for a failed login, one of `LOGIN_FAILURES`. It applies to responses that precede the operation.
 fn login_failure(response: &HttpResponse) -> Option<&'static str> {
     if response.status() != StatusCode::FORBIDDEN {
         return None;

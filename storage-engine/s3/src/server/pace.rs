@@ -88,7 +88,7 @@ struct TimedBody<B> {
     account: Option<Arc<Account>>,
     floor: PaceLimit,
     pace: PaceSoFar,
-    /// When the current wait began.
+    /// When the current wait for the client began.
     waiting: Option<Instant>,
     /// Created at the first wait; most bodies arrive with their head.
     alarm: Option<Pin<Box<Sleep>>>,

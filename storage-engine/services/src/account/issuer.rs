@@ -205,7 +205,7 @@ fn find_claim<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Valu
     })
 }
 
-/// The texts in a claim: a list, or one text with commas.
+/// Returns the strings in a claim, which is either a list or one comma-separated string.
 fn claim_values(claim: Option<&Value>) -> Vec<String> {
     let split = |text: &str| text.split(',').map(|part| part.trim().to_owned()).collect::<Vec<_>>();
     let all: Vec<String> = match claim {

@@ -29,7 +29,7 @@ pub(super) struct UserDigest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum UserKind {
-    /// The first configured user, whose secret each site generates for itself.
+    /// The first user in the configuration file, whose secret each site generates for itself.
     First,
     /// Any other configured user without policies or groups.
     Administrator,

@@ -130,7 +130,7 @@ pub struct Roster {
 /// A key that signs requests.
 struct Key {
     secret: String,
-    /// 0 for a key in the configuration or in a resource.
+    /// When the key was created, in Unix milliseconds, or 0 for a key in the configuration or in a resource.
     created_millis: u64,
     /// When the key expires, in Unix milliseconds.
     ends_millis: Option<u64>,

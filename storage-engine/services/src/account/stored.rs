@@ -48,12 +48,12 @@ pub(super) struct Stored {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Head {
-    /// The number of commits, which dates the pages.
+    /// The number of commits so far, which also identifies the pages that each commit wrote.
     generation: u64,
     pages: Vec<Page>,
     /// How many of the first pages are the snapshot.
     snapshot_pages: usize,
-    /// The end of the log.
+    /// The newest changes of the log, which have not been moved to a page yet.
     recent: String,
 }
 

@@ -55,7 +55,7 @@ fn creation(birth: &Birth) -> EventName {
         (VersionKind::DeleteMarker, _) => EventName::RemovedByMarker,
         (_, MadeBy::COPY) => EventName::CreatedCopy,
         (_, MadeBy::FORM) => EventName::CreatedPost,
-        // The ETag of an upload in parts ends with their number.
+        // The ETag of a multipart upload ends in a hyphen and the number of parts.
         _ if birth.etag.contains('-') => EventName::CreatedInParts,
         _ => EventName::CreatedPut,
     }

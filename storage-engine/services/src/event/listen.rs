@@ -134,7 +134,7 @@ impl Wanted {
 /// The lines of one bucket, each with the bucket's name.
 type Feed = BoxStream<'static, (String, Bytes)>;
 
-/// What all feeds of one listener have in common.
+/// The state that all change feeds of one listener share.
 struct Shared {
     objects: Objects,
     region: Arc<str>,

@@ -30,7 +30,7 @@ const KEYS_AT_ONCE: usize = 16;
 const KEEP_EVERY: Duration = Duration::from_secs(1);
 /// The shortest and longest pause after a failed delivery.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
-/// Pause after the store could not be read.
+/// The pause after the store could not be read.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a repeated read of the change feed must wait without an error before the sender no longer counts as failing.
 const READ_WORKS_AFTER: Duration = Duration::from_secs(30);

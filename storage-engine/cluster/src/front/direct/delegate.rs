@@ -105,7 +105,7 @@ struct Delegate {
     closing: Option<CancellationToken>,
 }
 
-/// What the node has done with the body.
+/// How far the forwarding node has processed the request body.
 #[derive(Clone, Copy)]
 enum Progress {
     Nothing,

@@ -148,7 +148,7 @@ impl Claims {
         outcomes
     }
 
-    /// Returns the errors by bucket.
+    /// Removes the policy with which a claim has made each of these buckets public, and returns the errors by bucket.
     async fn make_private(&mut self, mut names: BTreeSet<String>) -> BTreeMap<String, String> {
         let mut errors = BTreeMap::new();
         names.retain(|name| {

@@ -1,4 +1,4 @@
-//! Finds out what new windows would change in each bucket. It writes nothing.
+//! Previews what new recovery and history windows would change in each bucket. It writes nothing.
 use super::classes;
 use super::rounds::Rounds;
 use std::collections::BTreeMap;

@@ -21,9 +21,9 @@ use storage_services::account::Roster;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The names that are read or changed concurrently, so that their writes share the drives' syncs.
+/// The number of bucket names that are read or changed concurrently, so that their writes share the drives' syncs.
 pub const AT_ONCE: usize = 64;
-/// When a changed name is read once more, because a write that failed or was cancelled can still take effect.
+/// The delay after which a changed bucket is read again, because a failed or cancelled write can still take effect.
 const READ_AGAIN: Duration = Duration::from_secs(30);
 
 /// The event that a round processes first.

@@ -14,7 +14,7 @@ use storage_object::Error;
 use storage_services::account::Roster;
 use tokio::time::Instant;
 
-/// How soon a name is tried again after an error.
+/// The delay before a bucket name is tried again after an error.
 const RETRY: Duration = Duration::from_secs(2);
 /// How often the store checks whether a deleted bucket has become empty, or a missing master key has appeared.
 const RECHECK: Duration = Duration::from_secs(10);

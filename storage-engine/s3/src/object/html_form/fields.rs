@@ -31,7 +31,7 @@ const OBJECT_OPTIONS: [&str; 7] = [
 
 /// The fields of an upload form that precede the file.
 pub struct FormFields {
-    /// Values as they were sent, by name in lower case.
+    /// The fields' values as they were sent, by name in lower case.
     values: BTreeMap<String, String>,
     filename: String,
 }

@@ -77,7 +77,7 @@ pub fn take_head(buffer: &mut BytesMut, boundary: &str) -> Result<Option<FormHea
     }
 }
 
-/// A parameter of the `Content-Disposition` among the headers of a part.
+/// Returns a parameter of the `Content-Disposition` header in the headers of a form part.
 fn parameter(headers: &str, wanted: &str) -> Option<String> {
     let is_disposition = |line: &&str| {
         line.split_once(':').is_some_and(|(name, _)| name.trim().eq_ignore_ascii_case("content-disposition"))

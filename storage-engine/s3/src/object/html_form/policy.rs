@@ -14,8 +14,8 @@ use std::ops::RangeInclusive;
 
 /// Fields that the policy need not name, because they carry it or its signature.
 const EXEMPT_FIELDS: [&str; 4] = ["awsaccesskeyid", "policy", "signature", "x-amz-signature"];
-/// Prefixes of further fields that it need not name. MinIO's clients add encryption after signing, and a checksum can only make an
-/// upload fail.
+/// The prefixes of further fields that the policy need not name. MinIO's clients add encryption after signing, and a checksum
+/// can only make an upload fail.
 const EXEMPT_PREFIXES: [&str; 2] = ["x-amz-checksum-", "x-amz-server-side-encryption"];
 
 /// A parsed POST policy.

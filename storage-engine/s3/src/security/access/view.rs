@@ -43,7 +43,7 @@ enum Read {
     },
 }
 
-/// The S3 actions for reading something of any version, and of the current one.
+/// The S3 actions that one kind of read needs, for a named version and for the current one.
 #[derive(Clone, Copy)]
 struct Actions {
     of_versions: &'static str,

@@ -32,7 +32,7 @@ pub(crate) struct MemoryPool {
     /// The number of drives, which determines how much memory an upload needs.
     pub(super) drives: usize,
     pub(super) spools: Arc<SpoolDirectories>,
-    /// How long a connection must have stalled to be closed.
+    /// How long a connection must have stalled before it is closed to free its memory.
     stall: Duration,
     next_id: AtomicU64,
     state: Mutex<State>,
@@ -45,7 +45,7 @@ pub(crate) struct MemoryPool {
 struct State {
     ledger: Ledger<Owner>,
     newest_first_until: Option<Instant>,
-    /// When the queue of each class last moved.
+    /// When a request of each size class was last granted memory.
     granted_at: [Instant; 4],
 }
 

@@ -19,7 +19,7 @@ type Reserving = Pin<Box<dyn Future<Output = Result<(), NoMemory>> + Send + Sync
 
 pub(super) struct BudgetedBody<B> {
     body: B,
-    /// `None` for a small body, and outside the listener.
+    /// The state of the body's memory reservation, or `None` for a small body and outside the listener.
     meter: Option<Box<Meter>>,
 }
 

@@ -17,7 +17,7 @@ pub(super) type Subjects<'a> = [Option<&'a str>; 2];
 /// The limit that has refused a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Exceeded {
-    /// The position in [`Subjects`].
+    /// Whether the limit is the user's or the bucket's, as an index into [`Subjects`].
     pub(super) subject: usize,
     pub(super) is_bandwidth: bool,
     pub(super) per_second: u64,
