@@ -40,7 +40,12 @@ pub(super) fn share_among_drives(configured: &Limits, drives: usize) {
 
 /// The budget defaults to a quarter of the cgroup's limit. The rest is for the index, replication and the page cache, which
 /// the cgroup also counts.
-fn fit_to_resources(configured: &Limits, cgroup_bytes: Option<u64>, files: OpenFileLimit, files_of_drives: usize) -> Limits {
+fn fit_to_resources(
+    configured: &Limits,
+    cgroup_bytes: Option<u64>,
+    files: OpenFileLimit,
+    files_of_drives: usize,
+) -> Limits {
     let connections = files.for_s3(configured.connections_max as usize, files_of_drives);
     let limits = Limits {
         connections_max: u32::try_from(connections).unwrap_or(u32::MAX),
@@ -61,7 +66,12 @@ mod tests {
     #[test]
     fn the_setting_overrides_the_cgroup_and_few_open_files_mean_few_connections() {
         let fitted = |memory_bytes, cgroup_bytes, files| {
-            let limits = fit_to_resources(&Limits { memory_bytes, ..Limits::default() }, cgroup_bytes, OpenFileLimit(files), 384);
+            let limits = fit_to_resources(
+                &Limits { memory_bytes, ..Limits::default() },
+                cgroup_bytes,
+                OpenFileLimit(files),
+                384,
+            );
             (limits.memory_bytes, limits.connections_max)
         };
         assert_eq!(fitted(None, None, 65_536), (None, 1024));

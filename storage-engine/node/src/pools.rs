@@ -270,7 +270,8 @@ mod tests {
     #[test]
     fn only_a_pool_that_a_complete_map_lacks_is_formatted() {
         let states = States::from([(2, PoolState::Removed), (3, PoolState::Drained), (4, PoolState::Draining)]);
-        let needs = |is_attached, lacks_a_pool| [1, 2, 3, 4, 5].map(|id| need_of_pool(id, is_attached, &states, lacks_a_pool));
+        let needs =
+            |is_attached, lacks_a_pool| [1, 2, 3, 4, 5].map(|id| need_of_pool(id, is_attached, &states, lacks_a_pool));
         use Need::*;
         assert_eq!(needs(false, false), [Open, Nothing, Nothing, Open, OpenOrFormat]);
         assert_eq!(needs(false, true), [Open, Nothing, Nothing, Open, Nothing]);

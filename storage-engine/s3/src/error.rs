@@ -107,11 +107,15 @@ pub fn from_object(error: Error, by_id: bool) -> S3Error {
             s3_error!(ServiceUnavailable, "{why}. Please try again.")
         }
         Error::Expired => s3_error!(error, InternalError),
-        Error::Keys(why @ KeyError::Unset) => S3Error::with_message(S3ErrorCode::NotImplemented, key_error_sentence(&why)),
+        Error::Keys(why @ KeyError::Unset) => {
+            S3Error::with_message(S3ErrorCode::NotImplemented, key_error_sentence(&why))
+        }
         Error::Keys(KeyError::Unknown(name)) => {
             custom("KMS.NotFoundException", StatusCode::BAD_REQUEST, format!("Invalid keyId '{name}'."))
         }
-        Error::Keys(why @ KeyError::Missing(_)) => custom(KEY_MISSING, StatusCode::SERVICE_UNAVAILABLE, key_error_sentence(&why)),
+        Error::Keys(why @ KeyError::Missing(_)) => {
+            custom(KEY_MISSING, StatusCode::SERVICE_UNAVAILABLE, key_error_sentence(&why))
+        }
         Error::CustomerKey(why) => S3Error::with_message(S3ErrorCode::InvalidRequest, why),
         Error::Guarded(why) => s3_error!(AccessDenied, "Access Denied because {}.", object_lock_message(why)),
         Error::Invalid(_) if error.is_too_large() => {

@@ -62,7 +62,11 @@ pub(super) fn intercept<'a>(handler: &'a S3Handler, mut call: Call<'a>) -> BoxFu
         }
         if !allow::is_forwarded(operation) {
             // The settings of the bucket are read from the local copy.
-            return if call.method.is_safe() && route.key.is_empty() { Ok(None) } else { Err(refused_during_migration(route)) };
+            return if call.method.is_safe() && route.key.is_empty() {
+                Ok(None)
+            } else {
+                Err(refused_during_migration(route))
+            };
         }
         let mut reply = if call.method.is_safe() {
             read(upstream, &call).await?

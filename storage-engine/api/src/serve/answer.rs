@@ -44,7 +44,10 @@ fn full_body(bytes: Bytes) -> UnsyncBoxBody<Bytes, Infallible> {
 }
 
 /// Builds a response body from the reply `head` and the messages after it, which are encoded as they are sent.
-fn messages_body(head: Vec<u8>, messages: Box<dyn Iterator<Item = Vec<u8>> + Send>) -> UnsyncBoxBody<Bytes, Infallible> {
+fn messages_body(
+    head: Vec<u8>,
+    messages: Box<dyn Iterator<Item = Vec<u8>> + Send>,
+) -> UnsyncBoxBody<Bytes, Infallible> {
     let mut messages = std::iter::once(head).chain(messages);
     let pieces = std::iter::from_fn(move || {
         let mut piece = BytesMut::new();

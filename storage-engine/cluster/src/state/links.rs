@@ -10,7 +10,8 @@ fn reports_bad_link(nodes: &Nodes, of: usize, about: usize) -> bool {
 /// Whether the links between a node and most others are bad, so that the fault is on its side.
 fn has_mostly_bad_links(nodes: &Nodes, node: usize) -> bool {
     let others: Vec<usize> = nodes.serving().map(|(other, _)| other).filter(|other| *other != node).collect();
-    let bad = others.iter().filter(|other| reports_bad_link(nodes, node, **other) || reports_bad_link(nodes, **other, node));
+    let bad =
+        others.iter().filter(|other| reports_bad_link(nodes, node, **other) || reports_bad_link(nodes, **other, node));
     bad.count() * 2 > others.len()
 }
 

@@ -174,7 +174,8 @@ impl Condition {
         // MinIO's clients may write a key's name as an ARN. Requests are evaluated with the bare name.
         let prefix = if name == KMS_KEY { "arn:aws:kms:" } else { "" };
         let values = values.iter().map(|value| value.strip_prefix(prefix).unwrap_or(value));
-        let tests = values.map(|value| parse_test(&kind, value, has_variables).ok_or_else(|| unknown_operator(operator))?);
+        let tests =
+            values.map(|value| parse_test(&kind, value, has_variables).ok_or_else(|| unknown_operator(operator))?);
         let tests = tests.collect::<anyhow::Result<_>>()?;
         Ok(Condition { name, is_absent: None, tests, is_negated, if_exists, quantifier })
     }
@@ -360,7 +361,9 @@ impl Test {
             Test::Number(comparison, wanted) => {
                 value.parse::<f64>().is_ok_and(|value| comparison.holds(value.partial_cmp(wanted)))
             }
-            Test::Date(comparison, wanted) => parse_date(value).is_some_and(|at| comparison.holds(Some(at.cmp(wanted)))),
+            Test::Date(comparison, wanted) => {
+                parse_date(value).is_some_and(|at| comparison.holds(Some(at.cmp(wanted))))
+            }
             Test::Bool(wanted) => parse_boolean(value).is_ok_and(|value| value == *wanted),
             Test::Address(network) => value.parse::<IpAddr>().is_ok_and(|address| network.contains(&address)),
         }

@@ -73,8 +73,9 @@ impl Pattern {
             Piece::Text(text) => Piece::Text(lower(&text)),
             other => other,
         };
-        self.resolve(facts)
-            .is_some_and(|pieces| matches_pieces(&pieces.into_iter().map(lower_piece).collect::<Vec<_>>(), &lower(text)))
+        self.resolve(facts).is_some_and(|pieces| {
+            matches_pieces(&pieces.into_iter().map(lower_piece).collect::<Vec<_>>(), &lower(text))
+        })
     }
 
     /// Whether the pattern has neither wildcards nor variables.

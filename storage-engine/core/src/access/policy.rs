@@ -250,7 +250,8 @@ impl Statement {
             let named = named.into_iter().map(|text| resource(text, owner, has_variables)).collect::<Result<_, _>>()?;
             Except { named, is_negated }
         };
-        let conditions = fields.get("Condition").map_or(Ok(Vec::new()), |block| parse_conditions(block, has_variables))?;
+        let conditions =
+            fields.get("Condition").map_or(Ok(Vec::new()), |block| parse_conditions(block, has_variables))?;
         Ok(Statement {
             name,
             effect,
@@ -326,7 +327,11 @@ fn check_known_fields(given: &Map<String, Value>, known: &[&str]) -> anyhow::Res
 }
 
 /// Returns the value of the field `name` or of its `negated` form. A statement must have exactly one of the two.
-fn field_or_negation<'v>(fields: &'v Map<String, Value>, name: &str, negated: &str) -> anyhow::Result<Except<&'v Value>> {
+fn field_or_negation<'v>(
+    fields: &'v Map<String, Value>,
+    name: &str,
+    negated: &str,
+) -> anyhow::Result<Except<&'v Value>> {
     match (fields.get(name), fields.get(negated)) {
         (Some(named), None) => Ok(Except { named, is_negated: false }),
         (None, Some(named)) => Ok(Except { named, is_negated: true }),

@@ -145,7 +145,13 @@ pub fn resolve_users(declared: &Declared<'_>) -> Result<Users, Vec<(Definition, 
     let mut find = |kind: Definition, of: &str, names: &[String]| -> Vec<Arc<NamedPolicy>> {
         let unknown = names.iter().filter(|name| !policies.contains_key(name.as_str()));
         problems.extend(unknown.map(|name| {
-            (kind, format!("{of} has the unknown policy {name}; define it under policies, or use one of {}", canned_policy_list()))
+            (
+                kind,
+                format!(
+                    "{of} has the unknown policy {name}; define it under policies, or use one of {}",
+                    canned_policy_list()
+                ),
+            )
         }));
         names.iter().filter_map(|name| policies.get(name.as_str()).cloned()).collect()
     };
@@ -247,7 +253,8 @@ fn named_policies(
     for (name, document) in ours.iter().map(|(name, document)| (*name, document)).chain(written.iter().copied()) {
         match Policy::parse(document, Owner::Users) {
             Ok(_) if all.contains_key(name) => {
-                let message = format!("the policy {name} is defined twice; these names are built in: {}", canned_policy_list());
+                let message =
+                    format!("the policy {name} is defined twice; these names are built in: {}", canned_policy_list());
                 problems.push((Definition::Policy, message));
             }
             Ok(policy) => {

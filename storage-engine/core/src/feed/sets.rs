@@ -145,7 +145,11 @@ impl StoreCursor {
 }
 
 impl Cursor {
-    fn compare_decoded<T: Default>(&self, mark: &Cursor, compare: impl FnOnce(StoreCursor, StoreCursor) -> Option<T>) -> T {
+    fn compare_decoded<T: Default>(
+        &self,
+        mark: &Cursor,
+        compare: impl FnOnce(StoreCursor, StoreCursor) -> Option<T>,
+    ) -> T {
         let both = StoreCursor::parse(Some(self)).ok().zip(StoreCursor::parse(Some(mark)).ok());
         both.and_then(|(here, mark)| compare(here, mark)).unwrap_or_default()
     }
@@ -164,8 +168,10 @@ impl Cursor {
     pub fn has_passed(&self, mark: &Cursor) -> bool {
         self.compare_decoded(mark, |here, mark| {
             let may_lack_moved = here.first_rounds > 0 && here.spans_pools();
-            let is_past =
-                here.paired_positions(&mark)?.iter().all(|(at, mark)| at.as_ref().is_some_and(|at| at.has_passed(mark)));
+            let is_past = here
+                .paired_positions(&mark)?
+                .iter()
+                .all(|(at, mark)| at.as_ref().is_some_and(|at| at.has_passed(mark)));
             Some(is_past && !may_lack_moved && !here.is_partial)
         })
     }

@@ -12,8 +12,12 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Calls `reload` every [`RELOAD_INTERVAL`] until `stop` is cancelled. `file` names the certificate in log messages.
 /// The future may be dropped at any time.
-pub(super) async fn reload_periodically<F>(worker: Worker, file: &Path, reload: impl Fn() -> F, stop: &CancellationToken)
-where
+pub(super) async fn reload_periodically<F>(
+    worker: Worker,
+    file: &Path,
+    reload: impl Fn() -> F,
+    stop: &CancellationToken,
+) where
     F: Future<Output = Result<bool, Error>>,
 {
     let mut last = LastError::default();

@@ -86,7 +86,11 @@ impl<T> TimeoutStream<T> {
     }
 
     /// Applies the write timeout to the result of a write: a pending write starts the timer, and a completed one clears it.
-    fn apply_write_timeout(&mut self, context: &mut Context<'_>, done: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn apply_write_timeout(
+        &mut self,
+        context: &mut Context<'_>,
+        done: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if let Poll::Ready(result) = &done {
             if std::mem::take(&mut self.is_writing) {
                 self.activity.end_wait();

@@ -74,7 +74,8 @@ impl DataKey {
     pub fn unwrap(wrapped: &[u8], master: &[u8; KEY_BYTES], place: &[u8]) -> Result<DataKey, Unopened> {
         let (salt, sealed) = wrapped.split_at_checked(SALT_BYTES).ok_or(Unopened)?;
         let mut sealed = sealed.to_vec();
-        let opened = cipher(&derive_wrapping_key(master, salt, place)).open_in_place(nonce(0), Aad::empty(), &mut sealed);
+        let opened =
+            cipher(&derive_wrapping_key(master, salt, place)).open_in_place(nonce(0), Aad::empty(), &mut sealed);
         let random = [opened.map_err(|_| Unopened)?, salt].concat();
         Ok(DataKey::new(random.try_into().map_err(|_| Unopened)?))
     }

@@ -131,7 +131,9 @@ impl<'a> Admission<'a> {
         let teams = self.totals.get(&claim.id.namespace).into_iter().flatten();
         let own = teams.filter(|(team, _)| team.is_same(&wanted.team));
         let total = own.fold(Total::default(), |sum, (_, total)| sum.plus(*total));
-        total.check(claim, growth).map_err(|it| it.reason.because(it.message + &self.unbound_buckets_hint(&wanted.team)))?;
+        total
+            .check(claim, growth)
+            .map_err(|it| it.reason.because(it.message + &self.unbound_buckets_hint(&wanted.team)))?;
         self.count(&wanted, growth);
         self.inventory.insert(claim.bucket.clone(), Some(wanted));
         Ok(())

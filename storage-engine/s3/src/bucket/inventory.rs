@@ -67,7 +67,9 @@ pub async fn get(
     input: dto::GetBucketInventoryConfigurationInput,
 ) -> S3Result<dto::GetBucketInventoryConfigurationOutput> {
     let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
-    Ok(dto::GetBucketInventoryConfigurationOutput { inventory_configuration: Some(to_s3_configuration(input.id, held)) })
+    Ok(dto::GetBucketInventoryConfigurationOutput {
+        inventory_configuration: Some(to_s3_configuration(input.id, held)),
+    })
 }
 
 pub async fn list(

@@ -142,7 +142,10 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
             ));
         }
         check_positive_days("NoncurrentDays' for NoncurrentVersionExpiration", expiration.noncurrent_days)?;
-        check_positive_days("NewerNoncurrentVersions' for NoncurrentVersionExpiration", expiration.newer_noncurrent_versions)?;
+        check_positive_days(
+            "NewerNoncurrentVersions' for NoncurrentVersionExpiration",
+            expiration.newer_noncurrent_versions,
+        )?;
     }
     let Some(abort) = of_uploads else { return Ok(()) };
     check_positive_days("DaysAfterInitiation' for AbortIncompleteMultipartUpload", abort.days_after_initiation)

@@ -125,7 +125,11 @@ impl BucketSharing {
     }
 
     /// Runs rounds as changes arrive, until `is_reached` returns true or `wait_millis` has passed.
-    async fn run_rounds_until(&self, wait_millis: u64, is_reached: &(dyn Fn(&State) -> bool + Sync)) -> Result<(), Error> {
+    async fn run_rounds_until(
+        &self,
+        wait_millis: u64,
+        is_reached: &(dyn Fn(&State) -> bool + Sync),
+    ) -> Result<(), Error> {
         let deadline = deadline(wait_millis);
         let activity = &self.rounds.handler.objects.sets().activity;
         loop {

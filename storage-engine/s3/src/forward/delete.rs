@@ -115,7 +115,12 @@ fn parse_error(entry: &str) -> dto::Error {
     dto::Error { code, key, message, version_id }
 }
 
-fn audit_result(named: &ObjectIdentifier, decided: String, deleted: &[DeletedObject], errors: &[dto::Error]) -> KeyResult {
+fn audit_result(
+    named: &ObjectIdentifier,
+    decided: String,
+    deleted: &[DeletedObject],
+    errors: &[dto::Error],
+) -> KeyResult {
     let version = named.version_id.clone().filter(|id| !id.is_empty());
     let is_named = |key: &Option<String>, id: &Option<String>| {
         key.as_ref() == Some(&named.key) && id.as_ref().filter(|id| !id.is_empty()) == version.as_ref()

@@ -557,7 +557,12 @@ impl Authorizer {
     ///
     /// # Errors
     /// 403; 404 where the object that would decide does not exist and the sender may know it.
-    async fn authorize_need(&self, case: &mut Case<'_>, need: &Need, rules: Option<&BucketRules>) -> S3Result<(bool, String)> {
+    async fn authorize_need(
+        &self,
+        case: &mut Case<'_>,
+        need: &Need,
+        rules: Option<&BucketRules>,
+    ) -> S3Result<(bool, String)> {
         let (user, action) = (case.user, need.action);
         let resource = access::resource(need.bucket.as_deref().unwrap_or_default(), need.key.as_deref());
         // The source of a copy has a version ID of its own.
@@ -574,7 +579,8 @@ impl Authorizer {
         // The decision depends on the object if a policy tests its tags, or if only its ACL could still allow the request.
         let depends_on_object = reads_tags || is_of_object && verdict == Verdict::NothingGrants;
         if !depends_on_object {
-            return permit(&request, terms).map(|verdict| (is_allowed_by_owner_or_acl(&verdict), self.describe_for_audit(&verdict)));
+            return permit(&request, terms)
+                .map(|verdict| (is_allowed_by_owner_or_acl(&verdict), self.describe_for_audit(&verdict)));
         }
         if let Some(upstream) = &rules.upstream {
             return Box::pin(self.judge_at_old_store(case, need, rules, upstream, verdict.is_allowed())).await;

@@ -162,7 +162,8 @@ impl StsRoute {
         let (keys, issuer, subject) = begun.map_err(from)?;
         let name = format!("{}:{}", issuer.name, subject.name);
         let _ = labels.user.set(name.clone());
-        let (said, audience, provider) = (escape_xml(&subject.name), escape_xml(&subject.audience), escape_xml(&issuer.issuer));
+        let (said, audience, provider) =
+            (escape_xml(&subject.name), escape_xml(&subject.audience), escape_xml(&issuer.issuer));
         Ok(format!(
             "{}{}<SubjectFromWebIdentityToken>{said}</SubjectFromWebIdentityToken><Audience>{audience}</Audience>\
              <Provider>{provider}</Provider>",

@@ -209,8 +209,11 @@ impl RequestGate {
         }
         if let Some(line) = &mut audited {
             let document = response.body().bytes().unwrap_or_default();
-            let error =
-                if response.status().as_u16() < 400 { "" } else { std::str::from_utf8(&document).map_or("", error_code) };
+            let error = if response.status().as_u16() < 400 {
+                ""
+            } else {
+                std::str::from_utf8(&document).map_or("", error_code)
+            };
             let error = admin_error.as_deref().unwrap_or(error);
             line.write(&response, error);
         }

@@ -192,7 +192,8 @@ fn validate_claims(issuer: &WebIdentity, claims: &Map<String, Value>, now_millis
     }
     let name = claims.get("sub").and_then(Value::as_str).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| TokenError::Invalid("the web identity token has no sub claim".into()))?.to_owned();
-    let claimed = issuer.policies_claim.as_ref().map(|claim| claim_values(find_claim(claims, claim))).unwrap_or_default();
+    let claimed =
+        issuer.policies_claim.as_ref().map(|claim| claim_values(find_claim(claims, claim))).unwrap_or_default();
     Ok(Subject { name, audience: audience.clone(), claimed, claims: claims.clone() })
 }
 

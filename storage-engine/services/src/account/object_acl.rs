@@ -53,7 +53,8 @@ pub fn object_acl_text(accounts: &Accounts, acl: &Acl, earlier: Option<&AccessLi
         _ => None,
     });
     let named_here = grantees.chain(acl.owner.iter().filter(|_| earlier.is_none()));
-    let mut users = BTreeMap::from_iter(named_here.filter_map(|name| Some((name.clone(), accounts.marked_user(name)?))));
+    let mut users =
+        BTreeMap::from_iter(named_here.filter_map(|name| Some((name.clone(), accounts.marked_user(name)?))));
     let kept = earlier.and_then(|list| Marks::of(list).users.remove(&Acl::of_text(&list.text).owner?));
     users.extend(acl.owner.clone().zip(kept));
     serde_json::to_string(&Stored { acl, marks: Marks { users } }).expect("an ACL has plain fields")

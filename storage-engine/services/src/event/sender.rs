@@ -100,7 +100,9 @@ impl Sender {
                     tokio::select! {
                         () = stop.cancelled() => return self.save_position(worker, &mut place).await,
                         read = &mut read => break read,
-                        () = sleep_until(place.kept_at + KEEP_EVERY), if !place.is_kept => self.save_position(worker, &mut place).await,
+                        () = sleep_until(place.kept_at + KEEP_EVERY), if !place.is_kept => {
+                            self.save_position(worker, &mut place).await;
+                        }
                         // A successful read blocks until there is a change, so waiting this long without an
                         // error shows that reads work.
                         () = sleep(READ_WORKS_AFTER), if has_read_failed && place.is_kept => {
@@ -170,7 +172,13 @@ impl Sender {
     }
 
     /// Delivers these changes until the target has accepted all of them. Returns `false` if it was stopped first.
-    async fn deliver_all(&self, worker: &Worker, events: &[FeedEvent], place: &mut Place, stop: &CancellationToken) -> bool {
+    async fn deliver_all(
+        &self,
+        worker: &Worker,
+        events: &[FeedEvent],
+        place: &mut Place,
+        stop: &CancellationToken,
+    ) -> bool {
         let here = self.objects.origin();
         let migration = self.objects.bucket(&self.bucket.name).await.unwrap_or_else(|_| self.bucket.clone()).migration;
         // The old store has sent the events of the changes that a migration imports.

@@ -29,7 +29,9 @@ impl Policy {
             let found = (self.missing_version_twins(statement))
                 .chain(self.bucket_actions_on_objects(statement))
                 .chain(statement.object_actions_on_buckets())
-                .chain(statement.conditions.iter().filter_map(|condition| statement.inapplicable_key_warning(condition)))
+                .chain(
+                    statement.conditions.iter().filter_map(|condition| statement.inapplicable_key_warning(condition)),
+                )
                 .chain(statement.conditions.iter().filter_map(missing_set_operator))
                 .chain(statement.literal_variable())
                 .chain(statement.actions_without_effect())

@@ -300,7 +300,8 @@ impl Case {
             return change.commit(handler, local).await.map(|()| !change.is_empty(local));
         }
         let before = local.sharing().cloned().unwrap_or_else(|| Sharing { ids: own.ids.clone(), ..Sharing::default() });
-        let stays_here = class_terms(&self.classes, own).is_some_and(|it| !it.has_peers && (it.is_strict || !was_shared));
+        let stays_here =
+            class_terms(&self.classes, own).is_some_and(|it| !it.has_peers && (it.is_strict || !was_shared));
         let mut sharing = Sharing { is_selected: false, stays_here, declared_at: BTreeMap::new(), ..before.clone() };
         self.set_windows(handler, &mut sharing, own, None);
         let versioning = if sharing.recovery.is_some() { Versioning::Enabled } else { held.bucket.versioning };
