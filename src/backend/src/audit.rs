@@ -11,7 +11,8 @@ tokio::task_local! {
     static OFFERED: Arc<OfferedEntry>;
 }
 
-/// The entry of an account command. A store in another process writes it itself, because only it knows the changes.
+/// The audit entry of an account command. A store in another process writes the entry itself, because only the store knows the
+/// changes.
 pub(super) struct OfferedEntry {
     pub entry: AuditEntry,
     pub is_written: AtomicBool,

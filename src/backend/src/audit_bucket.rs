@@ -18,7 +18,8 @@ impl AuditBucket {
             return Ok(AuditBucket::None);
         }
         let Some(provisioning) = provisioning else { return Ok(AuditBucket::Unknown) };
-        // The description of any bucket names it. An earlier release names it only in a list, for which it reads all buckets.
+        // The description of any bucket names the audit bucket. An earlier release names it only in the list of buckets, which
+        // requires reading all of them.
         let mut answer = provisioning.provision(ProvisionRequest::Describe { bucket: "audit".into() }).await?;
         if answer.as_ref().is_some_and(|answer| answer.buckets.is_empty()) {
             answer = provisioning.provision(ProvisionRequest::List).await?;

@@ -144,7 +144,7 @@ pub struct ExternalStore {
     watched: tokio::sync::watch::Sender<BTreeMap<String, Arc<Watched>>>,
     buffers: read::Buffers,
     writer: write::Writer,
-    /// Only the leader has them.
+    /// The site's failover roles. Only the leader among the replicators holds them.
     roles: Mutex<Option<Arc<FailoverRoles>>>,
     role_storage: roles::InJournal,
     /// The notes of the catalog of calls, as last read.
@@ -152,7 +152,7 @@ pub struct ExternalStore {
     urgent_db: Arc<dyn Catalogs>,
     needs_leader: tokio::sync::Notify,
     changed: Arc<ActivityLog>,
-    /// Begins the tokens of `changed`, because a peer keeps its token while this process restarts.
+    /// The prefix of the tokens in `changed`. It differs for each process, because a peer keeps its token across a restart.
     run_id: String,
     sharing: tokio::sync::watch::Sender<write::sharing::State>,
 }
@@ -309,7 +309,7 @@ impl ExternalStore {
         self.settle(bucket.name(), key, &rows, &entries).await
     }
 
-    /// Brings the changes into the catalog whose events this replicator has received, or knows that it has missed.
+    /// Updates the catalog with the changes whose events this replicator has received, or knows that it has missed.
     pub async fn flush_hints(&self, bucket: &str) -> Result<(), Error> {
         let Some(watched) = self.watched.borrow().get(bucket).cloned() else { return Ok(()) };
         let scanned = self.catalog(bucket).await?.note(&COMPLETE).unwrap_or_default();
@@ -326,7 +326,7 @@ impl ExternalStore {
         self.forget_settings(bucket);
         let open = self.catalogs.lock().remove(bucket);
         if let Some(catalog) = open {
-            // This fails, and so wakes the feed's readers.
+            // Reading the counters of the removed catalog fails, which wakes the readers of its change feed.
             let _ = catalog.counters().await;
         }
         Ok(())
@@ -551,7 +551,7 @@ impl ExternalStore {
         })
     }
 
-    /// Queues a key of a watched bucket as if an event had named it.
+    /// Queues a key of a watched bucket for a refresh, as if an event had named the key.
     fn look_later(&self, bucket: &str, key: String) {
         if let Some(watched) = self.watched.borrow().get(bucket) {
             watched.hints.hint(Hint { key, store_id: None, kind: HintKind::Attributes });

@@ -88,7 +88,7 @@ pub trait Store: ObjectOperations {
     async fn repair_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error>;
     /// Returns one key to an earlier state by adding a version. `body` has the data of a supplied version.
     async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error>;
-    /// Keeps a replica out of sight until its batch is published.
+    /// Stores a replica, but hides it from clients until its batch is published.
     async fn stage_replica(&self, stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error>;
     /// Records an operation in the store's audit log. For a store that cannot have one, it goes to the log of the process.
     fn audit(&self, entry: AuditEntry);
@@ -101,7 +101,8 @@ pub trait Store: ObjectOperations {
     fn session(&self) -> Option<u64>;
 }
 
-/// The error is temporary, because the link goes on without staging once a poll has told it so.
+/// Returns the error of a store that cannot stage replicas. It is temporary, because the link continues without staging once a
+/// poll has reported that.
 fn cannot_stage() -> Error {
     Error::Unavailable("it cannot stage replicas, because it is external or runs an earlier release".into())
 }

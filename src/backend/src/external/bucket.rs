@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// How many known keys must be missing before a bucket with a new creation time counts as a different bucket.
 const SAMPLE_KEYS: usize = 32;
 
-/// What an operation on one bucket uses.
+/// The context of an operation on one external bucket, including its catalog and its client.
 pub struct Bucket<'a> {
     pub store: &'a ExternalStore,
     pub catalog: Arc<Catalog>,
@@ -84,14 +84,14 @@ impl Bucket<'_> {
         Ok(())
     }
 
-    /// Whether the bucket can be taken for the one that it was before its new creation time.
+    /// Whether a bucket whose creation time has changed is still the bucket that the catalog describes.
     async fn has_outlasted(&self, created_millis: u64, missing_since: Option<u64>) -> Result<bool, Error> {
         if let Some(has_older) = self.has_older(created_millis).await? {
             return Ok(has_older);
         }
 
-        // An empty bucket proves nothing, and its fence changes that time at every switch. Keeping its catalog does no harm
-        // unless that has versions which the store lacks.
+        // An empty bucket proves nothing, and its fence changes the creation time at every switch. Keeping the catalog does no
+        // harm unless the catalog has versions that the store lacks.
         Ok(missing_since.is_none() && self.sample(u64::MAX, |is_found| !is_found).await? != Some(true))
     }
 
@@ -100,8 +100,8 @@ impl Bucket<'_> {
         self.sample(before_millis, |is_found| is_found).await
     }
 
-    /// Looks in the store for some of the versions that were recorded before a time. Returns whether any outcome `counts`,
-    /// or `None` if there were no such versions.
+    /// Checks whether the store has a sample of the versions that were recorded before `before_millis`. Returns whether `counts`
+    /// accepts the result for any of them, or `None` if there were no such versions.
     async fn sample(&self, before_millis: u64, counts: fn(bool) -> bool) -> Result<Option<bool>, Error> {
         let mut from = String::new();
         let mut sampled = 0;

@@ -77,7 +77,7 @@ pub struct Catalog {
     pub db: Arc<dyn Catalogs>,
     /// The end of the change feed, as far as this process has seen it.
     pub head: watch::Sender<u64>,
-    /// When the last successful check started that the bucket is still the same one.
+    /// The start time of the last successful check that the bucket has not been recreated.
     pub checked_at: tokio::sync::Mutex<Option<Instant>>,
     /// The name of this process in leases.
     holder: String,
@@ -85,7 +85,8 @@ pub struct Catalog {
     commits: Batcher<Change, Option<Counters>>,
     mutexes: KeyMutexes,
     notes: Mutex<Notes>,
-    /// Orders the reads and writes of notes, so that the cache never goes back. It holds when the last read began.
+    /// Serializes the reads and writes of notes, so that the cache never returns to an older state. The value is the start time
+    /// of the last read.
     notes_io: tokio::sync::Mutex<Option<Instant>>,
     is_removed: AtomicBool,
 }
@@ -320,7 +321,8 @@ fn plan_change(snapshot: &Snapshot, rows: &mut Rows, notes: &Notes, now_millis: 
     }
 }
 
-/// Whether consumers must see `new`. Completing a provisional birth is no change, because each of them asks for that.
+/// Whether `new` is a change that consumers must see. Completing a provisional birth is not, because each consumer requests that
+/// itself.
 fn is_change(old: &Version, new: &Version) -> bool {
     if is_provisional(old) && order_of(old) == order_of(new) {
         (&old.tags, &old.access, &old.later_guards, &old.purges)

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use storage_core::clock::Clock;
 use storage_model::version::Origin;
 
-/// As for a target, a dialect says that the endpoint is not a cloud, whatever its name.
+/// Returns the cloud that an endpoint belongs to. As for a target, an endpoint with a dialect is not a cloud, whatever its name.
 fn cloud_of(endpoint: &Endpoint, dialect: Option<Dialect>) -> Option<Cloud> {
     Cloud::of(endpoint).filter(|_| dialect.is_none())
 }

@@ -25,7 +25,7 @@ impl KnownDeletes {
         KnownDeletes { clock, hasher: RandomState::new(), generations: Mutex::default() }
     }
 
-    /// Notes the delete that an event announces. MinIO announces the removal of a delete marker like its creation.
+    /// Records the delete that an event announces. MinIO announces the removal of a delete marker like its creation.
     pub(super) fn hear(&self, hint: &Hint) {
         if matches!(hint.kind, HintKind::Removed | HintKind::MarkerCreated) {
             let id = hint.store_id.as_ref().map_or(VersionId::NULL, |id| version_id_of(&hint.key, id));

@@ -6,7 +6,7 @@ use storage_model::version::{Birth, Part};
 /// The largest part of an object whose real parts are unknown. S3 accepts parts of up to 5 GiB.
 const PART_BYTES_MAX: u64 = 4 << 30;
 
-/// Takes an object's data in order.
+/// Computes the checksums of an object from its data, which it must receive in order.
 pub struct Digester {
     birth: Birth,
     crc: crc_fast::Digest,

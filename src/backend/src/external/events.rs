@@ -92,7 +92,7 @@ impl Events {
         self.followers.of(bucket).first().map(|follower| follower.status()).unwrap_or_default()
     }
 
-    /// Whether a bucket has a feed, even if its events are not known to reach that.
+    /// Whether a bucket has an event feed, even if the bucket's events are not known to reach the feed.
     pub(super) fn has_feed(&self, bucket: &str) -> bool {
         self.followers.of(bucket).first().is_some_and(|follower| follower.has_feed())
     }

@@ -8,7 +8,7 @@ use crate::Error;
 pub struct Freshness<'a>(pub &'a ExternalStore);
 
 impl Freshness<'_> {
-    /// Has a watched bucket scanned, unless a scan has started after this time in Unix milliseconds. It does not wait.
+    /// Requests a scan of a watched bucket, unless one has started after `after_millis`. It does not wait for the scan.
     pub fn request_scan(self, bucket: &str, after_millis: u64) {
         if let Some(watched) = self.0.watched.borrow().get(bucket) {
             watched.hints.rescan_after(after_millis);

@@ -37,7 +37,7 @@ pub struct Details {
 pub struct MetadataDigest(pub u64);
 
 impl MetadataDigest {
-    /// Whether the object was read within its own second, in which it may have been written again.
+    /// Whether the object was read within the second in which it was written, so that another write may have the same time.
     pub fn is_early(self) -> bool {
         self.0 & 1 == 1
     }
@@ -52,7 +52,8 @@ impl MetadataDigest {
 pub struct Conventions {
     /// Whether metadata is returned as RFC 2047 words, instead of as the client has sent it.
     pub encodes_metadata: bool,
-    /// Whether SSE-S3 was somebody's choice, which destinations must honor.
+    /// Whether SSE-S3 is optional at this store. If so, an encrypted object was encrypted on purpose, which destinations must
+    /// honor.
     pub is_encryption_optional: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Finds the keys that probably hide others. This module does no I/O.
+//! Finds the keys that probably hide other keys from listings, as `a` hides `a/b` at MinIO. This module does no I/O.
 //!
 //! MinIO lists nothing below `a/` while `a` has any version or delete marker, and no request shows whether something is
 //! there. Any key can hide others, so only those are named that look like directories.
@@ -15,7 +15,8 @@ const HASH_DIGITS_MIN: usize = 16;
 #[serde(default)]
 pub struct Suspects {
     pub count: u64,
-    /// Some of them, each with whether it has data. Those without come first, because they are more likely directories.
+    /// Examples of these keys, each with whether it has data. Keys without data come first, because they are more likely
+    /// directories.
     examples: BTreeSet<(bool, String)>,
     last: String,
 }

@@ -9,13 +9,13 @@ use storage_core::clock::Clock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The most keys that wait. A scan finds the changes of the others.
+/// The maximum number of queued keys. A scan finds the changes of further keys.
 const KEYS_MAX: usize = 10_000;
 /// With this many keys waiting, a scan may be faster than listing each of them.
 const BURST_KEYS: usize = 500;
 /// Ceph sends an event before the write is listed, so a hint that found nothing is tried again after these delays.
 const RETRY_MILLIS: [u64; 3] = [200, 1000, 3000];
-/// The event of an object that is this old should have arrived.
+/// The age by which the event for a new object should have arrived.
 const EVENT_DUE_MILLIS: u64 = 5000;
 /// How long a feed counts as silent without new evidence. Its events may all go to another replicator by then.
 const SILENCE_MILLIS: u64 = 3_600_000;
@@ -52,7 +52,7 @@ impl Pending {
     }
 }
 
-/// What came of looking at a key.
+/// The result of refreshing a key for which a hint has arrived.
 pub enum Outcome {
     Done,
     /// The announced change may not have been visible yet.

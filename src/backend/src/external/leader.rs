@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The name of the lease, and of the note with the ID of its holder's term.
 pub(super) const TERM: &str = "leader";
-/// How long a leader that has died blocks the others, and how long a reply stays.
+/// The duration of the leader's lease: how long a dead leader blocks the other replicators. A reply is kept for the same time.
 const LEASE: Duration = Duration::from_secs(5);
 const RENEWAL: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(40);
-/// Longer than any call waits at the leader.
+/// The time limit for a call to the leader. It is longer than any call waits there.
 const CALL_MAX: Duration = Duration::from_secs(70);
 
 #[derive(Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub(super) enum Call {
     IsActiveMember,
 }
 
-/// What replaces a call in its note.
+/// The leader's reply, which replaces the call in its catalog note.
 #[derive(Serialize, Deserialize)]
 enum Reply {
     Done { value: Value, listed_millis: Option<u64> },
@@ -80,7 +80,7 @@ async fn route(store: &ExternalStore, call: Call) -> Result<Value, Error> {
     }
 }
 
-/// Returns `None` if the term ends without a reply.
+/// Forwards a call to the leader of `term`, and returns the reply. Returns `None` if the term ends without one.
 async fn forward(store: &ExternalStore, call: &Call, term: String) -> Result<Option<Value>, Error> {
     let calls = store.catalog(CALLS_CATALOG).await?.info.id;
     let (name, mut notes) = (format!("{term}/{}", entropy::id()), store.calls.subscribe());
@@ -109,7 +109,7 @@ async fn poll(store: &ExternalStore, calls: i64) {
     }
 }
 
-/// Leads or follows, and never returns.
+/// Takes part in the leader election, as leader or follower. It never returns.
 pub(super) async fn run(store: &ExternalStore) {
     if !store.db.is_shared() {
         return sharing::run(store).boxed().await;
@@ -123,7 +123,7 @@ pub(super) async fn run(store: &ExternalStore) {
     }
 }
 
-/// Reads the replies until it gets the lease, and then leads until it cannot renew that in time.
+/// Reads the leader's replies until this replicator gets the lease, and then leads until it cannot renew the lease in time.
 async fn campaign(store: &ExternalStore) -> Result<(), Error> {
     let (calls, term) = (store.catalog(CALLS_CATALOG).await?, entropy::id().to_string());
     let storage = InJournal { lease: (calls.info.id, term.clone()), ..store.role_storage.clone() };

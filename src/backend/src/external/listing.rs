@@ -20,7 +20,7 @@ pub struct Entry {
     pub is_marker: bool,
     pub is_latest: bool,
     pub modified_millis: u64,
-    /// Whether that time is a guess, as for a delete marker that MinIO hides.
+    /// Whether the modification time is a guess, as for a delete marker that MinIO hides.
     pub is_time_guessed: bool,
     pub etag: String,
     pub size_bytes: u64,
@@ -30,7 +30,7 @@ pub struct Entry {
     /// Whether the object is encrypted with a customer-provided key (SSE-C).
     pub has_customer_key: bool,
     pub kms_key: String,
-    /// MinIO lists the details. Other stores need further requests.
+    /// The object's details, if the listing includes them as MinIO's does. Other stores need further requests.
     pub(super) details: Option<Details>,
 }
 

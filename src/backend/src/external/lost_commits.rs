@@ -18,7 +18,7 @@ pub const DESTINATION: &str = "isthmus-source-to";
 pub enum Destination {
     #[default]
     Unnamed,
-    /// The object's own metadata may have left no space for the name.
+    /// The metadata names no destination, perhaps because the object's own metadata left no space for it.
     Omitted,
     /// The result of [`destination_of`].
     Named(String),
@@ -50,9 +50,9 @@ pub fn name_destination(metadata: &mut BTreeMap<String, String>, bucket: &str, k
 
 /// What may be missing from the rows of one key. Times are Unix milliseconds.
 pub struct LostCommits {
-    /// When the database's server last changed. That seldom loses a commit.
+    /// When the server of the journal's database last changed. Such a change seldom loses a commit.
     pub restarted_millis: u64,
-    /// When it was last replaced by a copy that may well lack commits, or 0.
+    /// When the database was last replaced by a copy that probably lacks commits, or 0 if it never was.
     pub rewound_millis: u64,
     /// The result of [`destination_of`] for this key.
     pub destination: String,

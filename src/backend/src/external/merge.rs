@@ -18,7 +18,7 @@ const COUNTER_STEP: u64 = 64;
 /// How close to an intent the time of a delete marker must be for the two to match.
 const MARKER_MILLIS: u64 = 60_000;
 
-/// The circumstances of a merge.
+/// What a merge needs to know about the store and the bucket, apart from the key's rows and listing.
 pub struct Context {
     /// The origin of the changes that the store's clients make.
     pub origin: Origin,
@@ -313,8 +313,8 @@ fn is_dated_plausibly(identity: &Identity, context: &Context) -> bool {
     Hlc::from_bits(identity.born).millis() <= context.now_millis + DATE_AHEAD_MAX_MILLIS
 }
 
-/// Whether an object in a copy stands for the version that its metadata names. If an older one with other data does already,
-/// a client of that store has written this one and kept the metadata.
+/// Whether an object in a rule's copy can be restored as the version that its metadata names. It cannot if an older object with
+/// other data already names that version: a client of that store has then written this object and kept the metadata.
 fn stands_for_named_version(rows: &Rows, identity: &Identity, entry: &Entry, context: &Context) -> bool {
     if !context.is_copy || !is_dated_plausibly(identity, context) {
         return false;

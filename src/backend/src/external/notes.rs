@@ -18,7 +18,7 @@ pub const RUNNING: Note<Scan> = Note("running", PhantomData);
 pub const COMPLETE: Note<Scan> = Note("complete", PhantomData);
 /// When a scan first reached the end of the bucket. All times are Unix milliseconds.
 pub const LISTED: Note<u64> = Note("listed", PhantomData);
-/// What the last scan that reached the end has listed.
+/// The key prefixes that the last scan to reach the end of the bucket has listed.
 pub const LISTED_PREFIXES: Note<Prefixes> = Note("listed-prefixes", PhantomData);
 /// The keys that are retried one by one.
 pub const FAILED_KEYS: Note<FailedKeys> = Note("failed-keys", PhantomData);
@@ -28,7 +28,7 @@ pub const ATTRIBUTES_READ: Note<u64> = Note("attributes-read", PhantomData);
 pub const FAILURE: Note<Problem> = Note("failure", PhantomData);
 /// The bucket's creation time, as the store reports it.
 pub const CREATED: Note<u64> = Note("created", PhantomData);
-/// Since when the bucket has not existed.
+/// The time since which the bucket has been missing, in Unix milliseconds.
 pub const MISSING: Note<u64> = Note("missing", PhantomData);
 /// When the bucket was found to be a different one with the same name.
 pub const RECREATED: Note<u64> = Note("recreated", PhantomData);

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub const LOCK_WAIT: Duration = Duration::from_secs(60);
 /// The most concurrent requests for the versions of one key.
 const REQUESTS_MAX: usize = 8;
-/// How long a tombstone is kept at least.
+/// The minimum time for which a tombstone is kept.
 const TOMBSTONE_MILLIS: u64 = 7 * 86_400_000;
 /// How long an import keeps the tombstone of an overwritten null version, of which a busy key collects many.
 const OVERWRITTEN_MILLIS: u64 = 10_000;
@@ -95,7 +95,8 @@ pub async fn observe(
 ) -> Result<(), Error> {
     let key = &snapshot.scope.key;
     if bucket.remote.misreads(key) {
-        // An earlier release has recorded replicas of such keys. No client has deleted them, so they get no tombstones.
+        // An earlier release has recorded replicas of keys that the store misreads. No client has deleted them, so they get no
+        // tombstones.
         rows.retain(|_, row| !row.version.is_live() && row.copies.is_empty());
         return Ok(());
     }
@@ -114,7 +115,7 @@ pub async fn observe(
         if row.digest().differs_from(details.digest) {
             gone.insert(entry.store_id.clone());
         } else if row.is_unread() && details.identity.is_some() && knows_replicas {
-            // It was taken for a client's write, and never sent.
+            // The unread replica was mistaken for a client's write, and has never been sent.
             rows.remove(&id);
         }
     }
@@ -187,8 +188,8 @@ async fn lost_commits(
     }))
 }
 
-/// Returns the IDs of the copies that were overwritten, and the entries whose details must be read, each with whether they
-/// never were.
+/// Returns the IDs of the copies that were overwritten, and the entries whose details must be read. Each entry comes with whether
+/// its details have never been read.
 fn triage<'a>(rows: &Rows, entries: &'a mut [Entry], depth: Depth) -> (BTreeSet<String>, Vec<(&'a mut Entry, bool)>) {
     let copies = rows.values().flat_map(|row| row.copies.iter().map(move |copy| (copy.store_id.as_str(), (row, copy))));
     let copies: BTreeMap<&str, (&Row, &StoredCopy)> = copies.collect();
@@ -217,7 +218,8 @@ fn triage<'a>(rows: &Rows, entries: &'a mut [Entry], depth: Depth) -> (BTreeSet<
     (overwritten, incomplete)
 }
 
-/// With `may_stay_unread`, an unreadable version gets a row all the same, so that links show it with the reason.
+/// Reads the details of a listed version into `entry`. With `may_stay_unread`, an unreadable version still gets a row, so that
+/// links show it with the reason.
 async fn read_details(bucket: &Bucket<'_>, entry: &mut Entry, may_stay_unread: bool) -> Result<(), Error> {
     let has_lock = bucket.store.bucket(bucket.name()).await?.object_lock;
     entry.details = match bucket.remote.details(&entry.key, &entry.store_id, has_lock).await {
@@ -229,7 +231,7 @@ async fn read_details(bucket: &Bucket<'_>, entry: &mut Entry, may_stay_unread: b
     Ok(())
 }
 
-/// Whether a row is a tombstone that can go once every consumer has delivered it. That requires a delete by the site that
+/// Whether a row is a tombstone that can be removed once every consumer has delivered it. That requires a delete by the site that
 /// wrote the version, because that site would otherwise send it again.
 fn is_expired(row: &Row, is_unversioned: bool, context: &Context) -> bool {
     let Some(purge) = row.version.purged().filter(|_| row.copies.is_empty() && row.intent.is_none()) else {

@@ -123,7 +123,7 @@ pub fn affects_one_key(error: &Error) -> bool {
     Cause::of(error).is_some_and(Cause::affects_one_key)
 }
 
-/// Returns an error that may pass.
+/// Returns the error for a failure that may be temporary.
 pub(super) fn unavailable(cause: Cause, message: impl std::fmt::Display) -> Error {
     with_code(cause.code(), message)
 }

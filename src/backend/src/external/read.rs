@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 /// The largest object whose data is kept between `prepare` and the read that follows it.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
-/// The limits of the data that is kept. An object that had to make space is read again.
+/// The size limit of the cache of prepared objects. An object that was evicted is read again.
 const KEPT_BYTES_MAX: usize = 48 << 20;
 const KEPT_OBJECTS_MAX: usize = 1024;
 /// The memory for small objects that are being read. Each counts at least as a connection's buffers.
@@ -48,7 +48,7 @@ struct Kept {
     data: Bytes,
 }
 
-/// The memory and concurrency that a store uses to prepare versions.
+/// The memory and concurrency limits that a store uses to prepare versions.
 pub struct Buffers {
     small: Semaphore,
     large: Semaphore,

@@ -26,11 +26,11 @@ use tokio::sync::Semaphore;
 
 /// The most entries that S3 returns in a page.
 pub const PAGE_ENTRIES: usize = 1000;
-/// The first page for one key is short, because the key may be the prefix of many others.
+/// The size of the first page when one key is listed. It is small, because the key may be the prefix of many others.
 const FIRST_PAGE_ENTRIES: usize = 100;
 /// The most versions of one key, all of which are in memory during a merge.
 pub const KEY_VERSIONS_MAX: usize = 20_000;
-/// A page with the longest keys, metadata and tags is smaller.
+/// The size limit of a response. A page with the longest keys, metadata and tags is smaller.
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 /// The most concurrent requests for metadata to one store.
 const REQUESTS_MAX: usize = 64;

@@ -8,7 +8,7 @@ use storage_model::wire::{self, Fields};
 
 /// The store's ID of a version that was written without versioning.
 pub const NULL: &str = "null";
-/// How long after it was given up a request may still take effect. S3 rejects older signatures.
+/// How long an abandoned request may still take effect. S3 rejects older signatures.
 pub(super) const DOUBT_MILLIS: u64 = 15 * 60_000;
 
 /// The rows of one key.
@@ -18,7 +18,8 @@ pub type Rows = BTreeMap<VersionId, Row>;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
     pub version: Version,
-    /// The store's versions that hold this one. There are several after it was written again to correct the key's order.
+    /// The versions in the store that hold this version's content. There are several after it was rewritten to correct the key's
+    /// order.
     pub copies: Vec<StoredCopy>,
     pub intent: Option<Intent>,
     /// When the oldest change that some consumer has not delivered was made, in Unix milliseconds.
@@ -39,7 +40,7 @@ pub struct StoredCopy {
     pub listed: Option<Fingerprint>,
 }
 
-/// Distinguishes the successive null versions of a key.
+/// The properties that distinguish the successive null versions of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     pub modified_millis: u64,

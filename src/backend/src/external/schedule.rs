@@ -8,7 +8,7 @@ pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time that each page of a listing adds to the default interval. It allows 1,000 listings a day.
 const PER_PAGE: Duration = Duration::from_millis(86_400);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Tags and locks cost requests for each version, so they are read at most once in this many intervals.
+/// The minimum number of scan intervals between two reads of tags and locks, which cost requests for each version.
 const ATTRIBUTE_INTERVALS_MIN: u64 = 12;
 /// The versions whose tags and locks may be read per interval on average, if no event reports their changes.
 pub(crate) const ATTRIBUTE_READS: u64 = 100;
@@ -20,7 +20,7 @@ const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 pub(super) enum Feed {
     /// There are no working events, or some have arrived since the last scan from a store that can drop them.
     Unreliable,
-    /// Such a store has reported no change since the last scan.
+    /// The store can drop events, and has reported no change since the last scan.
     Idle,
     /// A queue keeps each event until it is read, including those about tags.
     Queue,

@@ -68,7 +68,7 @@ pub struct Watched {
     bucket: String,
     pub prefixes: Mutex<Prefixes>,
     pub hints: HintQueue,
-    /// Only an import has them.
+    /// The deletes that are known to have been requested. Only the source of an import tracks them.
     pub(super) deletes: Option<Arc<KnownDeletes>>,
     /// Why this replicator cannot use the catalog.
     failure: Mutex<Option<Problem>>,
@@ -235,8 +235,8 @@ impl Watched {
         );
     }
 
-    /// Causes an event while only one can show that the bucket's events work. An idle bucket would otherwise stay as old as its
-    /// last scan, and exceed its lag objective.
+    /// Writes a probe object to cause an event, while only an event can show that the bucket's subscription works. An idle bucket
+    /// would otherwise stay as old as its last scan, and exceed its lag objective.
     async fn provoke_event(&self, store: &ExternalStore) {
         // The source of an import is only read, and replicators make all writes to the bucket of a drill.
         if store.purpose == super::Purpose::Import || self.bucket.starts_with(DRILL_PREFIX) {
@@ -248,7 +248,7 @@ impl Watched {
             if !store.events.awaits_proof(&self.bucket) {
                 attempts = 0;
             } else if attempts < PROVOCATIONS_MAX {
-                // Keys that may not write leave it to the next write of a client.
+                // If the credentials may not write, a client's next write confirms the subscription instead.
                 _ = super::write::probe(store, &self.bucket).await;
                 attempts += 1;
             }
@@ -354,7 +354,7 @@ impl Watched {
             if running.len() <= LOOKUPS_MAX / 2 {
                 for pending in self.hints.take(LOOKUPS_MAX - running.len()) {
                     running.push(async move {
-                        // A failure that lasts, and is not that of one key, leads to a scan, which reports it.
+                        // A lasting failure that affects more than one key leads to a scan, which reports it.
                         let outcome = match self.look(store, &pending).await {
                             Err(error) if is_busy(&error) => Outcome::Busy,
                             outcome => outcome.unwrap_or(Outcome::Failed),

@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 
 /// The most small versions that are merged at once. A link can have thousands in flight, and each needs a connection.
 const MERGES_MAX: usize = 64;
-/// Peers stream the data of larger versions.
+/// The largest version that counts as small. Peers stream the data of larger versions.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
 /// The most streamed versions that are merged at once. Others are refused, because while waiting they would use up the
 /// connection's flow-control credit, which the running ones need.

@@ -4,7 +4,7 @@ mod edit;
 use crate::s3::Error;
 use quick_xml::events::{BytesStart, Event};
 
-/// No S3 response nests deeper.
+/// The maximum nesting depth of a document. No S3 response nests deeper.
 const DEPTH_MAX: usize = 16;
 /// Bounds the memory of a document. A page of 1,000 versions has about 20,000 elements.
 const ELEMENTS_MAX: usize = 250_000;

@@ -21,7 +21,7 @@ use storage_object::bucket::name;
 
 /// The subject of findings about the old store as a whole.
 const SUBJECT: &str = "old store";
-/// What every migration from MinIO should know, because no request can find it out.
+/// The notes that apply to every migration from MinIO, because no request can check them.
 const MINIO_NOTES: [(&str, &str); 4] = [
     (
         "MinioCompatibility",

@@ -59,7 +59,8 @@ pub(super) fn client_of(endpoint: &Endpoint, shared: &SdkConfig) -> Client {
         .endpoint_url(&endpoint.url)
         .force_path_style(endpoint.path_style)
         .retry_config(RetryConfig::disabled())
-        // It would end a request after 5 s without a byte, while the target still works on it; `patience` watches instead.
+        // The SDK's stall protection would end a request after 5 s without a byte, while the target still works on it. `patience`
+        // enforces the timeout instead.
         .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
         .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
         .response_checksum_validation(ResponseChecksumValidation::WhenRequired)

@@ -85,8 +85,8 @@ impl Dialect {
         match self {
             Dialect::Aws => {}
             Dialect::Ceph => {
-                // Of an upload in parts it reads the id at the end. There is an epoch for the order as well, but it has 31 bits: too few
-                // for versions of the same second.
+                // Ceph reads the ID of a multipart upload when it is completed. It also accepts an epoch for the order, but 31
+                // bits are too few for versions of the same second.
                 if matches!(ask, Ask::Put | Ask::Complete | Ask::Marker) {
                     extra.query.push(("rgwx-version-id", uuid(version.id)));
                 }
@@ -150,8 +150,8 @@ pub(super) fn uuid(id: VersionId) -> String {
     [&text[..8], &text[8..12], &text[12..16], &text[16..20], &text[20..]].join("-")
 }
 
-/// RFC 3339 with nanoseconds. They contain the clock's counter, because MinIO orders the versions of a key by this
-/// time.
+/// Formats a timestamp as RFC 3339. The nanoseconds contain the clock's counter, because MinIO orders the versions of a key by
+/// this time.
 fn time(hlc: Hlc) -> String {
     let (millis, counter) = (hlc.millis(), hlc.bits() & 0xffff);
     let seconds = DateTime::from_secs(i64::try_from(millis / 1_000).unwrap_or(i64::MAX));

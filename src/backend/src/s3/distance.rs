@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub const CONNECTIONS_MIN: usize = 8;
-/// This leaves some of a bucket's `REQUESTS_MAX` for small requests.
+/// The maximum number of connections for object data. It leaves some of a bucket's `REQUESTS_MAX` for small requests.
 pub const CONNECTIONS_MAX: usize = 112;
 /// The share of the bandwidth-delay product for one connection. TCP keeps this much in flight up to about 1% loss.
 const CONNECTION_BYTES: f64 = 16_384.0;

@@ -17,7 +17,7 @@ const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 
 type Headers = Vec<(String, String)>;
 
-/// What decides the encryption of a target's replicas.
+/// The settings and observations that decide how a target's replicas are encrypted.
 #[derive(Default)]
 pub(super) struct Encryption {
     /// The KMS key that the rule names.
@@ -29,11 +29,11 @@ pub(super) struct Encryption {
 
 #[derive(Clone)]
 enum BucketDefault {
-    /// The bucket has none, or SSE-S3.
+    /// The bucket has no default encryption, or uses SSE-S3.
     WithoutKey,
-    /// SSE-KMS. The headers are sent all the same, because a bucket policy can require them.
+    /// The bucket uses SSE-KMS. Its headers are still sent, because a bucket policy can require them.
     Kms(Headers),
-    /// The credentials may not read it.
+    /// The credentials may not read the bucket's default encryption.
     Unknown,
 }
 

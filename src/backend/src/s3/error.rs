@@ -178,7 +178,7 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
         (_, "AccountIsDisabled" | "AccountProblem" | "AllAccessDisabled" | "UserSuspended") => {
             unfit(UnfitCause::AccessDenied, "the account is disabled; check its subscription and billing")
         }
-        // A fresh bucket is known everywhere after a while; until then it is asked for at the usual place.
+        // A new bucket is redirected until all of the service knows it, so the request is retried at the usual endpoint.
         (307, _) | (_, "TemporaryRedirect") => Error::Busy(said),
         (_, "AuthorizationHeaderMalformed" | "PermanentRedirect") | (301, _) => {
             unfit(UnfitCause::WrongRegion, "the bucket is in another region; correct the region setting")

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// The end of every User-Agent, by which the policy of a standby's bucket admits replicas.
 pub(crate) const AGENT: &str = "isthmus-replicator";
-/// The User-Agent of a request that stands for a client, and so does not get that ending.
+/// The User-Agent of a request that imitates a client, and therefore does not end in `AGENT`.
 pub(crate) const CLIENT_AGENT: &str = "isthmus-fence-test";
 
 /// A pool of connections. Clones share the pool.
@@ -32,7 +32,7 @@ pub(super) struct Hyper {
 #[derive(Debug)]
 struct Sender {
     client: Hyper,
-    /// How long a request may stand still; `None`: as usual.
+    /// The inactivity timeout of a request, or `None` for the default.
     patience: Option<Duration>,
 }
 

@@ -13,9 +13,10 @@ const VERSION_ID: &str = "isthmus-source-version-id";
 const SITE: &str = "isthmus-source-site";
 const ORDER: &str = "isthmus-source-order";
 const ETAG: &str = "isthmus-source-etag";
-/// Id and order in one, where the metadata of the object leaves no room for the others.
+/// The metadata name of the compact identity, which holds the ID and the order. It is used if the object's own metadata leaves no
+/// space for the full identity.
 const SHORT: &str = "isthmus";
-/// Most bytes of user metadata that S3 takes, names and values.
+/// The maximum size of user metadata in S3, counting names and values.
 const BYTES_MAX: usize = 2048;
 
 /// Identifies the source version of which an object at an external S3 target is a replica.
@@ -65,7 +66,7 @@ impl Identity {
             return long;
         }
         let short = self.short();
-        // A target that keeps ids can do without it, so it is not risked there.
+        // A target that keeps version IDs can do without the identity, so the size limit is not risked there.
         let size = SHORT.len() + short.1.len() + if keeps_ids { prefixes(1) } else { 0 };
         if taken + size > BYTES_MAX { Vec::new() } else { vec![short] }
     }

@@ -177,7 +177,7 @@ pub async fn keys_after(target: &Target, prefix: &str, after: &str) -> Result<(V
     Ok((page.into_iter().map(|entry| entry.key).collect(), next.is_some()))
 }
 
-/// A delete marker asked for by its id gives 405, without a body that would name the error.
+/// Whether an error means that the requested version is a delete marker. S3 answers with 405 and no error code.
 fn is_marker(error: &Error) -> bool {
     error.is_refused_with(405)
 }

@@ -18,7 +18,7 @@ pub const ANSWER_MAX: Duration = Duration::from_secs(30);
 pub const BODY_MAX: Duration = Duration::from_secs(120);
 /// The timeout for CompleteMultipartUpload, which can take several minutes according to the Amazon S3 API Reference.
 pub const ASSEMBLY_MAX: Duration = Duration::from_secs(15 * 60);
-/// The connection takes pieces of this size, and each is progress.
+/// The size of the chunks in which a body is passed to the connection. Each chunk counts as progress.
 pub const PIECE_BYTES: usize = 64 << 10;
 /// A connection's buffers take about this much of a request at once, which says nothing about the network's rate.
 const BUFFERED_BYTES: u64 = 256 << 10;
@@ -32,7 +32,7 @@ pub struct Progress(Mutex<Moved>);
 #[derive(Clone, Copy, Debug)]
 struct Moved {
     at: Instant,
-    /// The connection waits for bytes of this site, which may be held back by a limit.
+    /// Whether the connection is waiting for data from this site, which a bandwidth limit may delay.
     waits_for_us: bool,
 }
 
@@ -45,7 +45,7 @@ impl Progress {
         *self.0.lock() = Moved { at: Instant::now(), waits_for_us };
     }
 
-    /// When the request has stood still for this long.
+    /// Returns the time at which the request times out unless it makes progress.
     fn ends(&self, patience: Duration) -> Instant {
         let moved = *self.0.lock();
         if moved.waits_for_us { Instant::now() + patience } else { moved.at + patience }
@@ -67,7 +67,7 @@ impl Progress {
 /// A request body that records its progress for the inactivity timeout.
 pub struct Outgoing {
     body: Pin<Box<SdkBody>>,
-    /// What is left of the last piece of the body.
+    /// The unsent remainder of the body's last chunk.
     rest: Bytes,
     progress: Arc<Progress>,
     distance: Arc<Distance>,
@@ -108,7 +108,7 @@ impl Body for Outgoing {
     }
 
     fn size_hint(&self) -> SizeHint {
-        // Asked for before the first piece only.
+        // The size is only requested before the first chunk.
         Body::size_hint(&*self.body)
     }
 }

@@ -26,7 +26,7 @@ pub const CANARY: &str = ".isthmus/canary/";
 const RETENTION_MILLIS: u64 = 60_000;
 /// The age in milliseconds after which a leftover probe (canary) object can be deleted. Its retention has expired by then.
 pub const CANARY_MILLIS: u64 = 90_000;
-/// Most canaries looked through, and removed, at once.
+/// The maximum number of leftover probe (canary) objects that are listed and removed at once.
 const LEFT_MAX: usize = 10_000;
 const SWEPT_MAX: usize = 100;
 const OTHER_ID: &str = "it assigned a different version ID";
@@ -117,7 +117,7 @@ async fn probe(mut target: Target, want: Option<Dialect>, canary: &Canary) -> Re
     Ok(target)
 }
 
-/// Completes a probe with the canary that an earlier one has left.
+/// Completes a probe with the probe (canary) object that an earlier probe has left behind.
 async fn probe_with(
     mut target: Target,
     want: Option<Dialect>,
@@ -273,7 +273,7 @@ impl Target {
     }
 
     async fn try_unusual_key(&self, canary: &Canary) -> Result<bool, Error> {
-        // One that could not be deleted still has the answer.
+        // A canary that an earlier probe could not delete still shows whether the target keeps the key.
         let unusual = format!("{CANARY}/./");
         let left = self.versions_in(None, None, &format!("{}{CANARY}", canary.prefix), LEFT_MAX).await?;
         if left.iter().flatten().any(|found| found.key.contains(&unusual)) {
@@ -303,7 +303,7 @@ impl Target {
     pub async fn sweep(&self, prefix: &str, now_millis: u64) {
         let Ok(Some(left)) = self.versions_in(None, None, &format!("{prefix}{CANARY}"), LEFT_MAX).await else { return };
         for one in left.into_iter().take(SWEPT_MAX) {
-            // Its name begins with the time it was made at. A young one may be in use by another link.
+            // A canary's name begins with its creation time. A recent one may be in use by another link.
             let name = one.key.rsplit('/').next().unwrap_or_default();
             let made: u64 = name.split('-').next().and_then(|millis| millis.parse().ok()).unwrap_or_default();
             if made + CANARY_MILLIS < now_millis {
@@ -316,7 +316,7 @@ impl Target {
         let id = canary_id(canary.id, self.dialect, place);
         let key = format!("{}{CANARY}{}-{}", canary.prefix, canary.now_millis, canary.id);
         let (hlc, origin) = (Hlc::from_millis(canary.now_millis + u64::from(place)), Origin::new("canary"));
-        // A retention of its own, in the place of the default one of the bucket, which may last for years.
+        // The canary gets a retention of its own, because the bucket's default may last for years.
         let until_millis = canary.now_millis + RETENTION_MILLIS;
         let retention = self.has_lock.then_some(Retention { mode: RetentionMode::Governance, until_millis });
         let birth = Birth {
@@ -367,7 +367,7 @@ impl Target {
         self.may_not(e, "delete objects", "s3:DeleteObject")
     }
 
-    /// Names the right that is missing, if that is why.
+    /// Adds the name of the missing permission to an error, if the request was denied.
     fn may_not(&self, e: Error, what: &str, right: &str) -> Error {
         let Error::Denied(said) = e else { return e };
         let right = if self.is_mirror() { "reading, writing, listing and deleting" } else { right };

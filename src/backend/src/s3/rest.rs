@@ -103,7 +103,7 @@ impl Rest {
         self.0.vendor.get().copied()
     }
 
-    /// Whether SSE-S3 is somebody's choice at this server. AWS, and the servers that imitate it, apply it to everything.
+    /// Whether SSE-S3 is optional at this server. AWS, and the servers that imitate it, apply it to every object.
     pub(crate) fn is_encryption_optional(&self) -> bool {
         self.vendor().is_some()
     }
@@ -167,7 +167,8 @@ fn now() -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(SystemClock.now_millis())
 }
 
-/// As in the SDK, a bucket goes into the path if the host is an IP address, or if a wildcard certificate cannot cover it.
+/// Builds an object's URL. As in the SDK, the bucket goes into the path if the host is an IP address, or if a wildcard
+/// certificate cannot cover it.
 fn object_url(endpoint: &Uri, path_style: bool, bucket: &str, key: &str) -> String {
     let scheme = endpoint.scheme_str().unwrap_or_default();
     let authority = endpoint.authority().map_or("", |authority| authority.as_str());

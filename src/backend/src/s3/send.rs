@@ -31,13 +31,14 @@ use storage_object::Body;
 pub const NULL: &str = "null";
 /// Bodies up to this size are sent from memory, unless many are in flight; larger ones are always streamed.
 const BUFFER_MAX: u64 = 8 << 20;
-/// The signature of a larger object covers only its MD5, because a SHA-256 would slow down both sides.
+/// The largest body whose SHA-256 is signed. The signature of a larger one covers only its MD5, because hashing would slow down
+/// both sides.
 const HASHED_BYTES_MAX: u64 = 256 << 10;
-/// The most pieces of a streamed body between its reader and the socket.
+/// The maximum number of chunks of a streamed body that are buffered between its reader and the socket.
 const PIECES: usize = 4;
-/// The most tags of an object that S3 takes.
+/// The maximum number of tags on an S3 object.
 const TAGS_MAX: usize = 10;
-/// The largest block that Azure takes.
+/// The maximum size of a block in Azure.
 const BLOCK_BYTES_MAX: u64 = 4000 << 20;
 
 /// Reads a body piece by piece, in sizes that the caller chooses.
@@ -52,7 +53,7 @@ impl BodyReader {
         BodyReader { body, rest: Bytes::new() }
     }
 
-    /// The next piece of at most `most` bytes.
+    /// Returns the next chunk of the body, of at most `most` bytes.
     async fn next(&mut self, most: u64) -> Result<Bytes, Error> {
         while self.rest.is_empty() {
             match self.body.next().await {
@@ -132,8 +133,8 @@ impl Target {
         size_bytes > HASHED_BYTES_MAX && streams_bodies(self)
     }
 
-    /// Takes the error of an upload with an unsigned body. A bucket policy can require signed bodies, so a refusal is not
-    /// final, and the next attempt has one.
+    /// Handles the error of an upload with an unsigned body. A bucket policy can require signed bodies, so a refusal becomes a
+    /// temporary error, and the next attempt is signed.
     pub(super) fn unsigned_failed(&self, size_bytes: u64, error: Error) -> Error {
         if size_bytes > BUFFER_MAX || error.is_refused_with(412) || self.is_mirror() {
             return error;
@@ -256,7 +257,8 @@ impl Target {
             self.limited(async { request.send().await.map_err(of) }).await
         };
         let purged = match purge(false).await {
-            // Its retention ended here, or somebody who may bypass it ended the version.
+            // Retry with the governance bypass: the retention has ended at this site, or a user who may bypass it deleted the
+            // version.
             Err(first @ (Error::Refused(_) | Error::Denied(_))) if self.has_lock => match purge(true).await {
                 // This may only say that bypassing is not allowed, whereas the first response names the lock.
                 Err(Error::Denied(_)) if refusal::protection(&first).is_some() => Err(first),
@@ -286,7 +288,7 @@ impl Target {
         let request = self.client.get_object_tagging().bucket(&self.bucket).key(key).version_id(remote_id);
         let found = self.limited(async { Ok(request.send().await) }).await?;
         let found = match found {
-            // Ceph's gateway tells a system user so that there are none.
+            // Ceph's gateway gives a system user this response if there are no tags.
             Err(SdkError::ServiceError(e)) if e.raw().status().is_success() && e.raw().body().bytes() == Some(b"") => {
                 return Ok(BTreeMap::new());
             }
@@ -392,7 +394,7 @@ impl Target {
         let sent = birth.headers.iter().filter(|(name, _)| *name != "x-amz-storage-class");
         let mut headers: Vec<(String, String)> = sent.map(|(name, value)| (name.clone(), value.clone())).collect();
         if !birth.headers.contains_key("content-type") {
-            // What S3 shows for such an object. Other servers have other defaults.
+            // This is the default that S3 shows for such an object. Other servers have other defaults.
             headers.push(("content-type".into(), "binary/octet-stream".into()));
         }
 
@@ -481,7 +483,7 @@ fn in_words(birth: &Birth) -> Vec<(String, String)> {
     birth.metadata.iter().map(|(name, value)| (name.clone(), word(value))).collect()
 }
 
-/// A value of user metadata as a header can hold it: characters beyond ASCII as words of RFC 2047, as S3 shows them.
+/// Encodes a user metadata value for a header. Non-ASCII characters become RFC 2047 encoded words, as S3 returns them.
 fn word(value: &str) -> String {
     if value.bytes().all(|b| matches!(b, b' '..=b'~')) {
         return value.into();

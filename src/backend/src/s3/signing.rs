@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause doubles between these with each refusal.
+/// The shortest time for which bodies are signed after a refusal. It doubles with each further refusal, up to a limit.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 

@@ -38,7 +38,7 @@ impl S3Tier {
         e: SdkError<E>,
     ) -> String {
         let why = match error::of(e) {
-            // Its advice is about Peer documents.
+            // The error's own advice refers to Peer resources.
             Error::Unfit { reason, .. } => format!("{reason}; check store.tiers"),
             other => other.to_string(),
         };

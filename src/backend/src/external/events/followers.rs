@@ -40,11 +40,11 @@ pub struct FeedStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Subscription {
     Working,
-    /// The bucket's next event shows that it does.
+    /// The subscription is unconfirmed until the bucket's next event arrives.
     Unproven,
-    /// It sends only some, so no event proves anything.
+    /// The bucket sends only some of its events, so no event can confirm the subscription.
     Partial,
-    /// It sends none. The text has the remedy.
+    /// The bucket sends no events. The text has the remedy.
     Missing(String),
 }
 
@@ -90,7 +90,7 @@ impl Follower {
         *self.subscription.lock() = subscription;
     }
 
-    /// Leaves it to the bucket's next event to prove the subscription, unless one has done so.
+    /// Marks the subscription as waiting for the bucket's next event, unless an event has already confirmed it.
     pub fn await_event(&self) {
         let mut subscription = self.subscription.lock();
         if *subscription != Subscription::Working {
@@ -102,7 +102,7 @@ impl Follower {
     pub fn confirm_subscription(&self) {
         let works = *self.subscription.lock() == Subscription::Working;
         if !works {
-            // The request comes first, so that the bucket never looks current in between.
+            // The scan is requested first, so that the bucket never looks current in between.
             self.hints.rescan();
             self.set_subscription(Subscription::Working);
         }

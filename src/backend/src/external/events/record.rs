@@ -4,7 +4,7 @@ use storage_core::percent::decode_query;
 
 const KEY_BYTES_MAX: usize = 1024;
 
-/// A reason to look at one key.
+/// A notice from an event that one key may have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hint {
     pub key: String,
@@ -19,7 +19,7 @@ pub enum HintKind {
     Created,
     MarkerCreated,
     Removed,
-    /// The tags, retention or legal hold have changed, which no listing shows.
+    /// The tags, retention or legal hold have changed, which a listing does not show.
     Attributes,
 }
 

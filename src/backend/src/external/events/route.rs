@@ -20,7 +20,7 @@ pub(super) enum Destination {
     Queue {
         arn: String,
     },
-    /// Its webhook, to which a topic of the user's should push.
+    /// The replicator's webhook, to which a topic that the user has created should push.
     Webhook,
 }
 
@@ -44,12 +44,12 @@ pub(super) enum Route {
     Direct,
     /// The queue gets only some keys or some kinds of event.
     Partial,
-    /// Only an event can tell, because a topic, a function or EventBridge may pass it on.
+    /// Only an event can show whether the route works, because a topic, a function or EventBridge may forward events.
     Unknown,
     Absent,
 }
 
-/// Judges a configuration. `is_within` says whether all keys that matter have a prefix.
+/// Classifies a bucket's notification configuration. `is_within` says whether all keys that matter have a prefix.
 pub(super) fn of(configuration: &Element, destination: &Destination, is_within: impl Fn(&str) -> bool) -> Route {
     let is_own =
         |entry: &&Element| matches!(destination, Destination::Queue { arn } if is_same(entry.text("Queue"), arn));

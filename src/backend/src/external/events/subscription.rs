@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long AWS may take to apply a change of a bucket's notifications, according to its manual.
 const TAKES_EFFECT_AFTER: Duration = Duration::from_secs(5 * 60);
-/// The time between two reads of a bucket's notifications, and that time while an operator may be repairing them.
+/// The interval between two reads of a bucket's notification configuration. `RECHECK_EVERY` applies while an operator may be
+/// repairing it.
 pub(in crate::external) const CHECK_EVERY: Duration = Duration::from_secs(15 * 60);
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
 /// The time between scans of a bucket whose new subscription has not shown an event yet.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// A notification holds one record, with the object's metadata and tags.
+/// The size limit of a notification, which holds one record with the object's metadata and tags.
 const BODY_BYTES_MAX: usize = 128 << 10;
 
 /// Serves `POST /events` for the site's own store and `POST /events/{peer}` for a Peer. `find` returns that store's feeds.

@@ -71,7 +71,7 @@ impl Remote {
         let request = || self.object(Method::GET, key).query("comp", "blocklist").query("blocklisttype", "committed");
         let list = match self.fetch(request).await.and_then(|(_, body)| Element::parse_any(&body)) {
             Ok(list) => list,
-            // The download finds out why.
+            // The download reports the cause of the failure.
             Err(s3::Error::NotFound | s3::Error::Refused(_)) => return Ok(Vec::new()),
             Err(error) => return Err(failed(error, &self.bucket, "reading blobs (r)")),
         };

@@ -20,7 +20,7 @@ use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_model::version::{Birth, Guards, Hlc, Stamp, Version, VersionId, merge};
 
-/// How often the newest version is written again in one call, while clients keep writing to the key.
+/// The maximum number of times that one call rewrites the newest version while clients keep writing to the key.
 const REWRITES_MAX: usize = 4;
 
 /// The exclusive right to write to one key.
@@ -99,8 +99,8 @@ impl<'a> KeyWriter<'a> {
         self.guard.save().await
     }
 
-    /// Finds out whether a failed write took effect. The longer that is unknown, the more likely a client's delete marker
-    /// is mistaken for ours.
+    /// Finds out whether a failed write took effect. The longer the outcome is unknown, the more likely a client's delete marker
+    /// is mistaken for the replicator's.
     async fn resolve(&mut self, id: VersionId) -> Result<bool, Error> {
         let copies = self.row(id).copies.len();
         self.refresh(Depth::Listing).await?;
@@ -125,7 +125,7 @@ impl<'a> KeyWriter<'a> {
         Ok(())
     }
 
-    /// Returns `None` if the store created no delete marker, because the key already reads as deleted.
+    /// Creates a delete marker in the store. Returns `None` if the store created none, because the key already reads as deleted.
     async fn put_marker(&mut self, version: &Version) -> Result<Option<StoredCopy>, Error> {
         let store_id = match self.target.dialect() {
             Dialect::Aws => {
@@ -299,7 +299,7 @@ impl<'a> KeyWriter<'a> {
         self.target.guard(&self.key, &copy.store_id, &guards, now_millis).await.map(|()| short)
     }
 
-    /// Writes the newest version again while another one is on top of it.
+    /// Rewrites the newest version until the store serves it as the key's current version.
     async fn uncover_newest(&mut self) -> Result<(), Error> {
         for _ in 0..REWRITES_MAX {
             let hidden = self.listed.as_ref().and_then(|listed| plan::hidden(&self.guard.rows, listed));

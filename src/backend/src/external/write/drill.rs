@@ -13,7 +13,7 @@ use hyper::Method;
 use storage_api::drill::{OBJECT_BYTES_MAX, check_scope};
 use storage_object::site_roles::FailoverRoles;
 
-/// More versions than any drill writes.
+/// The limit for listing a drill's versions. No drill writes this many.
 const VERSIONS_MAX: usize = 1_000_000;
 /// The number of keys that are removed at once.
 const AT_ONCE: usize = 16;
@@ -49,7 +49,7 @@ async fn make(store: &ExternalStore, bucket: &str) -> Result<(), Error> {
 
 /// Puts an object, or a delete marker if there are no `bytes`.
 async fn write(store: &ExternalStore, bucket: &str, key: &str, bytes: Option<Bytes>) -> Result<DrillReply, Error> {
-    // The role stands for the balancer, which sends no client to a site that is not active.
+    // The role check takes the place of a load balancer, which sends no client to a site that is not active.
     let admitted = leader::ask::<()>(store, leader::Call::Admit(bucket.into())).await;
     admitted.map_err(|error| Error::Conflict(error.to_string()))?;
     let mut guard = store.lock(bucket, key).await?;

@@ -1,4 +1,4 @@
-//! Keeps clients from writing to a standby's bucket, with one statement in its policy.
+//! Keeps clients from writing to a standby's bucket, with one statement (the fence) in its bucket policy.
 //!
 //! Clients often have the same keys as the replicator, so the statement tells them apart by User-Agent.
 //! This prevents mistakes, but does not control access. The journal records a bucket before it gets the statement, and until a
@@ -25,7 +25,7 @@ use storage_object::bucket::name::DRILL_PREFIX;
 use storage_object::site_roles::Patterns;
 use tokio::time::{Instant, sleep};
 
-/// Begins the journal's subject for each bucket that may have the statement.
+/// The prefix of the journal subjects that record which buckets may have the fence statement.
 const RECORD: &str = "failover-fence/";
 /// How many test writes must agree where the store's servers may learn of a policy at different times.
 const LAGGING_TESTS: usize = 8;
@@ -57,9 +57,9 @@ pub type Verdict = Result<(), Unenforceable>;
 /// What a process knows about the fences of its store.
 #[derive(Default)]
 pub(super) struct State {
-    /// The buckets that may have the statement, or `None` until the journal has been read.
+    /// The buckets that may have the fence statement, or `None` until the journal has been read.
     recorded: Mutex<Option<BTreeSet<String>>>,
-    /// The outcome of the last trial, which holds only for its keys.
+    /// The outcome of the last trial of the fence. It is valid only for the endpoint and credentials that were tested.
     tried: Mutex<Option<(s3::Endpoint, Verdict)>>,
 }
 
@@ -85,17 +85,18 @@ impl<'a> PolicyFence<'a> {
         Ok(())
     }
 
-    /// Lists the buckets that may have the statement.
+    /// Lists the buckets that may have the fence statement.
     pub fn buckets(self) -> BTreeSet<String> {
         self.state().recorded.lock().clone().unwrap_or_default()
     }
 
-    /// Whether one of the selected buckets may refuse clients, which any can until the record has been read.
+    /// Whether one of the selected buckets may refuse clients. Any bucket may until the record of fenced buckets has been read.
     pub fn may_deny(self, selects: impl Fn(&str) -> bool) -> bool {
         self.state().recorded.lock().as_ref().is_none_or(|names| names.iter().any(|name| selects(name)))
     }
 
-    /// Adds the statement, and keeps all others. It fails until a client's write shows the effect.
+    /// Adds the fence statement to a bucket's policy, and keeps all other statements. It fails until a test write shows the
+    /// effect.
     pub async fn set(self, bucket: &str) -> Result<(), Error> {
         let _lock = self.lock(bucket).await?;
         let policy = self.read(bucket).await.map_err(|error| failed(bucket, error))?;
@@ -109,7 +110,7 @@ impl<'a> PolicyFence<'a> {
         self.confirm(bucket, |access| access == Access::OnlyReplicator).await
     }
 
-    /// Removes the statement, also one without a record. It fails until a client's write shows the effect.
+    /// Removes the fence statement, even if the journal has no record of it. It fails until a test write shows the effect.
     pub async fn remove(self, bucket: &str) -> Result<(), Error> {
         match self.lift(bucket).await {
             Ok(()) | Err(Error::NoSuchBucket(_)) => self.forget(bucket).await,
@@ -160,7 +161,7 @@ impl<'a> PolicyFence<'a> {
         Err(Error::Unavailable("a test write does not show that the change of its policy has taken effect".into()))
     }
 
-    /// Returns whether the fence works with the present keys, or `None` if no trial has shown that.
+    /// Returns whether the fence works with the current credentials, or `None` if no trial has shown that.
     pub fn verdict(self) -> Option<Verdict> {
         if self.is_minio() {
             return Some(Err(Unenforceable::AnonymousOnly));

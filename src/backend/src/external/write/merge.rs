@@ -105,7 +105,7 @@ async fn create(writer: &mut KeyWriter<'_>, version: Version, body: Option<Body>
         }
     } else if let Some(newer) = newer {
         if version.is_delete_marker() {
-            // In the store, it would hide the newer version. It is written if it ever becomes the newest.
+            // In the store, this version would hide the newer one. It is written if it ever becomes the newest.
             return record(writer, version).await;
         }
         // The newer version will have to be written again, so it must not be covered unless it can be read.
@@ -120,8 +120,8 @@ async fn create(writer: &mut KeyWriter<'_>, version: Version, body: Option<Body>
     writer.refresh(Depth::Listing).await
 }
 
-/// Gives a delete marker the copy that a rebuilt catalog took for a local delete, if there is one. That delete is withdrawn,
-/// because peers may have received it.
+/// Assigns to a peer's delete marker the copy that a rebuilt catalog mistook for a local delete, if there is one. The mistaken
+/// delete is withdrawn, because peers may have received it.
 async fn replace_stand_in(writer: &mut KeyWriter<'_>, marker: &Birth) -> Result<bool, Error> {
     let catalog = writer.store.catalog(writer.bucket).await?;
     let (rows, site) = (&writer.guard.rows, writer.store.origin().clone());

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The most buckets that are handled at once, and the most whose settings are polled after one listing.
 const AT_ONCE: usize = 16;
-/// How long a request waits for a round.
+/// How long a request waits for a round of the background loop.
 const ROUND_MAX: Duration = Duration::from_secs(50);
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(crate) struct State {
     listed: BTreeSet<String>,
     /// When the last listing began, or `None` if the next round must look at all names.
     pub listed_millis: Option<u64>,
-    /// When each name is polled next.
+    /// When each bucket is polled next, in Unix milliseconds.
     poll_millis: BTreeMap<String, u64>,
     due: BTreeSet<String>,
     is_working: bool,
@@ -70,7 +70,8 @@ impl State {
         views.collect()
     }
 
-    /// Returns a bucket's binding if its objects may travel now.
+    /// Returns a bucket's name and its binding with `peer` if both sites are ready to replicate its objects in the given
+    /// direction.
     fn cleared(&self, peer: &str, name: &str, is_sending: bool) -> Option<(String, Binding)> {
         let exchange = &self.peers.get(peer)?.exchange;
         let (ours, theirs) = exchange.ours(name).zip(exchange.theirs(name))?;
@@ -90,14 +91,15 @@ async fn until(store: &ExternalStore, limit: Duration, holds: impl Fn(&State) ->
     timeout(limit, store.sharing.subscribe().wait_for(holds)).await.is_ok()
 }
 
-/// Waits until everything that has been received is applied, because a message acknowledges that.
+/// Waits until every received change is applied, because the next message to a peer acknowledges those changes.
 async fn settle(store: &ExternalStore) -> Result<(), Error> {
     let is_over = until(store, ROUND_MAX, |state| state.is_idle() || state.error.is_some()).await;
     let error = if is_over { store.sharing.borrow().error.clone() } else { Some("it is reading its buckets".into()) };
     error.map_or(Ok(()), |why| Err(Error::Unavailable(why)))
 }
 
-/// Has the leader answer a request. Each replicator keeps its own configuration, for the time when it leads.
+/// Sends a site replication request to the leader. Each replicator also keeps the configuration itself, in case it becomes the
+/// leader.
 pub(super) async fn ask(store: &ExternalStore, request: Request) -> Result<Option<Response>, Error> {
     if let Request::Configure { peers } = request {
         store.sharing.send_modify(|state| state.configure(peers));
@@ -112,7 +114,8 @@ pub(super) async fn ask(store: &ExternalStore, request: Request) -> Result<Optio
     Ok(response)
 }
 
-/// Forgets what another leader may have outdated. The revisions must not repeat those of that one.
+/// Discards the state that a previous leader may have outdated, and starts with revision numbers that no previous leader has
+/// used.
 pub(crate) async fn restart(store: &ExternalStore) -> Result<(), Error> {
     store.sharing.send_modify(|state| {
         let earlier = std::mem::replace(state, State { revision: store.clock.now_millis() << 10, ..State::default() });
@@ -210,7 +213,7 @@ async fn round(store: &ExternalStore) -> Result<(), Error> {
     Ok(())
 }
 
-/// Brings one name up to date, saves it, and then tells the peers. Only the journal can make it fail.
+/// Brings the entry of one bucket name up to date, saves it, and then notifies the peers. It fails only if the journal does.
 async fn follow(store: &ExternalStore, name: &str, is_polled: bool) -> Result<(), Error> {
     let mut views = store.sharing.borrow().views(name);
     let before = Entry::load(store, name).await?;

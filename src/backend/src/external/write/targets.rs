@@ -11,7 +11,7 @@ use storage_model::version::VersionId;
 
 /// The time between checks of a bucket's versioning and Object Lock.
 const RECHECK_MILLIS: u64 = 10_000;
-/// How long a failed probe also answers for the writes that waited for it.
+/// How long the error of a failed probe is reused for the writes that waited for that probe.
 const FAILURE_MILLIS: u64 = 500;
 
 #[derive(Default)]

@@ -8,7 +8,7 @@ const STEM_CHARS_MAX: usize = 100;
 
 /// The names of one kind of account.
 pub struct Names {
-    /// The names that exist here or have been given out.
+    /// The names that exist at this site or have already been assigned.
     taken: BTreeSet<String>,
     /// The names at MinIO, which no other account may be renamed to.
     reserved: BTreeSet<String>,

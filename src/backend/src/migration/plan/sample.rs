@@ -37,7 +37,7 @@ pub struct Sample {
 
 #[derive(Default)]
 struct SizeClass {
-    /// Every `1 << halvings`-th version.
+    /// The sampled versions: one of every `1 << halvings`.
     chosen: Vec<ListedVersion>,
     halvings: u32,
     versions: u64,

@@ -104,7 +104,7 @@ pub(super) fn outline(document: &Value) -> anyhow::Result<Policy> {
     Policy::parse(&fields.into(), Owner::Users).map_err(|why| anyhow!(why))
 }
 
-/// Go writes an empty list as `null`.
+/// Whether a value is an empty list, which Go writes as `null`.
 fn is_empty_list(value: &Value) -> bool {
     value.is_null() || value.as_array().is_some_and(Vec::is_empty)
 }

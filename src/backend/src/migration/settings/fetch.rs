@@ -63,7 +63,7 @@ pub const ACL: Kind = kind("acl", "AccessControlPolicy", "s3:GetBucketAcl", None
 #[derive(Default)]
 pub struct Fetched {
     pub is_minio: bool,
-    /// Whether SSE-S3 is nobody's choice at this store.
+    /// Whether the store applies SSE-S3 to every object, so that it does not reflect a user's choice.
     pub encrypts_everything: bool,
     pub documents: BTreeMap<Kind, Element>,
     pub policy: Option<Value>,
@@ -170,7 +170,7 @@ async fn quota(rest: &Rest, bucket: &str, is_minio: bool) -> Result<Option<u64>,
     let subject = format!("the quota of bucket {bucket}");
     let bytes = retry(|| body(rest.path(Method::GET, QUOTA_PATH).query("bucket", bucket), DOCUMENT_BYTES_MAX)).await;
     let bytes = match bytes {
-        // Older releases answer so for a bucket without a quota. Any local quota is left as it is.
+        // Older releases give this response for a bucket without a quota. Any local quota is left as it is.
         Err(error) if error == s3::Error::NotFound || error.is_refused_with(ADMIN_UNSUPPORTED) => return Ok(None),
         bytes => bytes.map_err(|error| Error::reading(&subject, "admin:GetBucketQuota", error))?,
     };

@@ -19,9 +19,9 @@ const ACTIONS: [&str; 9] = [
 /// A statement that refuses everybody's writes except the replicator's.
 #[derive(Clone, Copy)]
 pub(super) enum Statement {
-    /// For all keys.
+    /// The statement that covers all keys.
     Fence,
-    /// For one reserved key, so that one which a crash leaves behind does no harm.
+    /// The statement that covers one reserved key, so that it does no harm if a crash leaves it behind.
     Trial,
 }
 
@@ -78,7 +78,7 @@ impl Policy {
         self.statements.iter().any(|it| statement.is(it))
     }
 
-    /// Returns the user's own policy.
+    /// Returns the user's own policy, without the statements that isthmus has added.
     pub fn restored(&self) -> Policy {
         let mut policy = self.clone();
         policy.statements.retain(|it| !Statement::Fence.is(it) && !Statement::Trial.is(it));

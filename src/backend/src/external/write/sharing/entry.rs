@@ -13,12 +13,12 @@ use storage_core::shared_buckets::{Binding, BucketState, BucketStatus, standing}
 use storage_model::version::Hlc;
 use storage_s3::shared_settings::{check_register, digest_of};
 
-/// How soon a name with an obstacle is tried again.
+/// The delay before a bucket that could not be updated is retried.
 const RETRY: Duration = Duration::from_secs(20);
-/// The steps that one peer can cause: tombstones, a deletion and a creation.
+/// The maximum number of steps that one peer can cause for a bucket name: tombstones, a deletion and a creation.
 const STEPS_MAX: usize = 3;
 
-/// What a round knows about the name at one peer.
+/// The state of a bucket name at one peer, as known in the current round.
 pub(super) struct View {
     pub peer: String,
     pub consent: Consent,
@@ -34,12 +34,13 @@ pub(super) type At<'a> = (&'a ExternalStore, &'a str);
 pub(crate) struct Entry {
     pub notice: Notice,
     pub bindings: BTreeMap<String, Binding>,
-    /// The settings as the store last showed them. It rewrites what it is given, so the registers cannot reveal a change.
+    /// The settings as the store last showed them. The store normalizes the values that it is given, so the registers cannot
+    /// reveal a change.
     seen: settings::Values,
     /// The settings that have changed so recently that the store may still show earlier values.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     settling: BTreeMap<Setting, Settling>,
-    /// The timestamps of the peers' writes that the store has rejected, and without which objects can still travel.
+    /// The timestamps of the peers' writes that the store has rejected, and that do not block the replication of objects.
     rejected: BTreeMap<Setting, u64>,
     changed_millis: u64,
 }
@@ -209,7 +210,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Renews the binding with a peer, and returns what there is to report.
+    /// Updates the bucket's binding with a peer, and returns the bucket's status for that peer.
     pub(super) fn judge(&mut self, name: &str, site: &str, view: &View, since_millis: u64) -> Option<BucketStatus> {
         let (ours, theirs, earlier) = (self.notice_for(view), view.theirs.as_deref(), self.bindings.remove(&view.peer));
         let (state, mut detail) = match &view.obstacle {

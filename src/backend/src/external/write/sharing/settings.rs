@@ -15,7 +15,7 @@ use storage_s3::provision::settings::{BucketSettings, RetentionSetting};
 use storage_s3::shared_settings;
 
 const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
-/// The reads that must agree on the store's own part of a setting. Two values that alternate pass once in 2,048 times.
+/// How many reads must agree on the unshared part of a setting. Two alternating values pass this test once in 2,048 times.
 const AGREEING_READS: usize = 12;
 /// The settings that do not have their default.
 pub(super) type Values = BTreeMap<Setting, String>;
@@ -55,7 +55,7 @@ fn xml(document: &Element) -> Option<String> {
     (!document.children.is_empty()).then(|| document.to_string())
 }
 
-/// Returns `None` if the bucket does not exist. It takes seven requests.
+/// Reads a bucket's shared settings, which takes seven requests. Returns `None` if the bucket does not exist.
 pub(super) async fn read(store: &ExternalStore, bucket: &str) -> Result<Option<Values>, Error> {
     store.forget_settings(bucket);
     let Some(found) = Box::pin(buckets::describe(store, bucket)).await? else { return Ok(None) };

@@ -21,12 +21,12 @@ pub(super) struct Settling {
     has_unseen_write: bool,
 }
 
-/// What a read means.
+/// The interpretation of a value that was read from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reading {
-    /// It may be outdated, and is ignored.
+    /// The value may be outdated, and is ignored.
     Stale,
-    /// It is the value that the sites share.
+    /// The value is the one that the sites share.
     Shared,
     /// A client has changed the setting since the last read.
     Edit,
@@ -34,12 +34,12 @@ pub(super) enum Reading {
     EditAfterWrite,
 }
 
-/// What the store has shown, and what this site knew before.
+/// A value that was read from the store, compared with what this site knew before.
 pub(super) struct Read<'a> {
     pub shown: &'a Digest,
-    /// Whether it differs from the last read that counted.
+    /// Whether the value differs from that of the last read that was not ignored.
     pub is_new: bool,
-    /// Whether it has the effect of the value that the sites share.
+    /// Whether the value has the same effect as the one that the sites share.
     pub is_shared: bool,
 }
 

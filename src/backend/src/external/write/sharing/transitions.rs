@@ -5,7 +5,7 @@ use crate::external::xml::Element;
 use std::collections::BTreeSet;
 
 const TRANSITIONS: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];
-/// The elements of a rule that are no actions.
+/// The elements of a lifecycle rule that are not actions.
 const SCOPE: [&str; 4] = ["ID", "Status", "Prefix", "Filter"];
 
 fn is_transition(element: &Element) -> bool {
