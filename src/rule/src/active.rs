@@ -72,7 +72,7 @@ impl Active {
         self.draft.value.id()
     }
 
-    /// Records where the resource is now, and copies it only if that has changed.
+    /// Updates the resource's location, and clones the resource only if the location has changed.
     pub fn set_place(this: &mut Arc<Active>, new: String) {
         if this.draft.place != new {
             Arc::make_mut(this).draft.place = new;

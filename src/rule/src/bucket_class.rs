@@ -93,7 +93,7 @@ impl Class {
         }
     }
 
-    /// Says how teams can get past the class, and which field prevents each.
+    /// Describes how teams can circumvent the class's restrictions, and which field prevents each way.
     pub fn gaps(&self) -> Vec<String> {
         let spec = &self.spec;
         let is_unlimited = self.namespace_bytes.is_none() || self.buckets_max.is_none();

@@ -4,7 +4,7 @@ use super::accept::{UnusableField, parse_duration};
 use super::resource::changes::Changes;
 use super::resource::shared::Switch;
 
-/// The default, which `store/external/schedule.rs` lengthens for a large bucket with working events.
+/// The default scan interval, which `backend/external/schedule.rs` lengthens for a large bucket with working events.
 const SCAN_INTERVAL_MILLIS: u64 = 5 * 60_000;
 const SCAN_INTERVAL_MILLIS_MIN: u64 = 1_000;
 

@@ -56,7 +56,7 @@ impl Invalid {
 /// One Bucket or BucketAccess.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Claim<S> {
-    /// Empty for a resource in a file.
+    /// The resource's UID, which is empty for a resource in a file.
     pub uid: String,
     pub generation: u64,
     /// Whether the resource only waits for its finalizers.

@@ -30,7 +30,7 @@ pub struct Derivation {
 /// Where a member accepts permanent deletes, and whether it accepts batches.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Acceptance {
-    /// Whether it does in all buckets of its SiteReplication.
+    /// Whether the member accepts permanent deletes in all buckets of its SiteReplication.
     pub is_general: bool,
     pub windows: Windows,
     pub publishes: bool,
@@ -83,7 +83,8 @@ pub fn add(
     derivation
 }
 
-/// A bucket that is new at either site gets a new link, which sends everything.
+/// Returns the UID of a derived rule. It depends on the binding, so a bucket that is new at either site gets a new link, which
+/// sends everything.
 fn uid(stable: &str, binding: &Binding) -> String {
     let digest = Sha256::digest(format!("{stable}/{}/{}", binding.local_id, binding.peer_id));
     format!("{UID_PREFIX}{}", hex::encode(&digest[..12]))

@@ -5,8 +5,8 @@ use super::{Rule, RuleSet};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// Lets a rule that was active with `Own` keep it. Earlier releases stored that default, and an upgrade must not begin to
-/// send other sites' data. `last` is the active version of the resource `json`.
+/// Keeps `forward: Own` in a rule that was active with that value. Earlier releases stored that default, and an upgrade must not
+/// begin to send other sites' data. `last` is the active version of the resource `json`.
 pub(super) fn inherit(json: &mut Json, last: &Json) {
     if json["spec"].get("forward").is_none() && last["spec"]["forward"] == "Own" {
         json["spec"]["forward"] = "Own".into();

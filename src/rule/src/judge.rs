@@ -41,7 +41,7 @@ pub struct Finding {
 /// A valid resource in the form in which the journal stores it.
 #[derive(Serialize, Deserialize)]
 pub struct StoredDocument {
-    /// Empty for an object of an API server.
+    /// The resource's file, which is empty for an object of an API server.
     pub(super) file: PathBuf,
     pub(super) place: String,
     pub(super) kind: String,
@@ -74,7 +74,8 @@ impl StoredDocument {
         serde_json::to_string(&stored).expect("the value serializes to JSON")
     }
 
-    /// Returns `None` if this release cannot read the JSON, in which case the resource is treated as never accepted.
+    /// Parses a resource that the journal has stored. Returns `None` if this release cannot read the JSON, in which case the
+    /// resource is treated as never accepted.
     pub(super) fn decode_with(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
         let StoredDocument { file, place, kind, document, input } = serde_json::from_str(json).ok()?;
         let (_, accept) = kinds::find(&kind)?;

@@ -57,7 +57,7 @@ const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::rule")];
 pub const WINDOW_VERSIONS: usize = 4096;
 /// Maximum bytes in flight on one link to an external target: 1 Gbit/s at a round trip of 200 ms needs 25 MB.
 pub const WINDOW_BYTES: u64 = 32 << 20;
-/// The same for a link to a peer site. On a lossy link, a version takes several round trips.
+/// The maximum bytes in flight on one link to a peer site. On a lossy link, a version takes several round trips.
 const SITE_WINDOW_BYTES: u64 = 128 << 20;
 
 /// The maximum number of ReplicationRules in a directory or namespace. `isthmus replicate` writes one per bucket and peer.

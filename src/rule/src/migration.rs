@@ -56,7 +56,7 @@ impl Desired {
         report.desired == self.name() && report.attempt == self.attempt
     }
 
-    /// Whether nothing is left to wait for.
+    /// Whether the bucket has reached the requested state, so that there is nothing left to wait for.
     pub fn is_reached(&self, report: &BucketMigration) -> bool {
         let phases = (self.phase, report.phase);
         report.phase.is_final()

@@ -52,7 +52,7 @@ impl LinkView {
         let from = if self.rule.is_import() { "from:" } else { "" };
         format!("{}@{from}{}/{}", self.peer.name(), self.peer.site_id(), self.destination.bucket)
     }
-    /// Whether the bucket or the site at either end is another one, which makes the old link's progress meaningless.
+    /// Whether the bucket or the site differs at either end, which makes the old link's progress meaningless.
     fn is_elsewhere(&self, other: &Self) -> bool {
         self.rule.direction != other.rule.direction
             || (&self.rule.bucket, &self.destination.bucket, self.peer.site_id(), &self.site.site_id)

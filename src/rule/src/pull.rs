@@ -3,9 +3,9 @@ use super::changes::{ChangesDoc, EventsDoc};
 use super::validate::derive_uid;
 use super::{Destination, Direction, Filter, ForeignDoc, Replicate, Rule, RuleSet};
 
-/// Begins the names of the derived rules and Peers. No resource can have such a name.
+/// The prefix of the names of the derived rules and Peers. No resource can have such a name.
 const PREFIX: &str = "restore:";
-/// A pull lists the copy at its start and at its end, and has no use for scans in between.
+/// The scan interval of a restore's source. It is very long, because a restore lists the copy only at its start and at its end.
 const SCAN_INTERVAL_MILLIS: u64 = 30 * 86_400_000;
 
 /// Lists the links of a Site that write a copy to an external target.

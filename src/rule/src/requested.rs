@@ -104,7 +104,7 @@ impl Requested {
     }
 }
 
-/// Makes a name that was never validated fit for messages and for the labels of metrics. A valid name is unchanged.
+/// Sanitizes an unvalidated name for messages and metric labels. A valid name is unchanged.
 fn label(name: &str) -> String {
     name.chars().filter(|letter| letter.is_ascii_alphanumeric() || "._-".contains(*letter)).take(NAME_MAX).collect()
 }

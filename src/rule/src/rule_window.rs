@@ -20,13 +20,13 @@ pub struct Protection {
 /// What a peer has last said about the buckets that rules send to.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answer {
-    /// By the bucket's name at the peer, or `None` if the peer runs a release that cannot tell.
+    /// The protection of each bucket by its name at the peer, or `None` if the peer's release cannot report it.
     pub buckets: Option<BTreeMap<String, Protection>>,
     /// Whether the peer can publish changes in batches.
     pub publishes: bool,
 }
 
-/// What the windows mean for one link.
+/// The effect of the recovery windows on one link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkWindow {
     pub state: WindowState,
@@ -37,7 +37,7 @@ pub struct LinkWindow {
 /// The result of [`apply`].
 #[derive(Debug, Default)]
 pub struct Applied {
-    /// By the rule's UID and the name of the Peer.
+    /// The effect on each link, by the rule's UID and the name of the Peer.
     pub links: BTreeMap<(String, String), LinkWindow>,
     /// The buckets to ask each Peer about.
     pub questions: BTreeMap<String, BTreeSet<String>>,

@@ -386,7 +386,7 @@ impl Member {
         self.orderings.orders(bucket, own).unwrap_or_else(|| publishes && self.recovers(bucket, class))
     }
 
-    /// Whether a brake that the template asks for keeps the peer from emptying its copy of a deleted bucket.
+    /// Whether the template's mass-delete brake keeps the peer from emptying its copy of a deleted bucket.
     pub fn holds(&self, leftovers: &Leftovers) -> bool {
         let SiteGroup { rule, spec, .. } = &*self.group;
         let is_mass = leftovers.versions.len() as u64 >= rule.brake.versions_min.min(PAGE_VERSIONS as u64);

@@ -107,13 +107,13 @@ pub(super) fn misplaced(draft: &Draft, namespace: &str) -> Option<String> {
     check_namespace(draft.namespace.as_deref(), namespace).filter(|_| !matches!(draft.value, Doc::Class(_)))
 }
 
-/// The end of a message that says which names exist.
+/// Returns the end of an error message that lists the existing names.
 fn list_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.map(String::as_str).collect();
     if names.is_empty() { "none is configured".into() } else { format!("available: {}", names.join(", ")) }
 }
 
-/// The set as far as it is built.
+/// Builds a rule set by checking each resource against those that were already accepted.
 struct Checker<'a, 'n> {
     namespace: &'n str,
     set: RuleSet,
@@ -359,7 +359,7 @@ impl<'a> Checker<'a, '_> {
         Ok(resolved)
     }
 
-    /// Fields that exclude each other.
+    /// Refuses a rule with mutually exclusive fields.
     fn check_contradictions(&self, rule: &Rule) -> Result<(), Objection> {
         let foreign = rule.destinations.iter().find(|d| self.set.foreign.contains_key(&d.peer));
         if let Some(d) = foreign.filter(|_| rule.active_active) {
@@ -388,7 +388,7 @@ impl<'a> Checker<'a, '_> {
         Ok(())
     }
 
-    /// Why there can be no link to this Peer: a reason and a message.
+    /// Checks that a link to this Peer is possible. The error is a reason code and a message.
     fn check_peer(&self, peer: &str, own_id: &str) -> Result<(), (&'static str, String)> {
         if self.set.foreign.contains_key(peer) {
             return Ok(());
@@ -406,7 +406,7 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
-    /// Two rules that match the same object for the same peer must have different priorities.
+    /// Checks that two rules which match the same object for the same peer have different priorities.
     fn check_overlaps(&self, rule: &Rule) -> Result<(), Objection> {
         let common = |other: &Rule| {
             rule.destinations.iter().find(|d| other.destinations.iter().any(|o| o.peer == d.peer)).cloned()
@@ -428,7 +428,7 @@ impl<'a> Checker<'a, '_> {
 /// Derives a UID of 32 hexadecimal digits for a resource that has none. Every process that reads the resource derives the
 /// same UID.
 pub fn derive_uid(site_id: &str, kind: &str, namespace: &str, name: &str) -> String {
-    // None of them can contain a zero byte, so different documents never give the same text.
+    // None of the parts can contain a zero byte, so different resources never give the same text.
     let digest = Sha256::digest([site_id, kind, namespace, name].join("\0"));
     hex::encode(&digest[..16])
 }

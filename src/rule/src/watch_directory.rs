@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::sync::watch::Sender;
 use tokio_util::sync::CancellationToken;
 
-/// Time between two looks at the folder. A changed file is read once two looks find it the same, because an editor may
+/// The interval between two polls of the directory. A changed file is read once two polls find it the same, because an editor may
 /// still be writing it.
 pub const POLL: Duration = Duration::from_millis(500);
 

@@ -123,12 +123,12 @@ pub struct Judge {
 
 #[derive(Debug, Default)]
 struct Verdict {
-    /// Uid and generation that were judged; `None`: the document comes from the journal.
+    /// The UID and generation that were last validated, or `None` if the resource was restored from the journal.
     judged: Option<(String, u64)>,
-    /// The last valid form.
+    /// The last valid version of the resource.
     in_force: Option<Box<Active>>,
     problems: Vec<Problem>,
-    /// The options that it asks for, if it is an invalid rule.
+    /// The write guarantees that the resource asks for, if it is an invalid rule.
     requested: Option<Requested>,
 }
 
@@ -234,7 +234,7 @@ pub async fn watch(
     let mut cache = ObjectCache { kinds: kinds.len(), ..ObjectCache::default() };
     let mut refs_ticks = tokio::time::interval(REFS_INTERVAL);
     let mut gathered = std::pin::pin!(tokio::time::sleep(GATHER));
-    // The greatest change since the last time something was sent.
+    // The most significant change since the last update was published.
     let mut pending = Effect::None;
     let worker = Worker::start("resources");
     loop {
@@ -252,7 +252,8 @@ pub async fn watch(
             () = gathered.as_mut(), if pending > Effect::None && cache.is_complete() => {
                 let objects = Arc::new(cache.objects());
                 if std::mem::replace(&mut pending, Effect::None) == Effect::Status {
-                    // Mostly our own writes coming back: no reason to judge a thousand rules again.
+                    // Most of these changes are this process's own status writes, which are no reason to validate all rules
+                    // again.
                     outputs.objects.send_replace(Some(objects));
                     continue;
                 }
@@ -313,13 +314,13 @@ fn pauses() -> watcher::ExponentialBackoff {
     builder.with_factor(2.0).with_jitter().without_max_times().into()
 }
 
-/// What an event changes, from nothing to most.
+/// How much a watch event changes, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
     None,
-    /// Only the status or the finalizers.
+    /// Only the status or the finalizers have changed.
     Status,
-    /// The spec, or whether the object exists.
+    /// The spec has changed, or the object was created or deleted.
     Spec,
 }
 

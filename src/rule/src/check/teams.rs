@@ -17,7 +17,7 @@ use std::path::Path;
 #[derive(Default)]
 pub(super) struct Candidates {
     seen: BTreeSet<(&'static str, ClaimId)>,
-    /// Each with its index in [`Checked::documents`]. The namespace is empty if it is not known.
+    /// The Buckets, each with its index in [`Checked::documents`]. The namespace is empty if it is not known.
     buckets: Vec<(usize, ClaimId, BucketSpec)>,
 }
 
@@ -59,7 +59,7 @@ impl Candidates {
         Ok(spec)
     }
 
-    /// Admits each Bucket to its class. On Kubernetes, a team usually has no copy of that.
+    /// Checks each Bucket against its class. On Kubernetes, a team usually has no copy of the class.
     pub fn admit(self, drafts: &[Draft], source: &Source, checked: &mut Checked) {
         let classes = drafts.iter().filter_map(|it| if let Doc::Class(class) = &it.value { Some(class) } else { None });
         let classes = Vec::from_iter(classes);

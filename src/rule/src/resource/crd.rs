@@ -29,7 +29,8 @@ pub fn crds() -> Vec<(String, Json)> {
     ]
 }
 
-/// The default of `forward` depends on the rule's Peers, so the API server must not store one.
+/// Returns the CRD of ReplicationRule. The default of `forward` depends on the rule's Peers, so the API server must not store
+/// one.
 fn rule_definition() -> (String, Json) {
     const FORWARD: &str = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/forward";
     let (file, mut crd) = extended::<ReplicationRule, RuleResource>();

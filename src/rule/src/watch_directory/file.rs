@@ -20,7 +20,7 @@ pub(crate) type Files = BTreeMap<OsString, File>;
 pub(crate) struct File {
     pub documents: Vec<Arc<Active>>,
     pub problems: Vec<Problem>,
-    /// The options that its invalid rules ask for.
+    /// The write guarantees that the file's invalid rules ask for.
     pub requested: Vec<Requested>,
 }
 

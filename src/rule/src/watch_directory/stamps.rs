@@ -80,7 +80,7 @@ fn stamp(path: &Path) -> Stamp {
     Some((metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec()))
 }
 
-/// The kernel's notices of changes in a directory. They only speed up detection, so errors are ignored.
+/// The kernel's change notifications for a directory. They only speed up detection, so errors are ignored.
 #[derive(Default)]
 struct Notices {
     #[cfg(target_os = "linux")]

@@ -52,9 +52,9 @@ const OPTIONAL_KINDS: [[&str; 3]; 5] = [
     ["FailoverGroup", "failovergroups", "failovergroups/status"],
     ["BucketClass", "bucketclasses", "bucketclasses/status"],
 ];
-/// The group, as rights name it.
+/// The API group, as RBAC rules name it.
 const GROUP: &str = "replication.isthmus.dev";
-/// How long a request may take, except a watch. A server that does not answer within this time is away.
+/// How long a request may take, except a watch. A server that does not answer within this time counts as unreachable.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for an answer when checking whether a server is back. Short, because events wait meanwhile.
 const ASK: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// A Secret (true) or ConfigMap, by name.
 type RefId = (bool, String);
-/// Its data by key; `None`: it does not exist.
+/// The data of a Secret or ConfigMap by key, or `None` if it does not exist.
 type Data = Option<BTreeMap<String, Vec<u8>>>;
 
 /// What a watch reports: the data of a Secret or ConfigMap, or why it cannot be watched.
@@ -41,7 +41,7 @@ const RESUMED_AFTER: Duration = super::PAUSE.1.saturating_mul(3);
 /// All watched Secrets and ConfigMaps.
 pub struct Secrets {
     refs: Refs,
-    /// The others are mounted; only the CAs that this program writes itself are watched.
+    /// Whether the pod mounts the referenced objects. If so, only the CAs that isthmus writes itself are watched.
     are_mounted: bool,
     watched: BTreeMap<RefId, Watch>,
     streams: SelectAll<BoxStream<'static, Update>>,
@@ -114,7 +114,7 @@ impl Secrets {
         }
     }
 
-    /// Waits until one has changed, and starts to write it.
+    /// Waits until a watched Secret or ConfigMap has changed, and starts to write its files.
     async fn begin(&mut self) {
         let (id, data) = self.next_change().await;
         let (is_secret, name) = id.clone();

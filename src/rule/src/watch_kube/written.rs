@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 /// The ConfigMap that holds the CA of each joined peer. The manifests create it empty.
 pub const PEER_CAS: &str = "isthmus-peers";
 const GROUP: &str = "replication.isthmus.dev";
-/// How often a list is written while other parts of its resource keep changing.
+/// The maximum number of attempts to write a list while other parts of its resource keep changing.
 const CONFLICTS_MAX: usize = 8;
 
 impl Cluster {
