@@ -28,7 +28,7 @@ word_enum! {
         #[serde(other)]
         Unknown = "not known to be consistent",
     }
-    /// Describes the replica.
+    /// Describes the replica's state in words.
     pub fn phrase;
 }
 
@@ -55,7 +55,7 @@ word_enum! {
         #[serde(other)]
         Unknown = "has not said yet whether it has a recovery window",
     }
-    /// Describes the peer.
+    /// Describes the peer's state in words.
     pub fn phrase;
 }
 
@@ -105,13 +105,13 @@ pub struct Consistency {
 }
 
 impl Consistency {
-    /// Takes the time from the link's report.
+    /// Sets the time of the replica's state from the link's report.
     pub fn date(&mut self, link: &LinkReport) {
         self.as_of = link.lag_seconds.map(|_| link.oldest_pending.unwrap_or(u64::MAX).min(link.measured_at));
         self.is_behind = self.as_of.is_some_and(|at| link.measured_at - at >= NOTABLE_MILLIS);
     }
 
-    /// Describes the replica.
+    /// Describes the replica's consistency in words.
     pub fn phrase(&self) -> String {
         let mut text = self.state.phrase().to_owned();
         if let Some(at) = self.as_of {

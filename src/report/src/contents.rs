@@ -130,7 +130,7 @@ impl<'a> Names<'a> {
         if side == Side::Here { [here, there] } else { [there, here] }
     }
 
-    /// Returns the command with which one site fetches what it lacks.
+    /// Returns the command with which the site on `side` fetches the objects that it lacks.
     pub fn fetch_command(self, side: Side) -> String {
         let [Place { bucket, run, .. }, other] = self.places(side);
         format!("{run} peer restore {} --bucket {bucket}", other.site)

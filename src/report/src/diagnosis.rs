@@ -1,4 +1,4 @@
-//! Reduces the findings of a site to their causes, and words them for a reader in a hurry. The verdict stays that of `health.rs`.
+//! Reduces the findings of a site to their root causes, and summarizes them. The verdict still comes from `health.rs`.
 use super::finding::{Code, Condition, Finding};
 use super::health::unreachable_peers;
 use super::site_replication::{not_ready, pending_for};

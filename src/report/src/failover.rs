@@ -252,7 +252,7 @@ impl GroupReport {
             self.problems.insert(0, advice);
         }
 
-        // The situation already describes the line to the active site.
+        // The situation already describes the connection to the active site.
         for GroupMember { site, line, .. } in self.members.iter().filter(|it| it.site != self.situation.site) {
             let what = match line {
                 Line::Connected => continue,

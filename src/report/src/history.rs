@@ -13,7 +13,7 @@ const PERIODS_MAX: usize = 24;
 const PAUSE_MAX_MILLIS: u64 = 2_000;
 /// Changes that go on for longer are an application's steady work, and stay in several periods.
 const ACTION_MAX_MILLIS: u64 = 5 * 60_000;
-/// So many periods that alternate between writes and deletes are one action.
+/// The number of consecutive periods, alternating between writes and deletes, from which they count as one action.
 const ALTERNATIONS_MIN: usize = 4;
 
 /// Parses a time like [`read_time`], for callers that need no reason.
@@ -45,7 +45,8 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Adds changes. Beyond the limit, the two closest periods are merged, so that a burst keeps its own beginning.
+    /// Adds a period of changes. Beyond the limit on periods, the two closest are merged, so that a burst keeps its own
+    /// beginning.
     pub fn add(&mut self, period: Period) {
         let all = &mut self.periods;
         all.insert(all.partition_point(|it| it.first < period.first), period);
@@ -83,13 +84,13 @@ impl Timeline {
 }
 
 impl Period {
-    /// Adds a period that begins no earlier.
+    /// Returns this period merged with `later`, which must not begin earlier.
     fn with(self, later: Period) -> Period {
         let last = self.last.max(later.last);
         Period { first: self.first, last, writes: self.writes + later.writes, deletes: self.deletes + later.deletes }
     }
 
-    /// Returns whether it has writes, and whether it has deletes.
+    /// Returns whether the period has writes, and whether it has deletes.
     fn kind(&self) -> (bool, bool) {
         (self.writes > 0, self.deletes > 0)
     }

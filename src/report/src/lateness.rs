@@ -30,9 +30,9 @@ pub struct Judged {
 /// Counts a link's late versions from its backlog measurements over the last minute.
 #[derive(Debug, Default)]
 pub struct Lateness {
-    /// Time in Unix milliseconds, and how many versions had come by then.
+    /// The recent measurements: the time in Unix milliseconds, and the number of versions that had been committed by then.
     came: VecDeque<(u64, u64)>,
-    /// How many of the versions that came were judged; they are judged in order.
+    /// How many of the committed versions have been counted as late or in time. They are counted in order.
     judged_count: u64,
     judged: Judged,
 }

@@ -343,7 +343,7 @@ pub fn is_standby(link: &LinkReport) -> bool {
     link.state() == LinkState::Standby
 }
 
-/// Withdraws the lag and backlog, because they no longer describe what the peer lacks.
+/// Marks a link's lag and backlog as unknown, because they no longer describe what the peer lacks.
 pub fn with_unknown_lag(link: LinkReport) -> LinkReport {
     LinkReport {
         lag_seconds: None,
@@ -356,7 +356,7 @@ pub fn with_unknown_lag(link: LinkReport) -> LinkReport {
     }
 }
 
-/// Withdraws the lag and backlog if they were measured before `time`, in Unix milliseconds.
+/// Marks a link's lag and backlog as unknown if they were measured before `time`, in Unix milliseconds.
 pub fn measured_since(link: LinkReport, time: u64) -> LinkReport {
     if !link.is_pushed_here() || link.measured_at >= time {
         return link;
@@ -365,8 +365,8 @@ pub fn measured_since(link: LinkReport, time: u64) -> LinkReport {
     LinkReport { last_error, ..with_unknown_lag(link) }
 }
 
-/// Withdraws the lag and backlog if they are too old at the time `now`, and the age of a backlog that was measured before
-/// the clock was set back.
+/// Marks a link's lag and backlog as unknown if they are too old at the time `now`. Also drops the age of a backlog that was
+/// measured before the clock was set back.
 pub fn aged_to(mut link: LinkReport, now: u64) -> LinkReport {
     if planted::has(Planted::StaleMeasurementTrusted) {
         return link;

@@ -10,7 +10,7 @@ const AVOIDED_PARTS: u64 = 20;
 
 /// One erasure set that holds data, with its drives.
 pub struct ErasureSet<'a> {
-    /// `None` if the store is too old to report pools.
+    /// The set and its pool, or `None` if the store is too old to report pools.
     pub place: Option<(&'a PoolReport, &'a SetReport)>,
     /// ` in pool 2` or ` in set 1 of pool 2` for use in a sentence. Empty if the store has no other set.
     pub location: String,

@@ -53,7 +53,7 @@ fn time(until: u64, now: u64) -> String {
 }
 
 impl Received {
-    /// Describes the figure in a phrase whose subject is this site.
+    /// Describes until when this site has the peer's writes, in a phrase whose subject is this site.
     pub fn line(&self, now: u64) -> String {
         let peer = &self.peer;
         let figure = match self.until {

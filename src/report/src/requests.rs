@@ -6,7 +6,7 @@ use std::fmt;
 
 /// The length of a month in estimates of cost.
 pub const MONTH_SECONDS: u64 = 30 * 86_400;
-/// A shorter time shows mostly the requests at startup.
+/// The shortest measurement that counts as typical. A shorter one shows mostly the requests at startup.
 const TYPICAL_SECONDS_MIN: u64 = 600;
 
 /// The recent requests of one process to an S3 or SQS endpoint.

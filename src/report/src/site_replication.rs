@@ -116,7 +116,7 @@ pub struct BucketNote {
     pub message: String,
 }
 
-/// Returns the beginning of the condition that the exchange with a peer does not work, by which `diagnosis` recognises it.
+/// Returns the beginning of the message that site replication with a peer does not work. `diagnosis` recognises it by this text.
 pub(crate) fn not_ready(peer: &str) -> String {
     format!("site replication with {peer} is not ready: ")
 }

@@ -120,7 +120,8 @@ impl FlowState {
 }
 
 impl Flow {
-    /// Whether it lags although nothing is left to send. An external bucket without events is as old as its last scan.
+    /// Whether this direction lags although nothing is left to send. An external bucket without events is as old as its last
+    /// scan.
     pub fn awaits_scan(&self) -> bool {
         let is_old = self.lag_seconds.is_some_and(|lag| lag > CURRENT_LAG_MAX_SECONDS);
         self.state == FlowState::Behind && self.backlog_versions == Some(0) && is_old

@@ -23,7 +23,7 @@ pub fn backlog(link: &LinkReport) -> String {
     }
 }
 
-/// So many recent deletes are shown, long before a brake holds any back.
+/// The number of recent deletes from which they are shown, long before a brake holds any back.
 const DELETES_SHOWN_MIN: u64 = 1_000;
 
 /// Returns the reason why a link is not replicating or, if nothing blocks it, its last error.

@@ -4,7 +4,7 @@ use isthmus_link::reconcile::Difference;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Most differences that are named; all are counted.
+/// The maximum number of differences that a report names. All of them are counted.
 const SAMPLES_MAX: usize = 20;
 
 /// The progress or result of comparing a rule's bucket with its peers.

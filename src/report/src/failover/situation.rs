@@ -267,7 +267,7 @@ impl View<'_> {
         standbys.find(|member| member.line == Line::Connected && member.obstacle.is_none())
     }
 
-    /// Lists the standbys that have a line of which `holds` is true.
+    /// Lists the standbys whose connection state satisfies `holds`.
     fn standbys_where(&self, holds: impl Fn(Line) -> bool) -> Vec<String> {
         let standbys = self.report.members.iter().filter(|member| member.site != self.writer.site);
         standbys.filter(|member| holds(member.line)).map(|member| member.site.clone()).collect()

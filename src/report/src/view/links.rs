@@ -68,7 +68,7 @@ pub struct CauseRow<'a> {
     pub peer: &'a str,
     pub links: usize,
     pub worst_rule: &'a str,
-    /// It may contain an object key.
+    /// The explanation of the problem, which may contain an object key.
     pub why: String,
 }
 

@@ -24,7 +24,7 @@ word_enum! {
 #[derive(Serialize)]
 pub struct MemberRow<'a> {
     pub report: &'a MemberReport,
-    /// It does not cover the objects, unlike [`state_with_links`].
+    /// The member's state. Unlike [`state_with_links`], it does not cover the objects.
     pub state: Badge<'static>,
     /// What this site's resources allow.
     pub offered: Direction,

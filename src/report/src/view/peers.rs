@@ -17,13 +17,14 @@ pub struct PeerRow<'a> {
     /// The difference of the peer's clock to this site's.
     pub clock_offset: String,
     pub certificate_until: String,
-    /// Empty if the peer has not been connected since this process started.
+    /// When the peer was last connected. It is empty if that has not happened since this process started.
     pub last_seen: String,
     pub error: String,
 }
 
 impl<'a> PeerRow<'a> {
-    /// With the view of all `sites`, the state is the peer's own verdict. Otherwise it only says whether the peer is reachable.
+    /// Builds a peer's row. With the view of all `sites`, the state is the peer's own verdict. Otherwise it only says whether the
+    /// peer is reachable.
     pub fn of(peer: &'a PeerReport, sites: Option<&SitesReport>) -> Self {
         PeerRow {
             report: peer,
@@ -49,7 +50,7 @@ fn state(peer: &PeerReport, sites: Option<&SitesReport>) -> State {
 /// One certificate of this site or of a peer.
 pub struct CertificateRow {
     pub whose: String,
-    /// In Unix milliseconds.
+    /// When the certificate expires, in Unix milliseconds.
     pub expires_at: u64,
     pub time_left: String,
     /// Whether the certificate should have been renewed by now.

@@ -14,7 +14,7 @@ pub struct SiteRow<'a> {
     pub role: String,
     /// The reason codes of a degraded site, or why its health is unknown.
     pub why: String,
-    /// What those reason codes mean that this release knows.
+    /// The meanings of the site's reason codes, for those that this release knows.
     pub problems: Vec<&'static str>,
 }
 
@@ -35,7 +35,7 @@ impl<'a> SiteRow<'a> {
 /// The replication from one site to another.
 #[derive(Serialize)]
 pub struct FlowRow {
-    /// It lacks the names of the buckets, of which there can be thousands.
+    /// The report on this direction, without the names of the buckets, of which there can be thousands.
     pub report: Flow,
     pub buckets: usize,
     pub state: Badge<'static>,
