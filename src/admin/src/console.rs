@@ -30,7 +30,7 @@ use storage_s3::LocalConnector;
 use storage_services::config::ConsoleSettings;
 use tokio::sync::Semaphore;
 
-/// Whoever has a cookie could guess a shorter secret offline.
+/// The minimum length of the console's secret. Anyone who has a cookie could guess a shorter one offline.
 const SECRET_BYTES_MIN: usize = 32;
 
 /// The state that all requests to the console share.

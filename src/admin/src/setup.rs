@@ -141,7 +141,7 @@ impl LocalSite<'_> {
     }
 }
 
-/// Returns the same port on the primary's machine, if the endpoint is on that of a node that is gone.
+/// Returns the endpoint with the same port on the primary's machine, if `endpoint` is on the machine of a node that is gone.
 fn on_running_node(endpoint: &str, nodes: &[NodeReport]) -> Option<String> {
     let (host, port) = endpoint.rsplit_once(':')?;
     let hosts = || nodes.iter().filter_map(|node| Some((node.address.rsplit_once(':')?.0, node.role)));

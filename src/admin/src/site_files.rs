@@ -14,12 +14,12 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::io;
 
-/// The file that tells these files from those that the store had before it lost them.
+/// The file with the ID that distinguishes these files from those that the store had before it lost them.
 const ID: &str = "id";
 /// The replicator's configuration on the node that the files came from.
 pub const SETTINGS: &str = "settings";
 
-/// By relative path, such as `rules/site.yaml`.
+/// The site's files by relative path, such as `rules/site.yaml`.
 pub type Files = BTreeMap<String, File>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ impl File {
 pub struct Change {
     name: String,
     expected: Option<String>,
-    /// `None` deletes the file.
+    /// The new file, or `None` to delete it.
     file: Option<File>,
 }
 

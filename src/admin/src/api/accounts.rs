@@ -199,7 +199,7 @@ fn cause_of_refusal(request: &AccountRequest, list: &AccountList) -> ErrorCode {
     match (declared_in, request) {
         (None, AddUser { .. } | AddGroup { .. } | AddPolicy { .. }) => ErrorCode::InvalidArgument,
         (None, _) => ErrorCode::NotFound,
-        // It is managed elsewhere, exists already, or is still in use.
+        // The account is managed elsewhere, exists already, or is still in use.
         (Some(Some(_)), _)
         | (_, AddUser { .. } | AddGroup { .. } | AddPolicy { replace: false, .. })
         | (_, RemoveGroup { .. } | RemovePolicy { .. }) => ErrorCode::Conflict,

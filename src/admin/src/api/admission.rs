@@ -14,7 +14,7 @@ const KIND_BYTES_MAX: usize = 256;
 /// What is known about a request before its body is read. The parsed request is authorized again.
 pub struct Admission {
     operation: &'static str,
-    /// The caller needs at least one of these.
+    /// The admin actions of which the caller needs at least one.
     actions: Vec<&'static str>,
     limit: JsonLimit,
     bytes_max: usize,

@@ -7,7 +7,7 @@ use storage_core::team_buckets::Request;
 use storage_s3::admin::AdminCall;
 use storage_s3::provision::answer_teams;
 
-/// Stores the assignment. It checks the class first, because the bucket's present team loses it at once.
+/// Stores the assignment of a bucket to a team. It checks the class first, because the bucket's current team loses it at once.
 pub async fn apply(call: &AdminCall, wanted: &BucketTeam) -> Result<(), ApiError> {
     let bucket = wanted.bucket.clone();
     let request = match wanted.class.clone().zip(wanted.namespace.clone()) {
@@ -23,7 +23,7 @@ pub async fn apply(call: &AdminCall, wanted: &BucketTeam) -> Result<(), ApiError
     Ok(())
 }
 
-/// Asks the replicator, because the store does not know the classes.
+/// Returns the report on teams from the replicator, because the store does not know the classes.
 async fn teams(call: &AdminCall) -> Result<TeamsReport, ApiError> {
     let body = relayed(call, GET_TEAMS.method, GET_TEAMS.path, Bytes::new()).await?;
     serde_json::from_slice(&body).map_err(|error| ApiError::new(ErrorCode::InternalError, error))

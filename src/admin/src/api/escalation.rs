@@ -25,7 +25,7 @@ pub fn check_key(call: &AdminCall, owner: &ListedUser, ends_millis: Option<u64>)
             return Err(Denied("the key must expire no later than the key that signs the request"));
         }
     } else if !caller.may("admin:CreateUser") {
-        // That action can already replace the other user's secret key.
+        // A caller with admin:CreateUser can already replace the other user's secret key.
         return Err(Denied("creating or changing another user's key also needs admin:CreateUser"));
     } else if owner.declared_in.is_some() && !action::ADMIN.iter().all(|action| caller.may(action)) {
         return Err(Denied("creating or changing the key of another configured user needs admin:*"));

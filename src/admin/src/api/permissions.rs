@@ -167,7 +167,8 @@ async fn own_folders(caller: &Caller) -> Vec<serde_json::Value> {
     folders
 }
 
-/// A policy can allow only some names, and the name is not known until the form is sent.
+/// Whether the caller may create any bucket. A policy can allow only some names, and the name is not known until the form is
+/// sent.
 async fn may_create_some_bucket(call: &AdminCall) -> bool {
     let user = &call.caller.user;
     (user.session.is_none() || allows_free_name(call, user.session.as_slice()).await)

@@ -6,7 +6,8 @@ use storage_object::Error;
 use storage_s3::admin::{AdminCall, is_denied};
 use storage_services::account::{Accounts, KeyChange, ListedKey, ListedUser};
 
-/// The limits keep one user from filling the space that all accounts share.
+/// The largest body of a self-service request. Like the limits below, it keeps one user from filling the space that all accounts
+/// share.
 pub const BODY_BYTES_MAX: usize = 16 << 10;
 const KEYS_MAX: usize = 50;
 const POLICY_BYTES_MAX: usize = 8 << 10;

@@ -14,7 +14,7 @@ use storage_s3::admin::{AccessQuestion, AdminCall, check_for_history};
 use storage_services::account::AccountRequest::{AddPolicy, AddUser};
 use storage_services::account::{GivenKey, KeyChange, NewKey, Transaction};
 
-/// So many characters of any size fit into a key's name, beside the bucket and the time.
+/// The number of characters of the prefix that fit into a key's name, beside the bucket and the time.
 const LABEL_PREFIX_CHARS: usize = 36;
 
 /// A request for the key of a view.

@@ -2,10 +2,11 @@
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 
-/// Pages load only the console's own files, and have no inline scripts or styles.
+/// The Content-Security-Policy of pages. They load only the console's own files, and have no inline scripts or styles.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; media-src 'self'; \
     connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
-/// If a browser renders an object despite its other headers, the object gets an origin of its own and runs no script.
+/// The Content-Security-Policy of objects. If a browser renders one despite its other headers, the object gets an origin of its
+/// own and runs no script.
 pub const OBJECT_POLICY: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
 /// Returns the value of a header, or an empty string.

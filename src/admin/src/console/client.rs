@@ -19,7 +19,7 @@ use storage_core::percent::{encode_component, encode_path};
 use storage_object::site_roles::Role;
 use storage_s3::LocalConnector;
 
-/// An IP address, so that the store never takes the host for a bucket.
+/// The host in requests to the store. It is an IP address, so that the store never mistakes it for a bucket.
 const STORE_HOST: &str = "127.0.0.1";
 /// The browser's headers that policy conditions read. The store believes the first two only from a trusted proxy.
 const PASSED_ON: [&str; 3] = ["x-forwarded-for", "x-forwarded-proto", "user-agent"];
@@ -37,7 +37,7 @@ pub struct Client<'a> {
     pub store: &'a LocalConnector,
     pub address: SocketAddr,
     pub browser_headers: &'a HeaderMap,
-    /// Without keys, requests are anonymous.
+    /// The user's credentials, or `None` for anonymous requests.
     pub keys: Option<Keys>,
 }
 

@@ -25,7 +25,7 @@ impl Error {
         Error::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// The store or the identity provider gave no usable answer.
+    /// Returns the error for a store or an identity provider that gave no usable answer.
     pub fn upstream(cause: impl std::fmt::Display) -> Error {
         Error::new(StatusCode::BAD_GATEWAY, format!("The request failed: {cause:#}"))
     }

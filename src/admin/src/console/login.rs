@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 /// How long the login form stays valid.
 const FORM_SECONDS: u64 = 86_400;
-/// Browsers silently drop a larger cookie.
+/// The maximum size of a cookie. Browsers silently drop a larger one.
 const COOKIE_BYTES_MAX: usize = 4096;
 
 pub fn page(visit: &mut Visit<'_>) -> Reply {

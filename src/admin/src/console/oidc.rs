@@ -100,7 +100,7 @@ fn settings<'a>(visit: &Visit<'a>) -> Result<&'a ConsoleOidc> {
     oidc.ok_or_else(|| Error::new(StatusCode::NOT_FOUND, "No identity provider is configured."))
 }
 
-/// Logs the details, which are not for anonymous users.
+/// Returns the error for a failed login, and logs its details, which anonymous users must not see.
 fn failed(error: anyhow::Error) -> Error {
     storage_core::warn!(error = format!("{error:#}"), "A console login through the identity provider failed.");
     Error::new(StatusCode::BAD_GATEWAY, "The login at the identity provider failed. The server's log has the reason.")

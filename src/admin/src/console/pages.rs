@@ -44,7 +44,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
-/// A replicator that hangs must not keep users from their objects. It needs up to 4 s to give up on a peer.
+/// The time limit for one section of a page, so that a hung replicator does not keep users from their objects. The replicator
+/// needs up to 4 s to give up on a peer.
 const SECTION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Returns the page at a path.

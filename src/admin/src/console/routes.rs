@@ -97,7 +97,8 @@ async fn handle(visit: &mut Visit<'_>, mut body: Body, activity: &Arc<Activity>)
     }
 }
 
-/// A standby asks S3 clients to try again, because a balancer will then lead them elsewhere. A person needs the active site.
+/// Rewrites a standby's refusal to name the active site. S3 clients are only asked to retry, because a load balancer then leads
+/// them elsewhere.
 async fn explain_refusal(visit: &Visit<'_>, error: Error) -> Error {
     if error.code != "ServiceUnavailable" {
         return error;

@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// A browser opens up to six connections. At the limit, a new connection replaces an idle one.
+/// The maximum number of connections. A browser opens up to six. At the limit, a new connection replaces an idle one.
 const CONNECTIONS_MAX: usize = 256;
 /// How long a connection must have been idle before it may be replaced.
 const STALL: Duration = Duration::from_secs(1);

@@ -65,7 +65,7 @@ impl Cookies {
         Cookies { key: LessSafeKey::new(key), site: site.to_owned(), clock, logouts: Mutex::default() }
     }
 
-    /// The name contains the site, because browsers share cookies among all ports of a host.
+    /// Returns a cookie's name. It contains the site, because browsers share cookies among all ports of a host.
     fn name(&self, kind: Kind, is_secure: bool) -> String {
         format!("{}isthmus-{}-{kind:?}", if is_secure { "__Host-" } else { "" }, self.site)
     }

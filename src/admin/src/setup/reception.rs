@@ -22,7 +22,8 @@ enum Request {
 }
 
 impl Request {
-    /// The messages have no common tag, and an untagged enum of serde cannot read maps with numeric keys.
+    /// Decodes a request by trying each type. The messages have no common tag, and an untagged enum of serde cannot read maps
+    /// with numeric keys.
     fn decode(bytes: &[u8]) -> serde_json::Result<Request> {
         from_slice(bytes)
             .map(Request::Users)

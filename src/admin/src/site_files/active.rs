@@ -25,11 +25,11 @@ pub struct ActiveFiles {
 
 struct State {
     tree: Tree,
-    /// What the store is known to have.
+    /// The files that the store is known to have.
     saved: Files,
     /// The files whose last change may or may not have reached the store.
     in_doubt: BTreeSet<String>,
-    /// Changes with `saved`.
+    /// The revision of `saved`, which changes whenever those files do.
     revision: String,
     is_closed: bool,
 }

@@ -13,7 +13,7 @@ use std::{fs, io};
 use storage_core::durable;
 use storage_drive::entropy;
 
-/// What a node saw when it last compared its copies with the site's files.
+/// The state of the files when a node last compared its copies with the site's files.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Seen {
@@ -34,7 +34,7 @@ pub struct Copies {
     tree: Tree,
     listing: Listing,
     seen: Seen,
-    /// The files that this node has offered to the store. If it has taken them, later changes count from there.
+    /// The files that this node has offered to the store. If the store has accepted them, later changes are relative to them.
     offered: Option<Seen>,
 }
 
@@ -56,7 +56,7 @@ impl Copies {
     pub fn seed(&mut self) -> io::Result<Files> {
         let Listing { mut files, unreadable } =
             Tree::new(&self.rules, &self.refs).with_state_in(&self.state_dir).read()?;
-        // Its resources would count as deleted.
+        // The resources in an unreadable file would count as deleted.
         if let Some((_, why)) = unreadable.iter().find(|(name, _)| name.starts_with(RULES)) {
             return Err(io::Error::other(format!("cannot read {why}")));
         }

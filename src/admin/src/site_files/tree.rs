@@ -18,7 +18,7 @@ pub const SECRETS: &str = "refs/secrets";
 /// The number of directory levels below a root. The bound also ends loops of links.
 const DEPTH_MAX: usize = 2;
 
-/// Changes whenever a file does.
+/// A fingerprint of a file's metadata, which changes whenever the file does.
 type Stamp = (u64, u64, i64, i64);
 
 pub struct Tree {
@@ -49,7 +49,7 @@ pub fn in_file(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 impl Tree {
-    /// Covers the resources and what they refer to.
+    /// Creates a tree of the resources and the files that they refer to.
     pub fn new(rules: &Path, refs: &Path) -> Tree {
         let roots = vec![
             (RULES, rules.to_owned()),
@@ -61,7 +61,7 @@ impl Tree {
         Tree { roots, known: HashMap::new() }
     }
 
-    /// Also covers what the replicator keeps beside its admin socket.
+    /// Adds the files that the replicator keeps beside its admin socket.
     pub fn with_state_in(mut self, dir: &Path) -> Tree {
         self.roots.extend(["invitations", "drills"].map(|name| (name, dir.join(name))));
         self

@@ -28,7 +28,7 @@ const LAST_FRAGMENT: u8 = 0x80;
 const ARGON2_AES: u8 = 0;
 const ARGON2_CHACHA: u8 = 1;
 const PBKDF2_AES: u8 = 2;
-/// The protocol fixes the costs, so a request cannot raise them.
+/// The memory cost of Argon2. The protocol fixes the costs, so a request cannot raise them.
 const ARGON2_MEMORY_KIB: u32 = 64 << 10;
 const ARGON2_PASSES: u32 = 1;
 const ARGON2_LANES: u32 = 4;

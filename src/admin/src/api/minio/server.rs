@@ -134,7 +134,8 @@ fn is_online(node: &NodeReport, drive: &DriveReport) -> bool {
     is_up(node) && drive.offline.is_none()
 }
 
-/// MinIO has one parity for all pools. The lowest keeps `mc` from overstating how many drives may fail.
+/// Returns the lowest parity of all pools. MinIO has only one, and the lowest keeps `mc` from overstating how many drives may
+/// fail.
 fn parity(store: &StoreReport) -> u32 {
     store.pools_in_use().flat_map(|pool| &pool.sets).map(|set| set.parity).min().unwrap_or_default()
 }

@@ -136,7 +136,8 @@ async fn add_buckets(
     Ok(())
 }
 
-/// Accounts are compared as a whole. Those that a configuration declares are never shared, and are not counted.
+/// Adds the accounts to a status. They are compared as a whole. Those that a configuration declares are never shared, and are not
+/// counted.
 async fn add_accounts(
     status: &mut Value,
     request: &Request,

@@ -59,7 +59,7 @@ impl WatchFormat for MinioTrace {
         let query = Vec::from_iter(request.query.iter().map(pair)).join("&");
         let (began, nanos) = (timestamp(request.time_millis), request.duration_micros.saturating_mul(1000));
 
-        // The signature is redacted, and the bodies are left out. These say who it was, and what went wrong.
+        // The signature is redacted, and the bodies are left out. Added headers name the user and the error.
         let mut request_headers = headers(&request.request_headers);
         for (name, value) in [("X-Isthmus-User", &request.user), ("X-Isthmus-Access-Key", &request.access_key)] {
             request_headers.remove(name);
@@ -100,7 +100,7 @@ impl WatchFormat for MinioTrace {
     }
 }
 
-/// A request can declare any size, and `mc` ends at a number that does not fit its type.
+/// Converts a size to a signed number. A request can declare any size, and `mc` exits at a number that does not fit its type.
 fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

@@ -10,7 +10,8 @@ use storage_s3::admin::AccessQuestion;
 use storage_services::account::{AccountList, AccountRequest, GivenKey, Holder, ListedUser, Secret};
 use storage_services::config::check_access_key;
 
-/// The admin API leaves out the lists that the user may not see, and a page must not show those as empty.
+/// Fails unless the user has this admin action. The admin API leaves out the lists that the user may not see, and a page must not
+/// show those as empty.
 fn require(visit: &Visit<'_>, action: &str) -> Result<()> {
     let denied = || Error::new(StatusCode::FORBIDDEN, format!("This page needs the action {action}."));
     visit.may(action).then_some(()).ok_or_else(denied)

@@ -150,7 +150,7 @@ struct Archive {
     browser_headers: HeaderMap,
     credentials: Option<Keys>,
     bucket: String,
-    /// `None` once the archive is complete.
+    /// The ZIP encoder, or `None` once the archive is complete.
     encoder: Option<Encoder>,
     /// The key and the remaining data of the current entry.
     object: Option<(String, BodyDataStream)>,

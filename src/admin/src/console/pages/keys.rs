@@ -11,7 +11,7 @@ use storage_services::account::Secret;
 use storage_services::account::grants::{bucket_policy, bucket_policy_name};
 
 const PAGE_ROWS: usize = 50;
-/// Any user can send a policy, and parsing multiplies its size.
+/// The maximum size of a key's policy. Any user can send one, and parsing multiplies its size.
 const POLICY_BYTES_MAX: usize = 64 << 10;
 
 pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
@@ -48,7 +48,7 @@ pub async fn create(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::result(json!({ "key": answer.key })))
 }
 
-/// Sends only what differs, so that a policy from `mc` keeps its original form.
+/// Changes a key. Only the edited fields are sent, so that a policy from `mc` keeps its original form.
 pub async fn edit(visit: &Visit<'_>) -> Result<Reply> {
     let params = &visit.params;
     let access_key = params.required("access_key")?;

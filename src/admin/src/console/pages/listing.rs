@@ -10,7 +10,8 @@ use serde_json::json;
 use storage_core::percent::{decode_query, encode_component};
 
 const PAGE_ROWS: usize = 100;
-/// S3 lists only by name, so a page can only be sorted by itself. It is longer then, so that most folders fit.
+/// The number of rows on a sorted page. S3 lists only by name, so each page is sorted separately, and is long enough for most
+/// folders.
 const SORTED_ROWS: usize = 1000;
 const UPLOAD_ROWS: usize = 20;
 

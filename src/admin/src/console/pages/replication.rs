@@ -17,7 +17,7 @@ use std::collections::{BTreeSet, HashMap};
 const LINKS_MAX: usize = 25;
 /// The number of failed versions, held deletes and conflicts that are listed.
 const ROWS_MAX: usize = 100;
-/// With more failing links, their causes are listed instead.
+/// The maximum number of failing links that are listed. With more, their causes are listed instead.
 const NOTES_MAX: usize = 10;
 
 pub async fn links(visit: &Visit<'_>) -> Result<Reply> {

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 const PAGE_ROWS: usize = 50;
 /// The number of rejected resources that are listed.
 const PROBLEMS_MAX: usize = 20;
-/// With more buckets, the name of a new rule's bucket is typed instead of chosen.
+/// The maximum number of buckets to choose from for a new rule. With more, the user types the name.
 const CHOICES_MAX: usize = 500;
 /// The recovery window that the manual recommends.
 const PROPOSED_DAYS: u32 = 30;

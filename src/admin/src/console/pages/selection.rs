@@ -107,7 +107,7 @@ pub async fn apply(visit: &Visit<'_>) -> Result<Reply> {
     Ok(Reply::done(back, format!("{verb} {}.", count(done, "object"))))
 }
 
-/// Returns the number of objects that were changed.
+/// Deletes or undeletes one key, and returns the number of objects that were changed.
 async fn change(visit: &Visit<'_>, key: &str, undelete: bool) -> Result<u64> {
     if !undelete {
         return visit.client.send_with_retries(Method::DELETE, &object_path(visit.bucket(), key)?).await.map(|_| 1);

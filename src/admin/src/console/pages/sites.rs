@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, HashMap};
 /// The most messages about unsent versions on the overview.
 const MESSAGES_MAX: usize = 10;
 
-/// Returns the view, or `None` if it cannot be read.
+/// Returns the report on all sites, or `None` if it cannot be read.
 pub async fn read(visit: &Visit<'_>) -> Option<SitesReport> {
     visit.part("admin:ServerInfo", api::GET_SITES, &[]).await?.ok()
 }

@@ -7,7 +7,7 @@ use isthmus_report::view::store::{DriveRow, NodeRow, PoolRow, lowest_free_bytes,
 use isthmus_report::{Code, DriveReport, StoreReport, forecast, locations};
 use serde_json::{Value as Json, json};
 
-/// `replication_error` is set when this page takes the place of the overview.
+/// Shows the storage page. `replication_error` is set when this page takes the place of the overview.
 pub async fn show(visit: &Visit<'_>, replication_error: Option<Error>) -> Result<Reply> {
     let store = visit.client.call(api::GET_STORE, &[]).await?;
     let places = visit.client.call(api::GET_LOCATIONS, &[]).await;

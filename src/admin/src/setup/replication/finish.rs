@@ -10,7 +10,7 @@ use storage_core::shared_buckets::{Request, Response};
 
 /// The field of an offer that has the history window in days. Earlier releases ignore it.
 pub(in crate::setup) const HISTORY_FIELD: &str = "history_days";
-/// The same for the recovery window.
+/// The field of an offer that has the recovery window in days.
 pub(in crate::setup) const RECOVERY_WINDOW_FIELD: &str = "recovery_days";
 
 /// What is left to say about a bucket once its peers are set up.

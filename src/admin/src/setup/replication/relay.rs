@@ -29,7 +29,7 @@ pub(in crate::setup) struct Offer {
     relay_bucket: String,
     /// The other sites that write the bucket at the offering site.
     writers: BTreeSet<String>,
-    /// The sites whose versions those may bring.
+    /// The sites whose versions those writers may send.
     origins: BTreeSet<String>,
 }
 

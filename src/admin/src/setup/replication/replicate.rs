@@ -258,7 +258,8 @@ impl<'a> Command<'a> {
         })
     }
 
-    /// An earlier version overwrites its object if both buckets hold the key from before versioning.
+    /// Checks that a peer on an earlier release cannot lose data. It would overwrite its object if both buckets hold the key from
+    /// before versioning.
     async fn check_older_peer(&self) -> Result<(), Error> {
         let Half { local, peer, bucket } = &self.half;
         let peer = &peer.name;
@@ -277,7 +278,7 @@ impl<'a> Command<'a> {
         )))
     }
 
-    /// Prepares the local bucket and its grant.
+    /// Creates or changes the local bucket, and grants the peer access to it.
     async fn open(&mut self) -> Result<(), Error> {
         let _turn = self.half.local.turn.lock().await;
         // The bucket must still be the one that was checked, but the peer's command may have written the grant meanwhile.

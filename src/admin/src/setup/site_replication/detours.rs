@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const TOPIC: &str = "relaying-links";
-/// `isthmus status` waits for the answers.
+/// The time limit for a request to a peer. It is short, because `isthmus status` waits for the answers.
 const CALL_MAX: Duration = Duration::from_secs(1);
 
 /// A path on which objects reach a site although the direct link is suspended, filtered or missing.
@@ -80,13 +80,13 @@ fn sends(links: &[Link], site: &str, filter: &Filter) -> bool {
     })
 }
 
-/// Returns the links of a bucket whose sites get less than the peer `via`.
+/// Returns the links of a bucket that send less to their sites than is sent to the peer `via`.
 fn narrower<'a>(links: &'a [Link], via: &str) -> Vec<&'a Link> {
     let to_relay = || links.iter().filter(|link| link.peer == via && !link.is_suspended);
     links.iter().filter(|link| to_relay().any(|wide| !sends(links, &link.site, &wide.filter))).collect()
 }
 
-/// Asks the peers that get more than others. A site without such peers sends no request.
+/// Finds the detours by asking the peers that receive more than others. A site without such peers sends no request.
 pub(super) async fn find(local: &LocalSite<'_>, channel: &SiteChannel) -> Vec<Detour> {
     let peers = Vec::from_iter(local.rules.borrow().rules.peers.keys().cloned());
     if peers.len() < 2 {

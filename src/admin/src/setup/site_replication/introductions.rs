@@ -39,7 +39,7 @@ const STARTUP_MAX: Duration = Duration::from_secs(10);
 /// How long a member gets to follow a removal before it receives anything again.
 const HOLD_MAX: Duration = Duration::from_secs(20);
 
-/// Since when members have been held.
+/// The start times of the periods in which nothing is sent to a member.
 struct Holds {
     /// When this site started, until it has every roster that it can get.
     started: Option<Instant>,
@@ -157,8 +157,8 @@ impl Introductions {
         members.iter().all(|member| heard.contains_key(&member.peer) || is_down(&member.peer))
     }
 
-    /// Returns the members that may still relay to a removed site. One that cannot follow is held only for a moment, because
-    /// it still needs the revocations of keys.
+    /// Returns the members to which sending is paused, because they may still relay to a removed site. A member that cannot apply
+    /// the removal is paused only briefly, because it still needs the revocations of keys.
     fn held(&self, heard: &Heard, holds: &mut Holds) -> BTreeSet<String> {
         let members = self.members();
         let ledger = self.local.site_replication().ledger();

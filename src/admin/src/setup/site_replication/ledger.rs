@@ -68,7 +68,7 @@ impl Ledger {
         }
     }
 
-    /// Keeps the earlier removals from a site that is becoming a member.
+    /// Stops sending the earlier removals to a site that is becoming a member.
     pub fn forget_recipient(&mut self, site: &str) {
         self.0.values_mut().for_each(|entry| _ = entry.recipients.remove(site));
     }

@@ -27,7 +27,7 @@ pub(super) struct Roster {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Listed {
-    /// Whether it has removed the site that receives the roster.
+    /// Whether this member has removed the site that receives the roster.
     pub refuses: bool,
     /// The digests of its CAs, which distinguish it from an earlier site of the same name.
     pub authorities: BTreeSet<String>,

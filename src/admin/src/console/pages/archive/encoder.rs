@@ -10,7 +10,7 @@ use zip::{CompressionMethod, DateTime, ZipWriter};
 /// Stands for an empty part of a path, which a key can have and a file name cannot.
 const EMPTY_SEGMENT: &str = "%2F";
 
-/// Each method returns the next bytes of the archive. Only [`Encoder::finish`] returns its directory.
+/// A streaming ZIP encoder. Each method returns the next bytes of the archive. Only [`Encoder::finish`] returns its directory.
 pub struct Encoder {
     writer: ZipWriter<StreamWriter<Output>>,
     output: Output,
