@@ -108,7 +108,8 @@ impl Election {
     pub async fn run(mut self, stop: CancellationToken) {
         let worker = Worker::start("leader-election");
         loop {
-            // Neither an attempt nor the pause after it may outlast the lead: others take the Lease soon after.
+            // Neither an attempt nor the pause after it may outlast the leadership, because another process takes the Lease soon
+            // after.
             let attempt = async {
                 match timeout(self.within_lead(self.terms.renew_deadline / 2), self.try_lease()).await {
                     Ok(Ok(())) => {}
@@ -131,7 +132,7 @@ impl Election {
         self.leadership.send_modify(|l| l.is_ours = false);
     }
 
-    /// This time, or what is left of the lead if that is less.
+    /// Returns `time`, or the remaining time of this process's leadership if that is shorter.
     fn within_lead(&self, time: Duration) -> Duration {
         if !self.leadership.borrow().is_ours {
             return time;

@@ -45,7 +45,7 @@ pub const ROUND: Duration = Duration::from_secs(1);
 pub(super) const MANAGER: &str = "isthmus-controller";
 /// The finalizer that keeps a deleted object until its work has ended.
 pub const FINALIZER: &str = "replication.isthmus.dev/cleanup";
-/// Fields that only say when the others were measured: they alone are no reason to write.
+/// The status fields that only record a measurement time. A change to them alone causes no write.
 const TIMES: [&str; 2] = ["measuredTime", "lastSeenTime"];
 
 /// The status an object should have.
@@ -220,7 +220,8 @@ fn due(wanted: &Json, written: &Json, at: Option<Instant>, now: Instant) -> Opti
     (is_time && without_times(wanted) != without_times(written)).then_some(Urgency::Numbers)
 }
 
-/// What counts about conditions: not their message, which may contain a number, nor their time.
+/// Returns the fields of the conditions whose change is urgent. Their times and messages, which may contain numbers, are left
+/// out.
 pub(super) fn verdicts(status: &Json) -> Vec<[Json; 4]> {
     let all = status["conditions"].as_array().into_iter().flatten();
     all.map(|c| ["type", "status", "reason", "observedGeneration"].map(|key| c[key].clone())).collect()

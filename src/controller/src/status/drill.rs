@@ -191,7 +191,7 @@ fn figures(report: &Report) -> DrillReport {
         rto_observed: seconds(report.figures.rto_seconds),
         writes_acknowledged: count(report.client.puts + report.client.deletes),
         writes_lost: risk.map_or(0, |r| count(r.versions)),
-        // Without a figure there were none: the two sides of a canary never write the same key.
+        // A missing figure means no conflicts, because the two sides of a canary drill never write the same key.
         conflicts: report.figures.conflicts.map_or(0, count),
         divergent: divergent(report).map_or(0, count),
         versions_due: due.map(|way| count(way.versions)),

@@ -4,7 +4,7 @@ use super::replication::{ConditionDraft, verdict};
 
 /// The reasons for which a resource is not Ready because its owner wants that. It neither progresses nor has failed.
 const INTENDED: [&str; 2] = ["Suspended", "Disabled"];
-/// The reasons that pass by themselves in an ordinary installation, upgrade or switch.
+/// The reasons that clear by themselves in an ordinary installation, upgrade or switch.
 const PASSING: [&str; 3] = ["Unreachable", "MemberNotReady", "Switching"];
 
 /// Adds Reconciling or Stalled to the conditions of a resource that is not Ready, unless one of them is already True.

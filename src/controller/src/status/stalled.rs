@@ -8,7 +8,7 @@ use isthmus_rule::site_replication::is_generated;
 /// The lag above which a link with failed versions counts as stalled. Single failures pass well before that.
 const FAILING_AFTER_SECONDS: f64 = 60.0;
 
-/// The condition Stalled. Here True is bad.
+/// Returns the condition Stalled, which is True if a link makes no progress.
 pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes) -> ConditionDraft {
     match obstacle(links, site, causes) {
         Some((reason, message)) => verdict("Stalled", "True", reason, message),

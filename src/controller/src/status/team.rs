@@ -60,7 +60,7 @@ pub(crate) fn class(view: &View<'_>, object: &Object, watches: &Watches, classes
         (None, Watches::Failing(error)) => verdict("Ready", "Unknown", "WatchFailed", error),
         (None, Watches::NotEnabled(error)) => {
             let remedy = "install the CRDs, and set the chart's teams.enabled or apply manifests/components/teams";
-            // Not False, because the permissions often arrive in the same deployment.
+            // The status is not False, because the permissions often arrive in the same deployment.
             verdict("Ready", "Unknown", "TeamsNotEnabled", format!("{error}; {remedy}"))
         }
     });

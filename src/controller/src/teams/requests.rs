@@ -6,7 +6,7 @@ use std::time::Duration;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest interval at which a Secret is checked, or the size and lag of a Bucket are written.
 const REFRESH_MIN: Duration = Duration::from_secs(10);
-/// That interval grows by this much per resource, which bounds each kind of request to ten per second.
+/// The growth of the refresh interval per resource, which limits each kind of request to ten per second.
 const REFRESH_PER_RESOURCE: Duration = Duration::from_millis(100);
 
 /// A request that failed.

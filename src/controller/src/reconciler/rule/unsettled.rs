@@ -14,7 +14,7 @@ const BATCH: usize = 512;
 /// Remembers what the status of each rule was last computed from.
 #[derive(Default)]
 pub(super) struct Unsettled {
-    /// By the rule's UID.
+    /// The last computation for each rule, by the rule's UID.
     computed: HashMap<String, Computed>,
     pass: u64,
     /// Whether the last pass left out rules because its batch was full.
@@ -36,8 +36,8 @@ struct Inputs<'a> {
 }
 
 impl Unsettled {
-    /// Returns the rules, each with its links and their replicas, whose inputs have changed or whose last status `is_written` denies. New and
-    /// edited rules come first, and the others take turns.
+    /// Returns the rules, each with its links and their replicas, whose inputs have changed or whose last status has not been
+    /// written according to `is_written`. New and edited rules come first, and the others take turns.
     pub fn select<'a>(
         &mut self,
         view: &View<'a>,
