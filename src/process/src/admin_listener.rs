@@ -21,14 +21,14 @@ use storage_s3::admin::IMPORT_BYTES_MAX;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Probes, scrapers and commands need only a few connections.
+/// The maximum number of admin connections. Probes, scrapers and commands need only a few.
 const CONNECTIONS_MAX: usize = 128;
 /// How long a connection must have stalled before a new one may replace it. It is short, because a liveness probe has to get
 /// through a listen queue full of stalled connections.
 const STALL: Duration = Duration::from_millis(100);
 /// How long a request body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The admin port is open to the network, and none of its routes takes a large body.
+/// The largest request body on the admin port. The port is open to the network, and none of its routes takes a large body.
 const PORT_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// Serves the admin port until `stop`.

@@ -20,7 +20,7 @@ async fn read(place: KeyPlace) -> anyhow::Result<Vec<u8>> {
     let KeyPlace::Url { url, ca_file, token_file } = place else {
         bail!("expected a URL for the signing keys, not a file")
     };
-    // Its CAs may be others than last time, and it is asked seldom.
+    // The client is not reused, because the issuer's CAs may have changed and requests are rare.
     let client = AddressClient::new(&url, token_file.as_deref(), ca_file.as_deref(), TIMEOUT).await?;
     let hint = if token_file.is_none() { " without a token_file (a Kubernetes API server requires one)" } else { "" };
     let keys = client.get_json(KEYS_BYTES_MAX).await.with_context(|| format!("the HTTP request failed{hint}"))?;

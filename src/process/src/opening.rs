@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// A start that ends sooner binds no port before it has succeeded.
+/// How long the drives may take to open before probes are answered. A faster start binds no port before it has succeeded.
 const SLOW: Duration = Duration::from_secs(5);
 
 /// Waits for `open`. Meanwhile `/livez` succeeds at `admin`, and every other path returns the progress with status 503.

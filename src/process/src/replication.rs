@@ -70,9 +70,9 @@ pub struct Replication {
     pub(super) config: config::Replicator,
 }
 
-/// Where the documents come from.
+/// Where the resources come from.
 enum Source {
-    /// A folder, as it was read at the start.
+    /// A directory, as it was read at the start.
     Folder(Box<LoadedFolder>),
     /// An API server, which is watched since the start.
     Kubernetes(Watching),
@@ -84,7 +84,7 @@ pub struct Bound {
     other_certificates: OtherCertificates,
     store_end: Option<Cursor>,
     loss: Option<refill::DeclaredLoss>,
-    /// Who may sign S3 requests at the store.
+    /// The interface that manages the store's users and access keys.
     accounts: Option<Arc<dyn Administration>>,
     provisioning: Option<Arc<dyn Provisioning>>,
     commands: Option<Arc<dyn CommandQueue>>,
@@ -99,7 +99,7 @@ impl Replication {
     /// Returns an error that names the invalid setting or file.
     pub(super) async fn open(settings: config::Replicator) -> Result<Self, Failed> {
         let journal = journal::open(&settings.journal).await.map_err(|e| {
-            // A database that is away is no mistake in the configuration.
+            // An unreachable database is not a mistake in the configuration.
             let kind = if e.is_retryable() { Internal } else { Configuration };
             kind(anyhow::Error::from(e).context("cannot open the journal"))
         })?;
@@ -368,7 +368,7 @@ impl Bound {
         let uploads = uploads.start();
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(admin::sites::serve(replicator.clone()))));
         replicator.open_drills(settings.admin_socket.with_file_name("drills"));
-        // Tells the watch of the folder that a document was written there.
+        // Notifies the directory watcher that a resource was written.
         let written = node.files.as_ref().map(|files| files.written.clone()).unwrap_or_default();
         let reporting = replicator.clone();
         let invitations = settings.admin_socket.with_file_name("invitations");
@@ -508,7 +508,7 @@ struct AdminListeners {
     commands: Option<Arc<dyn CommandQueue>>,
 }
 
-/// Serves admin requests until `stop`. So the probes answer while everything else drains.
+/// Serves admin requests until `stop`, so that probes are answered while everything else drains.
 async fn serve_admin(
     AdminListeners { public, local, commands, node, for_store }: AdminListeners,
     replicator: Arc<Replicator>,

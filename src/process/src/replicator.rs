@@ -45,7 +45,7 @@ async fn serve(settings: config::Replicator) -> Result<(), Failed> {
         return Box::pin(super::failover::serve(settings, private_files, stop)).await;
     }
     let ports_file = settings.ports_file.clone();
-    // This may wait for an API server that is away.
+    // This may wait for an API server that is unreachable.
     let Some(opened) = stop.run_until_cancelled(Replication::open(settings)).await else { return Ok(()) };
     let replication = opened?;
     if replication.site.external.is_some() {

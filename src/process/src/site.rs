@@ -55,7 +55,7 @@ async fn serve(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let (ports_file, admin_listen) = (settings.replicator.ports_file.clone(), settings.replicator.admin_listen);
     let private_files = PrivateFiles::prepare(Some(&settings.store), Some(&settings.replicator));
-    // This may wait for an API server that is away.
+    // This may wait for an API server that is unreachable.
     let Some(opened) = stop.run_until_cancelled(Replication::open(settings.replicator)).await else {
         return Ok(());
     };

@@ -1,6 +1,6 @@
 //! Connects a replicator to the Kubernetes API server. It checks the server first and starts the watches before any port is
 //! bound. If this process is the leader, it does the leader's work until the links have drained. Used by
-//! `role/replication.rs`.
+//! `process/replication.rs`.
 use super::Failed;
 use super::Failed::{Configuration, Unprepared};
 use super::replication::{identity, own_site};
@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-/// Pause before trying again, while the API server is away or the Site does not exist yet.
+/// Pause before trying again, while the API server is unreachable or the Site does not exist yet.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// How long the leader's work may take to end: it needs one write, and to give back the Lease.
@@ -44,7 +44,7 @@ pub struct Watching {
     lease: String,
     /// The kind of journal that this process uses.
     journal: &'static str,
-    /// Who leads.
+    /// The state of the leader election.
     leadership: watch::Sender<Leadership>,
     objects: watch::Receiver<Option<Arc<Objects>>>,
     /// The tasks of the election and the leader.
@@ -205,7 +205,7 @@ impl Watching {
     }
 }
 
-/// Logs why it waits, once for each reason.
+/// Logs why the process is waiting, once for each reason.
 fn log_once(last_reason: &mut String, why: String, what: &str) {
     if *last_reason != why {
         storage_core::warn!(why, "{what}");

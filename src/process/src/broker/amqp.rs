@@ -15,7 +15,7 @@ use storage_services::event::EventMessage;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::timeout;
 
-/// Events under way at the same time. Each has a channel to itself, because a returned message does not say which it was.
+/// The maximum number of events in flight. Each has its own channel, because a returned message does not identify its event.
 const CHANNELS_MAX: usize = 32;
 
 pub struct Exchange {

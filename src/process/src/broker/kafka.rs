@@ -19,7 +19,7 @@ use storage_services::config::SaslMechanism;
 use storage_services::event::EventMessage;
 use tokio::sync::OnceCell;
 
-/// How long the library tries again by itself before it says what is wrong.
+/// How long the Kafka client retries before it reports an error.
 const RETRIES: Duration = Duration::from_secs(2);
 
 pub struct Topic {
@@ -29,7 +29,7 @@ pub struct Topic {
 
 pub struct Producer {
     client: Client,
-    /// By number; each is connected when its first event comes.
+    /// The client of each partition, by number. It connects for the partition's first event.
     partitions: Vec<OnceCell<PartitionClient>>,
 }
 

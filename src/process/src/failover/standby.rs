@@ -64,15 +64,16 @@ async fn relay(client: Client, mut active: watch::Receiver<Option<SocketAddr>>) 
     }
 }
 
-/// A replicator that waits for another must be ready, or a rollout would never reach that one. It must not reach it
-/// before the store can keep the journal, which it can from the release that knows its locations.
+/// Answers a standby's readiness probe. A standby must be ready, or a rollout would never reach the active replicator. It is not
+/// ready before the store can keep the journal, which the store can from the release that reports its locations.
 async fn readyz(State(store): State<Arc<NetworkStore>>, failure: Option<String>) -> Result<&'static str, Refusal> {
     store.trouble().or(failure).map_or(Ok(()), |why| Err(unavailable(why)))?;
     let locations = store.locations().await.map_err(unavailable)?;
     locations.map(|_| "standing by\n").ok_or_else(|| unavailable("waiting for the store to be upgraded\n"))
 }
 
-/// The active replicator has the metrics. Without one, the scrape fails, which raises the alert for a missing replicator.
+/// Answers a standby's scrape with no metrics, because the active replicator has them. Without an active one, the scrape fails,
+/// which raises the alert for a missing replicator.
 async fn metrics(State(store): State<Arc<NetworkStore>>) -> Result<impl axum::response::IntoResponse, Refusal> {
     let empty = ([(header::CONTENT_TYPE, CONTENT_TYPE)], "# EOF\n");
     is_served(&store).await.then_some(empty).ok_or_else(|| unavailable("no replicator is active\n"))

@@ -23,12 +23,12 @@ pub(crate) struct NodeHooks {
 }
 
 impl NodeHooks {
-    /// Makes commands wait for the store.
+    /// Makes each command wait until the store has saved the site's files.
     pub fn saving_files(&self, routes: Router) -> Router {
         if self.files.is_some() { routes.layer(from_fn_with_state(self.clone(), answer)) } else { routes }
     }
 
-    /// Makes the requests of other sites wait for the store, and tells those sites about all nodes.
+    /// Makes the requests of other sites wait until the store has saved the site's files, and tells those sites about all nodes.
     pub fn reception(&self, local_site: Arc<LocalSite<'static>>) -> Arc<dyn Reception> {
         Arc::new(NodeReception(self.clone(), local_site))
     }

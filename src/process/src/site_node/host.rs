@@ -24,18 +24,18 @@ pub const REPLICATOR_PROBLEM: &str = "replicator";
 /// What this node knows about the site's files and journal in the store.
 #[derive(Clone, Default)]
 pub enum Stored {
-    /// It is not the primary, or has not read them yet.
+    /// This node is not the primary, or has not read the files and the journal yet.
     #[default]
     Unknown,
-    /// The store has none, and takes the first that a node sends.
+    /// The store has no files and no journal, and accepts the first that a node sends.
     Absent(mpsc::Sender<(Files, NamedTempFile)>),
     Active(Arc<ActiveFiles>),
 }
 
-/// The way to a replicator in this process.
+/// The queues that pass connections to a replicator in this process.
 #[derive(Clone)]
 pub struct Queues {
-    /// In the order of [`Port`].
+    /// One queue for each listener, in the order of [`Port`].
     senders: [mpsc::Sender<Client>; 3],
     closed: CancellationToken,
 }
@@ -52,7 +52,7 @@ pub struct Host {
     api: (String, IdentityFiles),
     /// The replicator's configuration file. A node that an earlier release has set up may have none.
     pub file: PathBuf,
-    /// That configuration, or the defaults. Its paths always apply.
+    /// The configuration in the replicator's file, or the defaults. Its paths always apply.
     pub local: config::Replicator,
     /// The complete settings. Without a file, they come with the site's files.
     pub settings: watch::Sender<Option<config::Replicator>>,

@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 const TAKEOVER_WAIT: Duration = Duration::from_secs(6);
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 const BIND_PAUSE: Duration = Duration::from_secs(2);
-/// A node asks for the files far more often than this.
+/// The idle timeout of a connection between nodes. A node asks for the files far more often than this.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-/// A node that has just lost the replicator passes a connection on once more.
+/// The maximum number of times that a connection is forwarded. A node that has just lost the replicator forwards it once more.
 const HOPS_MAX: u8 = 2;
 
 struct Router {
