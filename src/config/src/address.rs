@@ -27,7 +27,7 @@ pub fn origin(typed: &str) -> Option<String> {
     (authority == format!("{host}{port}")).then_some(url)
 }
 
-/// An address as this machine reaches it.
+/// Returns the address at which this machine reaches one of its own listeners.
 pub fn near(address: SocketAddr) -> SocketAddr {
     match (address.ip().is_unspecified(), address.is_ipv6()) {
         (false, _) => address,

@@ -383,7 +383,7 @@ impl Problems<'_> {
     }
 }
 
-/// The admin listener defaults to loopback because it does not authenticate its clients.
+/// Returns the default admin address. It is on loopback, because the listener does not authenticate its clients.
 fn admin_listen() -> String {
     "127.0.0.1:9090".into()
 }

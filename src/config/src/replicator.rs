@@ -148,7 +148,7 @@ pub fn missing(settings: &Settings) -> Vec<(&'static str, String)> {
     missing
 }
 
-/// A shorter token could be guessed by brute force.
+/// The minimum length of the status page's token. A shorter one could be guessed by brute force.
 const TOKEN_CHARS_MIN: usize = 16;
 
 /// Returns an error message if the file does not contain a usable token.

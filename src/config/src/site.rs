@@ -28,7 +28,8 @@ pub struct File {
     replicator: replicator::File,
 }
 
-/// Only a separate replicator has this key. A file is checked against the schema before it is deserialized.
+/// Removes `journal_in_store` from a site's schema, because only a separate replicator has this key. A file is checked against
+/// the schema before it is deserialized.
 fn without_journal_in_store(schema: &mut Schema) {
     if let Some(serde_json::Value::Object(keys)) = schema.ensure_object().get_mut("properties") {
         keys.remove("journal_in_store");

@@ -8,7 +8,7 @@ use isthmus_support::certificate;
 use std::path::{Path, PathBuf};
 use storage_core::durable;
 
-/// The key is written last and removed first, so a directory that has it is complete.
+/// The file name of the private key. It is written last and removed first, so a directory that has it is complete.
 const KEY: &str = "tls.key";
 /// The most keys that are tried with a peer that has missed replacements.
 const FORMER_MAX: usize = 8;

@@ -10,9 +10,10 @@ use std::time::Duration;
 use storage_drive::entropy;
 use tokio::net::TcpSocket;
 
-/// Below Linux's ephemeral ports, which begin at 32768, and Kubernetes' node ports, which begin at 30000.
+/// The ports to choose from. They are below Linux's ephemeral ports, which begin at 32768, and Kubernetes' node ports, which
+/// begin at 30000.
 const PORTS: Range<u16> = 24_000..30_000;
-/// A connection within this machine is immediate unless a firewall drops it.
+/// The timeout for connecting within this machine, which is immediate unless a firewall drops the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Listens on `port`, or on a random free port outside the ephemeral range if it is 0.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use storage_object::bucket;
 use storage_services::config::{RateLimit, RateLimits, ReadRateLimits};
 
-/// Data is paced in blocks of this size, so a lower limit could not be kept within a second.
+/// The lowest bandwidth limit. Data is paced in blocks of this size, so a lower limit could not be kept within a second.
 const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 /// The rate limits of a user or bucket.
