@@ -25,9 +25,9 @@ static EARLIER: OnceLock<Crash> = OnceLock::new();
 
 /// The record of a panic. It lacks the message, which may contain an object key.
 pub struct Crash {
-    /// When it happened, in Unix milliseconds.
+    /// When the panic happened, in Unix milliseconds.
     at: u64,
-    /// The place in the source code.
+    /// The location of the panic in the source code.
     location: String,
     file: PathBuf,
 }

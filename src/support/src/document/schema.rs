@@ -156,7 +156,8 @@ const PATTERN_HINTS: [(&str, &str); 18] = [
     ("^https?://[^?#@&= ]+/events(/[a-z0-9.-]+)?$", "a URL that ends in /events, or in /events/NAME for a Peer"),
 ];
 
-/// Patterns are compiled once, because a thousand documents may be checked against a dozen patterns each.
+/// Whether `text` matches `pattern`. Patterns are compiled once, because a thousand documents may be checked against a dozen
+/// each.
 fn matches(pattern: &str, text: &str) -> bool {
     static COMPILED: Mutex<BTreeMap<String, Regex>> = Mutex::new(BTreeMap::new());
     let compile = || Regex::new(pattern).expect("the patterns are our own");

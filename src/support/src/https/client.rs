@@ -18,7 +18,7 @@ use storage_services::config::{REDACTED, redact_url, split_user};
 
 /// Maximum bytes quoted from an error response.
 const QUOTE_BYTES_MAX: usize = 4 << 10;
-/// Shorter values are not removed from a quoted response, because they also occur in ordinary text.
+/// The shortest secret that is removed from a quoted response. Shorter values also occur in ordinary text.
 const SECRET_BYTES_MIN: usize = 4;
 
 /// A client for one URL, with a connection pool.
@@ -32,7 +32,7 @@ pub struct AddressClient {
     secrets: Vec<String>,
     /// Basic authentication from the URL's user information. A token file takes precedence.
     basic: Option<HeaderValue>,
-    /// Read again for each request, so that the token can be rotated.
+    /// The file with the token. It is read for each request, so that the token can be rotated.
     token_file: Option<PathBuf>,
     /// Timeout for a request, including its response.
     timeout: Duration,

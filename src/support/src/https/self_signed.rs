@@ -8,7 +8,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 
-/// The usual verifier, with that one exception.
+/// The standard certificate verifier, which also trusts a server certificate that is itself in the CA bundle.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub usual: Arc<WebPkiServerVerifier>,

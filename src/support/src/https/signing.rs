@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use storage_core::clock::{Clock, SystemClock};
 use storage_core::percent::encode_component;
 
-/// A store accepts this region in addition to its own.
+/// The region for signatures, which every store accepts in addition to its own.
 pub const REGION: &str = "us-east-1";
 
 /// Permanent or temporary credentials.
