@@ -1,5 +1,5 @@
 //! Metrics of the Kubernetes API server connection and of leader election, read at each scrape. They exist only when
-//! resources come from an API server. Registered by `role/replication.rs`.
+//! resources come from an API server. Registered by `process/replication.rs`.
 use super::samples::Samples;
 use isthmus_report::Leadership;
 use isthmus_rule::watch_kube::cluster::Cluster;

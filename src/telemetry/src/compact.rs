@@ -7,15 +7,16 @@ use isthmus_report::{BucketReport, LinkState, ScanReport};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most links that are named because of a problem. As many more are named because they are busy.
+/// The maximum number of links that get their own series because of a problem. As many more get them because they are busy.
 pub(super) const NAMED_MAX: usize = 100;
 /// The dashboards show this many of the largest buckets.
 const BUCKETS_MAX: usize = 20;
-/// How long a link still counts under its name once the reason for naming it has ended.
+/// How long a link is still counted in its own series after the reason for that has ended.
 const COUNTING_MS: u64 = 5 * 60_000;
-/// How long it keeps its name. The difference lets every Prometheus server scrape its last counts.
+/// How long a link keeps its own series after the reason for them has ended. It exceeds `COUNTING_MS`, so that every Prometheus
+/// server scrapes the last counts.
 const NAMED_MS: u64 = 10 * 60_000;
-/// A link with more lag is named, before its versions count as late.
+/// The lag above which a link gets its own series, before its versions count as late.
 const LAG_SECONDS_MAX: f64 = 30.0;
 /// The backlog above which IsthmusBacklogGrows can fire.
 const BACKLOG_VERSIONS_MAX: u64 = 1_000;
@@ -30,7 +31,8 @@ pub(super) struct Name {
     pub is_counting: bool,
 }
 
-/// Limits the names. Busy links have their own limit, so that they cannot crowd out those with a problem.
+/// Limits how many links get their own series. Busy links have a separate limit, so that they cannot crowd out those with a
+/// problem.
 pub(super) struct Names([usize; 2]);
 
 impl Names {

@@ -181,25 +181,25 @@ impl Panel {
         self
     }
 
-    /// Worse from `warn` on, bad from `bad` on.
+    /// Sets thresholds: values from `warn` upwards are a warning, and values from `bad` upwards are bad.
     fn worse_from(mut self, warn: f64, bad: f64) -> Self {
         self.steps = (Colour::Blue, vec![(warn, Colour::Orange), (bad, Colour::Vermillion)]);
         self
     }
 
-    /// Bad from `bad` on.
+    /// Sets a threshold: values from `bad` upwards are bad.
     fn bad_from(mut self, bad: f64) -> Self {
         self.steps = (Colour::Blue, vec![(bad, Colour::Vermillion)]);
         self
     }
 
-    /// Bad below `warn`, worse than it should be below `good`.
+    /// Sets thresholds: values below `warn` are bad, and values below `good` are a warning.
     fn good_from(mut self, warn: f64, good: f64) -> Self {
         self.steps = (Colour::Vermillion, vec![(warn, Colour::Orange), (good, Colour::Blue)]);
         self
     }
 
-    /// Bad below `low`, and from `high` on.
+    /// Sets thresholds: values below `low`, and from `high` upwards, are bad.
     fn good_between(mut self, low: f64, high: f64) -> Self {
         self.steps = (Colour::Vermillion, vec![(low, Colour::Blue), (high, Colour::Vermillion)]);
         self

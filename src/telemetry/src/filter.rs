@@ -7,7 +7,7 @@ use tracing_subscriber::filter::Targets;
 
 /// The prefixes of the project's own targets.
 const OWN: [&str; 2] = ["isthmus", "storage_"];
-/// The S3 codec prints parts of requests even with its errors.
+/// The log target that is always silenced. The `s3s` library prints parts of requests even in its errors.
 const SILENCED: &str = "s3s";
 
 /// Returns the most that each target may log. Nothing is above `wanted`, so that disabled events stay cheap.

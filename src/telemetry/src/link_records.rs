@@ -29,7 +29,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Everything that was committed before this time has reached the peer.
+    /// Returns the time, in Unix milliseconds, before which every committed change has reached the peer.
     pub fn complete_until(self) -> u64 {
         self.oldest_pending.unwrap_or(self.measured_at)
     }

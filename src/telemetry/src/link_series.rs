@@ -49,7 +49,7 @@ impl Member {
         Member { gauges, ..self }
     }
 
-    /// Everything that was committed before this time, in Unix milliseconds, has reached the peer.
+    /// Returns the time, in Unix milliseconds, before which every committed change has reached the peer.
     pub fn complete_until(&self) -> Option<u64> {
         self.unscanned_since.or(self.gauges.backlog.map(|backlog| backlog.complete_until()))
     }
@@ -117,7 +117,7 @@ impl Collector for Scrape {
     }
 }
 
-/// Only the gauges that come from the status report.
+/// The rows of a scrape that encodes only the gauges from the status report.
 #[derive(Debug)]
 pub(super) struct Reported(pub Vec<Row>);
 
@@ -157,7 +157,8 @@ fn encode_gauges(to: &mut DescriptorEncoder<'_>, rows: &[Row]) -> fmt::Result {
 }
 
 impl Scrape {
-    /// Each replicator names other links in compact mode, so only their numbers can be compared between replicators.
+    /// Encodes the ownership of links. In compact mode each replicator names different links, so only counts can be compared
+    /// between replicators.
     fn encode_owners(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
         if !self.is_compact {
             gauge(to, "link_owned", &self.rows, |row| row.sum(Member::owned))?;

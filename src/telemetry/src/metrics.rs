@@ -151,7 +151,7 @@ pub struct Metrics {
     registry: Registry,
     /// Whether the store runs in this process and exports its redundancy itself.
     has_store: bool,
-    /// See [`Metrics::keep_link_records`].
+    /// The per-link records, if [`Metrics::keep_link_records`] has enabled them.
     records: Option<LinkRecords>,
     pub oldest_pending: Family<LinkLabels, Gauge<f64, AtomicU64>>,
     pub backlog_versions: Family<LinkLabels, Gauge>,

@@ -1,5 +1,5 @@
 //! The metric of connections and frames that the peer listener rejected, read at each scrape. Every reason has a series
-//! from the start, at 0. Registered by `role/replication.rs`.
+//! from the start, at 0. Registered by `process/replication.rs`.
 use super::samples::Samples;
 use isthmus_peer::server::{Counters, Refusal};
 use prometheus_client::collector::Collector;

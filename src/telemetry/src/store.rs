@@ -1,4 +1,4 @@
-//! Metrics of a store node, `isthmus_store_*`, read at each scrape. Registered by `role/site.rs` and `role/store.rs`.
+//! Metrics of a store node, `isthmus_store_*`, read at each scrape. Registered by `process/site.rs` and `process/store.rs`.
 use super::link_series::describe;
 use super::metrics::TraceLabels;
 use super::samples::{Samples, seconds};
@@ -22,7 +22,7 @@ use storage_object::cluster::NodeRole::{Down, Follower, Primary, ReadOnly, Refus
 /// Upper bounds of the request histogram in seconds; the last bucket has none.
 const SECONDS: [f64; 12] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
 
-/// Label of an operation. The S3 codec and the private API have a fixed number of them.
+/// Label of an operation. The S3 API and the private API have a fixed number of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OperationLabels {
     operation: String,

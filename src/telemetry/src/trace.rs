@@ -46,7 +46,7 @@ pub struct Traces {
 enum Cause {
     /// A span, usually of another process.
     Remote(SpanContext),
-    /// Nothing that is traced: the work begins this trace.
+    /// The work has no traced cause, and begins the trace with this ID.
     Nobody(TraceId),
 }
 

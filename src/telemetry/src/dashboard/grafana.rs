@@ -187,7 +187,8 @@ fn defaults(panel: &Panel) -> Json {
     defaults
 }
 
-/// Grafana shows the same text for every empty result, so it must also be true if nothing is scraped.
+/// Returns a panel's text for an empty result. Grafana shows the same text for every empty result, so it must also be true if
+/// nothing is scraped.
 fn no_data(panel: &Panel) -> String {
     panel.absent.map_or("No data".into(), |why| format!("No data: nothing is scraped, or {why}"))
 }

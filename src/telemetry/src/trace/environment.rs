@@ -46,7 +46,7 @@ pub struct Error {
 pub fn read(get: impl Fn(&str) -> Option<String>) -> Result<Option<ExportSettings>, Error> {
     // By the specification an empty variable counts as unset.
     let get = |name: &str| get(name).map(|v| v.trim().to_owned()).filter(|v| !v.is_empty());
-    // Whoever switches it off need not correct the rest.
+    // With export switched off, the other variables need not be valid.
     let exporters = get("OTEL_TRACES_EXPORTER").unwrap_or_else(|| "otlp".into());
     if get("OTEL_SDK_DISABLED").is_some_and(|v| v.eq_ignore_ascii_case("true")) || exporters == "none" {
         return Ok(None);
@@ -103,13 +103,13 @@ fn protocol(get: &impl Fn(&str) -> Option<String>) -> Result<(), Error> {
 fn sampler(get: &impl Fn(&str) -> Option<String>, ignored: &mut Vec<String>) -> Result<Sampler, Error> {
     let mut named = get("OTEL_TRACES_SAMPLER");
     if let Some(lacking) = named.take_if(|name| SAMPLERS_LACKING.contains(&name.as_str())) {
-        // Its argument means something else, such as an address.
+        // The argument of such a sampler means something else, such as an address.
         ignored.push(format!(
             "OTEL_TRACES_SAMPLER={lacking}: not supported; using parentbased_traceidratio with ratio {RATIO_DEFAULT}"
         ));
         return Ok(Sampler::parent_based(RATIO_DEFAULT));
     }
-    // With a named sampler the specification says that the default ratio is 1. Without one it is ours.
+    // With a named sampler the specification says that the default ratio is 1. Without one, the default of isthmus applies.
     let ratio = ratio(get, if named.is_some() { 1.0 } else { RATIO_DEFAULT })?;
     Ok(match named.as_deref() {
         None | Some("parentbased_traceidratio") => Sampler::parent_based(ratio),

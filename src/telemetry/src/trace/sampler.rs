@@ -8,7 +8,7 @@ use opentelemetry::trace::{SpanContext, SpanId, TraceFlags, TraceId, TraceState}
 /// Samples by the parent span's decision, by a ratio of trace IDs, or by both.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampler {
-    /// Whether to do what the parent did, if there is one.
+    /// Whether to follow the parent span's sampling decision, if there is a parent.
     follows_parent: bool,
     /// Share of the other traces that are sampled, 0 to 1.
     ratio: f64,
