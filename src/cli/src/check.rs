@@ -77,7 +77,7 @@ struct Report {
 struct Configuration {
     file: String,
     role: &'static str,
-    /// Whether its documents come from an API server, which is not asked.
+    /// Whether the configuration reads its resources from an API server, which this command does not contact.
     watches_api_server: bool,
 }
 

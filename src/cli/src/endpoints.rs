@@ -21,7 +21,7 @@ pub(super) struct Args {
     request: RequestArgs,
 }
 
-/// Exit code: 1 if the bundle was requested and lacks a site.
+/// Prints the endpoints or the CA bundle. Exit code: 1 if the bundle was requested and lacks a site.
 pub(super) async fn run(Args { ca, request: RequestArgs { socket: site, output: format } }: Args) -> Result<u8, Error> {
     let report = call(&site, api::GET_ENDPOINTS).send().await?;
     let mut all = vec![(report.site.clone(), report.own.clone())];

@@ -115,7 +115,7 @@ struct Cost {
     versions: Option<u64>,
     /// The size of these versions. Those that were deleted at the peer are not included.
     bytes: Option<u64>,
-    /// Age of the oldest of them.
+    /// The age of the oldest version that the peer does not have.
     rpo_seconds: Option<f64>,
     links: Vec<Link>,
     /// What to do, in order.
@@ -219,7 +219,7 @@ async fn print_plan(request: &RequestArgs, peer: &str, is_strict: bool) -> u8 {
 }
 
 impl Cost {
-    /// Adds what the links do not know.
+    /// Adds the findings that the links' backlogs do not show.
     fn with(self, findings: Findings) -> Cost {
         let (unsent_versions, unsent_bytes) = findings.unsent();
         let versions =
@@ -311,7 +311,7 @@ fn link(l: &LinkReport) -> Link {
     }
 }
 
-/// What to fix before a failover.
+/// Lists what to fix before a failover.
 fn repairs(links: &[Link], peer: &str, is_up: bool, format: Format) -> Vec<String> {
     let mut all = Vec::new();
     if !is_up {
@@ -388,7 +388,7 @@ fn manual_steps(links: &[Link], peer: &str, for_options: Vec<String>, format: Fo
     all
 }
 
-/// The answer for people, verdict first.
+/// Formats the plan as text, with the verdict first.
 fn text(cost: &Cost, format: Format) -> String {
     let seconds = cost.rpo_seconds.map_or("unknown".into(), output::seconds);
     let bytes = cost.bytes.map_or("unknown".into(), output::bytes);

@@ -113,7 +113,7 @@ fn documents(args: &Args) -> anyhow::Result<String> {
         drive_size: args.drive_size.clone(),
         storage_class: args.storage_class.clone(),
     };
-    // Before any file is written.
+    // The configuration is validated before any file is written.
     let problems = config::store_text(Path::new("store.yaml"), &site.store()).err().unwrap_or_default();
     if let Some(problem) = problems.first() {
         let option = match problem.key.as_str() {
@@ -212,7 +212,7 @@ fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path, serves_teams: 
     eprintln!("  status      kubectl -n isthmus get sites,pods");
 }
 
-/// A host with its port, as people type it.
+/// Parses a host with its port, as users type it.
 fn host_and_port(typed: &str) -> anyhow::Result<(String, u16)> {
     let bare = typed.split("://").last().unwrap_or_default().trim_end_matches('/');
     let (host, port) = match bare.rsplit_once(':') {
@@ -229,7 +229,8 @@ fn host_and_port(typed: &str) -> anyhow::Result<(String, u16)> {
     }
 }
 
-/// A size as Kubernetes writes it: an API server refuses others only after the rest was applied.
+/// Checks that a size is a Kubernetes quantity. An API server would refuse an invalid one only after the other objects were
+/// applied.
 fn check_quantity(size: &str) -> anyhow::Result<()> {
     let digits = size.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let is_size = digits.parse::<u64>().is_ok_and(|n| n > 0)

@@ -153,7 +153,7 @@ async fn change<'a>(request: &RequestArgs, peer: &'a str, mut query: Vec<(&str, 
     Ok(output::done(request.output, &format!("peer {peer} changed in {place}")))
 }
 
-/// Exit code: 1 if a peer may still accept the old key.
+/// Replaces the site's key and CA. Exit code: 1 if a peer may still accept the old key.
 async fn rotate_key(request: &RequestArgs) -> Result<u8, Error> {
     let rotated = call(&request.socket, api::ROTATE_PEER_KEY).within(resource::CHANGE_TIMEOUT).send().await?;
     let is_complete = rotated.pending.is_empty();

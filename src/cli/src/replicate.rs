@@ -28,7 +28,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// The peer creates the bucket, and both sites wait until their resources are active.
+/// The timeout of the request, during which the peer creates the bucket and both sites wait until their resources are active.
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Time between two read-backs.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -98,7 +98,7 @@ impl Args {
             .collect()
     }
 
-    /// Returns why the options do not fit together, if they do not.
+    /// Returns why the options are incompatible, if they are.
     fn objection(&self, peers: &[SitePeer]) -> Option<&'static str> {
         let is_one_bucket = !self.options.all && !peers.is_empty();
         let has_one_rule = peers.len() == 1 && self.from.is_empty();

@@ -92,9 +92,9 @@ impl StatusArgs {
 struct Status<'a> {
     #[serde(flatten)]
     snapshot: SiteSnapshot,
-    /// `None` if the process does not say.
+    /// The peers' permissions, or `None` if the process does not report them.
     peer_access: Option<Vec<PeerAccess>>,
-    /// `None` if the process does not say.
+    /// The releases in use, or `None` if the process does not report them.
     software: Option<SoftwareReport>,
     site_replication: SiteReplicationReport,
     #[serde(skip_serializing_if = "Vec::is_empty")]

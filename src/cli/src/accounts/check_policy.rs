@@ -61,10 +61,10 @@ pub struct Args {
 
 /// The identity whose access is evaluated.
 struct Known {
-    /// `None`: there is none of this name.
+    /// The user, or `None` if no user has this name.
     user: Option<Arc<User>>,
     is_disabled: bool,
-    /// Where users are written, for people.
+    /// Where the users are defined, for messages.
     place: String,
 }
 
@@ -132,7 +132,7 @@ fn action_and_resource(args: &Args) -> anyhow::Result<(String, &str)> {
     Ok((format!("s3:{name}"), resource.strip_prefix(BUCKET_ARN).unwrap_or(resource)))
 }
 
-/// A user of a configuration.
+/// Looks up a user in a configuration file.
 fn declared(file: &Path, name: &str) -> anyhow::Result<Known> {
     let place = file.display().to_string();
     let inspection = config::inspect(file, None, false).map_err(|problem| anyhow!("{problem}"))?;
@@ -148,7 +148,7 @@ fn declared(file: &Path, name: &str) -> anyhow::Result<Known> {
     }
 }
 
-/// A user of a running store.
+/// Looks up a user in a running store.
 async fn running(target: &TargetArgs, name: &str) -> Result<Known, Error> {
     let socket = target.resolve().map_err(Error::refused)?;
     let answer = call(&socket, api::CHANGE_ACCOUNTS).json(&AccountRequest::List).send().await?;
@@ -167,14 +167,14 @@ fn policy(file: &Path, bucket: &str) -> anyhow::Result<Policy> {
     Ok(policy)
 }
 
-/// Prints to standard error, so that standard output stays readable by programs.
+/// Prints warnings to standard error, so that standard output stays readable by programs.
 pub(crate) fn print_warnings(warnings: &[String]) {
     for warning in warnings {
         eprintln!("WARNING  {warning}");
     }
 }
 
-/// An ACL by its name in S3, or as the AWS CLI prints it.
+/// Parses an ACL from its name in S3, or from the output of the AWS CLI.
 fn acl(given: &str) -> anyhow::Result<Acl> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const SPREAD_MAX: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Exit code: 1 if another site accepts one of the keys, or could not be asked.
+/// Revokes a leaked key. Exit code: 1 if another site accepts one of the keys, or could not be asked.
 pub(super) async fn run(request: &RequestArgs, leaked: &str) -> Result<u8, Error> {
     let (site, query) = (&request.socket, [("access_key", leaked)]);
     let remote = Remote::of_site(site)?;

@@ -33,7 +33,7 @@ pub struct Args {
     pub(crate) empty_bucket: bool,
 }
 
-/// What is shown.
+/// The lifecycle preview that the command prints.
 #[derive(Serialize)]
 struct Shown<'a> {
     bucket: &'a str,
@@ -89,7 +89,7 @@ pub(crate) async fn forecast(
     Ok(answer)
 }
 
-/// Adds what the next part found to what is there.
+/// Adds the forecast for one more part of the bucket to the total.
 fn add(whole: &mut Forecast, part: Forecast) {
     for (rule, more) in whole.rules.iter_mut().zip(part.rules) {
         rule.expires += more.expires;
@@ -105,10 +105,10 @@ fn add(whole: &mut Forecast, part: Forecast) {
     whole.next = part.next;
 }
 
-/// Keys that are shown of each rule.
+/// The number of example keys that are shown for each rule.
 const EXAMPLES: usize = 3;
 
-/// Whether a rule takes every object of the bucket at once.
+/// Whether a lifecycle rule would remove every object of the bucket at once.
 fn empties(rule: &ForecastRow) -> bool {
     rule.prefix.is_empty() && rule.expires > 0 && rule.expires == rule.objects
 }

@@ -49,7 +49,7 @@ pub async fn run(args: &Args) -> u8 {
 fn print(format: Format, version: &LockReport) {
     match format {
         Format::Json => output::data(format, &serde_json::json!(version)),
-        // Lists of one item make one list together.
+        // Each version is printed as a YAML list of one item, and these lists concatenate to a single list.
         Format::Yaml => output::data(format, &[version]),
         Format::Table | Format::Wide => line([
             version.retention.as_deref().unwrap_or("-"),

@@ -14,7 +14,7 @@ use storage_s3::admin::watch::{KEEP_ALIVE, WatchedRequest};
 use tokio::time::{sleep, timeout};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// A line is never this long, even with the 1,000 keys of a DeleteObjects.
+/// The maximum length of a line of the trace. Even a DeleteObjects with 1,000 keys is shorter.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(clap::Args, Debug)]

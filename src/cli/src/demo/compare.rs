@@ -178,7 +178,7 @@ pub(super) async fn list(client: &Client) -> anyhow::Result<Vec<(String, String,
     }
 }
 
-/// What a list says of a version; the rest is read by [`fill`].
+/// Builds a version from its entry in a listing. [`fill`] reads the rest.
 fn blank(is_marker: bool, is_latest: Option<bool>, etag: Option<&str>, size: Option<i64>) -> S3Version {
     let size_bytes = u64::try_from(size.unwrap_or_default()).unwrap_or_default();
     let etag = etag.unwrap_or_default().into();

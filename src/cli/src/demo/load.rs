@@ -84,7 +84,7 @@ impl Load {
             .await
     }
 
-    /// The same keys on two sites at once.
+    /// Writes the same keys at two sites concurrently.
     async fn contest(&self, a: &Site, b: &Site, round: &str) -> anyhow::Result<()> {
         stream::iter(0..CONTESTED)
             .map(|i| async move {

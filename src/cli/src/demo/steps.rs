@@ -20,7 +20,7 @@ struct State {
     steps: usize,
     count: Option<Count>,
     lag: String,
-    /// `None` unless the steps are displayed.
+    /// The progress line, or `None` unless the steps are displayed.
     progress: Option<Progress>,
 }
 

@@ -52,7 +52,8 @@ impl LateArgs {
         all.into_iter().find_map(|(action, target)| Some((action, target.as_deref()?)))
     }
 
-    /// Only accepting the unchanged keys needs no confirmation, because it cannot undo a client's write.
+    /// Whether the command only prints a plan. Only accepting the unchanged keys needs no confirmation, because it cannot undo a
+    /// client's write.
     fn is_plan(&self, action: LateAction) -> bool {
         self.dry_run || action != LateAction::Accept && !self.yes
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use storage_core::lifecycle::HISTORY_RULE;
 use storage_object::audit::deletes::{DeleteAuthor, DeleteEffect, KEPT_DAYS, RECORDS_MAX};
 
-/// Longer than the site waits for its peers.
+/// The timeout of a search, which is longer than the site waits for its peers.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(clap::Args, Debug)]

@@ -21,7 +21,7 @@ const BATCH_BYTES: usize = 3 << 10;
 const KEY_OVERHEAD_BYTES: usize = 3;
 /// How far another site's clock can move the beginning of the erasure.
 const SKEW_MAX_MILLIS: u64 = 60_000;
-/// How often a site is erased again for what has arrived meanwhile.
+/// The maximum number of times that a site is erased again because versions have arrived meanwhile.
 const REPEATS_MAX: usize = 2;
 const WHAT_STAYS: &str = "Names, sizes, checksums and dates stay in the tombstones, and names in delete logs, audit logs, events and \
                           inventories. Backups, and copies under other keys or in other buckets, stay too.";
@@ -203,7 +203,7 @@ fn beginning(here: &[RemovalStep], at_peers: &[RemovalStep]) -> Option<u64> {
     Some(latest.min(here + SKEW_MAX_MILLIS))
 }
 
-/// Exit code: 0 for a plan or if no site has the data any more, and otherwise 1.
+/// Runs the erasure. Exit code: 0 for a plan or if no site has the data any more, and otherwise 1.
 pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     // A mistyped bucket is refused before anything is changed.
     let mut batches = args.batches()?;

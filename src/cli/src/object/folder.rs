@@ -21,7 +21,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 const FILES_AT_ONCE: usize = 16;
-/// After so many failed requests in a row, the cause is probably not the files.
+/// The number of consecutive failed requests after which the cause is probably the site and not the files.
 const SITE_FAULTS_MAX: u32 = 32;
 /// The most failed and skipped files that the JSON report names. Standard error gets all of them.
 const NAMED_MAX: usize = 1_000;

@@ -82,7 +82,7 @@ impl From<io::Error> for Fault {
     }
 }
 
-/// What becomes of a file that a download finds in its place.
+/// What a download does with a file that already exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Existing {
     Keep,
@@ -102,7 +102,7 @@ pub(super) const DIFFERS: &str = "a different file has this name; --overwrite re
 pub(super) struct Transfers {
     pub s3: Client,
     pub bucket: String,
-    /// The bytes so far, including those of unfinished files.
+    /// The bytes transferred so far, including those of unfinished files.
     pub moved_bytes: Cell<u64>,
     pub stop: CancellationToken,
     memory_mib: Semaphore,

@@ -175,7 +175,8 @@ pub async fn join(args: &JoinArgs) -> u8 {
     if is_up { exit::OK } else { exit::DEGRADED }
 }
 
-/// Says so if the inviting site has used another address than `--address`. It falls back to the one from which it was called.
+/// Warns if the inviting site has used another address than `--address`. That site falls back to the address from which it was
+/// called.
 fn warn_of_unused_address(typed: &str, Joined { peer, reached_at, .. }: &Joined, site: &str) {
     let address = typed.split("://").last().unwrap_or_default().trim_end_matches('/');
     let (host, port) = reached_at.rsplit_once(':').unwrap_or_default();

@@ -39,7 +39,8 @@ fn say_details(report: &ContentsReport) {
     }
 }
 
-/// Exit code: 0 if this site has everything that the peer has, 1 if not, and 2 if this site does not answer.
+/// Restores this site from a peer. Exit code: 0 if this site has everything that the peer has, 1 if not, and 2 if this site does
+/// not answer.
 pub(crate) async fn run(args: &Args) -> Result<u8, Error> {
     let (request, peer) = (&args.peer.request, args.peer.name());
     let report = follow(&request.socket, peer, args.bucket.as_deref(), true).await?;

@@ -285,7 +285,7 @@ fn credentials() -> anyhow::Result<(String, String)> {
     Ok((access_key, secret_key))
 }
 
-/// A problem of the configuration under the name of the option that it comes from.
+/// Formats a configuration problem with the name of the command-line option that caused it.
 fn in_words_of_options(problem: &Problem) -> String {
     const OPTIONS: [(&str, &str); 5] = [
         ("cluster.zone", "--zone"),
@@ -318,7 +318,7 @@ fn name(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<String> {
                 "invalid --name {name:?}: use at most {CHARS_MAX} lower-case letters, digits and hyphens; run: {line}"
             ))
         }
-        // Somebody who types `isthmus serve fra` names it.
+        // With a plain directory name, as in `isthmus serve fra`, the user means to name the site.
         None if plain(&folder) == folder && args.dir.as_deref() == Some(Path::new(&folder)) => Ok(folder),
         None => {
             let machine = address::hostname().unwrap_or_default();
@@ -390,7 +390,8 @@ fn ports(args: &Args, typed: &Typed) -> anyhow::Result<[TcpListener; 4]> {
         }
         _ => anyhow!("cannot listen on {s3}: {e}"),
     })?;
-    // The status page is for this machine; it shows no keys, but neither is it anybody's business.
+    // The status page listens on the address at which this machine reaches S3. It shows no object keys, but is not meant to be
+    // public.
     let local = lines::near(s3).ip();
     let other = |ip: IpAddr, port: u16| free(ip, if s3.port() == 0 { 0 } else { port }).map(|(listener, _)| listener);
     Ok([held, other(s3.ip(), PEER_PORT)?, other(local, ADMIN_PORT)?, other(s3.ip(), CONSOLE_PORT)?])
@@ -404,7 +405,8 @@ fn bind_free(ip: IpAddr, port: u16, count: u16) -> anyhow::Result<(TcpListener, 
     bound.map_err(|e| anyhow!("cannot listen on {ip}, port {port}: {e}; choose another address with --listen"))
 }
 
-/// A host name or IP address, without the port and scheme that people may add. Docker gives containers names with underscores.
+/// Validates a host name or IP address, and returns it without the port and scheme that users may add. Docker gives containers
+/// names with underscores.
 fn checked_host(host: &str, typed: &Typed) -> anyhow::Result<String> {
     let is_label =
         |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));

@@ -133,7 +133,8 @@ fn parse_profile(node: &Node, file: &Path) -> anyhow::Result<Profile> {
     Profile { endpoint: parse_endpoint(&required("endpoint")?)?, keys, ca_file }.checked()
 }
 
-/// The default profile's name has a file of its own, because earlier releases refuse other keys among the profiles.
+/// Returns the file with the default profile's name. It is separate, because earlier releases refuse other keys among the
+/// profiles.
 fn default_path() -> anyhow::Result<PathBuf> {
     Ok(path()?.with_added_extension("default"))
 }

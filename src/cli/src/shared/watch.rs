@@ -2,7 +2,7 @@
 use crate::RequestArgs;
 use std::time::Duration;
 
-/// Pause between two answers.
+/// The pause between two runs of the command.
 const EVERY: Duration = Duration::from_secs(2);
 
 /// Arguments of the commands that show a state and support `--watch`.

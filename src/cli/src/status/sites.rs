@@ -15,7 +15,7 @@ use std::path::Path;
 use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 
-/// The site waits for its store, its links and its peers.
+/// The timeout of the request, during which the site waits for its store, its links and its peers.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Asks for a fresh view. Without an answer, the view has no sites, and its protection says why it is unknown.

@@ -56,7 +56,7 @@ struct Plan {
     usable_percent: f64,
     raw_bytes: Option<u64>,
     usable_bytes: Option<u64>,
-    /// For objects that have all their shards.
+    /// The failures that objects with all their shards survive.
     data_survives: Failures,
     writes_continue: Failures,
     /// Set if objects get more parity while a node is down.

@@ -140,7 +140,7 @@ async fn change(site: &Path, operation: api::Operation<PoolList>, id: PoolId) ->
     answer.map_err(explain_unknown_route)
 }
 
-/// The admin socket answers a route that it lacks without a message.
+/// Adds a message to the empty refusal with which the admin socket answers an unknown route.
 fn explain_unknown_route(error: Error) -> Error {
     error.if_unsupported("the running release has no pools; upgrade it")
 }

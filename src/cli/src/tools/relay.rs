@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-/// Further connections wait in the kernel's queue. The store closes idle ones.
+/// The maximum number of connections. Further ones wait in the kernel's queue, and the store closes idle ones.
 const CONNECTIONS_MAX: usize = 2_048;
 const BUFFER_BYTES: usize = 32 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

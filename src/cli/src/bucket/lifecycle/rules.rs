@@ -21,7 +21,8 @@ pub fn read_rules(file: &Path) -> anyhow::Result<String> {
     checked.map_err(|why| anyhow!("{}: {why}", file.display()))
 }
 
-/// The parser of the XML does not say where it fails, so each field of a rule is tried alone first.
+/// Converts lifecycle rules from JSON to XML. The XML parser does not say where it fails, so each field of a rule is tried alone
+/// first.
 fn from_json(text: &str) -> anyhow::Result<String> {
     let mut all: Value = serde_json::from_str(text)?;
     // `mc ilm rule export --json` wraps the rules.
@@ -74,7 +75,7 @@ fn to_xml(all: &Value) -> String {
     xml
 }
 
-/// The XML of a value: the JSON of the AWS tools has the same names, but lists have a plural.
+/// Appends a JSON value as XML. The JSON of the AWS tools has the same names, except that lists have plural names.
 fn element(name: &str, value: &Value, xml: &mut String) {
     match value {
         Value::Array(items) => items.iter().for_each(|item| element(name.strip_suffix('s').unwrap_or(name), item, xml)),

@@ -1,4 +1,5 @@
-//! The S3 client of `drill run --through`. It runs in the command, so that it takes the way of the real clients.
+//! The S3 client of `drill run --through`. It runs in the command, so that its requests take the same route as those of real
+//! clients.
 use crate::shared::target;
 use anyhow::{Context, ensure};
 use aws_sdk_s3::Client;

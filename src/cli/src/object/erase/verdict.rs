@@ -13,7 +13,7 @@ pub(super) enum Verdict {
     Absent,
     Remains,
     Unknown,
-    /// The site was not checked, and the operator answers for it.
+    /// The site was not checked, and the operator takes responsibility for it.
     Assumed,
 }
 

@@ -94,7 +94,8 @@ pub(super) enum Secret {
 }
 
 impl Secret {
-    /// Output that goes to no terminal usually ends up in a log. It gets the key only once, if nobody knows it yet.
+    /// Decides whether a start prints the secret key. Output that is not a terminal usually ends up in a log, so it gets the key
+    /// only when the key was just generated.
     pub(super) fn of_start(is_generated: bool) -> Secret {
         if is_generated || std::io::stdout().is_terminal() { Secret::Shown } else { Secret::Hidden }
     }

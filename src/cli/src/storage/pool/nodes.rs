@@ -46,7 +46,7 @@ fn is_only_in(node: &NodeReport, pool: PoolId) -> bool {
 }
 
 impl Node {
-    /// Returns `None` unless the file is that of a node.
+    /// Returns the node that a configuration file describes, or `None` if it is not the file of a node.
     pub fn of(file: &ConfigFile) -> Option<Node> {
         let settings = config::store_text(&file.path, &file.text).ok()?;
         let cluster = settings.cluster?;
