@@ -552,7 +552,7 @@ impl ExternalStore {
     }
 
     /// Queues a key of a watched bucket for a refresh, as if an event had named the key.
-    fn look_later(&self, bucket: &str, key: String) {
+    fn queue_refresh(&self, bucket: &str, key: String) {
         if let Some(watched) = self.watched.borrow().get(bucket) {
             watched.hints.hint(Hint { key, store_id: None, kind: HintKind::Attributes });
         }

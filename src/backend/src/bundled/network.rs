@@ -42,7 +42,8 @@ use std::time::Duration;
 use storage_api::framing::{MessageReader, framed};
 use storage_api::message::{AUDIT_HEADER, ApiAnswer, ApiCall, ApiReply, ApiRequest, PATH_PREFIX, error_from_bytes};
 use storage_api::operations::{
-    ApiClient, BRIEF, CONNECT_TIMEOUT, Delivery, Location, Reaches, decode, encode, has_messages, lacks, unexpected,
+    ApiClient, BRIEF, CONNECT_TIMEOUT, Delivery, Location, Reaches, decode, encode, has_messages, is_unknown_operation,
+    unexpected,
 };
 use storage_core::identity::Identity;
 use storage_model::version::{Version, VersionId};
@@ -99,7 +100,7 @@ impl NetworkStore {
         let deadline = Instant::now() + time_limit;
         let mut broken: Option<(u64, String)> = None;
         loop {
-            let (number, sender) = self.line_after(broken, deadline).await?;
+            let (number, sender) = self.wait_for_connection(broken, deadline).await?;
             let body = Full::new(question.clone()).map_err(|never| match never {}).boxed_unsync();
             match exchange(sender, operation, body).await {
                 Ok(answered) => return answered,
@@ -126,7 +127,7 @@ impl NetworkStore {
     }
 
     async fn ask_once(&self, operation: &str, head: Bytes, body: Body) -> Result<Answered, Error> {
-        let (_, sender) = self.line_after(None, Instant::now() + CONNECT_TIMEOUT).await?;
+        let (_, sender) = self.wait_for_connection(None, Instant::now() + CONNECT_TIMEOUT).await?;
         let failed: Arc<OnceLock<String>> = Arc::default();
         match exchange(sender, operation, request_body(head, body, failed.clone())).await {
             Ok(answered) => answered,
@@ -151,7 +152,11 @@ impl NetworkStore {
     }
 
     /// Waits for a connection that is up and is not the one that broke.
-    async fn line_after(&self, broken: Option<(u64, String)>, deadline: Instant) -> Result<(u64, line::Sender), Error> {
+    async fn wait_for_connection(
+        &self,
+        broken: Option<(u64, String)>,
+        deadline: Instant,
+    ) -> Result<(u64, line::Sender), Error> {
         let mut connection = self.line.clone();
         let usable = |connection: &Line| match (connection, &broken) {
             (Line::Up { number, .. }, Some((broken, _))) => number != broken,
@@ -314,7 +319,7 @@ impl Store for NetworkStore {
 
     async fn stage_replica(&self, stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error> {
         match self.ask_json_once(publication::STAGE_OPERATION, (stage, body.is_some()), body).await {
-            Err(error) if lacks(publication::STAGE_OPERATION, &error) => Err(crate::cannot_stage()),
+            Err(error) if is_unknown_operation(publication::STAGE_OPERATION, &error) => Err(crate::cannot_stage()),
             staged => staged,
         }
     }

@@ -64,8 +64,8 @@ impl Bucket<'_> {
         }
         // A new creation time alone proves nothing, because AWS also changes it when the bucket's policy is edited.
         let is_same = match (created.zip(recorded), missing) {
-            (Some((created, recorded)), _) => created == recorded || self.has_outlasted(created, missing).await?,
-            (None, Some(since)) => self.has_older(since).await? != Some(false),
+            (Some((created, recorded)), _) => created == recorded || self.is_same_bucket(created, missing).await?,
+            (None, Some(since)) => self.has_version_from_before(since).await? != Some(false),
             (None, None) => true,
         };
         if !is_same {
@@ -85,8 +85,8 @@ impl Bucket<'_> {
     }
 
     /// Whether a bucket whose creation time has changed is still the bucket that the catalog describes.
-    async fn has_outlasted(&self, created_millis: u64, missing_since: Option<u64>) -> Result<bool, Error> {
-        if let Some(has_older) = self.has_older(created_millis).await? {
+    async fn is_same_bucket(&self, created_millis: u64, missing_since: Option<u64>) -> Result<bool, Error> {
+        if let Some(has_older) = self.has_version_from_before(created_millis).await? {
             return Ok(has_older);
         }
 
@@ -96,7 +96,7 @@ impl Bucket<'_> {
     }
 
     /// Whether the store still has one of the versions that were recorded before a time, or `None` if there were none.
-    async fn has_older(&self, before_millis: u64) -> Result<Option<bool>, Error> {
+    async fn has_version_from_before(&self, before_millis: u64) -> Result<Option<bool>, Error> {
         self.sample(before_millis, |is_found| is_found).await
     }
 

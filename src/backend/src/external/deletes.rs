@@ -26,7 +26,7 @@ impl KnownDeletes {
     }
 
     /// Records the delete that an event announces. MinIO announces the removal of a delete marker like its creation.
-    pub(super) fn hear(&self, hint: &Hint) {
+    pub(super) fn record_event(&self, hint: &Hint) {
         if matches!(hint.kind, HintKind::Removed | HintKind::MarkerCreated) {
             let id = hint.store_id.as_ref().map_or(VersionId::NULL, |id| version_id_of(&hint.key, id));
             self.note(&hint.key, id, self.clock.now_millis());

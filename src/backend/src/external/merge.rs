@@ -54,9 +54,9 @@ pub fn merge(rows: &mut Rows, entries: &[Entry], gone: &BTreeSet<String>, contex
         } else if !entry.is_marker && entry.details.is_none() {
             continue;
         } else if let Some(row) =
-            rows.values_mut().find(|row| expects(row, entry, newest_marker == Some(index), context))
+            rows.values_mut().find(|row| is_expected_copy(row, entry, newest_marker == Some(index), context))
         {
-            adopt(row, entry, context);
+            record_expected_copy(row, entry, context);
             row.version.id
         } else if let Some(identity) = lost_replica(rows, entry, context) {
             has_unknown_replica = true;
@@ -65,7 +65,9 @@ pub fn merge(rows: &mut Rows, entries: &[Entry], gone: &BTreeSet<String>, contex
             identity_of(entry).filter(|it| stands_for_named_version(rows, it, entry, context))
         {
             add_original(rows, entry, identity, context)
-        } else if let Some(identity) = identity_of(entry).filter(|identity| is_credible(identity, entry, context)) {
+        } else if let Some(identity) =
+            identity_of(entry).filter(|identity| is_credible_replica(identity, entry, context))
+        {
             has_unknown_replica |=
                 !rows.contains_key(&identity.version_id) && entry.modified_millis < context.complete_since_millis;
             add_replica(rows, entry, identity, context)
@@ -217,11 +219,11 @@ fn remove_copies(rows: &mut Rows, gone: &BTreeSet<String>, context: &Context) {
         }
     }
     if let Some(tombstone) = displaced {
-        join(&mut row_for(rows, &tombstone).version, &tombstone);
+        join(&mut get_or_insert_row(rows, &tombstone).version, &tombstone);
     }
 }
 
-fn row_for<'a>(rows: &'a mut Rows, version: &Version) -> &'a mut Row {
+fn get_or_insert_row<'a>(rows: &'a mut Rows, version: &Version) -> &'a mut Row {
     rows.entry(version.id).or_insert_with(|| Row::new(Version::blank(&version.key, version.id)))
 }
 
@@ -267,7 +269,7 @@ fn record_changes(version: &mut Version, before: &Attributes, now: &Attributes, 
 
 /// Whether an unknown entry is a copy that the replicator has written for this row.
 /// Where the store assigns the IDs, the newest unknown delete marker counts as the intended one.
-fn expects(row: &Row, entry: &Entry, is_newest_marker: bool, context: &Context) -> bool {
+fn is_expected_copy(row: &Row, entry: &Entry, is_newest_marker: bool, context: &Context) -> bool {
     if row.intent.is_none() && row.in_doubt_until <= context.now_millis {
         return false;
     }
@@ -284,7 +286,7 @@ fn expects(row: &Row, entry: &Entry, is_newest_marker: bool, context: &Context) 
         || is_newest_marker && row.intent.as_ref().is_some_and(is_its_marker)
 }
 
-fn adopt(row: &mut Row, entry: &Entry, context: &Context) {
+fn record_expected_copy(row: &mut Row, entry: &Entry, context: &Context) {
     let copy = copy_of(entry);
     if let Some(intent) = row.intent.take() {
         let mut version = intent.version;
@@ -300,7 +302,7 @@ fn adopt(row: &mut Row, entry: &Entry, context: &Context) {
 
 /// Whether an unexpected object is the replica that its metadata claims. CopyObject also copies that metadata, and its
 /// result is a new version.
-fn is_credible(identity: &Identity, entry: &Entry, context: &Context) -> bool {
+fn is_credible_replica(identity: &Identity, entry: &Entry, context: &Context) -> bool {
     let has_its_id = identity.version_id == version_id(entry);
     if !is_dated_plausibly(identity, context) {
         return false;
@@ -346,7 +348,7 @@ fn version_of(entry: &Entry, order: Order) -> Version {
 /// Adds a copy to a version's row, and gives the row a birth if it has none.
 fn add(rows: &mut Rows, version: Version, entry: &Entry, stamp: &Stamp) {
     let copy = copy_of(entry);
-    let row = row_for(rows, &version);
+    let row = get_or_insert_row(rows, &version);
     let is_first = row.copies.is_empty();
     if row.version.birth.is_none() && row.version.purged().is_none() {
         row.version.birth = version.birth;
@@ -389,7 +391,7 @@ fn displace_null(rows: &mut Rows) {
     if let Some(old) = rows.remove(&VersionId::NULL).filter(|row| !row.copies.is_empty())
         && let Some(displaced) = old.version.displaced()
     {
-        let row = row_for(rows, &displaced);
+        let row = get_or_insert_row(rows, &displaced);
         join(&mut row.version, &displaced);
         row.copies.extend(old.copies);
     }

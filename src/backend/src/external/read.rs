@@ -82,7 +82,7 @@ impl Buffers {
 }
 
 /// Returns the birth and the copy to read of a live object.
-fn readable(row: &Row) -> Result<(&Birth, &StoredCopy), Error> {
+fn birth_and_copy_to_read(row: &Row) -> Result<(&Birth, &StoredCopy), Error> {
     if row.version.is_delete_marker() {
         return Err(Error::NoSuchVersion);
     }
@@ -92,7 +92,7 @@ fn readable(row: &Row) -> Result<(&Birth, &StoredCopy), Error> {
 
 /// Requests a row's data. Returns `None` if the store no longer has that write.
 pub async fn get(bucket: &Bucket<'_>, row: &Row, range: Option<&Range<u64>>) -> Result<Option<(Headers, Body)>, Error> {
-    let (birth, copy) = readable(row)?;
+    let (birth, copy) = birth_and_copy_to_read(row)?;
     let Some(response) = bucket.remote.get(&row.version.key, &copy.store_id, range).await? else { return Ok(None) };
     let headers = bucket.remote.headers(&response.headers);
     Ok(is_expected(&headers, birth, copy, range).then(|| (headers, response.stream())))
@@ -119,13 +119,13 @@ pub async fn open_row(bucket: &Bucket<'_>, row: &Row) -> Result<Option<Opened>, 
     if row.is_unread() {
         // This fails with the reason, or else the caller updates the row.
         let has_lock = bucket.store.bucket(bucket.name()).await?.object_lock;
-        return Box::pin(bucket.remote.details(&row.version.key, &readable(row)?.1.store_id, has_lock))
+        return Box::pin(bucket.remote.details(&row.version.key, &birth_and_copy_to_read(row)?.1.store_id, has_lock))
             .await
             .map(|_| None);
     }
     let sizes = part_sizes(bucket, row).await?;
     let Some((headers, body)) = get(bucket, row, None).await? else { return Ok(None) };
-    Ok(Some(Opened { version: complete(bucket, row, &headers, sizes).await?, body }))
+    Ok(Some(Opened { version: complete_record(bucket, row, &headers, sizes).await?, body }))
 }
 
 /// Returns the record of the write that `version` names, or `None` if a HEAD request does not find that write.
@@ -135,18 +135,18 @@ pub async fn describe(bucket: &Bucket<'_>, version: &Version) -> Result<Option<V
     if version.id.is_null() && order_of(&row.version) != order_of(version) {
         return Err(Error::NoSuchVersion);
     }
-    let (birth, copy) = readable(row)?;
+    let (birth, copy) = birth_and_copy_to_read(row)?;
     let headers = bucket.remote.head_for_ranges(&version.key, &copy.store_id).await;
     let Some(headers) = headers.filter(|headers| !row.is_unread() && is_expected(headers, birth, copy, None)) else {
         return Ok(None);
     };
     let sizes = part_sizes(bucket, row).await?;
-    complete(bucket, row, &headers, sizes).await.map(Some)
+    complete_record(bucket, row, &headers, sizes).await.map(Some)
 }
 
 /// Requests the sizes of an object's parts, unless its row has them.
 async fn part_sizes(bucket: &Bucket<'_>, row: &Row) -> Result<Vec<u64>, Error> {
-    let (birth, copy) = readable(row)?;
+    let (birth, copy) = birth_and_copy_to_read(row)?;
     match part_count(&birth.etag).filter(|count| is_provisional(&row.version) && *count > 1) {
         Some(count) => bucket.remote.part_sizes(&row.version.key, &copy.store_id, count).await,
         None => Ok(Vec::new()),
@@ -154,8 +154,8 @@ async fn part_sizes(bucket: &Bucket<'_>, row: &Row) -> Result<Vec<u64>, Error> {
 }
 
 /// Adds an object's headers and part sizes to the record in its row.
-async fn complete(bucket: &Bucket<'_>, row: &Row, headers: &Headers, sizes: Vec<u64>) -> Result<Version, Error> {
-    let (_, copy) = readable(row)?;
+async fn complete_record(bucket: &Bucket<'_>, row: &Row, headers: &Headers, sizes: Vec<u64>) -> Result<Version, Error> {
+    let (_, copy) = birth_and_copy_to_read(row)?;
     let mut version = row.version.clone();
     let is_provisional = is_provisional(&version);
     if headers.has_tags() && copy.attributes.tags.is_empty() {
@@ -224,7 +224,7 @@ async fn load(bucket: &Bucket<'_>, key: &str, id: VersionId) -> Result<Snapshot,
 }
 
 /// Updates the catalog after the store did not return what a row describes.
-async fn look_again(bucket: &Bucket<'_>, key: &str) -> Result<(), Error> {
+async fn refresh_key(bucket: &Bucket<'_>, key: &str) -> Result<(), Error> {
     refresh(bucket, key, Depth::Listing, LOCK_WAIT).boxed().await.map(drop)
 }
 
@@ -244,7 +244,7 @@ pub async fn open(bucket: &Bucket<'_>, version: &Version) -> Result<Opened, Erro
         }
         match open_row(bucket, row).await? {
             Some(opened) => return Ok(opened),
-            None => look_again(bucket, &version.key).await?,
+            None => refresh_key(bucket, &version.key).await?,
         }
     }
     Err(inconsistent())
@@ -265,14 +265,14 @@ pub async fn data(bucket: &Bucket<'_>, key: &str, id: VersionId, range: Option<R
     for _ in 0..ATTEMPTS_MAX {
         let snapshot = load(bucket, key, id).await?;
         let row = &snapshot.saved[&id].row;
-        let order = &readable(row)?.0.order;
+        let order = &birth_and_copy_to_read(row)?.0.order;
         if first.get_or_insert_with(|| order.clone()) != order {
             // The null version was overwritten. The caller must prepare the new one before it can use its data.
             break;
         }
         match get(bucket, row, range.as_ref()).await? {
             Some((_, body)) => return Ok(body),
-            None => look_again(bucket, key).await?,
+            None => refresh_key(bucket, key).await?,
         }
     }
     Err(inconsistent())
@@ -287,13 +287,13 @@ pub async fn prepare(bucket: &Bucket<'_>, key: &str, id: VersionId) -> Result<Ve
         if !is_provisional(&row.version) {
             return Ok(row.version.clone());
         }
-        let _permit = match readable(row).map(|(birth, _)| birth.size_bytes) {
+        let _permit = match birth_and_copy_to_read(row).map(|(birth, _)| birth.size_bytes) {
             Ok(size @ ..=SMALL_BYTES_MAX) => buffers.small.acquire_many(size.max(CONNECTION_BYTES) as u32).await,
             Ok(_) => buffers.large.acquire().await,
             Err(_) => return Ok(Version { birth: None, ..row.version.clone() }),
         };
         let Some(opened) = open_row(bucket, row).await? else {
-            look_again(bucket, key).await?;
+            refresh_key(bucket, key).await?;
             continue;
         };
         let (birth, data) = digest(opened).await?;

@@ -154,7 +154,7 @@ impl Scanner<'_> {
                 }
                 // A replica is being written, which can take hours.
                 Some((key, Err(error))) if is_busy(&error) && self.bucket.store.purpose == Purpose::Site => {
-                    self.bucket.store.look_later(self.bucket.name(), key);
+                    self.bucket.store.queue_refresh(self.bucket.name(), key);
                 }
                 Some((key, Err(error))) if affects_one_key(&error) => failed.push((key, error)),
                 Some((_, Err(error))) => return Err(error),

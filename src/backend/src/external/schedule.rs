@@ -31,13 +31,13 @@ pub(super) fn scan_interval(configured: Duration, versions: u64, feed: Feed) -> 
     if configured != DEFAULT_INTERVAL || feed == Feed::Unreliable {
         return configured;
     }
-    times(PER_PAGE, versions.div_ceil(PAGE_ENTRIES as u64)).clamp(configured, INTERVAL_MAX)
+    saturating_multiply(PER_PAGE, versions.div_ceil(PAGE_ENTRIES as u64)).clamp(configured, INTERVAL_MAX)
 }
 
 /// Returns the time between the scans that also read tags and locks.
 pub(super) fn attribute_interval(configured: Duration, versions: u64, feed: Feed) -> Duration {
     let intervals = if feed == Feed::Queue { versions.saturating_mul(2) } else { versions / ATTRIBUTE_READS };
-    times(configured, intervals.max(ATTRIBUTE_INTERVALS_MIN))
+    saturating_multiply(configured, intervals.max(ATTRIBUTE_INTERVALS_MIN))
 }
 
 /// Returns the time between health checks of a bucket whose working events have reported nothing for `idle`.
@@ -50,7 +50,7 @@ pub(super) fn slowdown(buckets: usize) -> u32 {
     (buckets / 32).clamp(1, 20) as u32
 }
 
-fn times(duration: Duration, count: u64) -> Duration {
+fn saturating_multiply(duration: Duration, count: u64) -> Duration {
     duration.saturating_mul(count.try_into().unwrap_or(u32::MAX))
 }
 

@@ -128,7 +128,7 @@ impl Hints for Watched {
     fn hint(&self, hint: Hint) {
         if self.prefixes.lock().contains(&hint.key) {
             if let Some(deletes) = &self.deletes {
-                deletes.hear(&hint);
+                deletes.record_event(&hint);
             }
             self.hints.hint(hint);
         }

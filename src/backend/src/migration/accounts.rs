@@ -47,7 +47,7 @@ pub async fn import(rest: &Rest, export: Option<&[u8]>, store: &dyn Administrati
 
 /// Imports what [`read`] has returned for the old store at `url`.
 pub async fn apply(export: Option<&Export>, url: &str, store: &dyn Administration) -> Result<Summary, Error> {
-    let Some(export) = export else { return Ok(not_minio()) };
+    let Some(export) = export else { return Ok(not_minio_summary()) };
     let from = source_name(url);
     let local = store.administer(AccountRequest::List).await?.accounts.unwrap_or_default();
     let (accounts, summary) = convert(export, &local, &from);
@@ -66,7 +66,7 @@ pub async fn release(url: &str, store: &dyn Administration) -> Result<(), Error>
 
 /// Returns the result of an import into a store without accounts.
 pub(super) async fn preview(rest: &Rest, export: Option<&[u8]>) -> Result<Summary, Error> {
-    let Some(export) = read(rest, export).await? else { return Ok(not_minio()) };
+    let Some(export) = read(rest, export).await? else { return Ok(not_minio_summary()) };
     let (accounts, mut summary) = convert(&export, &AccountList::default(), &source_name(&rest.endpoint().url));
     let size_bytes = accounts.size_bytes();
     if size_bytes > ACCOUNTS_CAPACITY_BYTES {
@@ -84,7 +84,7 @@ fn source_name(url: &str) -> String {
     format!("{MIGRATION_SOURCE}{}", url.trim_end_matches('/'))
 }
 
-fn not_minio() -> Summary {
+fn not_minio_summary() -> Summary {
     let message = "users can be imported only from MinIO; create them with `isthmus user add --access-key`";
     Summary { findings: vec![Finding::warning("NotMinio", SUBJECT, message)], ..Summary::default() }
 }

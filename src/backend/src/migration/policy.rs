@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage_core::access::{Owner, Policy};
 
 /// The actions in the bucket policies that `mc anonymous set` writes.
-const OF_MC_ANONYMOUS: [&str; 8] = [
+const MC_ANONYMOUS_ACTIONS: [&str; 8] = [
     "s3:AbortMultipartUpload",
     "s3:DeleteObject",
     "s3:GetBucketLocation",
@@ -98,7 +98,7 @@ struct Translator<'a> {
 /// Translates the policy of a user, group or service account. `former_name` replaces `${aws:username}`. A policy that
 /// cannot be understood denies everything, because it may have held a Deny.
 pub fn of_user(document: &Value, former_name: Option<&str>, subject: &str, findings: &mut Vec<Finding>) -> Value {
-    if let Ok(policy) = exchange::outline(document) {
+    if let Ok(policy) = exchange::parse_without_conditions(document) {
         findings
             .extend(policy.admin_scope_warnings().map(|why| Finding::warning("AdminActionsOnBucket", subject, why)));
     }
@@ -166,7 +166,7 @@ impl Statement {
         self.effect == Effect::Allow
             && self.not_action.0.is_empty()
             && self.not_resource.0.is_empty()
-            && self.action.0.iter().all(|name| OF_MC_ANONYMOUS.contains(&name.as_str()))
+            && self.action.0.iter().all(|name| MC_ANONYMOUS_ACTIONS.contains(&name.as_str()))
             && self.condition.keys().all(|operator| operator == "StringEquals" || operator == "StringLike")
             && self.condition_keys().all(|key| key == "s3:prefix")
             && values.all(|values| values.0.iter().all(|value| !value.contains("${")))
@@ -282,7 +282,7 @@ impl Translator<'_> {
         let patterns = written.iter().map(|pattern| self.with_variables(pattern)).collect();
         let mut translated = Vec::new();
         for (names, patterns) in resources::by_action(names, &patterns, self.owner) {
-            let mut fields = json!({"Action": actions::spell(&names, statement)});
+            let mut fields = json!({"Action": actions::action_values(&names, statement)});
             if !patterns.is_empty() {
                 fields[field] = json!(patterns);
             } else if statement.resource.0.is_empty() {

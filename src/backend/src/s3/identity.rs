@@ -15,7 +15,7 @@ const ORDER: &str = "isthmus-source-order";
 const ETAG: &str = "isthmus-source-etag";
 /// The metadata name of the compact identity, which holds the ID and the order. It is used if the object's own metadata leaves no
 /// space for the full identity.
-const SHORT: &str = "isthmus";
+const COMPACT_NAME: &str = "isthmus";
 /// The maximum size of user metadata in S3, counting names and values.
 const BYTES_MAX: usize = 2048;
 
@@ -34,11 +34,11 @@ pub struct Identity {
 impl Identity {
     /// The user metadata names that mark an object as a replica. The full form of the identity metadata contains the first,
     /// and the compact form uses the second.
-    pub const MARKS: [&str; 2] = [VERSION_ID, SHORT];
+    pub const MARKS: [&str; 2] = [VERSION_ID, COMPACT_NAME];
 
     /// Whether isthmus has added the metadata of this name to a replica.
     pub(crate) fn is_part(name: &str) -> bool {
-        name.starts_with("isthmus-source-") || name == SHORT
+        name.starts_with("isthmus-source-") || name == COMPACT_NAME
     }
 
     /// Returns the identity to record on the replicas of a local version.
@@ -67,13 +67,16 @@ impl Identity {
         }
         let short = self.short();
         // A target that keeps version IDs can do without the identity, so the size limit is not risked there.
-        let size = SHORT.len() + short.1.len() + if keeps_ids { prefixes(1) } else { 0 };
+        let size = COMPACT_NAME.len() + short.1.len() + if keeps_ids { prefixes(1) } else { 0 };
         if taken + size > BYTES_MAX { Vec::new() } else { vec![short] }
     }
 
     /// Encodes the identity in its compact form: a single name and value, small enough for an object tag.
     pub fn short(&self) -> (&'static str, String) {
-        (SHORT, URL_SAFE_NO_PAD.encode([self.version_id.as_bytes().as_slice(), &self.born.to_be_bytes()].concat()))
+        (
+            COMPACT_NAME,
+            URL_SAFE_NO_PAD.encode([self.version_id.as_bytes().as_slice(), &self.born.to_be_bytes()].concat()),
+        )
     }
 
     /// Whether an object's user metadata is so large that the ID of its source version may have been stored in a tag instead.
@@ -85,7 +88,7 @@ impl Identity {
     /// Parses the identity from user metadata. Returns `None` if the object was not written by isthmus replication.
     pub fn from_metadata(mut get: impl FnMut(&str) -> Option<String>) -> Option<Self> {
         let Some(version_id) = get(VERSION_ID) else {
-            let bytes = URL_SAFE_NO_PAD.decode(get(SHORT)?).ok()?;
+            let bytes = URL_SAFE_NO_PAD.decode(get(COMPACT_NAME)?).ok()?;
             let (id, born) = (bytes.get(..16)?.try_into().ok()?, bytes.get(16..)?.try_into().ok()?);
             let (version_id, born) = (VersionId::from_bytes(id), u64::from_be_bytes(born));
             return Some(Identity { version_id, site: String::new(), born, etag: String::new() });

@@ -46,7 +46,7 @@ impl Progress {
     }
 
     /// Returns the time at which the request times out unless it makes progress.
-    fn ends(&self, patience: Duration) -> Instant {
+    fn deadline(&self, patience: Duration) -> Instant {
         let moved = *self.0.lock();
         if moved.waits_for_us { Instant::now() + patience } else { moved.at + patience }
     }
@@ -55,10 +55,10 @@ impl Progress {
     pub async fn watch<T>(&self, patience: Duration, request: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(request);
         loop {
-            let ends = self.ends(patience);
+            let ends = self.deadline(patience);
             tokio::select! {
                 answer = &mut request => return Some(answer),
-                () = sleep_until(ends) => if self.ends(patience) <= Instant::now() { return None },
+                () = sleep_until(ends) => if self.deadline(patience) <= Instant::now() { return None },
             }
         }
     }

@@ -27,7 +27,7 @@ const RETENTION_MILLIS: u64 = 60_000;
 /// The age in milliseconds after which a leftover probe (canary) object can be deleted. Its retention has expired by then.
 pub const CANARY_MILLIS: u64 = 90_000;
 /// The maximum number of leftover probe (canary) objects that are listed and removed at once.
-const LEFT_MAX: usize = 10_000;
+const LEFTOVER_CANARIES_MAX: usize = 10_000;
 const SWEPT_MAX: usize = 100;
 const OTHER_ID: &str = "it assigned a different version ID";
 
@@ -86,9 +86,9 @@ async fn probe(mut target: Target, want: Option<Dialect>, canary: &Canary) -> Re
     if want.is_some() {
         return match target.try_canary(canary).await {
             Ok(true) => Ok(target),
-            Ok(false) => Err(changes_ids(target.dialect, OTHER_ID)),
+            Ok(false) => Err(changed_ids_error(target.dialect, OTHER_ID)),
             Err(Error::Refused(said) | Error::Denied(said)) if target.dialect.keeps_ids() => {
-                Err(changes_ids(target.dialect, &said))
+                Err(changed_ids_error(target.dialect, &said))
             }
             Err(e) => Err(e),
         };
@@ -127,7 +127,7 @@ async fn probe_with(
     match (want, leftover.trial()) {
         (None, Some((dialect, true))) => target = with_detected(target, dialect).await?,
         (Some(want), Some((tried, false))) if want == tried && want.keeps_ids() => {
-            return Err(changes_ids(want, OTHER_ID));
+            return Err(changed_ids_error(want, OTHER_ID));
         }
         _ => {}
     }
@@ -155,7 +155,7 @@ fn drops_metadata() -> Error {
     UnfitCause::TargetDropsMetadata.error(message)
 }
 
-fn changes_ids(dialect: Dialect, said: &str) -> Error {
+fn changed_ids_error(dialect: Dialect, said: &str) -> Error {
     let name = dialect.name();
     let message = format!(
         "the endpoint does not keep version ids in the dialect {name}; set spec.s3.dialect of the Peer to Auto or AWS, or grant the credentials permission to replicate ({said})"
@@ -174,7 +174,7 @@ impl Target {
             self.requests_sent.fetch_add(1, Ordering::Relaxed);
             return match self.request(Method::GET, &format!("{CANARY}absent")).send().await {
                 Ok(_) | Err(Error::NotFound) => Ok(false),
-                Err(e) => Err(self.may_not(e, "read objects", "s3:GetObject")),
+                Err(e) => Err(self.name_missing_permission(e, "read objects", "s3:GetObject")),
             };
         }
         self.requests_sent.fetch_add(2, Ordering::Relaxed);
@@ -187,7 +187,9 @@ impl Target {
                     format!("bucket {} does not exist at the endpoint; create it with versioning enabled", self.bucket);
                 return Err(UnfitCause::TargetBucketNotFound.error(message));
             }
-            Err(Error::Refused(said) | Error::Denied(said)) => return Err(denied(&self.bucket, &said)),
+            Err(Error::Refused(said) | Error::Denied(said)) => {
+                return Err(versioning_denied_error(&self.bucket, &said));
+            }
             // Some servers answer in another format: the canary will show whether the bucket is versioned.
             Err(Error::Unreadable(_)) => {}
             Err(e) => return Err(e),
@@ -275,7 +277,7 @@ impl Target {
     async fn try_unusual_key(&self, canary: &Canary) -> Result<bool, Error> {
         // A canary that an earlier probe could not delete still shows whether the target keeps the key.
         let unusual = format!("{CANARY}/./");
-        let left = self.versions_in(None, None, &format!("{}{CANARY}", canary.prefix), LEFT_MAX).await?;
+        let left = self.versions_in(None, None, &format!("{}{CANARY}", canary.prefix), LEFTOVER_CANARIES_MAX).await?;
         if left.iter().flatten().any(|found| found.key.contains(&unusual)) {
             return Ok(true);
         }
@@ -294,14 +296,17 @@ impl Target {
             }
             id => id?,
         };
-        let listed = self.versions_in(None, None, &format!("{}{CANARY}", canary.prefix), LEFT_MAX).await;
+        let listed = self.versions_in(None, None, &format!("{}{CANARY}", canary.prefix), LEFTOVER_CANARIES_MAX).await;
         self.purge_quietly(&version, &id).await;
         Ok(listed?.is_some_and(|all| all.iter().any(|found| found.key == version.key)))
     }
 
     /// Deletes old probe (canary) objects that were left behind because of Object Lock or a crash.
     pub async fn sweep(&self, prefix: &str, now_millis: u64) {
-        let Ok(Some(left)) = self.versions_in(None, None, &format!("{prefix}{CANARY}"), LEFT_MAX).await else { return };
+        let Ok(Some(left)) = self.versions_in(None, None, &format!("{prefix}{CANARY}"), LEFTOVER_CANARIES_MAX).await
+        else {
+            return;
+        };
         for one in left.into_iter().take(SWEPT_MAX) {
             // A canary's name begins with its creation time. A recent one may be in use by another link.
             let name = one.key.rsplit('/').next().unwrap_or_default();
@@ -352,23 +357,23 @@ impl Target {
         if self.dialect.orders_by_time() && self.rest.vendor().is_some() {
             rights += ", and s3:ReplicateObject and s3:ReplicateDelete unless the dialect is set to AWS";
         }
-        self.may_not(e, "write objects", &rights)
+        self.name_missing_permission(e, "write objects", &rights)
     }
 
     fn may_not_read(&self, e: Error) -> Error {
-        self.may_not(e, "read objects", "s3:GetObject and s3:GetObjectVersion")
+        self.name_missing_permission(e, "read objects", "s3:GetObject and s3:GetObjectVersion")
     }
 
     fn may_not_list(&self, e: Error) -> Error {
-        self.may_not(e, "list versions", "s3:ListBucketVersions")
+        self.name_missing_permission(e, "list versions", "s3:ListBucketVersions")
     }
 
     fn may_not_delete(&self, e: Error) -> Error {
-        self.may_not(e, "delete objects", "s3:DeleteObject")
+        self.name_missing_permission(e, "delete objects", "s3:DeleteObject")
     }
 
     /// Adds the name of the missing permission to an error, if the request was denied.
-    fn may_not(&self, e: Error, what: &str, right: &str) -> Error {
+    fn name_missing_permission(&self, e: Error, what: &str, right: &str) -> Error {
         let Error::Denied(said) = e else { return e };
         let right = if self.is_mirror() { "reading, writing, listing and deleting" } else { right };
         let message = format!(
@@ -394,7 +399,7 @@ pub async fn can_store(target: &Target, key: &str, prefix: &str, now_millis: u64
     target.keeps_all_keys.get_or_try_init(|| Box::pin(target.try_unusual_key(&canary))).await.copied()
 }
 
-fn denied(bucket: &str, said: &str) -> Error {
+fn versioning_denied_error(bucket: &str, said: &str) -> Error {
     let message = format!(
         "the credentials lack permission to read the versioning state of bucket {bucket} ({said}); allow s3:GetBucketVersioning"
     );

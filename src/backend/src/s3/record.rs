@@ -18,7 +18,7 @@ pub(super) const NAME: &str = "isthmus-source-record";
 /// Half of the metadata that the clouds allow. Headers that do not fit are left out.
 const BYTES_MAX: usize = 4096;
 /// The headers that a blob has properties for.
-const OF_BLOB: [&str; 5] =
+const BLOB_PROPERTY_HEADERS: [&str; 5] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type"];
 
 /// Returns the entry's value for an object.
@@ -32,7 +32,7 @@ pub(super) fn encode(birth: &Birth, cloud: Cloud) -> String {
         record.push_str(&format!("&name={}", encode_component(name)));
     }
     for (name, value) in birth.headers.iter().filter(|(name, _)| *name != "x-amz-storage-class") {
-        let is_changed = !value.is_ascii() || is_azure && !OF_BLOB.contains(&name.as_str());
+        let is_changed = !value.is_ascii() || is_azure && !BLOB_PROPERTY_HEADERS.contains(&name.as_str());
         let field = format!("&header.{name}={}", encode_component(value));
         if is_changed && record.len() + field.len() <= BYTES_MAX {
             record.push_str(&field);
@@ -64,7 +64,7 @@ fn apply(birth: &mut Birth, (field, value): (&str, &str)) {
         ("name", _) => rename(birth, value),
         (_, Some(header)) => {
             // Azure holds such a header as metadata.
-            if !OF_BLOB.contains(&header) {
+            if !BLOB_PROPERTY_HEADERS.contains(&header) {
                 birth.metadata.remove(&header.replace('-', "_"));
             }
             birth.headers.insert(header.into(), value);

@@ -35,7 +35,7 @@ const BUFFER_MAX: u64 = 8 << 20;
 /// both sides.
 const HASHED_BYTES_MAX: u64 = 256 << 10;
 /// The maximum number of chunks of a streamed body that are buffered between its reader and the socket.
-const PIECES: usize = 4;
+const BUFFERED_CHUNKS_MAX: usize = 4;
 /// The maximum number of tags on an S3 object.
 const TAGS_MAX: usize = 10;
 /// The maximum size of a block in Azure.
@@ -100,7 +100,8 @@ impl BodyReader {
             let body = self.collect(bytes).await?;
             return send(ByteStream::from(body)).await;
         }
-        let (queued, piece_bytes) = if saves_memory { (1, PIECE_BYTES as u64) } else { (PIECES, u64::MAX) };
+        let (queued, piece_bytes) =
+            if saves_memory { (1, PIECE_BYTES as u64) } else { (BUFFERED_CHUNKS_MAX, u64::MAX) };
         let (mut feed, pieces) = mpsc::channel::<Result<Frame<Bytes>, std::io::Error>>(queued);
         let body = ByteStream::new(SdkBody::from_body_1_x(StreamBody::new(pieces)));
         let reading = async {
@@ -204,7 +205,7 @@ impl Target {
             Ok(id.map(str::to_owned))
         });
         match self.limited(put).await {
-            Ok(id) => self.given_id(version, id.as_deref()).await,
+            Ok(id) => self.assigned_version_id(version, id.as_deref()).await,
             // MinIO: this version already exists, with this ETag.
             Err(e) if self.dialect.keeps_ids() && e.is_refused_with(412) => Ok(self.dialect.remote_id(version.id)),
             Err(e) => Err(with_encryption_advice(birth, e)),
@@ -219,12 +220,12 @@ impl Target {
         let extra = self.extra(Ask::Marker, version);
         let request = self.client.delete_object().bucket(&self.bucket).key(&version.key).customize().with(extra);
         let made = self.limited(async { request.send().await.map_err(of) }).await?;
-        self.given_id(version, made.version_id()).await
+        self.assigned_version_id(version, made.version_id()).await
     }
 
     /// Returns the version ID that the target assigned, from its response. A missing or `null` ID means that versioning is
     /// currently off in the bucket, so the next write to the key would replace this version.
-    pub(super) async fn given_id(&self, version: &Version, answered: Option<&str>) -> Result<String, Error> {
+    pub(super) async fn assigned_version_id(&self, version: &Version, answered: Option<&str>) -> Result<String, Error> {
         if let Some(id) = answered.filter(|id| *id != NULL) {
             return Ok(id.into());
         }
@@ -376,7 +377,7 @@ impl Target {
             return Ok(tags);
         };
         let identity = Identity::of(birth);
-        if identity.to_metadata(&in_words(birth), false).is_empty() {
+        if identity.to_metadata(&encoded_metadata(birth), false).is_empty() {
             let (name, value) = identity.short();
             if tags.insert(name.to_owned(), value).is_some() || tags.len() > TAGS_MAX {
                 return Err(Error::Refused(
@@ -398,7 +399,7 @@ impl Target {
             headers.push(("content-type".into(), "binary/octet-stream".into()));
         }
 
-        let mut metadata = in_words(birth);
+        let mut metadata = encoded_metadata(birth);
         // Azure and Google allow four times as much metadata as S3, so the identity always fits.
         let counted = if self.is_mirror() { &[][..] } else { &metadata[..] };
         let identity = Identity::of(birth).to_metadata(counted, self.dialect.keeps_ids());
@@ -479,12 +480,12 @@ fn date(millis: u64) -> DateTime {
     DateTime::from_millis(i64::try_from(millis).unwrap_or(i64::MAX))
 }
 
-fn in_words(birth: &Birth) -> Vec<(String, String)> {
-    birth.metadata.iter().map(|(name, value)| (name.clone(), word(value))).collect()
+fn encoded_metadata(birth: &Birth) -> Vec<(String, String)> {
+    birth.metadata.iter().map(|(name, value)| (name.clone(), encode_rfc2047(value))).collect()
 }
 
 /// Encodes a user metadata value for a header. Non-ASCII characters become RFC 2047 encoded words, as S3 returns them.
-fn word(value: &str) -> String {
+fn encode_rfc2047(value: &str) -> String {
     if value.bytes().all(|b| matches!(b, b' '..=b'~')) {
         return value.into();
     }
@@ -513,9 +514,9 @@ mod tests {
 
     #[test]
     fn metadata_is_sent_as_s3_shows_it() {
-        assert_eq!(word("plain, with = and ?"), "plain, with = and ?");
-        assert_eq!(word("groß"), "=?UTF-8?B?Z3Jvw58=?=");
-        let long = word(&"ß".repeat(60));
+        assert_eq!(encode_rfc2047("plain, with = and ?"), "plain, with = and ?");
+        assert_eq!(encode_rfc2047("groß"), "=?UTF-8?B?Z3Jvw58=?=");
+        let long = encode_rfc2047(&"ß".repeat(60));
         assert_eq!(long.split(' ').count(), 3);
         assert!(long.split(' ').all(|word| word.len() <= 75));
     }

@@ -132,7 +132,7 @@ impl Target {
         let request = request.config_override(Builder::default().timeout_config(patience));
         let done = self.limited(async { request.send().await.map_err(of) }).await?;
         let id = if self.is_mirror() { done.e_tag().map(|etag| etag.trim_matches('"')) } else { done.version_id() };
-        self.given_id(version, id).await
+        self.assigned_version_id(version, id).await
     }
 
     /// Aborts a multipart upload. Aborting one that does not exist succeeds.

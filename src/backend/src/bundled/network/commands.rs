@@ -1,5 +1,5 @@
 //! Fetches admin commands from a store in another process.
-use super::{CONNECT_TIMEOUT, NetworkStore, lacks, unexpected};
+use super::{CONNECT_TIMEOUT, NetworkStore, is_unknown_operation, unexpected};
 use crate::Error;
 use crate::commands::CommandQueue;
 use async_trait::async_trait;
@@ -16,7 +16,7 @@ impl CommandQueue for NetworkStore {
             Ok((ApiAnswer::Command(command), _)) => Ok(command),
             Ok((other, _)) => Err(unexpected(&other)),
             // An older store has no admin API. Upgrading it replaces the connection.
-            Err(error) if lacks("NextCommand", &error) => {
+            Err(error) if is_unknown_operation("NextCommand", &error) => {
                 connection.changed().await.map(|()| None).map_err(|_| self.away("this process is stopping"))
             }
             Err(error) => Err(error),

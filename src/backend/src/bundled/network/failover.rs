@@ -1,5 +1,5 @@
 //! The requests of replicators that keep their journal in the store, and take over from each other.
-use super::{BRIEF, NetworkStore, exchange, framed, lacks};
+use super::{BRIEF, NetworkStore, exchange, framed, is_unknown_operation};
 use crate::Error;
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Full};
@@ -9,7 +9,7 @@ use storage_object::journal::{self, JournalRequest};
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio::time::Instant;
 
-fn too_old() -> Error {
+fn store_too_old_error() -> Error {
     Error::Invalid("the store's release cannot keep the journal; upgrade it".into())
 }
 
@@ -19,7 +19,7 @@ impl JournalStore for NetworkStore {
         let name = journal::OPERATION;
         let request = encode(name, &request)?;
         match self.send_json(name, request, Delivery::Repeated(BRIEF)).await {
-            Err(error) if lacks(name, &error) => Err(too_old()),
+            Err(error) if is_unknown_operation(name, &error) => Err(store_too_old_error()),
             reply => decode(name, &reply?),
         }
     }
@@ -27,12 +27,13 @@ impl JournalStore for NetworkStore {
 
 /// Runs a command in the replicator that takes the store's commands. Returns the status and body of the admin API's response.
 pub async fn send_command(store: &NetworkStore, method: &str, path: &str, body: &str) -> Result<(u16, String), Error> {
-    let (_, sender) = store.line_after(None, Instant::now() + BRIEF).await?;
+    let (_, sender) = store.wait_for_connection(None, Instant::now() + BRIEF).await?;
     let command = Full::new(framed(serde_json::json!([method, path, body]).to_string().as_bytes()));
     // A command is sent only once, because it may not be safe to repeat.
     let answered = exchange(sender, SEND_OPERATION, command.map_err(|never| match never {}).boxed_unsync()).await;
     let answered = answered.map_err(|broken| Error::Unavailable(broken.0))?;
-    let (_, mut reader) = answered.map_err(|error| if lacks(SEND_OPERATION, &error) { too_old() } else { error })?;
+    let (_, mut reader) = answered
+        .map_err(|error| if is_unknown_operation(SEND_OPERATION, &error) { store_too_old_error() } else { error })?;
     serde_json::from_slice(&reader.message().await?.unwrap_or_default())
         .map_err(|error| Error::Invalid(error.to_string()))
 }

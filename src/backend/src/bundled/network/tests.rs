@@ -182,8 +182,8 @@ async fn a_lost_quorum_is_told_and_counted_by_what_was_asked() {
 #[test]
 fn an_older_store_is_recognized_by_its_response_to_an_unknown_operation() {
     let released = "POST /v1/Provision is no operation of this store; it speaks version 1";
-    assert!(super::lacks("Provision", &Error::Invalid(released.into())));
-    assert!(!super::lacks("Provision", &Error::Invalid("invalid bucket policy".into())));
+    assert!(super::is_unknown_operation("Provision", &Error::Invalid(released.into())));
+    assert!(!super::is_unknown_operation("Provision", &Error::Invalid("invalid bucket policy".into())));
 }
 
 #[tokio::test]

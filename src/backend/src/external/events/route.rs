@@ -52,7 +52,7 @@ pub(super) enum Route {
 /// Classifies a bucket's notification configuration. `is_within` says whether all keys that matter have a prefix.
 pub(super) fn of(configuration: &Element, destination: &Destination, is_within: impl Fn(&str) -> bool) -> Route {
     let is_own =
-        |entry: &&Element| matches!(destination, Destination::Queue { arn } if is_same(entry.text("Queue"), arn));
+        |entry: &&Element| matches!(destination, Destination::Queue { arn } if is_same_queue(entry.text("Queue"), arn));
     let own = Vec::from_iter(configuration.all("QueueConfiguration").filter(is_own));
 
     let passes_all = |rule: &Element| {
@@ -78,7 +78,7 @@ pub(super) fn of(configuration: &Element, destination: &Destination, is_within: 
 }
 
 /// Whether two ARNs name the same account and queue. The region is the bucket's in any case.
-fn is_same(first: &str, second: &str) -> bool {
+fn is_same_queue(first: &str, second: &str) -> bool {
     first.trim().rsplit(':').take(2).eq(second.rsplit(':').take(2))
 }
 

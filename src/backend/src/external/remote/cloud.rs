@@ -16,7 +16,7 @@ impl Remote {
     /// Returns the headers of a response under the names that S3 has for them.
     pub(in crate::external) fn headers(&self, map: &HeaderMap) -> Headers {
         let headers = Headers::of(map);
-        if self.server.cloud.is_some() { as_s3(headers.0) } else { headers }
+        if self.server.cloud.is_some() { with_s3_header_names(headers.0) } else { headers }
     }
 
     /// Lists up to `limit` objects of a cloud after `marker`.
@@ -84,7 +84,7 @@ impl Remote {
     }
 }
 
-fn as_s3(headers: impl IntoIterator<Item = (String, String)>) -> Headers {
+fn with_s3_header_names(headers: impl IntoIterator<Item = (String, String)>) -> Headers {
     let rename = |name: String| match name.strip_prefix("x-ms-meta-").or(name.strip_prefix("x-goog-meta-")) {
         Some(own) if own.starts_with("isthmus_source_") => format!("{METADATA}{}", own.replace('_', "-")),
         Some(metadata) => format!("{METADATA}{metadata}"),
@@ -100,7 +100,7 @@ fn entry_of(listed: RemoteVersion, blob: &Element) -> Result<Entry, s3::Error> {
     let metadata = blob.all("Metadata").flat_map(|list| &list.children);
     let metadata = metadata.map(|it| (format!("x-ms-meta-{}", it.name.to_ascii_lowercase()), it.text.clone()));
     let modified = ("last-modified".to_owned(), properties.text("Last-Modified").to_owned());
-    let headers = as_s3(metadata.chain([modified]));
+    let headers = with_s3_header_names(metadata.chain([modified]));
 
     let tags = blob.all("Tags").flat_map(|it| it.all("TagSet")).flat_map(|it| it.all("Tag"));
     let tags = BTreeMap::from_iter(tags.map(|tag| (tag.text("Key").to_owned(), tag.text("Value").to_owned())));

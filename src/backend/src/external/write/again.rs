@@ -38,7 +38,7 @@ pub async fn write_again(store: &ExternalStore, restore: Restore, after_millis: 
     let millis = latest.as_ref().map_or(0, |order| order.hlc.millis()).max(after_millis) + 1;
     let version_id = VersionId::from_uuid(storage_drive::entropy::id());
     let order = Order { hlc: Hlc::from_millis(millis), origin: store.origin().clone(), version_id };
-    let mut version = repeat(&key, model.as_ref(), order, latest);
+    let mut version = repeated_version(&key, model.as_ref(), order, latest);
     if is_cover {
         version.birth.iter_mut().for_each(Birth::set_cover);
     }
@@ -49,7 +49,7 @@ pub async fn write_again(store: &ExternalStore, restore: Restore, after_millis: 
 }
 
 /// Returns a version with the content and tags of `model`, or else a delete marker.
-fn repeat(key: &str, model: Option<&Version>, order: Order, base: Option<Order>) -> Version {
+fn repeated_version(key: &str, model: Option<&Version>, order: Order, base: Option<Order>) -> Version {
     let mut version = Version::blank(key, order.version_id);
     let Some((model, old)) = model.and_then(|model| Some((model, model.birth.clone()?))) else {
         let mut marker = Birth { base, ..Birth::blank(order, VersionKind::DeleteMarker) };

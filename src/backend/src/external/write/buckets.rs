@@ -29,7 +29,7 @@ impl Provisioning for ExternalStore {
                 answer.buckets = listed.into_keys().collect();
             }
             ProvisionRequest::Change(wanted) => {
-                change(self, &wanted).await?;
+                apply_bucket_change(self, &wanted).await?;
                 if !wanted.is_dry_run {
                     answer.settings = describe(self, &wanted.bucket).await?;
                 }
@@ -84,7 +84,7 @@ pub(super) async fn describe(store: &ExternalStore, bucket: &str) -> Result<Opti
     }))
 }
 
-async fn change(store: &ExternalStore, change: &BucketChange) -> Result<(), Error> {
+async fn apply_bucket_change(store: &ExternalStore, change: &BucketChange) -> Result<(), Error> {
     let BucketChange { bucket, existing_id, source, is_dry_run } = change;
     if let Some(kind) = source.texts.keys().next() {
         return Err(Error::Invalid(format!(
@@ -107,7 +107,7 @@ async fn change(store: &ExternalStore, change: &BucketChange) -> Result<(), Erro
         return Ok(());
     }
     create(store, bucket, source.object_lock).await?;
-    let protected = protect(store, bucket, source).await;
+    let protected = set_retention_and_encryption(store, bucket, source).await;
     if protected.is_err() {
         // A second attempt would accept the unprotected bucket as it is. S3 only deletes an empty bucket.
         _ = remove(store, bucket).await;
@@ -116,7 +116,11 @@ async fn change(store: &ExternalStore, change: &BucketChange) -> Result<(), Erro
 }
 
 /// Sets the default retention and encryption of a new bucket.
-pub(super) async fn protect(store: &ExternalStore, bucket: &str, source: &BucketSettings) -> Result<(), Error> {
+pub(super) async fn set_retention_and_encryption(
+    store: &ExternalStore,
+    bucket: &str,
+    source: &BucketSettings,
+) -> Result<(), Error> {
     if let Some(RetentionSetting { mode, period, is_in_years }) = &source.default_retention {
         let unit = if *is_in_years { "Years" } else { "Days" };
         let rule = format!(
@@ -218,7 +222,10 @@ async fn set(store: &ExternalStore, bucket: &str, name: &str, root: &str, conten
 
 /// Writes a whole bucket configuration, or deletes it.
 pub(super) async fn replace(store: &ExternalStore, bucket: &str, name: &str, xml: Option<String>) -> Result<(), Error> {
-    send(store, || replacing(store, bucket, name, xml.clone())).await.map(drop).map_err(|error| failed(bucket, error))
+    send(store, || replacement_request(store, bucket, name, xml.clone()))
+        .await
+        .map(drop)
+        .map_err(|error| failed(bucket, error))
 }
 
 /// Writes the lifecycle rules with the `minimum` that [`lifecycle`] has returned, or deletes them.
@@ -229,7 +236,7 @@ pub(super) async fn replace_lifecycle(
     minimum: Option<String>,
 ) -> Result<(), Error> {
     let request = || {
-        let request = replacing(store, bucket, "lifecycle", xml.clone());
+        let request = replacement_request(store, bucket, "lifecycle", xml.clone());
         match &minimum {
             Some(minimum) if xml.is_some() => request.header(TRANSITION_MINIMUM, minimum.clone()),
             _ => request,
@@ -239,7 +246,7 @@ pub(super) async fn replace_lifecycle(
 }
 
 /// Builds the request that writes a whole bucket configuration, or deletes it.
-pub(super) fn replacing(store: &ExternalStore, bucket: &str, name: &str, xml: Option<String>) -> Request {
+pub(super) fn replacement_request(store: &ExternalStore, bucket: &str, name: &str, xml: Option<String>) -> Request {
     let request = store.rest().object(if xml.is_some() { Method::PUT } else { Method::DELETE }, bucket, "");
     let request = with_body(request.query(name, ""), xml.unwrap_or_default().into());
     let kind = if name == "policy" { "application/json" } else { "application/xml" };

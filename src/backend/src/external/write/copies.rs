@@ -140,7 +140,8 @@ impl<'a> KeyWriter<'a> {
                 if self.target.hides(&self.key, &id).await.map_err(|error| self.failed(error))? {
                     return Ok(Some(StoredCopy::new(id, Attributes::default())));
                 }
-                let id = self.target.put_marker(&outgoing(version)).await.map_err(|error| self.failed(error))?;
+                let id =
+                    self.target.put_marker(&version_to_store(version)).await.map_err(|error| self.failed(error))?;
                 if dialect == Dialect::Ceph {
                     // Ceph returns the ID even if it created nothing. The listing matches a new marker with the intent.
                     return self.refresh(Depth::Listing).await.map(|()| None);
@@ -152,7 +153,7 @@ impl<'a> KeyWriter<'a> {
     }
 
     async fn put_object(&mut self, version: &Version, body: Option<Body>) -> Result<StoredCopy, Error> {
-        let mut sent = outgoing(version);
+        let mut sent = version_to_store(version);
         // Where a replica keeps its ID, that tells it from a client's copy. Only a shared journal can lose commits.
         if !self.target.dialect().keeps_ids()
             && self.store.db.is_shared()
@@ -376,7 +377,7 @@ impl<'a> KeyWriter<'a> {
 }
 
 /// Returns a version as the store receives it: never as the null version, and without the identity of an earlier replication.
-fn outgoing(version: &Version) -> Version {
+fn version_to_store(version: &Version) -> Version {
     let mut version = version.displaced().unwrap_or_else(|| version.clone());
     if let Some(birth) = &mut version.birth {
         birth.metadata.retain(|name, _| !name.starts_with("isthmus-source-"));

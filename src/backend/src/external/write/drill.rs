@@ -28,9 +28,9 @@ impl Client for ExternalStore {
             }
             DrillRequest::Delete { key } => return FailoverRoles::guard(write(self, bucket, &key, None)).await,
             DrillRequest::Read { key } => return read(self, bucket, &key).await,
-            DrillRequest::Make => make(self, bucket).await,
+            DrillRequest::Make => create_drill_bucket(self, bucket).await,
             DrillRequest::Remove => remove(self, bucket).await,
-            DrillRequest::Clear { prefix } => unless_gone(clear(self, bucket, &prefix).await),
+            DrillRequest::Clear { prefix } => ignore_missing_bucket(clear(self, bucket, &prefix).await),
             DrillRequest::Fence { ttl_millis: 0, .. } => Ok(()),
             DrillRequest::Fence { .. } => Err(Error::Invalid(
                 "isthmus cannot block the clients of an external store; run this drill on a canary bucket".into(),
@@ -40,7 +40,7 @@ impl Client for ExternalStore {
     }
 }
 
-async fn make(store: &ExternalStore, bucket: &str) -> Result<(), Error> {
+async fn create_drill_bucket(store: &ExternalStore, bucket: &str) -> Result<(), Error> {
     buckets::create(store, bucket, false).await?;
     // The probe would otherwise count as the lag of the first replica.
     store.writer.targets.get(store, bucket).await?;
@@ -79,14 +79,14 @@ async fn read(store: &ExternalStore, bucket: &str, key: &str) -> Result<DrillRep
 async fn remove(store: &ExternalStore, bucket: &str) -> Result<(), Error> {
     // The first attempt removes a bucket whose creation stopped before versioning was enabled.
     if buckets::remove(store, bucket).await.is_err() {
-        unless_gone(clear(store, bucket, "").await)?;
-        unless_gone(buckets::remove(store, bucket).await)?;
+        ignore_missing_bucket(clear(store, bucket, "").await)?;
+        ignore_missing_bucket(buckets::remove(store, bucket).await)?;
     }
     store.writer.targets.forget(bucket);
     store.forget(bucket).await
 }
 
-fn unless_gone(result: Result<(), Error>) -> Result<(), Error> {
+fn ignore_missing_bucket(result: Result<(), Error>) -> Result<(), Error> {
     if matches!(result, Err(Error::NoSuchBucket(_))) { Ok(()) } else { result }
 }
 

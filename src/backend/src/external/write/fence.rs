@@ -276,7 +276,7 @@ impl<'a> PolicyFence<'a> {
     }
 
     async fn write(self, bucket: &str, policy: &Policy) -> Result<(), s3::Error> {
-        match buckets::send(self.0, || buckets::replacing(self.0, bucket, "policy", policy.text())).await {
+        match buckets::send(self.0, || buckets::replacement_request(self.0, bucket, "policy", policy.text())).await {
             Err(s3::Error::NotFound) if policy.text().is_none() => Ok(()),
             response => response.map(drop),
         }
@@ -285,14 +285,14 @@ impl<'a> PolicyFence<'a> {
     /// Finds out who may write the key that tests a statement.
     async fn access(self, bucket: &str, statement: Statement) -> Result<Access, s3::Error> {
         let key = statement.test_key();
-        if self.admits(bucket, &key, CLIENT_AGENT).await? {
+        if self.can_begin_upload(bucket, &key, CLIENT_AGENT).await? {
             return Ok(Access::Clients);
         }
-        Ok(if self.admits(bucket, &key, AGENT).await? { Access::OnlyReplicator } else { Access::Nobody })
+        Ok(if self.can_begin_upload(bucket, &key, AGENT).await? { Access::OnlyReplicator } else { Access::Nobody })
     }
 
     /// Whether the store lets a multipart upload begin. That needs `s3:PutObject`, and leaves no version behind.
-    async fn admits(self, bucket: &str, key: &str, agent: &str) -> Result<bool, s3::Error> {
+    async fn can_begin_upload(self, bucket: &str, key: &str, agent: &str) -> Result<bool, s3::Error> {
         let request = |method: Method| self.0.rest().object(method, bucket, key);
         let begin = || request(Method::POST).query("uploads", "").header("user-agent", agent).bytes(Default::default());
         let answer = match buckets::send(self.0, begin).await {

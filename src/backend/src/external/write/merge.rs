@@ -21,12 +21,12 @@ pub(super) async fn apply(writer: &mut KeyWriter<'_>, version: Version, body: Op
     if !(is_new && !version.is_delete_marker() && writer.can_write_blindly()) {
         writer.refresh(if is_new { Depth::Listing } else { Depth::Attributes }).await?;
     }
-    let version = addressed(&writer.guard.rows, version);
+    let version = resolve_derived_null_id(&writer.guard.rows, version);
     let id = version.id;
     let row = writer.guard.rows.get(&id);
     let held = row.map_or_else(|| Version::blank(&version.key, id), |row| row.version.clone());
     let is_stored = held.is_delete_marker() || row.is_some_and(|row| !row.copies.is_empty());
-    let mut whole = joined(&held, &version);
+    let mut whole = merge_records(&held, &version);
     if whole.is_live() && !is_stored && version.birth.is_none() {
         // A lock has cancelled a delete, but the data is gone. Without its birth, comparisons show the version as missing.
         storage_core::warn!(key = whole.key, version_id = %id, "A peer has locked a version that is already deleted here.");
@@ -45,14 +45,14 @@ pub(super) async fn apply(writer: &mut KeyWriter<'_>, version: Version, body: Op
         }
         create(writer, whole, body).await?;
     } else if whole != held {
-        record(writer, whole).await?;
+        save_version_record(writer, whole).await?;
     }
     writer.settle(Some(id)).await?;
     Ok(applied)
 }
 
 /// Converts a change to the local null version, which peers address by its derived ID.
-fn addressed(rows: &Rows, version: Version) -> Version {
+fn resolve_derived_null_id(rows: &Rows, version: Version) -> Version {
     let null = rows.get(&VersionId::NULL).map(|row| &row.version);
     match null.filter(|null| null.is_live() && null.displaced_id() == Some(version.id)) {
         Some(null) => Version { purges: version.purges.clone(), ..version.as_change_to(null) },
@@ -61,7 +61,7 @@ fn addressed(rows: &Rows, version: Version) -> Version {
 }
 
 /// Merges two records. A birth that was rebuilt from a replica, after the catalog was lost, gives way to the peer's.
-fn joined(held: &Version, arriving: &Version) -> Version {
+fn merge_records(held: &Version, arriving: &Version) -> Version {
     let mut whole = held.clone();
     let gives_way = |ours: &Birth, theirs: &Birth| {
         (ours.kind, ours.size_bytes) == (theirs.kind, theirs.size_bytes)
@@ -75,7 +75,7 @@ fn joined(held: &Version, arriving: &Version) -> Version {
     whole
 }
 
-async fn record(writer: &mut KeyWriter<'_>, version: Version) -> Result<(), Error> {
+async fn save_version_record(writer: &mut KeyWriter<'_>, version: Version) -> Result<(), Error> {
     if let Some(displaced) = version.displaced().filter(|_| version.purged().is_some()) {
         writer.guard.rows.insert(displaced.id, Row::new(Version { birth: None, ..displaced }));
     }
@@ -93,7 +93,7 @@ async fn create(writer: &mut KeyWriter<'_>, version: Version, body: Option<Body>
         ));
     }
     if version.is_delete_marker() && replace_stand_in(writer, birth).await? {
-        return record(writer, version).await;
+        return save_version_record(writer, version).await;
     }
     let newest = plan::newest(&writer.guard.rows).map(|row| &row.version);
     let newer = newest.filter(|newest| order_of(newest) > Some(&birth.order)).map(|newer| newer.id);
@@ -106,7 +106,7 @@ async fn create(writer: &mut KeyWriter<'_>, version: Version, body: Option<Body>
     } else if let Some(newer) = newer {
         if version.is_delete_marker() {
             // In the store, this version would hide the newer one. It is written if it ever becomes the newest.
-            return record(writer, version).await;
+            return save_version_record(writer, version).await;
         }
         // The newer version will have to be written again, so it must not be covered unless it can be read.
         writer.guard.prepare(newer).await?;

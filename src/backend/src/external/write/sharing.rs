@@ -72,7 +72,7 @@ impl State {
 
     /// Returns a bucket's name and its binding with `peer` if both sites are ready to replicate its objects in the given
     /// direction.
-    fn cleared(&self, peer: &str, name: &str, is_sending: bool) -> Option<(String, Binding)> {
+    fn ready_binding(&self, peer: &str, name: &str, is_sending: bool) -> Option<(String, Binding)> {
         let exchange = &self.peers.get(peer)?.exchange;
         let (ours, theirs) = exchange.ours(name).zip(exchange.theirs(name))?;
         let is_confirmed = exchange.has_confirmed(exchange.number_of(name));
@@ -81,19 +81,19 @@ impl State {
     }
 }
 
-fn change<T: Default>(store: &ExternalStore, edit: impl FnOnce(&mut State) -> T) -> T {
+fn modify_state<T: Default>(store: &ExternalStore, edit: impl FnOnce(&mut State) -> T) -> T {
     let mut result = T::default();
     store.sharing.send_modify(|state| result = edit(state));
     result
 }
 
-async fn until(store: &ExternalStore, limit: Duration, holds: impl Fn(&State) -> bool) -> bool {
+async fn wait_for_state(store: &ExternalStore, limit: Duration, holds: impl Fn(&State) -> bool) -> bool {
     timeout(limit, store.sharing.subscribe().wait_for(holds)).await.is_ok()
 }
 
 /// Waits until every received change is applied, because the next message to a peer acknowledges those changes.
-async fn settle(store: &ExternalStore) -> Result<(), Error> {
-    let is_over = until(store, ROUND_MAX, |state| state.is_idle() || state.error.is_some()).await;
+async fn wait_until_applied(store: &ExternalStore) -> Result<(), Error> {
+    let is_over = wait_for_state(store, ROUND_MAX, |state| state.is_idle() || state.error.is_some()).await;
     let error = if is_over { store.sharing.borrow().error.clone() } else { Some("it is reading its buckets".into()) };
     error.map_or(Ok(()), |why| Err(Error::Unavailable(why)))
 }
@@ -129,13 +129,13 @@ pub(crate) async fn answer(store: &ExternalStore, request: Request) -> Result<Op
     let wants_message = matches!(request, Request::Next { .. } | Request::Answer { .. });
     let peer = match request {
         Request::Clear { peer, buckets, is_sending, wait_millis } => {
-            let cleared = |state: &State| buckets.iter().find_map(|name| state.cleared(&peer, name, is_sending));
-            until(store, Duration::from_millis(wait_millis), |state| cleared(state).is_some()).await;
+            let cleared = |state: &State| buckets.iter().find_map(|name| state.ready_binding(&peer, name, is_sending));
+            wait_for_state(store, Duration::from_millis(wait_millis), |state| cleared(state).is_some()).await;
             return Ok(Some(Response::Cleared(BTreeMap::from_iter(cleared(&store.sharing.borrow())))));
         }
         Request::Status { after, wait_millis } => {
-            until(store, Duration::from_millis(wait_millis), |state| Some(state.revision) != after).await;
-            settle(store).await?;
+            wait_for_state(store, Duration::from_millis(wait_millis), |state| Some(state.revision) != after).await;
+            wait_until_applied(store).await?;
             let State { peers, revision, .. } = &*store.sharing.borrow();
             let peers = || peers.iter().map(|(name, peer)| (name.clone(), peer.status.clone())).collect();
             let status = (Some(*revision) != after).then(|| Status { revision: *revision, peers: peers() });
@@ -143,7 +143,7 @@ pub(crate) async fn answer(store: &ExternalStore, request: Request) -> Result<Op
         }
         Request::Next { peer, wait_millis } => {
             let has_news = |state: &State| state.peers.get(&peer).is_none_or(|it| it.exchange.has_news());
-            until(store, Duration::from_millis(wait_millis), has_news).await;
+            wait_for_state(store, Duration::from_millis(wait_millis), has_news).await;
             peer
         }
         Request::Answer { peer, message } | Request::Take { peer, message } => {
@@ -158,8 +158,8 @@ pub(crate) async fn answer(store: &ExternalStore, request: Request) -> Result<Op
         }
         _ => return Ok(None),
     };
-    settle(store).await?;
-    Ok(change(store, |state| match state.peers.get_mut(&peer) {
+    wait_until_applied(store).await?;
+    Ok(modify_state(store, |state| match state.peers.get_mut(&peer) {
         Some(known) if wants_message => Some(Response::Message(known.exchange.message(PAGE_NOTICES))),
         Some(_) => Some(Response::Done),
         None => Some(Response::Unconfigured),
@@ -170,17 +170,17 @@ pub(crate) async fn answer(store: &ExternalStore, request: Request) -> Result<Op
 pub(crate) async fn run(store: &ExternalStore) {
     loop {
         _ = store.sharing.subscribe().wait_for(|state| !state.peers.is_empty()).await;
-        let error = round(store).await.err().map(|error| error.to_string());
+        let error = run_round(store).await.err().map(|error| error.to_string());
         store.sharing.send_modify(|state| (state.is_working, state.error) = (false, error.clone()));
         if error.is_some() {
             store.sharing.send_modify(|state| state.listed_millis = None);
             sleep(INTERVAL).await;
         }
-        until(store, INTERVAL / 5, |state| !state.is_idle()).await;
+        wait_for_state(store, INTERVAL / 5, |state| !state.is_idle()).await;
     }
 }
 
-async fn round(store: &ExternalStore) -> Result<(), Error> {
+async fn run_round(store: &ExternalStore) -> Result<(), Error> {
     let entries = store.catalog(ENTRIES_CATALOG).await?;
     let now = store.clock.now_millis();
     let is_due = store.sharing.borrow().listed_millis.is_none_or(|at| now.abs_diff(at) >= INTERVAL.as_millis() as u64);
@@ -191,7 +191,7 @@ async fn round(store: &ExternalStore) -> Result<(), Error> {
         entry::note_loss(store, &list.buckets).await?;
     }
     let mut polled: BTreeSet<String> = BTreeSet::new();
-    let due: Vec<String> = change(store, |state| {
+    let due: Vec<String> = modify_state(store, |state| {
         if let Some(list) = list {
             let earlier = std::mem::replace(&mut state.listed, list.buckets.into_iter().collect());
             state.due.extend(&earlier ^ &state.listed);

@@ -16,7 +16,7 @@ enum Reach {
 /// Names the administrators among `imported`, who can also use the groups and policies in `local`.
 pub(super) fn findings(imported: &ManagedAccounts, local: &AccountList) -> Vec<Finding> {
     let names = |reach: Reach| {
-        let users = imported.users.iter().filter(|(_, user)| of_user(user, imported, local) == Some(reach));
+        let users = imported.users.iter().filter(|(_, user)| reach_of_user(user, imported, local) == Some(reach));
         quoted(users.map(|(name, _)| name))
     };
     let full = names(Reach::Full).map(|names| {
@@ -51,8 +51,8 @@ fn allows(name: &str, imported: &ManagedAccounts, local: &AccountList, action: &
     document_of(name, imported, local).map_or(is_full, |document| allowed_actions(document).any(matches))
 }
 
-fn of_user(user: &ManagedUser, imported: &ManagedAccounts, local: &AccountList) -> Option<Reach> {
-    policies_of(user, imported, local).filter_map(|name| of_policy(name, imported, local)).max()
+fn reach_of_user(user: &ManagedUser, imported: &ManagedAccounts, local: &AccountList) -> Option<Reach> {
+    policies_of(user, imported, local).filter_map(|name| reach_of_policy(name, imported, local)).max()
 }
 
 fn policies_of<'a>(
@@ -78,16 +78,16 @@ fn allowed_actions(document: &Value) -> impl Iterator<Item = &str> {
     allowing.filter_map(|statement| statement["Action"].as_array()).flatten().filter_map(Value::as_str)
 }
 
-fn of_policy(name: &str, imported: &ManagedAccounts, local: &AccountList) -> Option<Reach> {
+fn reach_of_policy(name: &str, imported: &ManagedAccounts, local: &AccountList) -> Option<Reach> {
     match (name, document_of(name, imported, local)) {
         ("consoleAdmin", _) => Some(Reach::Full),
         ("diagnostics", None) => Some(Reach::Partial),
-        (_, document) => of_translation(document?),
+        (_, document) => reach_of_translation(document?),
     }
 }
 
 /// Reads a translated policy, which lists every allowed admin action by name.
-fn of_translation(document: &Value) -> Option<Reach> {
+fn reach_of_translation(document: &Value) -> Option<Reach> {
     let admin = allowed_actions(document).filter(|name| action::ADMIN.contains(name));
     admin.map(|name| if OF_ACCOUNTS.contains(&name) { Reach::Full } else { Reach::Partial }).max()
 }

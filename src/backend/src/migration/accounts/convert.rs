@@ -30,7 +30,7 @@ pub fn convert(export: &Export, existing: &AccountList, from: &str) -> (ManagedA
     if let Some(root) = &export.root {
         converter.add_user(&root.access_key, root.secret_key.as_ref(), Status::Enabled, true);
     }
-    converter.keep_used(existing);
+    converter.keep_accounts_in_use(existing);
     converter.report_left_out();
     let Converter { accounts, local, mut summary, .. } = converter;
     summary.findings.extend(administrators::findings(&accounts, &local));
@@ -134,7 +134,7 @@ impl<'a> Converter<'a> {
     }
 
     /// Returns the local names of the mapped policies. MinIO ignores those that do not exist.
-    fn attached(&self, mapping: Option<&Mapping>) -> Vec<String> {
+    fn attached_policy_names(&self, mapping: Option<&Mapping>) -> Vec<String> {
         let names: BTreeSet<&str> = mapping.into_iter().flat_map(Mapping::names).collect();
         names.into_iter().filter_map(|name| self.policies.get(name).cloned()).collect()
     }
@@ -143,7 +143,7 @@ impl<'a> Converter<'a> {
         let export = self.export;
         let mut names = Names::new(self.local.groups.iter().map(|group| group.name.clone()), export.groups.keys());
         for (name, group) in &export.groups {
-            let mut policies = self.attached(export.group_policies.get(name));
+            let mut policies = self.attached_policy_names(export.group_policies.get(name));
             if group.status == Status::Disabled {
                 let id = hex::encode(&Sha256::digest(format!("{:?} {name}", self.from))[..16]);
                 let (denial, policy) = ManagedPolicy::disabling(&id);
@@ -176,8 +176,11 @@ impl<'a> Converter<'a> {
         // Declaring a disabled user is the way to block an account that is managed elsewhere.
         user.disabled =
             status == Status::Disabled || self.local.users.iter().any(|local| local.name == name && local.disabled);
-        user.policies =
-            if is_root { vec!["consoleAdmin".into()] } else { self.attached(export.user_policies.get(name)) };
+        user.policies = if is_root {
+            vec!["consoleAdmin".into()]
+        } else {
+            self.attached_policy_names(export.user_policies.get(name))
+        };
         let mut is_in_disabled_group = false;
         let mut mappings = vec![export.user_policies.get(name)];
         for group_name in self.memberships.remove(name).unwrap_or_default() {
@@ -276,7 +279,7 @@ impl<'a> Converter<'a> {
 
     /// Keeps the groups and policies that were removed at MinIO while local accounts still use them. Otherwise the store
     /// would refuse the import.
-    fn keep_used(&mut self, existing: &AccountList) {
+    fn keep_accounts_in_use(&mut self, existing: &AccountList) {
         let mut kept = Vec::new();
         for group in &existing.groups {
             let is_removed = group.declared_in == self.from && !self.accounts.groups.contains_key(&group.name);

@@ -36,7 +36,7 @@ fn is_like_policy(name: &str) -> bool {
 }
 
 /// Writes actions as `Action` values. The statement's wildcards are kept where they match nothing else.
-pub(super) fn spell(names: &BTreeSet<&str>, statement: &Statement) -> BTreeSet<String> {
+pub(super) fn action_values(names: &BTreeSet<&str>, statement: &Statement) -> BTreeSet<String> {
     let mut left = names.clone();
     let mut values = BTreeSet::new();
     for text in ["s3:*"].into_iter().chain(statement.action.0.iter().map(String::as_str)) {

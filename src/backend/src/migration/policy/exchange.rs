@@ -26,7 +26,7 @@ pub struct Received {
 /// Validates and translates a policy that a client sent.
 pub fn receive(sent: &Value) -> anyhow::Result<Received> {
     let sent = with_statement_list(sent.clone());
-    if let Some(warning) = outline(&sent)?.admin_scope_warnings().next() {
+    if let Some(warning) = parse_without_conditions(&sent)?.admin_scope_warnings().next() {
         bail!(warning);
     }
     if let Some(digest) = native_digest(&sent) {
@@ -81,7 +81,7 @@ pub fn sorted(value: &Value) -> Value {
 
 /// Parses a policy without its conditions and variables. This finds mistakes that the translation would pass over, such as a
 /// misspelled action in a Deny.
-pub(super) fn outline(document: &Value) -> anyhow::Result<Policy> {
+pub(super) fn parse_without_conditions(document: &Value) -> anyhow::Result<Policy> {
     let mut fields = document.as_object().context("a policy must be a JSON object")?.clone();
     // Variables are plain text in a policy without a version.
     fields.retain(|name, value| name != "Version" || !matches!(value.as_str(), Some("" | "2012-10-17")));

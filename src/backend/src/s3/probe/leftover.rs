@@ -2,7 +2,7 @@
 //!
 //! A mirror has one canary key, whose object is overwritten or read again. In a versioned bucket every write adds a
 //! version, so the probe writes a new canary only if no earlier one is left.
-use super::{CANARY, Canary, LEFT_MAX, canary_id, drops_metadata};
+use super::{CANARY, Canary, LEFTOVER_CANARIES_MAX, canary_id, drops_metadata};
 use crate::external::listing::Marker;
 use crate::s3::dialect::uuid;
 use crate::s3::list::{Head, RemoteVersion};
@@ -70,7 +70,7 @@ impl Target {
     /// Deletes the newest canaries of earlier probes, and returns the first one that the target does not delete.
     pub(super) async fn find_leftover(&self, canary: &Canary) -> Result<Option<Leftover>, Error> {
         let prefix = format!("{}{CANARY}", canary.prefix);
-        let listed = self.versions_in(None, None, &prefix, LEFT_MAX).await;
+        let listed = self.versions_in(None, None, &prefix, LEFTOVER_CANARIES_MAX).await;
         let mut left = match listed.map_err(|e| self.may_not_list(e))? {
             Some(all) => all,
             // Earlier releases could leave any number of them.

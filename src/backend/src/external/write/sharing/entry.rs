@@ -125,13 +125,13 @@ impl Entry {
         }
         bucket.get_or_insert_with(|| SharedBucket { ids: [(new_id(), 0)].into(), ..Default::default() });
         for setting in settings::SHARED {
-            self.take_read(store, setting, values.get(&setting).cloned(), now);
+            self.record_read_value(store, setting, values.get(&setting).cloned(), now);
         }
         Ok(())
     }
 
     /// Records the value that the store has shown for one setting, unless that may be outdated.
-    fn take_read(&mut self, store: &ExternalStore, setting: Setting, text: Option<String>, now: u64) {
+    fn record_read_value(&mut self, store: &ExternalStore, setting: Setting, text: Option<String>, now: u64) {
         let Some(own) = &mut self.notice.bucket else { return };
         let digest = digest_of(setting, text.as_deref());
         let is_new = text.as_ref() != self.seen.get(&setting);

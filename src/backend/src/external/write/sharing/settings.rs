@@ -51,7 +51,7 @@ pub(super) fn invalid(why: impl ToString) -> Error {
     Error::Invalid(why.to_string())
 }
 
-fn xml(document: &Element) -> Option<String> {
+fn xml_unless_empty(document: &Element) -> Option<String> {
     (!document.children.is_empty()).then(|| document.to_string())
 }
 
@@ -59,9 +59,10 @@ fn xml(document: &Element) -> Option<String> {
 pub(super) async fn read(store: &ExternalStore, bucket: &str) -> Result<Option<Values>, Error> {
     store.forget_settings(bucket);
     let Some(found) = Box::pin(buckets::describe(store, bucket)).await? else { return Ok(None) };
-    let text = xml(&lifecycle::convert(&transitions::remove(&document(store, bucket, "lifecycle").await?)).0);
+    let text =
+        xml_unless_empty(&lifecycle::convert(&transitions::remove(&document(store, bucket, "lifecycle").await?)).0);
     let (cors, tags) = (document(store, bucket, "cors").await?, document(store, bucket, "tagging").await?);
-    let tags = tags_of(&tags).filter(|(key, _)| !is_of_store(key));
+    let tags = tags_of(&tags).filter(|(key, _)| !is_aws_tag(key));
     let tags = BTreeSet::from_iter(tags.map(|(k, v)| encode_component(&k) + "=" + &encode_component(&v)));
     let retention = |it: RetentionSetting| json!([it.mode, it.period, if it.is_in_years { "years" } else { "days" }]);
     let expiry = shared_settings::document(bucket, Lifecycle, &Register { text, ..Register::default() }, None);
@@ -71,7 +72,7 @@ pub(super) async fn read(store: &ExternalStore, bucket: &str) -> Result<Option<V
         (Encryption, found.default_encryption.map(|it| json!([it.key, it.uses_bucket_key]).to_string())),
         (Expiry, expiry.map_err(invalid)?),
         (Tags, tags.into_iter().reduce(|all, tag| format!("{all}&{tag}"))),
-        (Cors, xml(&cors)),
+        (Cors, xml_unless_empty(&cors)),
     ];
     Ok(Some(values.into_iter().filter_map(|(setting, text)| Some((setting, text?))).collect()))
 }
@@ -86,14 +87,14 @@ pub(super) async fn write(at: At<'_>, kind: Setting, value: &Register, was_just_
         (Retention, Some(text)) => {
             let (mode, period, unit): (String, u32, String) = serde_json::from_str(text).map_err(invalid)?;
             wanted.default_retention = Some(RetentionSetting { mode, period, is_in_years: unit == "years" });
-            buckets::protect(store, bucket, &wanted).await
+            buckets::set_retention_and_encryption(store, bucket, &wanted).await
         }
         (Lock | Retention, _) => buckets::replace(store, bucket, "object-lock", Some(LOCK.into())).await,
         (Encryption, Some(_)) => {
             // Each store has its own keys, so a key that the bucket already uses stays.
             let held = buckets::describe(store, bucket).await?.and_then(|it| it.default_encryption);
             wanted.default_encryption = (held.is_none() || was_just_removed).then(Default::default);
-            buckets::protect(store, bucket, &wanted).await
+            buckets::set_retention_and_encryption(store, bucket, &wanted).await
         }
         (Encryption, None) => buckets::replace(store, bucket, "encryption", None).await,
         (Expiry, _) => write_expiry(at, value).await,
@@ -117,10 +118,11 @@ async fn write_expiry((store, bucket): At<'_>, value: &Register) -> Result<(), E
         return Err(invalid(loss));
     }
 
-    let joined = shared_settings::external_lifecycle(bucket, value, xml(&transitions::only(&held)).as_deref());
+    let joined =
+        shared_settings::external_lifecycle(bucket, value, xml_unless_empty(&transitions::only(&held)).as_deref());
     let mut joined = Element::parse_any(joined.map_err(invalid)?.as_bytes()).map_err(invalid)?;
     transitions::unify_filters(&mut joined);
-    buckets::replace_lifecycle(store, bucket, xml(&joined), minimum).await
+    buckets::replace_lifecycle(store, bucket, xml_unless_empty(&joined), minimum).await
 }
 
 /// Reads a setting that is about to be replaced, and fails while the store's own part of it alternates between values.
@@ -149,7 +151,7 @@ fn tags_of(document: &Element) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Whether AWS has added a tag. Clients can neither set nor remove such a tag.
-fn is_of_store(key: &str) -> bool {
+fn is_aws_tag(key: &str) -> bool {
     key.starts_with("aws:")
 }
 
@@ -157,7 +159,7 @@ fn is_of_store(key: &str) -> bool {
 fn tagging(query: &str, held: &Element) -> Option<String> {
     let text = |part: &str| decode_query(part).unwrap_or_default();
     let shared = query.split('&').filter_map(|pair| pair.split_once('=')).map(|(key, value)| (text(key), text(value)));
-    let all = shared.filter(|(key, _)| !is_of_store(key)).chain(tags_of(held).filter(|(key, _)| is_of_store(key)));
+    let all = shared.filter(|(key, _)| !is_aws_tag(key)).chain(tags_of(held).filter(|(key, _)| is_aws_tag(key)));
 
     let tags = all.map(|(key, value)| format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escape(key), escape(value)));
     let tags = String::from_iter(tags);
