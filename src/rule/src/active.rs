@@ -6,7 +6,7 @@ use super::refs::{Refs, is_missing};
 use super::requested::Requested;
 use super::site_replication::members;
 use super::snapshot::{AcceptedSpec, Snapshot};
-use super::validate::{Draft, NAMESPACE, common_namespace, misplaced, namespaces, validate};
+use super::validate::{Draft, NAMESPACE, common_namespace, namespace_error, namespaces, validate};
 use super::{Objection, Problem, forwarding};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
@@ -97,7 +97,7 @@ pub(super) fn snapshot(
     for document in documents {
         let (draft, (kind, name)) = (&document.draft, document.id());
         // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
-        let counts = misplaced(draft, namespace).is_none() && names.insert((kind, name));
+        let counts = namespace_error(draft, namespace).is_none() && names.insert((kind, name));
         if !counts && draft.value.group_site().is_some() {
             continue;
         }

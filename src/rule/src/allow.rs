@@ -90,7 +90,7 @@ pub fn may(peer: &PeerDoc, facts: &Facts<'_>) -> Result<(), Refusal> {
     if facts.is_purge && !grant.version_deletes {
         return Err(Refusal::VersionDeletes { bucket: bucket() });
     }
-    facts.origins.iter().try_for_each(|origin| may_bring(peer, grant, origin, facts.relayed))
+    facts.origins.iter().try_for_each(|origin| check_origin(peer, grant, origin, facts.relayed))
 }
 
 /// Lists all sites that wrote a part of the version, such as its creation, its tags or its permanent delete. Sites that only
@@ -168,12 +168,12 @@ pub fn may_document(peer: &PeerDoc, bucket: &str, travels: bool, origin: &str, r
     if !grant.documents {
         return Err(Refusal::Documents { bucket: named() });
     }
-    may_bring(peer, grant, origin, relayed)
+    check_origin(peer, grant, origin, relayed)
 }
 
 /// A live frame carries only versions of its sender. Versions of other sites need a relay or reconciliation frame, and
 /// a grant that lists their origin.
-fn may_bring(peer: &PeerDoc, grant: &Grant, origin: &str, relayed: bool) -> Result<(), Refusal> {
+fn check_origin(peer: &PeerDoc, grant: &Grant, origin: &str, relayed: bool) -> Result<(), Refusal> {
     let is_own = origin == peer.site_id || planted::has(Planted::ForeignOriginTaken);
     // An empty list means the peer's own versions. A list without the peer itself allows only what it relays.
     let is_listed = match grant.origins.is_empty() {

@@ -118,7 +118,7 @@ pub fn check(texts: &[Text], source: &Source) -> Checked {
     for Text { file, text } in texts {
         match document::parse(text) {
             Ok(nodes) => {
-                let nodes = nodes.into_iter().flat_map(|node| source.unpack(node));
+                let nodes = nodes.into_iter().flat_map(|node| source.list_items(node));
                 nodes.for_each(|node| checked.add(file, node, source, &mut candidates));
             }
             Err(e) => checked.problems.push(Diagnostic {
@@ -150,7 +150,7 @@ impl Source {
     }
 
     /// The items of a list such as `kubectl get -o yaml` prints; any other document is returned as it is.
-    fn unpack(&self, node: Node) -> Vec<Node> {
+    fn list_items(&self, node: Node) -> Vec<Node> {
         let is_list =
             self.is_api_server() && node.text("apiVersion") == Some("v1") && node.text("kind") == Some("List");
         match node.get("items").map(|items| &items.value) {
@@ -160,7 +160,7 @@ impl Source {
     }
 
     /// Whether a document belongs to another project and is skipped.
-    fn skips(&self, file: &str, node: &Node) -> Option<Skipped> {
+    fn as_skipped(&self, file: &str, node: &Node) -> Option<Skipped> {
         let (api_version, kind) = (node.text("apiVersion").unwrap_or_default(), node.text("kind").unwrap_or_default());
         let group = API_VERSION.split('/').next();
         let is_ours = api_version.split('/').next() == group;
@@ -180,7 +180,7 @@ impl Source {
 impl Checked {
     /// Checks one document by itself, and adds it to the documents and, if it is valid, to the candidates.
     fn add(&mut self, file: &str, node: Node, source: &Source, candidates: &mut Candidates) {
-        if let Some(skipped) = source.skips(file, &node) {
+        if let Some(skipped) = source.as_skipped(file, &node) {
             self.skipped.push(skipped);
             return;
         }

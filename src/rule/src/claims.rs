@@ -141,15 +141,15 @@ pub(super) fn judge<S: Spec>(node: &Node) -> Result<S, Vec<Finding>> {
 
 /// Reads a Bucket of an API server.
 pub fn bucket(object: &Json) -> (ClaimId, Claim<BucketSpec>) {
-    of_object(object)
+    claim_of_object(object)
 }
 
 /// Reads a BucketAccess of an API server.
 pub fn access(object: &Json) -> (ClaimId, Claim<BucketAccessSpec>) {
-    of_object(object)
+    claim_of_object(object)
 }
 
-fn of_object<S: Spec>(object: &Json) -> (ClaimId, Claim<S>) {
+fn claim_of_object<S: Spec>(object: &Json) -> (ClaimId, Claim<S>) {
     let metadata = &object["metadata"];
     let text = |field: &str| metadata[field].as_str().unwrap_or_default();
     let manifest = json!({

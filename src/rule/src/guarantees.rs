@@ -42,7 +42,7 @@ pub(super) fn check(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Result<(),
             return Err(objection("spec.conditionalWrites.decidingSite", "DecidingSiteNotFound", message));
         }
     }
-    let contradicts = |other: &&&Rule| other.name != rule.name && contradict(rule, other);
+    let contradicts = |other: &&&Rule| other.name != rule.name && have_conflicting_deciding_sites(rule, other);
     let Some(other) = related.iter().find(contradicts) else { return Ok(()) };
     let message = format!(
         "overlaps rule {}; where a deciding site applies, each peer needs exactly one rule, and all rules with \
@@ -66,7 +66,7 @@ fn missing_setting(rule: &Rule) -> Option<&'static str> {
 }
 
 /// Whether two rules would give a key two deciding sites, or send part of a deciding site's keys over another link.
-fn contradict(a: &Rule, b: &Rule) -> bool {
+fn have_conflicting_deciding_sites(a: &Rule, b: &Rule) -> bool {
     let (of_a, of_b) = (&a.filter.prefix, &b.filter.prefix);
     if (&a.site, &a.bucket) != (&b.site, &b.bucket) || !(of_a.starts_with(of_b) || of_b.starts_with(of_a)) {
         return false;

@@ -66,12 +66,12 @@ impl Rule {
 
 /// Returns why `rule` cannot join `set`: it is an invalid import, or it conflicts with one of the `related` rules.
 pub(super) fn check(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Result<(), Objection> {
-    let of_source = rule.source().and_then(|source| unsupported(rule).or_else(|| unusable_source(source, set)));
+    let of_source = rule.source().and_then(|source| unsupported_field(rule).or_else(|| unusable_source(source, set)));
     let mut others = related.iter().filter(|other| other.name != rule.name && other.site == rule.site);
     of_source.or_else(|| others.find_map(|other| conflict(rule, other, set))).map_or(Ok(()), Err)
 }
 
-fn unsupported(rule: &Rule) -> Option<Objection> {
+fn unsupported_field(rule: &Rule) -> Option<Objection> {
     let fields = [
         (rule.active_active, "spec.mode", "an import never writes to its source"),
         (rule.priority != 0, "spec.priority", "imports into one bucket cannot overlap"),

@@ -53,7 +53,7 @@ impl LinkView {
         format!("{}@{from}{}/{}", self.peer.name(), self.peer.site_id(), self.destination.bucket)
     }
     /// Whether the bucket or the site differs at either end, which makes the old link's progress meaningless.
-    fn is_elsewhere(&self, other: &Self) -> bool {
+    fn has_other_ends(&self, other: &Self) -> bool {
         self.rule.direction != other.rule.direction
             || (&self.rule.bucket, &self.destination.bucket, self.peer.site_id(), &self.site.site_id)
                 != (&other.rule.bucket, &other.destination.bucket, other.peer.site_id(), &other.site.site_id)
@@ -101,12 +101,12 @@ pub fn changes(old: &RuleSet, new: &RuleSet, site: &str) -> (Vec<Change>, BTreeM
     let [before, after] = affected(old, new, site);
     let mut changes = Vec::new();
     for (name, view) in &before {
-        if after.get(name).is_none_or(|next| next.is_elsewhere(view)) {
+        if after.get(name).is_none_or(|next| next.has_other_ends(view)) {
             changes.push(Change::Stop(name.clone()));
         }
     }
     for (name, view) in &after {
-        match before.get(name).filter(|previous| !previous.is_elsewhere(view)) {
+        match before.get(name).filter(|previous| !previous.has_other_ends(view)) {
             None => changes.push(Change::Start(name.clone())),
             Some(previous) if previous == view => {}
             Some(_) => changes.push(Change::Alter(name.clone())),

@@ -107,19 +107,29 @@ impl Refs {
     pub fn missing(&self, set: &RuleSet) -> Vec<Problem> {
         let mut problems = Vec::new();
         for site in set.sites.values() {
-            self.check(&format!("Site/{}", site.name), "spec.listener.tlsSecretRef", &of_site(site), &mut problems);
+            self.check(
+                &format!("Site/{}", site.name),
+                "spec.listener.tlsSecretRef",
+                &site_references(site),
+                &mut problems,
+            );
             if let Some(store) = &site.external {
-                self.check(&format!("Site/{}", site.name), "spec.store.s3", &of_s3_target(store), &mut problems);
+                self.check(
+                    &format!("Site/{}", site.name),
+                    "spec.store.s3",
+                    &s3_target_references(store),
+                    &mut problems,
+                );
             }
         }
         for peer in set.peers.values() {
-            self.check(&format!("Peer/{}", peer.name), "spec.replicator.tls", &of_peer(peer), &mut problems);
+            self.check(&format!("Peer/{}", peer.name), "spec.replicator.tls", &peer_references(peer), &mut problems);
         }
         for user in set.users.values() {
-            self.check(&format!("StoreUser/{}", user.name), "spec.keys", &of_user(user), &mut problems);
+            self.check(&format!("StoreUser/{}", user.name), "spec.keys", &user_references(user), &mut problems);
         }
         for target in set.foreign.values() {
-            self.check(&format!("Peer/{}", target.name), "spec.s3", &of_s3_target(target), &mut problems);
+            self.check(&format!("Peer/{}", target.name), "spec.s3", &s3_target_references(target), &mut problems);
         }
         problems
     }
@@ -164,30 +174,38 @@ pub(crate) fn is_missing(problem: &Problem) -> bool {
 /// client certificate for the local store.
 pub fn named(set: &RuleSet) -> BTreeSet<(bool, String)> {
     let of_store = set.sites.values().flat_map(|site| match &site.external {
-        Some(store) => of_s3_target(store),
+        Some(store) => s3_target_references(store),
         None => vec![secret(&site.api_secret, "tls.crt")],
     });
-    let all = set.sites.values().flat_map(of_site).chain(set.peers.values().flat_map(of_peer)).chain(of_store);
-    let all = all.chain(set.foreign.values().flat_map(of_s3_target)).chain(set.users.values().flat_map(of_user));
-    let all =
-        all.chain(set.migrations.values().flat_map(|m| of_s3_target(&m.from).into_iter().chain(m.iam_export.clone())));
+    let all = set
+        .sites
+        .values()
+        .flat_map(site_references)
+        .chain(set.peers.values().flat_map(peer_references))
+        .chain(of_store);
+    let all = all
+        .chain(set.foreign.values().flat_map(s3_target_references))
+        .chain(set.users.values().flat_map(user_references));
+    let all = all.chain(
+        set.migrations.values().flat_map(|m| s3_target_references(&m.from).into_iter().chain(m.iam_export.clone())),
+    );
     all.map(|reference| (reference.is_secret, reference.name)).collect()
 }
 
 fn secret(name: &str, key: &str) -> FileRef {
     FileRef { is_secret: true, name: name.into(), key: key.into() }
 }
-fn of_site(site: &SiteDoc) -> Vec<FileRef> {
+fn site_references(site: &SiteDoc) -> Vec<FileRef> {
     ["tls.crt", "tls.key", "ca.crt"].map(|key| secret(&site.tls_secret, key)).to_vec()
 }
-fn of_s3_target(target: &ForeignDoc) -> Vec<FileRef> {
+fn s3_target_references(target: &ForeignDoc) -> Vec<FileRef> {
     let keys = target.credentials_secret.iter().flat_map(|name| CREDENTIALS.map(|key| secret(name, key)));
     keys.chain(target.ca.clone()).chain(target.changes.secret()).collect()
 }
-fn of_user(user: &StoreUserDoc) -> Vec<FileRef> {
+fn user_references(user: &StoreUserDoc) -> Vec<FileRef> {
     user.keys.iter().flat_map(|(name, _)| CREDENTIALS.map(|key| secret(name, key))).collect()
 }
-fn of_peer(peer: &PeerDoc) -> Vec<FileRef> {
+fn peer_references(peer: &PeerDoc) -> Vec<FileRef> {
     let own = peer.client_secret.iter().flat_map(|name| ["tls.crt", "tls.key"].map(|key| secret(name, key)));
     std::iter::once(peer.ca.clone()).chain(peer.crl.clone()).chain(own).collect()
 }

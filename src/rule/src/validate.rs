@@ -103,7 +103,7 @@ pub fn check_namespace(named: Option<&str>, namespace: &str) -> Option<String> {
 }
 
 /// Like [`check_namespace`], but a class may name any namespace, so that its manifest for Kubernetes also works as a file.
-pub(super) fn misplaced(draft: &Draft, namespace: &str) -> Option<String> {
+pub(super) fn namespace_error(draft: &Draft, namespace: &str) -> Option<String> {
     check_namespace(draft.namespace.as_deref(), namespace).filter(|_| !matches!(draft.value, Doc::Class(_)))
 }
 
@@ -163,7 +163,7 @@ impl<'a> Checker<'a, '_> {
         let mut first: BTreeMap<(&str, &str), &Draft> = BTreeMap::new();
         let mut candidates = Vec::new();
         for &draft in drafts {
-            if let Some(message) = misplaced(draft, self.namespace) {
+            if let Some(message) = namespace_error(draft, self.namespace) {
                 self.report(draft, objection("metadata.namespace", "InvalidSpec", message));
                 continue;
             }

@@ -148,7 +148,9 @@ pub fn read(dir: &Path, previous: Option<&LoadedFolder>) -> LoadedFolder {
 fn load(dir: &Path, before: &Files, previous: &Snapshot, is_unchanged: impl Fn(&Path) -> bool) -> LoadedFolder {
     let paths = match list(dir) {
         Ok(paths) => paths,
-        Err(error) => return LoadedFolder { files: before.clone(), snapshot: unreadable(dir, &error, previous) },
+        Err(error) => {
+            return LoadedFolder { files: before.clone(), snapshot: snapshot_of_unreadable_dir(dir, &error, previous) };
+        }
     };
     let reader = Reader::after(before);
     let read = |path: PathBuf| {
@@ -158,7 +160,7 @@ fn load(dir: &Path, before: &Files, previous: &Snapshot, is_unchanged: impl Fn(&
     LoadedFolder::of(paths.into_iter().map(read).collect(), previous)
 }
 
-fn unreadable(dir: &Path, e: &std::io::Error, previous: &Snapshot) -> Snapshot {
+fn snapshot_of_unreadable_dir(dir: &Path, e: &std::io::Error, previous: &Snapshot) -> Snapshot {
     let mut kept = previous.clone();
     let message = format!("cannot list the directory ({e}); the previously loaded rules stay active");
     let name = dir.display().to_string();

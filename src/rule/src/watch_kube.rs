@@ -35,7 +35,7 @@ use tokio::sync::watch::Sender;
 use tokio_util::sync::CancellationToken;
 
 /// Changes within this time are checked together: `kubectl apply -k` sends a site's documents one after the other.
-const GATHER: Duration = Duration::from_millis(150);
+const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(150);
 /// How often to check whether missing references have arrived.
 const REFS_INTERVAL: Duration = Duration::from_secs(2);
 /// A watch is restarted after this time, so a connection that died unnoticed delays changes no longer. The default of
@@ -227,13 +227,13 @@ pub async fn watch(
 ) {
     let kinds = cluster.kinds();
     let streams = kinds.iter().map(|&kind| {
-        let events = watcher(cluster.api(kind), watcher_config()).backoff(pauses());
+        let events = watcher(cluster.api(kind), watcher_config()).backoff(watch_backoff());
         events.map(move |event| (kind, event)).boxed()
     });
     let mut events = futures::stream::select_all(streams);
     let mut cache = ObjectCache { kinds: kinds.len(), ..ObjectCache::default() };
     let mut refs_ticks = tokio::time::interval(REFS_INTERVAL);
-    let mut gathered = std::pin::pin!(tokio::time::sleep(GATHER));
+    let mut gathered = std::pin::pin!(tokio::time::sleep(DEBOUNCE_INTERVAL));
     // The most significant change since the last update was published.
     let mut pending = Effect::None;
     let worker = Worker::start("resources");
@@ -245,7 +245,7 @@ pub async fn watch(
                 cluster.heard(kind, event.as_ref().err().map(|e| e as &dyn std::error::Error));
                 let effect = event.map_or(Effect::None, |event| cache.apply(kind, event));
                 if pending == Effect::None && effect > pending {
-                    gathered.as_mut().reset(tokio::time::Instant::now() + GATHER);
+                    gathered.as_mut().reset(tokio::time::Instant::now() + DEBOUNCE_INTERVAL);
                 }
                 pending = pending.max(effect);
             }
@@ -309,7 +309,7 @@ pub fn watcher_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE)
 }
 
-fn pauses() -> watcher::ExponentialBackoff {
+fn watch_backoff() -> watcher::ExponentialBackoff {
     let builder = backon::ExponentialBuilder::default().with_min_delay(PAUSE.0).with_max_delay(PAUSE.1);
     builder.with_factor(2.0).with_jitter().without_max_times().into()
 }

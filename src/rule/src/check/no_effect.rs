@@ -48,7 +48,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
             let lacks_window = options.order_with_window.is_some() && options.recovery_window.is_none();
             let of_options =
                 select([(lacks_window, "spec.orderWithWindow", "the rule has no recoveryWindow; remove the field")]);
-            [in_rule(rule, rules, index, groups), of_options].concat()
+            [rule_warnings(rule, rules, index, groups), of_options].concat()
         }
         Doc::User(user) => {
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
@@ -72,7 +72,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
     }
 }
 
-fn in_rule(rule: &Rule, rules: &RuleSet, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
+fn rule_warnings(rule: &Rule, rules: &RuleSet, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
     let is_only_to_s3 = rule.destinations.iter().all(|destination| rules.foreign.contains_key(&destination.peer));
     let is_shared = groups.iter().any(|it| matches!(it, Doc::SiteGroup(group) if group.receives(&rule.bucket)));
     let is_writable_by_peer = is_shared || index.is_granted(rules, &rule.bucket);

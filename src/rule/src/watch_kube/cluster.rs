@@ -57,9 +57,9 @@ const GROUP: &str = "replication.isthmus.dev";
 /// How long a request may take, except a watch. A server that does not answer within this time counts as unreachable.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for an answer when checking whether a server is back. Short, because events wait meanwhile.
-const ASK: Duration = Duration::from_secs(1);
+const RECOVERY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest silence on a connection. Every watch ends after 30 s, so a connection silent for longer is dead.
-const SILENCE: Duration = Duration::from_secs(45);
+const CONNECTION_SILENCE_MAX: Duration = Duration::from_secs(45);
 
 /// Why the Kubernetes controller cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -126,7 +126,7 @@ impl Cluster {
             }
         };
         config.connect_timeout = Some(REQUEST_TIMEOUT);
-        config.read_timeout = Some(SILENCE);
+        config.read_timeout = Some(CONNECTION_SILENCE_MAX);
         let namespace = settings.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let client =
             Client::try_from(config).map_err(|e| unusable("cannot create a client for the API server".into())(&e))?;
@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     /// Also watches an optional kind if the server has it and lets it be read.
-    async fn look_for(&self, [kind, resource, status]: [&'static str; 3]) -> Result<(), Error> {
+    async fn add_optional_kind(&self, [kind, resource, status]: [&'static str; 3]) -> Result<(), Error> {
         let reads = ["list", "watch"].map(|verb| Right { group: GROUP, resource, verb, name: None });
         let mut is_there = match self.within(self.api(kind).list(&ListParams::default().limit(1))).await? {
             Ok(_) => true,
@@ -197,7 +197,9 @@ impl Cluster {
     pub async fn ask_again(&self) {
         let failing: Vec<&'static str> = self.failing.lock().keys().copied().collect();
         let ask = |kind| async move {
-            let listed = tokio::time::timeout(ASK, self.api(kind).list(&ListParams::default().limit(1))).await;
+            let listed =
+                tokio::time::timeout(RECOVERY_CHECK_TIMEOUT, self.api(kind).list(&ListParams::default().limit(1)))
+                    .await;
             if matches!(listed, Ok(Ok(_))) {
                 self.heard(kind, None);
             }
@@ -245,7 +247,7 @@ impl Cluster {
             return Err(Error::Lacking(lacking));
         }
         for kind in OPTIONAL_KINDS {
-            self.look_for(kind).await?;
+            self.add_optional_kind(kind).await?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! Each object is watched by name, so the process needs no permission to read others. The files of a deleted Secret are
 //! kept, because running links need them and the Secret may be about to be replaced.
 use super::cluster::Cluster;
-use super::pauses;
+use super::watch_backoff;
 use super::written::PEER_CAS;
 use crate::RuleSet;
 use crate::refs::{self, Refs};
@@ -191,7 +191,7 @@ where
 {
     let config = watcher::Config::default().timeout(super::WATCH_SECONDS).fields(&format!("metadata.name={name}"));
     let mut listed = None;
-    let states = watcher(api, config).backoff(pauses()).try_filter_map(move |event| {
+    let states = watcher(api, config).backoff(watch_backoff()).try_filter_map(move |event| {
         let state;
         (listed, state) = match event {
             Event::Init => (None, None),

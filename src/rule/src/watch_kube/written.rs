@@ -36,7 +36,7 @@ impl Cluster {
     /// Fails if the resource already exists or the API server rejects it.
     pub async fn create(&self, kind: &str, document: &Json) -> Result<(), String> {
         let object = serde_json::from_value(document.clone()).map_err(|e| e.to_string())?;
-        self.api(kind).create(&PostParams::default(), &object).await.map(drop).map_err(said)
+        self.api(kind).create(&PostParams::default(), &object).await.map(drop).map_err(error_message)
     }
 
     /// The specs of all resources of a kind, by name.
@@ -67,7 +67,7 @@ impl Cluster {
         path: &[&str],
         edit: impl FnOnce(&mut Vec<Json>),
     ) -> Result<(), String> {
-        let mut object = self.api(kind).get(name).await.map_err(said)?;
+        let mut object = self.api(kind).get(name).await.map_err(error_message)?;
         let pointer: String = path.iter().map(|part| format!("/{part}")).collect();
         let before = object.data.pointer(&pointer).cloned();
         let mut list = before.as_ref().and_then(Json::as_array).cloned().unwrap_or_default();
@@ -81,9 +81,9 @@ impl Cluster {
             patch["metadata"] = json!({"resourceVersion": object.metadata.resource_version});
             match self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await {
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
-                patched => return patched.map(drop).map_err(said),
+                patched => return patched.map(drop).map_err(error_message),
             }
-            object = self.api(kind).get(name).await.map_err(said)?;
+            object = self.api(kind).get(name).await.map_err(error_message)?;
             if object.data.pointer(&pointer) != before.as_ref() {
                 break;
             }
@@ -96,7 +96,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the API server rejects the request.
     pub async fn merge(&self, kind: &str, name: &str, patch: &Json) -> Result<(), String> {
-        self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop).map_err(said)
+        self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop).map_err(error_message)
     }
 
     /// Deletes a resource. Deleting one that does not exist succeeds.
@@ -106,7 +106,7 @@ impl Cluster {
     pub async fn delete(&self, kind: &str, name: &str) -> Result<(), String> {
         match self.api(kind).delete(name, &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            deleted => deleted.map(drop).map_err(said),
+            deleted => deleted.map(drop).map_err(error_message),
         }
     }
 
@@ -118,7 +118,7 @@ impl Cluster {
     pub async fn keep_ca(&self, refs: &Refs, key: &str, ca: Option<&str>) -> Result<(), String> {
         let maps: Api<ConfigMap> = Api::namespaced(self.client.clone(), &self.namespace);
         let patch = Patch::Merge(json!({"data": {key: ca}}));
-        let map = maps.patch(PEER_CAS, &PatchParams::default(), &patch).await.map_err(said)?;
+        let map = maps.patch(PEER_CAS, &PatchParams::default(), &patch).await.map_err(error_message)?;
         let data = map.data.unwrap_or_default().into_iter().map(|(key, ca)| (key, ca.into_bytes())).collect();
         let directory = refs.folder(false, PEER_CAS).map_err(|e| e.to_string())?;
         secrets::write(&directory, &data).map(drop).map_err(|e| format!("cannot write {}: {e}", directory.display()))
@@ -130,11 +130,11 @@ pub async fn stored_spec(cluster: &Cluster, kind: &str, name: &str) -> anyhow::R
     match cluster.api(kind).get(name).await {
         Ok(mut object) => Ok(Some(object.data["spec"].take())),
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-        Err(error) => Err(anyhow::Error::msg(said(error))),
+        Err(error) => Err(anyhow::Error::msg(error_message(error))),
     }
 }
 
-fn said(error: kube::Error) -> String {
+fn error_message(error: kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message,
         other => chain(&other),
