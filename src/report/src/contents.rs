@@ -84,7 +84,7 @@ impl ContentsReport {
     pub fn describe(&self, selects: impl Fn(&ObjectDifference) -> bool) -> Option<String> {
         let found = Vec::from_iter(self.differences.iter().filter(|it| selects(it)));
         let first = format!("in bucket {}, {}", found.first()?.bucket, found.first()?.message);
-        let total = differ(found.iter().map(|it| it.objects).sum());
+        let total = objects_differ_phrase(found.iter().map(|it| it.objects).sum());
         Some(if found.len() == 1 { first } else { format!("{total}; {first}") })
     }
 
@@ -101,7 +101,7 @@ impl ContentsReport {
     }
 }
 
-fn differ(objects: u64) -> String {
+fn objects_differ_phrase(objects: u64) -> String {
     format!("{} {}", count(objects, "object"), if objects == 1 { "differs" } else { "differ" })
 }
 
@@ -163,7 +163,7 @@ impl<'a> Names<'a> {
             Cause::WithheldMarker => format!("rule {rule} does not replicate delete markers from {other} to {site}"),
             Cause::Expired => format!("the lifecycle rules of {bucket} at {other} do not apply at {site}"),
         };
-        format!("{} because {why}", differ(objects))
+        format!("{} because {why}", objects_differ_phrase(objects))
     }
 }
 
@@ -216,7 +216,7 @@ impl Tally {
         link.repaired += self.repaired;
         let withheld =
             Vec::from_iter(self.causes.values().filter(|it| outlook(&it.0) == Outlook::Withheld).map(|it| it.1));
-        let mut sum = (withheld.len() > 1).then(|| format!("{}; ", differ(withheld.iter().sum())));
+        let mut sum = (withheld.len() > 1).then(|| format!("{}; ", objects_differ_phrase(withheld.iter().sum())));
         for (first, objects) in self.causes.values() {
             let (kind, total) = match (outlook(first), first.side) {
                 (Outlook::Withheld, _) => (DifferenceKind::Withheld, None),

@@ -63,8 +63,8 @@ impl DeleteHistory {
             deletes.retain(|it| !has_followed(it));
         }
 
-        let is_logged = |seen: &SiteDelete| deletes.iter().any(|logged| is_same(&logged.record, &seen.record));
-        let seen = versions.iter().flat_map(|version| shown_by(version, query));
+        let is_logged = |seen: &SiteDelete| deletes.iter().any(|logged| is_same_delete(&logged.record, &seen.record));
+        let seen = versions.iter().flat_map(|version| deletes_shown_by(version, query));
         let unlogged = Vec::from_iter(seen.filter(|it| query.matches(&it.record) && !is_logged(it)));
         deletes.extend(unlogged);
         deletes.sort_by_key(|it| Reverse(it.record.time_millis));
@@ -86,7 +86,7 @@ impl DeleteHistory {
 }
 
 /// Whether a record of a log is about the delete that a version shows.
-fn is_same(logged: &DeleteRecord, seen: &DeleteRecord) -> bool {
+fn is_same_delete(logged: &DeleteRecord, seen: &DeleteRecord) -> bool {
     if logged.version_id != seen.version_id {
         return false;
     }
@@ -98,7 +98,7 @@ fn is_same(logged: &DeleteRecord, seen: &DeleteRecord) -> bool {
 }
 
 /// Returns the deletes that a version shows, without their users.
-fn shown_by(version: &Version, query: &DeleteQuery) -> Vec<SiteDelete> {
+fn deletes_shown_by(version: &Version, query: &DeleteQuery) -> Vec<SiteDelete> {
     let delete = |effect: DeleteEffect, time_millis: u64, site: Option<&str>| {
         let by = if site.is_some() { DeleteAuthor::Unknown } else { DeleteAuthor::Lifecycle { rule: None } };
         let (key, version_id) = (version.key.clone(), Some(version.id.to_string()));

@@ -48,7 +48,7 @@ impl GuaranteeReport {
     }
 }
 
-fn list(sites: &BTreeSet<String>) -> String {
+fn join_site_names(sites: &BTreeSet<String>) -> String {
     sites.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
@@ -93,11 +93,12 @@ impl OptionState {
             format!("site {other} names {named} as decidingSite, and this site names {}", role.named)
         });
         if !too_old.is_empty() {
-            let why = format!("the release at {} does not support conditionalWrites; upgrade it", list(too_old));
+            let why =
+                format!("the release at {} does not support conditionalWrites; upgrade it", join_site_names(too_old));
             return failing(PEER_TOO_OLD, why);
         }
         if !role.without_option.is_empty() {
-            let sites = list(&role.without_option);
+            let sites = join_site_names(&role.without_option);
             let why =
                 format!("{sites} needs a rule with conditionalWrites and the same prefix, and a grant for this site");
             return failing("PeerLacksOption", why);
@@ -124,7 +125,7 @@ impl OptionState {
                 "WaitingForSites",
                 format!(
                     "site {site} starts deciding once it has heard from {} and has their writes",
-                    list(&role.waits_for)
+                    join_site_names(&role.waits_for)
                 ),
             ),
             (None, Some(disagreement)) => failing("SitesDisagree", format!("{disagreement}; name the same site")),
@@ -133,7 +134,7 @@ impl OptionState {
             }
             (None, None) => failing(
                 "WaitingForSites",
-                format!("all sites must agree first, and {} does not answer", list(&role.silent)),
+                format!("all sites must agree first, and {} does not answer", join_site_names(&role.silent)),
             ),
         }
     }
@@ -146,7 +147,7 @@ impl OptionState {
             let message = "writes were acknowledged before enough peers had them, and are lost if this site fails now";
             Self::new(false, ASYNCHRONOUS, message.into())
         } else if !too_old.is_empty() {
-            let sites = list(too_old);
+            let sites = join_site_names(too_old);
             let message = format!("the release at {sites} does not support synchronous replication; upgrade it");
             Self::new(status.has_enough_links, PEER_TOO_OLD, message)
         } else if status.has_enough_links && status.has_timed_out {

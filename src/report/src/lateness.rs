@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 /// The replication SLO: a version should reach the peer within this many milliseconds of its commit.
 pub const IN_TIME_MS: u64 = 60_000;
 /// Shortest time between two stored measurements, in milliseconds. 61 of them cover the last minute.
-const APART_MS: u64 = 1_000;
+const MEASUREMENT_INTERVAL_MIN_MS: u64 = 1_000;
 
 /// The numbers of versions that met and missed the replication SLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -54,7 +54,7 @@ impl Lateness {
         if self.judged.since == 0 {
             self.judged.since = now;
         }
-        if self.came.back().is_none_or(|(at, _)| now.saturating_sub(*at) >= APART_MS) {
+        if self.came.back().is_none_or(|(at, _)| now.saturating_sub(*at) >= MEASUREMENT_INTERVAL_MIN_MS) {
             self.came.push_back((now, done + pending));
         }
         let mut newly = 0;

@@ -38,7 +38,7 @@ impl ErasureSet<'_> {
     }
 
     /// Counts the drives that are online or being rebuilt, and whose space passes `test`.
-    pub(crate) fn answering(&self, test: fn(Space) -> bool) -> usize {
+    pub(crate) fn count_available_drives(&self, test: fn(Space) -> bool) -> usize {
         self.drives.iter().filter(|d| (d.offline.is_none() || is_rebuilding(d)) && test(space(d))).count()
     }
 
@@ -49,9 +49,9 @@ impl ErasureSet<'_> {
     /// Returns how many drives the set is short of a quorum, and what follows from that.
     fn shortage(&self, has_space_elsewhere: bool) -> Option<(usize, String)> {
         let ErasureSet { location, needed_to_read, write_quorum, .. } = self;
-        let (of, online, answering) = (self.drives.len(), self.online(), self.answering(|_| true));
+        let (of, online, answering) = (self.drives.len(), self.online(), self.count_available_drives(|_| true));
         let needs_space = self.takes_new_data() && !has_space_elsewhere;
-        let writable = if needs_space { self.answering(|space| !space.is_full()) } else { answering };
+        let writable = if needs_space { self.count_available_drives(|space| !space.is_full()) } else { answering };
         let message = if self.is_readable() {
             let except = if answering >= *write_quorum { " except for deletes" } else { "" };
             format!(
@@ -122,7 +122,7 @@ impl StoreReport {
     fn has_pool_with(&self, sets: &[ErasureSet<'_>], test: fn(Space) -> bool) -> bool {
         self.pools.iter().filter(|pool| pool.state == PoolState::Active && !pool.is_missing()).any(|pool| {
             let mut own = sets.iter().filter(|set| set.place.is_some_and(|(of, _)| of.id == pool.id));
-            own.all(|set| set.answering(test) >= set.write_quorum)
+            own.all(|set| set.count_available_drives(test) >= set.write_quorum)
         })
     }
 
@@ -143,7 +143,7 @@ impl StoreReport {
             has_room && set.place.is_some_and(|(_, set)| set.free_bytes <= set.usable_bytes / AVOIDED_PARTS)
         };
         let filling = sets.iter().filter(|set| set.takes_new_data() && !is_avoided(set));
-        filling.map(|set| set.answering(Space::is_nearly_full)).sum()
+        filling.map(|set| set.count_available_drives(Space::is_nearly_full)).sum()
     }
 }
 

@@ -122,7 +122,7 @@ impl StoreReport {
     pub fn has_no_spare_drive(&self) -> bool {
         self.shortages().is_empty()
             && self.sets().iter().any(|set| {
-                let writable = set.answering(|_| true);
+                let writable = set.count_available_drives(|_| true);
                 writable < set.drives.len() && writable == set.write_quorum
             })
     }

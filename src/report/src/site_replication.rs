@@ -164,7 +164,7 @@ impl MemberReport {
     }
 
     /// Names what this site wants to send and the peer does not accept.
-    fn unanswered(&self) -> Option<String> {
+    fn unaccepted_offers(&self) -> Option<String> {
         let agreed = self.agreed();
         // A class can keep the member ready although the SiteReplications have no direction in common.
         if self.here.receives && !self.here.sends && !agreed.receives {
@@ -201,7 +201,7 @@ pub fn member_conditions(member: &MemberReport) -> Vec<Condition> {
     if !is_ready {
         let why = member.message.as_deref().unwrap_or("the first exchange has not finished");
         found.push((Code::MemberNotReady, not_ready(peer) + why));
-    } else if let Some(fields) = member.unanswered() {
+    } else if let Some(fields) = member.unaccepted_offers() {
         let message = format!("the SiteReplication at {peer} does not allow {fields}; make both resources agree");
         found.push((Code::MemberNotReady, message));
     } else if let Some(message) = missing_window(member) {

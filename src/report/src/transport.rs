@@ -73,9 +73,12 @@ impl TransportReport {
         let round_trip = |ms| format!("{ms:.1} ms ({:.1} ms without load)", self.base_round_trip_ms);
         vec![
             ("Limited by", self.limit.describe().1.into()),
-            ("Rate", known(rates.map(|(sent, received)| format!("{} sent, {} received", mbit(sent), mbit(received))))),
-            ("Round trip", known(self.round_trip_ms.map(round_trip))),
-            ("Retransmissions", known(self.retransmitted_ratio.map(|ratio| format!("{:.2}%", ratio * 100.0)))),
+            (
+                "Rate",
+                or_unknown(rates.map(|(sent, received)| format!("{} sent, {} received", mbit(sent), mbit(received)))),
+            ),
+            ("Round trip", or_unknown(self.round_trip_ms.map(round_trip))),
+            ("Retransmissions", or_unknown(self.retransmitted_ratio.map(|ratio| format!("{:.2}%", ratio * 100.0)))),
             ("Connections", self.connections.to_string()),
         ]
     }
@@ -84,13 +87,13 @@ impl TransportReport {
     pub fn backlog_facts(&self) -> Vec<(&'static str, String)> {
         let compression = |ratio: f64| if ratio < 1.05 { "none".into() } else { format!("{ratio:.1} to 1") };
         vec![
-            ("Compression", known(self.compression_ratio.map(compression))),
-            ("Backlog sent in", known(self.backlog_seconds.map(words::seconds))),
+            ("Compression", or_unknown(self.compression_ratio.map(compression))),
+            ("Backlog sent in", or_unknown(self.backlog_seconds.map(words::seconds))),
         ]
     }
 }
 
-fn known(text: Option<String>) -> String {
+fn or_unknown(text: Option<String>) -> String {
     text.unwrap_or("unknown".into())
 }
 
