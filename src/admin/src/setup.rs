@@ -176,7 +176,7 @@ impl LocalSite<'_> {
     }
 
     /// Returns the details that another site needs for a Peer resource of this one.
-    async fn me(&self) -> Result<Introduction, Error> {
+    async fn own_introduction(&self) -> Result<Introduction, Error> {
         let own = self.own()?;
         let ca = self.refs.tls(&own.tls_secret).map_err(Error::unavailable)?.ca;
         let ca = tokio::fs::read_to_string(&ca)
@@ -297,7 +297,7 @@ impl LocalSite<'_> {
     ///
     /// # Errors
     /// The wait timed out, usually because a written resource was rejected.
-    async fn in_force(&self, is_so: impl Fn(&Snapshot) -> bool) -> Result<(), Error> {
+    async fn wait_until_active(&self, is_so: impl Fn(&Snapshot) -> bool) -> Result<(), Error> {
         let mut rules = self.rules.clone();
         let deadline = tokio::time::Instant::now() + IN_FORCE_MAX;
         while !is_so(&rules.borrow_and_update()) {

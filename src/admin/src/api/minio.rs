@@ -51,7 +51,7 @@ async fn dispatch(call: AdminCall, body: AdminBody) -> Answer {
     {
         confine_to(&mut request.call.caller, &bucket);
     }
-    let answer = authorized(route, &mut request, body).await;
+    let answer = authorize_and_answer(route, &mut request, body).await;
     // A target that the handler has named takes precedence, so an unused parameter cannot falsify the audit log.
     if let Some(target) = TARGET_PARAMETERS.iter().find_map(|name| request.parameter(name)) {
         request.name_target(target);
@@ -59,11 +59,11 @@ async fn dispatch(call: AdminCall, body: AdminBody) -> Answer {
     answer
 }
 
-async fn authorized(route: &routes::Route, request: &mut Request, body: AdminBody) -> Answer {
+async fn authorize_and_answer(route: &routes::Route, request: &mut Request, body: AdminBody) -> Answer {
     if let routes::Needs::OrOwn(action) = route.needs
         && !request.call.caller.may(action)
     {
-        let answer = for_own_keys(route, action, request, body).await;
+        let answer = answer_for_own_keys(route, action, request, body).await;
         super::keys::record(&request.call, action, answer.as_ref().err().and_then(MinioError::denial));
         return answer;
     }
@@ -75,7 +75,12 @@ async fn authorized(route: &routes::Route, request: &mut Request, body: AdminBod
     (route.handler)(request).await
 }
 
-async fn for_own_keys(route: &routes::Route, action: &'static str, request: &mut Request, body: AdminBody) -> Answer {
+async fn answer_for_own_keys(
+    route: &routes::Route,
+    action: &'static str,
+    request: &mut Request,
+    body: AdminBody,
+) -> Answer {
     super::keys::authorize(&request.call, action, Some(&request.call.caller.user.name))?;
     request.body = body.read(self_service::BODY_BYTES_MAX).await.map_err(MinioError::invalid)?;
     let busy = "too many requests for keys are waiting; retry later";

@@ -22,7 +22,7 @@ use storage_services::account::AccountRequest;
 use storage_services::config::redact_url;
 
 /// The operations that concern only the bucket in their query. Others that name one also affect peers, teams or the site.
-const OF_ONE_BUCKET: [&str; 9] = [
+const SINGLE_BUCKET_OPERATIONS: [&str; 9] = [
     "CancelRestores",
     "GetQuota",
     "GetTimeline",
@@ -67,7 +67,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
     let mut intent = Intent { operation: route.operation, actions: route.actions.to_vec(), target: query.encoded() };
     let mut s3_access = Vec::new();
     let bucket = query.get("bucket").unwrap_or_default().to_owned();
-    let mut only_bucket = OF_ONE_BUCKET.contains(&route.operation).then(|| bucket.clone());
+    let mut only_bucket = SINGLE_BUCKET_OPERATIONS.contains(&route.operation).then(|| bucket.clone());
     let unchanged = Work::Relay { query: query.encoded(), body: body.clone() };
     let work = match route.handler {
         Handler::Relay => unchanged,
@@ -86,7 +86,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
                 intent.operation = "ApplyLifecycle";
                 let rules = hex::encode(Sha256::digest(question.rules.unwrap_or_default()));
                 intent.target = encode([("bucket", &*question.bucket), ("rules_sha256", &*rules)]);
-                s3_access.push(may("s3:PutLifecycleConfiguration", &question.bucket));
+                s3_access.push(access_question("s3:PutLifecycleConfiguration", &question.bucket));
             }
             unchanged
         }
@@ -103,9 +103,9 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
             intent.target = encode(names.into_iter().chain(it.from.as_deref().map(|peer| ("from", peer))));
             let [source, target] = [&*it.bucket, it.target()].map(|bucket| format!("{bucket}/{}*", it.prefix));
             s3_access = vec![
-                may("s3:GetObjectVersion", &source),
-                may("s3:PutObject", &target),
-                may("s3:DeleteObject", &target),
+                access_question("s3:GetObjectVersion", &source),
+                access_question("s3:PutObject", &target),
+                access_question("s3:DeleteObject", &target),
             ];
             unchanged
         }
@@ -210,10 +210,10 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
 
 /// Returns what a caller needs for a request that changes who may use a bucket.
 fn may_grant_access(bucket: &str) -> AccessQuestion {
-    may("s3:PutBucketPolicy", bucket)
+    access_question("s3:PutBucketPolicy", bucket)
 }
 
-fn may(action: &str, resource: &str) -> AccessQuestion {
+fn access_question(action: &str, resource: &str) -> AccessQuestion {
     AccessQuestion { action: action.into(), resource: resource.into(), ..AccessQuestion::default() }
 }
 

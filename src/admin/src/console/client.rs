@@ -22,7 +22,7 @@ use storage_s3::LocalConnector;
 /// The host in requests to the store. It is an IP address, so that the store never mistakes it for a bucket.
 const STORE_HOST: &str = "127.0.0.1";
 /// The browser's headers that policy conditions read. The store believes the first two only from a trusted proxy.
-const PASSED_ON: [&str; 3] = ["x-forwarded-for", "x-forwarded-proto", "user-agent"];
+const FORWARDED_HEADERS: [&str; 3] = ["x-forwarded-for", "x-forwarded-proto", "user-agent"];
 /// The largest response that is read into memory.
 const DOCUMENT_BYTES_MAX: usize = storage_s3::admin::relay::REPLY_BYTES_MAX;
 /// The pauses before a request is repeated.
@@ -187,7 +187,7 @@ impl Client<'_> {
         };
         let mut request = build().map_err(|error| Error::invalid(format!("The request is not valid: {error}.")))?;
         request.headers_mut().insert(HOST, HeaderValue::from_static(STORE_HOST));
-        for name in PASSED_ON {
+        for name in FORWARDED_HEADERS {
             for value in self.browser_headers.get_all(name) {
                 request.headers_mut().append(name, value.clone());
             }

@@ -111,7 +111,7 @@ impl Rotation {
     }
 
     async fn announce(&self, except: &BTreeSet<String>) -> Result<KeyRotated, Error> {
-        let mut outcome = KeyRotated { ca: self.local.me().await?.ca, ..KeyRotated::default() };
+        let mut outcome = KeyRotated { ca: self.local.own_introduction().await?.ca, ..KeyRotated::default() };
         let mut peers = Vec::from_iter(self.local.rules.borrow().rules.peers.values().map(PeerDoc::without_grants));
         peers.retain(|peer| !except.contains(&peer.name));
         let mut calls = Vec::new();

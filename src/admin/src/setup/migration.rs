@@ -82,7 +82,9 @@ impl Migrations<'_> {
                 .map_err(Error::Resources)?;
         }
         self.local.documents.put_migration(&name, resource).await.map_err(Error::Resources)?;
-        self.local.in_force(|now| now.rules.migrations.get(&name).is_some_and(|doc| doc.buckets == buckets)).await?;
+        self.local
+            .wait_until_active(|now| now.rules.migrations.get(&name).is_some_and(|doc| doc.buckets == buckets))
+            .await?;
         buckets.retain(|bucket, _| selected.contains(bucket));
         Ok(Changed { name, buckets })
     }

@@ -134,7 +134,7 @@ impl RuleEditor<'_> {
     pub(super) fn check_not_derived(self, name: &str) -> Result<(), Error> {
         let snapshot = self.local.rules.borrow();
         let derived = snapshot.rules.rules.get(name).filter(|rule| is_derived_rule(rule));
-        derived.map_or(Ok(()), |rule| Err(Error::Conflict(how_to_change(rule))))
+        derived.map_or(Ok(()), |rule| Err(Error::Conflict(derived_rule_advice(rule))))
     }
 
     /// Removes a rule that isthmus wrote, and waits until it is inactive. Objects, grants and the peer's rule stay.
@@ -165,12 +165,12 @@ impl RuleEditor<'_> {
         }
         self.local.site_replication().keep_windows(|rule| rule.name == name).await?;
         let removed = self.local.documents.remove_rule(name).await.map_err(Error::Resources)?;
-        self.local.in_force(|now| !now.rules.rules.contains_key(name)).await?;
+        self.local.wait_until_active(|now| !now.rules.rules.contains_key(name)).await?;
         Ok(vec![removed])
     }
 }
 
-fn how_to_change(Rule { name, bucket, .. }: &Rule) -> String {
+fn derived_rule_advice(Rule { name, bucket, .. }: &Rule) -> String {
     format!(
         "rule {name} is derived from a SiteReplication. To change all buckets, repeat `isthmus replicate --all` with an \
          option such as --bandwidth-limit, --rpo or --exclude {bucket}. To limit one peer, use `isthmus peer set`. A \
@@ -184,7 +184,7 @@ fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
         name: rule.name.clone(),
         place: "derived".into(),
         managed_by: Some("SiteReplication".into()),
-        yaml: format!("# The {}.\n", how_to_change(rule)),
+        yaml: format!("# The {}.\n", derived_rule_advice(rule)),
     })
 }
 

@@ -168,7 +168,7 @@ impl SiteReplication<'_> {
         let file =
             self.local.documents.put_resource(KIND, &resource.name, &resource.spec).await.map_err(Error::resources)?;
         let is_wanted = |group: &SiteGroup| group.name == wanted.name && group.spec == wanted.spec;
-        self.local.in_force(|now| now.site_groups(&self.local.site).iter().any(is_wanted)).await?;
+        self.local.wait_until_active(|now| now.site_groups(&self.local.site).iter().any(is_wanted)).await?;
         Ok(file)
     }
 
@@ -214,7 +214,7 @@ impl SiteReplication<'_> {
     pub(super) async fn adopt(self, adoption: &Adoption) -> Result<Vec<String>, Error> {
         let files = adoption.write(&*self.local.documents).await.map_err(Error::resources)?;
         self.local
-            .in_force(|now| {
+            .wait_until_active(|now| {
                 let follows = |rule: &String| now.rule_options.get(rule).is_some_and(|it| it.recovery_window.is_some());
                 let is_widened = |(peer, bucket): &(String, String)| {
                     now.rules.peers.get(peer).is_none_or(|peer| peer.grant(bucket).is_some_and(|it| it.version_deletes))
@@ -429,11 +429,11 @@ impl SiteReplication<'_> {
         if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
             // No peer may end this site's recovery window by leaving.
             if spec.recovery_window.is_some() {
-                return self.write_group(&window::alone(resource)).await;
+                return self.write_group(&window::without_peer_settings(resource)).await;
             }
             let file = self.local.documents.remove_resource(KIND, &resource.name).await.map_err(Error::resources)?;
             self.local
-                .in_force(|now| now.site_groups(&self.local.site).iter().all(|it| it.name != resource.name))
+                .wait_until_active(|now| now.site_groups(&self.local.site).iter().all(|it| it.name != resource.name))
                 .await?;
             return Ok(file);
         }

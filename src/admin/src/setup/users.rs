@@ -27,7 +27,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// The polling interval, and therefore how long a key that was removed at a peer still works here.
-const EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The most polls of one refresh. Updates grow, so that 16 polls can carry a full store.
 const ROUNDS_MAX: u32 = 32;
 /// The minimum interval between comparisons. Each has one digest per key, so a peer can test only one guess of a secret
@@ -106,7 +106,7 @@ impl<'a> Users<'a> {
                 std::future::pending().await
             };
             tokio::select! {
-                _ = futures::future::join(announce, tokio::time::sleep(poll_interval(EVERY))) => {}
+                _ = futures::future::join(announce, tokio::time::sleep(poll_interval(POLL_INTERVAL))) => {}
                 () = collect => {}
             }
             // A refresh that outlasted the trust in its peer may have brought the users back.

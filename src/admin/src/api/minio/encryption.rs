@@ -44,7 +44,7 @@ pub async fn decrypt(password: Secret, message: Bytes) -> Result<Vec<u8>, MinioE
     let _place = WAITING.try_acquire().map_err(|_| {
         MinioError::new(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "too many admin requests are waiting; retry later")
     })?;
-    let text = in_turn(move || open(&password.0, &message)).await?;
+    let text = run_one_at_a_time(move || open(&password.0, &message)).await?;
     text.ok_or_else(|| {
         MinioError::invalid("cannot decrypt the body; encrypt it with the secret key that signs the request")
     })
@@ -54,11 +54,11 @@ pub async fn decrypt(password: Secret, message: Bytes) -> Result<Vec<u8>, MinioE
 ///
 /// PBKDF2 would be cheaper, but MinIO's Python client reads only the Argon2 suites.
 pub async fn encrypt(password: Secret, text: String) -> Result<Vec<u8>, MinioError> {
-    let message = in_turn(move || seal(&password.0, ARGON2_AES, text.as_bytes())).await?;
+    let message = run_one_at_a_time(move || seal(&password.0, ARGON2_AES, text.as_bytes())).await?;
     message.ok_or_else(|| MinioError::internal("cannot encrypt the response"))
 }
 
-async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, MinioError> {
+async fn run_one_at_a_time<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, MinioError> {
     let turn = RUNNING.acquire().await.map_err(MinioError::internal)?;
     let task = tokio::task::spawn_blocking(move || {
         // The thread holds the permit, because it keeps running if the client disconnects.

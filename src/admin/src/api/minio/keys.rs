@@ -41,18 +41,18 @@ impl KeyFields {
         let received = received.transpose().map_err(MinioError::invalid_policy)?;
         let (document, as_sent) = received.map(|policy| (policy.document, policy.as_sent)).unzip();
         let change = KeyChange {
-            secret_key: given(&self.secret_key).map(Secret),
-            disabled: given(&self.status).as_deref().map(is_disabled).transpose()?,
-            ends_millis: given(&self.expiration).as_deref().map(parse_expiry).transpose()?,
+            secret_key: non_empty(&self.secret_key).map(Secret),
+            disabled: non_empty(&self.status).as_deref().map(is_disabled).transpose()?,
+            ends_millis: non_empty(&self.expiration).as_deref().map(parse_expiry).transpose()?,
             policy: self.policy.is_some().then_some(document),
-            name: given(&self.name),
-            description: given(&self.description).or(given(&self.comment)),
+            name: non_empty(&self.name),
+            description: non_empty(&self.description).or(non_empty(&self.comment)),
         };
         Ok((change, as_sent.flatten()))
     }
 }
 
-fn given(field: &Option<String>) -> Option<String> {
+fn non_empty(field: &Option<String>) -> Option<String> {
     field.clone().filter(|text| !text.is_empty())
 }
 
@@ -75,7 +75,11 @@ fn user_name<'a>(request: &'a Request, named: Option<&'a str>) -> &'a str {
 }
 
 /// Lists a service account with its user, if the caller has an action for it.
-async fn about_key(request: &Request, action: &'static str, access_key: &str) -> Result<AccountList, MinioError> {
+async fn look_up_service_account(
+    request: &Request,
+    action: &'static str,
+    access_key: &str,
+) -> Result<AccountList, MinioError> {
     let accounts = request.accounts_about(&[access_key]).await?;
     if !request.call.caller.may(action) {
         keys::find(&request.call, action, &accounts, access_key)?;
@@ -85,7 +89,7 @@ async fn about_key(request: &Request, action: &'static str, access_key: &str) ->
 }
 
 /// Lists at least these users with all of their keys, if the caller may see them.
-async fn about_users(request: &Request, names: &[&str]) -> Result<AccountList, MinioError> {
+async fn look_up_users(request: &Request, names: &[&str]) -> Result<AccountList, MinioError> {
     let call = &request.call;
     if call.caller.may(LIST_KEYS) {
         return request.accounts().await;
@@ -103,7 +107,7 @@ pub async fn add(request: &Request) -> Answer {
         keys::authorize(&request.call, CREATE_KEY, Some(name))?;
         let accounts = request.accounts_about(&[name]).await?;
         let owner = &lookup::user(&accounts, name)?.name;
-        let access_key = given(&fields.access_key);
+        let access_key = non_empty(&fields.access_key);
         Ok::<_, MinioError>(keys::add(&request.call, owner, access_key.as_deref(), &change, as_sent.as_ref()).await?)
     };
     let key = added.await.inspect_err(|_| request.name_target(&format!("user {name}")))?;
@@ -116,21 +120,21 @@ pub async fn add(request: &Request) -> Answer {
 pub async fn update(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
     let (change, as_sent) = request.decrypted::<KeyFields>().await?.change()?;
-    about_key(request, UPDATE_KEY, access_key).await?;
+    look_up_service_account(request, UPDATE_KEY, access_key).await?;
     keys::change(&request.call, access_key, &change, as_sent.as_ref()).await?;
     empty(StatusCode::NO_CONTENT)
 }
 
 pub async fn remove(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
-    about_key(request, REMOVE_KEY, access_key).await?;
+    look_up_service_account(request, REMOVE_KEY, access_key).await?;
     keys::remove(&request.call, access_key).await?;
     empty(StatusCode::NO_CONTENT)
 }
 
 pub async fn info(request: &Request) -> Answer {
     let access_key = request.target("accessKey")?;
-    let accounts = about_key(request, LIST_KEYS, access_key).await?;
+    let accounts = look_up_service_account(request, LIST_KEYS, access_key).await?;
     let (owner, key) = lookup::service_key(&accounts, access_key)?;
     let policy = match &key.policy {
         Some(name) => lookup::document(&request.call.accounts, &accounts, name).unwrap_or_default(),
@@ -147,7 +151,7 @@ pub async fn info(request: &Request) -> Answer {
 /// Lists the keys of one user, by default those of the caller.
 pub async fn list(request: &Request) -> Answer {
     let name = user_name(request, request.parameter("user"));
-    let accounts = about_users(request, &[name]).await?;
+    let accounts = look_up_users(request, &[name]).await?;
     let owner = lookup::user(&accounts, name)?;
     request.encrypted(json!({"accounts": describe_all(owner)})).await
 }
@@ -161,7 +165,7 @@ pub async fn list_by_user(request: &Request) -> Answer {
         ));
     }
     let mut names = Vec::from_iter(request.parameters("users").into_iter().map(|name| user_name(request, Some(name))));
-    let accounts = about_users(request, &names).await?;
+    let accounts = look_up_users(request, &names).await?;
     if request.parameter("all") == Some("true") {
         if !request.call.caller.may(LIST_KEYS) {
             // After exactly this message, `mc` asks for the caller's own keys.

@@ -55,7 +55,7 @@ fn is_generated(accounts: &AccountList, name: &str) -> bool {
 /// Returns the document of any policy in the form that MinIO's clients read.
 pub fn document(store: &Accounts, accounts: &AccountList, name: &str) -> Option<Value> {
     let Some(policy) = accounts.policies.iter().find(|policy| policy.name == name) else {
-        return canned_actions(name).map(|actions| about_everything("Allow", actions));
+        return canned_actions(name).map(|actions| policy_for_all_resources("Allow", actions));
     };
     Some(exchange::show(&policy.document, store.policy_as_sent(policy)))
 }
@@ -63,10 +63,10 @@ pub fn document(store: &Accounts, accounts: &AccountList, name: &str) -> Option<
 /// Returns one document with the statements of all policies that apply to a user.
 pub fn combined_policy(store: &Accounts, accounts: &AccountList, user: &ListedUser) -> Value {
     if user.unrestricted {
-        return about_everything("Allow", &["admin:*", "s3:*"]);
+        return policy_for_all_resources("Allow", &["admin:*", "s3:*"]);
     }
     if groups_of(accounts, user).any(|group| accounts.disabling_policy(group).is_some()) {
-        return about_everything("Deny", &["admin:*", "s3:*"]);
+        return policy_for_all_resources("Deny", &["admin:*", "s3:*"]);
     }
     let names = user.policies.iter().chain(groups_of(accounts, user).flat_map(|group| &group.policies));
     let statements = names.filter_map(|name| document(store, accounts, name)?["Statement"].as_array().cloned());
@@ -74,7 +74,7 @@ pub fn combined_policy(store: &Accounts, accounts: &AccountList, user: &ListedUs
 }
 
 /// Builds a policy for all resources. `mc` rejects a statement that mixes admin and S3 actions.
-fn about_everything(effect: &str, actions: &[&str]) -> Value {
+fn policy_for_all_resources(effect: &str, actions: &[&str]) -> Value {
     let (admin, s3): (Vec<&str>, Vec<&str>) = actions.iter().partition(|action| action.starts_with("admin:"));
     let admin = (!admin.is_empty()).then(|| json!({"Effect": effect, "Action": admin}));
     let s3 = (!s3.is_empty()).then(|| json!({"Effect": effect, "Action": s3, "Resource": ["arn:aws:s3:::*"]}));

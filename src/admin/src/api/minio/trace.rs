@@ -79,7 +79,7 @@ impl WatchFormat for MinioTrace {
                 "headers": response_headers, "statuscode": request.status,
             },
             "stats": {
-                "inputbytes": signed(request.received_bytes), "outputbytes": signed(request.sent_bytes),
+                "inputbytes": signed_size(request.received_bytes), "outputbytes": signed_size(request.sent_bytes),
                 "latency": nanos, "timetofirstbyte": nanos,
             },
         });
@@ -88,7 +88,7 @@ impl WatchFormat for MinioTrace {
             (format!("s3.{}", request.operation), request.received_bytes.saturating_add(request.sent_bytes));
         let info = json!({
             "type": TYPE_S3, "nodename": host, "funcname": name, "time": began, "path": path, "dur": nanos,
-            "bytes": signed(bytes), "http": http,
+            "bytes": signed_size(bytes), "http": http,
         });
         info.to_string()
     }
@@ -101,7 +101,7 @@ impl WatchFormat for MinioTrace {
 }
 
 /// Converts a size to a signed number. A request can declare any size, and `mc` exits at a number that does not fit its type.
-fn signed(bytes: u64) -> i64 {
+fn signed_size(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 

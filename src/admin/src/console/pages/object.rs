@@ -79,7 +79,7 @@ async fn preview(visit: &Visit<'_>, headers: &HeaderMap) -> Result<Json> {
     Ok(json!({ "kind": "text", "text": String::from_utf8_lossy(&start), "cut_at": cut_at }))
 }
 
-fn back(visit: &Visit<'_>, version: &str, notice: &str) -> Reply {
+fn return_to_object_page(visit: &Visit<'_>, version: &str, notice: &str) -> Reply {
     let query = [("bucket", visit.bucket()), ("key", visit.params.text("key")), ("version", version)];
     Reply::done(url("/object", &query), notice)
 }
@@ -87,7 +87,7 @@ fn back(visit: &Visit<'_>, version: &str, notice: &str) -> Reply {
 pub async fn delete(visit: &Visit<'_>) -> Result<Reply> {
     visit.client.delete(&visit.object_path("")?).await?;
     if visit.params.has("version") {
-        return Ok(back(visit, "", "The version was permanently deleted at this site."));
+        return Ok(return_to_object_page(visit, "", "The version was permanently deleted at this site."));
     }
     let folder = url("/browse", &[("bucket", visit.bucket()), ("prefix", folder_of(visit.params.text("key")))]);
     Ok(Reply::done(folder, "The object was deleted."))
@@ -95,7 +95,7 @@ pub async fn delete(visit: &Visit<'_>) -> Result<Reply> {
 
 pub async fn restore(visit: &Visit<'_>) -> Result<Reply> {
     make_current(visit, visit.params.text("key"), visit.params.required("version")?).await?;
-    Ok(back(visit, "", "The version was restored as the current one."))
+    Ok(return_to_object_page(visit, "", "The version was restored as the current one."))
 }
 
 /// Copies a version to its own key. Unlike deleting the newer versions, that replicates under every rule.
@@ -112,7 +112,7 @@ pub async fn make_current(visit: &Visit<'_>, key: &str, version: &str) -> Result
 
 pub async fn set_tags(visit: &Visit<'_>) -> Result<Reply> {
     visit.client.write(&visit.object_path("?tagging")?, &[], &tags::document(&visit.params)?).await?;
-    Ok(back(visit, visit.params.text("version"), "The tags were saved."))
+    Ok(return_to_object_page(visit, visit.params.text("version"), "The tags were saved."))
 }
 
 pub async fn set_retention(visit: &Visit<'_>) -> Result<Reply> {
@@ -125,11 +125,11 @@ pub async fn set_retention(visit: &Visit<'_>) -> Result<Reply> {
     let headers = [("x-amz-bypass-governance-retention", if visit.params.has("bypass") { "true" } else { "" })];
     let document = format!("<Retention>{retention}</Retention>");
     visit.client.write(&visit.object_path("?retention")?, &headers, &document).await?;
-    Ok(back(visit, visit.params.text("version"), "The retention was saved."))
+    Ok(return_to_object_page(visit, visit.params.text("version"), "The retention was saved."))
 }
 
 pub async fn set_hold(visit: &Visit<'_>) -> Result<Reply> {
     let document = format!("<LegalHold>{}</LegalHold>", element("Status", visit.params.required("status")?));
     visit.client.write(&visit.object_path("?legal-hold")?, &[], &document).await?;
-    Ok(back(visit, visit.params.text("version"), "The legal hold was saved."))
+    Ok(return_to_object_page(visit, visit.params.text("version"), "The legal hold was saved."))
 }

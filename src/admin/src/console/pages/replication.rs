@@ -53,13 +53,13 @@ pub async fn links(visit: &Visit<'_>) -> Result<Reply> {
         "links": links.len(), "rows": Vec::from_iter(shown.iter().map(row)), "pager": pager, "causes": causes,
         "chart": chart::draw(history.step_seconds, &[history.lag_seconds]),
         "received": Vec::from_iter(senders.flat_map(|peer| bucket_lines(peer, visit.now_millis()))),
-        "has_peers": !report.peers.is_empty(), "unreachable": unreachable(&report.peers),
+        "has_peers": !report.peers.is_empty(), "unreachable": unreachable_peers(&report.peers),
         "refresh_seconds": refresh_seconds(links.len()),
     });
     Ok(Reply::Page("replication.html", values))
 }
 
-fn unreachable(peers: &[PeerReport]) -> Vec<&PeerReport> {
+fn unreachable_peers(peers: &[PeerReport]) -> Vec<&PeerReport> {
     peers.iter().filter(|peer| !peer.is_up).collect()
 }
 
@@ -93,7 +93,7 @@ pub async fn attention(visit: &Visit<'_>) -> Result<Reply> {
     let values = json!({
         "failed": failed?, "deletes": section(deletes), "conflicts": section(conflicts), "limit": ROWS_MAX,
         "status_error": status_error, "failing": failing, "causes": causes, "braked": braked,
-        "unreachable": unreachable(&report.peers),
+        "unreachable": unreachable_peers(&report.peers),
         "left_out": some_of(&Vec::from_iter(left_out), ", "), "refresh_seconds": refresh_seconds(links.len()),
     });
     Ok(Reply::Page("attention.html", values))

@@ -122,7 +122,7 @@ async fn write(local: &LocalSite<'_>, query: &GroupQuery) -> Result<String, Erro
         Box::pin(check_policies(local, &asked)).await?;
     }
     let place = local.documents.put_resource(KIND, name, &spec).await.map_err(Error::resources)?;
-    local.in_force(|now| now.failover_groups(&local.site).contains(&group)).await?;
+    local.wait_until_active(|now| now.failover_groups(&local.site).contains(&group)).await?;
     Ok(place)
 }
 
@@ -144,6 +144,6 @@ async fn delete(local: &LocalSite<'_>, name: &str) -> Result<String, Error> {
         return Err(Error::Conflict(format!("group {name} has standbys; run `isthmus failover active-active` first")));
     }
     let place = local.documents.remove_resource(KIND, name).await.map_err(Error::resources)?;
-    local.in_force(|now| now.failover_groups(&local.site).iter().all(|it| it.name != name)).await?;
+    local.wait_until_active(|now| now.failover_groups(&local.site).iter().all(|it| it.name != name)).await?;
     Ok(place)
 }

@@ -61,7 +61,7 @@ impl Joining<'_> {
     /// endpoint.
     pub(in crate::setup) async fn invite(self, site: &str, address: Option<&str>) -> Result<Invited, Error> {
         self.local.documents.check().await.map_err(Error::Resources)?;
-        let me = self.local.me().await?;
+        let me = self.local.own_introduction().await?;
         if !is_site(site) {
             return Err(Error::Invalid(format!(
                 "invalid site ID `{site}`: use the ID that `isthmus status` shows at the other site"
@@ -106,7 +106,7 @@ impl Joining<'_> {
             )));
         }
         self.local.documents.check().await.map_err(Error::Resources)?;
-        let mut me = self.local.me().await?;
+        let mut me = self.local.own_introduction().await?;
         me.endpoint = chosen_endpoint(address, &me.endpoint)?;
         let _turn = self.local.turn.lock().await;
         let expected = Expected::new(&self.local.invitations, secret);
@@ -136,7 +136,7 @@ impl Joining<'_> {
         // The address in the token is known to work from here.
         let written =
             self.local.documents.add_peer(&Introduction { endpoint, ..other }).await.map_err(Error::Resources)?;
-        self.local.in_force(|snapshot| snapshot.rules.peers.contains_key(&from)).await?;
+        self.local.wait_until_active(|snapshot| snapshot.rules.peers.contains_key(&from)).await?;
         Ok(Joined { peer: from, files: written, there: files, reached_at: you_at })
     }
 
@@ -149,7 +149,7 @@ impl Joining<'_> {
         clock_millis: u64,
     ) -> Result<Answer, Error> {
         other.check().map_err(Error::Invalid)?;
-        let me = self.local.me().await?;
+        let me = self.local.own_introduction().await?;
         let own = me.site.clone();
         let site = other.site.clone();
         let again = format!("for a new token, run at {own}: isthmus peer invite {site}");
@@ -188,7 +188,7 @@ impl Joining<'_> {
                 self.local.documents.add_peer(&reachable).await.map_err(Error::Resources)?
             }
         };
-        self.local.in_force(|snapshot| snapshot.rules.peers.contains_key(&site)).await?;
+        self.local.wait_until_active(|snapshot| snapshot.rules.peers.contains_key(&site)).await?;
         if let Some(request) = invitation.replication.take() {
             files.extend(self.local.site_replication().replicate_site(&request).await?.files);
             self.keep(&site, &invitation)?;

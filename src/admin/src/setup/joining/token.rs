@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// The prefix of every token.
-const BEGIN: &str = "isthmus1-";
+const TOKEN_PREFIX: &str = "isthmus1-";
 /// The length of the trailing checksum, which detects a truncated token.
 const CHECKSUM_BYTES: usize = 4;
 
@@ -71,7 +71,7 @@ impl TokenContents {
         let mut bytes = serde_json::to_vec(self).expect("a token has plain fields");
         let checksum = Sha256::digest(&bytes);
         bytes.extend_from_slice(&checksum[..CHECKSUM_BYTES]);
-        format!("{BEGIN}{}", BASE64.encode(bytes))
+        format!("{TOKEN_PREFIX}{}", BASE64.encode(bytes))
     }
 
     /// Parses the text of a token.
@@ -83,7 +83,8 @@ impl TokenContents {
         let text = text.split_once(" join ").map_or(text, |(_, token)| token);
         let text = text.split_once(" --all").map_or(text, |(token, _)| token);
         let plain: String = text.chars().filter(|c| !c.is_whitespace() && !"'\"`".contains(*c)).collect();
-        let coded = plain.strip_prefix(BEGIN).ok_or("invalid join token: expected text that starts with isthmus1-")?;
+        let coded =
+            plain.strip_prefix(TOKEN_PREFIX).ok_or("invalid join token: expected text that starts with isthmus1-")?;
         let cut = "the join token is cut off or altered; copy the whole line that `isthmus peer invite` printed";
         let bytes = BASE64.decode(coded).map_err(|_| cut)?;
         let (said, checksum) = bytes.split_at_checked(bytes.len().wrapping_sub(CHECKSUM_BYTES)).ok_or(cut)?;
@@ -149,7 +150,7 @@ mod tests {
     #[test]
     fn what_is_cut_off_or_changed_is_said_to_be() {
         let text = token().text();
-        for end in BEGIN.len()..text.len() {
+        for end in TOKEN_PREFIX.len()..text.len() {
             assert!(Token::read(&text[..end]).unwrap_err().contains("cut off"), "{end}");
         }
         assert!(Token::read(&text.replace("isthmus1", "isthmus2")).unwrap_err().contains("invalid join token"));

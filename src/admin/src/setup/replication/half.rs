@@ -197,7 +197,9 @@ impl Half<'_> {
         if mode == Mode::Apply {
             let grant = |peer: &PeerDoc| side::grant(peer, bucket);
             local
-                .in_force(|now| now.rules.peers.get(&peer.name).and_then(grant).is_some_and(|it| is_enough(&it)))
+                .wait_until_active(|now| {
+                    now.rules.peers.get(&peer.name).and_then(grant).is_some_and(|it| is_enough(&it))
+                })
                 .await?;
         }
         Ok(vec![written])
@@ -274,7 +276,7 @@ impl Half<'_> {
         if mode == Mode::Apply {
             let wanted = (change.active_active, change.version_deletes);
             let is_wanted = |rule: &isthmus_rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;
-            self.local.in_force(|now| now.rules.rules.get(&name).is_some_and(is_wanted)).await?;
+            self.local.wait_until_active(|now| now.rules.rules.get(&name).is_some_and(is_wanted)).await?;
             if begins {
                 Box::pin(self.select_ordering(&name)).await?;
             }

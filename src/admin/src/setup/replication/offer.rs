@@ -41,7 +41,7 @@ impl Replication<'_> {
         let settings = BucketSettings { object_lock, ..BucketSettings::default() };
         let Proposal { terms, settings: theirs } = proposal.unwrap_or(Proposal { terms: Terms::default(), settings });
         let wanted = Terms { receive: true, ..terms.mirrored() };
-        let (decision, here) = judge(&half, &wanted, Some(&theirs), half.peer.offers).await?;
+        let (decision, here) = decide_request(&half, &wanted, Some(&theirs), half.peer.offers).await?;
         match decision {
             Decision::NeedsConsent => return needs_consent(&half, &wanted, is_older),
             Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
@@ -82,7 +82,7 @@ impl Replication<'_> {
         // An earlier version asks for this only as the second half of `--with`.
         let asked = proposal.as_ref().map_or(Terms { send: true, ..Terms::default() }, |it| it.terms.clone());
         let wanted = Terms { send: true, ..asked.mirrored() };
-        let (decision, here) = judge(&half, &wanted, proposal.as_ref().map(|it| &it.settings), false).await?;
+        let (decision, here) = decide_request(&half, &wanted, proposal.as_ref().map(|it| &it.settings), false).await?;
         match decision {
             Decision::NeedsConsent | Decision::Create => return needs_consent(&half, &wanted, proposal.is_none()),
             Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
@@ -99,7 +99,7 @@ impl Replication<'_> {
 }
 
 /// Decides about a request. A peer without consent learns nothing about an existing bucket, not even its owner.
-async fn judge(
+async fn decide_request(
     half: &Half<'_>,
     wanted: &Terms,
     theirs: Option<&BucketSettings>,

@@ -32,7 +32,7 @@ impl Half<'_> {
         if self.wants_order(rule, has_window).await {
             let patch = serde_json::json!({"ordering": "CommitOrder"});
             local.documents.patch_spec(RULE, rule, &patch).await.map_err(Error::resources)?;
-            local.in_force(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.commit_order)).await?;
+            local.wait_until_active(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.commit_order)).await?;
         }
         Ok(())
     }

@@ -115,7 +115,7 @@ impl Replication<'_> {
             self.check_editable(RULE, rule).await?;
             let written = self.local.documents.patch_spec(RULE, rule, &json!({"forward": "All"})).await;
             files.push(written.map_err(Error::resources)?);
-            self.local.in_force(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.forward_all)).await?;
+            self.local.wait_until_active(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.forward_all)).await?;
         }
         Ok(accepted.is_some())
     }
@@ -226,7 +226,7 @@ impl Replication<'_> {
         line.changes.push(file.clone());
         line.finish(200, "");
         self.local
-            .in_force(|now| {
+            .wait_until_active(|now| {
                 now.rules.peers.get(name).and_then(|it| it.grant(bucket)).is_some_and(|it| it.origins == origins)
             })
             .await?;

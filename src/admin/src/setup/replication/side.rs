@@ -137,7 +137,7 @@ pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
         (!grant.deletes, "has deletes: Disabled".into()),
         (!admits_peer, format!("does not list {} in origins", peer.site_id)),
     ];
-    let limits = applying(&format!("the inbound entry of Peer {}", peer.name), limits);
+    let limits = describe_applicable_limits(&format!("the inbound entry of Peer {}", peer.name), limits);
     Some(GrantState { version_deletes: grant.version_deletes, limits })
 }
 
@@ -166,14 +166,14 @@ pub fn rules(
         ];
         let link = links.iter().find(|link| link.rule == rule.name && link.peer == peer);
         let version_deletes = replicate.version_deletes;
-        let limits = applying(&format!("rule {}", rule.name), limits);
+        let limits = describe_applicable_limits(&format!("rule {}", rule.name), limits);
         let link = link.map_or(LinkState::Absent, link_state);
         RuleState { name: rule.name.clone(), active_active: rule.active_active, version_deletes, limits, link }
     };
     all.iter().filter(|(rule, _)| unfiltered.is_none_or(|priority| rule.priority >= priority)).map(state).collect()
 }
 
-fn applying(subject: &str, limits: impl IntoIterator<Item = (bool, String)>) -> Vec<String> {
+fn describe_applicable_limits(subject: &str, limits: impl IntoIterator<Item = (bool, String)>) -> Vec<String> {
     limits.into_iter().filter(|(applies, _)| *applies).map(|(_, limit)| format!("{subject} {limit}")).collect()
 }
 

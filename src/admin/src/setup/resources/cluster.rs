@@ -44,7 +44,7 @@ impl Documents for Objects {
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
         let site = &other.site;
         let key = ca_key(&other.site);
-        let mut peer = parsed(&other.manifest(PEER_CAS));
+        let mut peer = manifest_to_json(&other.manifest(PEER_CAS));
         peer["spec"]["replicator"]["tls"]["caRef"] = json!({"kind": "ConfigMap", "name": PEER_CAS, "key": key});
         self.cluster.keep_ca(&self.refs, &key, Some(&other.ca)).await?;
         self.cluster.create("Peer", &peer).await?;
@@ -88,7 +88,7 @@ impl Documents for Objects {
                 rule.by_hand()
             ));
         }
-        let manifest = parsed(&rule.stored_manifest(&name));
+        let manifest = manifest_to_json(&rule.stored_manifest(&name));
         match (mode, rule.existing) {
             (Mode::DryRun, _) => {}
             (Mode::Apply, None) => self.cluster.create(RULE, &manifest).await?,
@@ -210,7 +210,7 @@ fn rules_to(rules: Vec<(String, Json)>, peer: &str) -> Vec<(String, bool)> {
 }
 
 /// Converts a generated manifest to JSON.
-fn parsed(text: &str) -> Json {
+fn manifest_to_json(text: &str) -> Json {
     document::parse(text).expect("it is YAML")[0].to_json()
 }
 

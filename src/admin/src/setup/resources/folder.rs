@@ -84,16 +84,16 @@ impl Documents for Folder {
         Ok(Folder::check(self)?)
     }
     async fn add_peer(&self, other: &Introduction) -> Result<Vec<String>, String> {
-        Ok(self.told(Folder::add_peer(self, other))?)
+        Ok(self.notify_written(Folder::add_peer(self, other))?)
     }
     async fn put_grant(&self, peer: &str, bucket: &str, version_deletes: bool, mode: Mode) -> Result<String, String> {
-        Ok(self.told(self.write_grant(peer, bucket, version_deletes, mode))?)
+        Ok(self.notify_written(self.write_grant(peer, bucket, version_deletes, mode))?)
     }
     async fn put_origins(&self, peer: &str, bucket: &str, origins: &[String]) -> anyhow::Result<String> {
         let file = self.peer(peer)?.file;
         let changed = grant::widen(&read_text(&file)?, peer, bucket, false, Some(origins));
         let changed = changed.ok_or_else(|| anyhow::anyhow!("cannot edit `inbound` in {} safely", shown(&file)))?;
-        self.told(write(&file, &changed))?;
+        self.notify_written(write(&file, &changed))?;
         Ok(shown(&file))
     }
     async fn put_rule(&self, rule: &RuleChange<'_>, mode: Mode) -> Result<(String, String), String> {
@@ -101,7 +101,7 @@ impl Documents for Folder {
             Some(name) if let Some(place) = self.rule(name).ok().filter(Place::is_patched) => {
                 let text = place.patched(&rule.patch()).map_err(|e| format!("{e:#}"))?;
                 if mode == Mode::Apply {
-                    self.told(write(&place.file, &text))?;
+                    self.notify_written(write(&place.file, &text))?;
                 }
                 return Ok((name.into(), shown(&place.file)));
             }
@@ -109,7 +109,7 @@ impl Documents for Folder {
             None => self.new_rule(rule)?,
         };
         if mode == Mode::Apply {
-            self.told(write(&file, &rule.stored_manifest(&name)))?;
+            self.notify_written(write(&file, &rule.stored_manifest(&name)))?;
         }
         Ok((name, shown(&file)))
     }
@@ -130,7 +130,7 @@ impl Documents for Folder {
     }
     async fn put_file(&self, file: &FileRef, text: &str) -> anyhow::Result<String> {
         let path = Refs::new(&self.refs).file(file)?;
-        self.told(write(&path, text))?;
+        self.notify_written(write(&path, text))?;
         Ok(shown(&path))
     }
     async fn patch_spec(&self, kind: &str, name: &str, patch: &Json) -> anyhow::Result<String> {
@@ -140,7 +140,7 @@ impl Documents for Folder {
         let mark = if needs_mark { PATCHED } else { "" };
         // A link to the file stays a link.
         let file = if place.file.is_symlink() { place.file.canonicalize()? } else { place.file.clone() };
-        self.told(write(&file, &format!("{mark}{}", place.patched(patch)?)))?;
+        self.notify_written(write(&file, &format!("{mark}{}", place.patched(patch)?)))?;
         Ok(shown(&place.file))
     }
     async fn remove_rule(&self, name: &str) -> Result<String, String> {
@@ -148,14 +148,14 @@ impl Documents for Folder {
         if among > 1 {
             return Err(format!("{}:{line}: the file has other resources; remove the rule by hand", shown(&file)));
         }
-        self.told(durable::remove_file(&file).map_err(|e| format!("cannot remove {}: {e}", file.display())))?;
+        self.notify_written(durable::remove_file(&file).map_err(|e| format!("cannot remove {}: {e}", file.display())))?;
         Ok(shown(&file))
     }
     async fn check_removal(&self, peer: &str) -> Result<(), String> {
         Ok(Folder::check_removal(self, peer)?)
     }
     async fn remove_peer(&self, peer: &str) -> Result<Vec<String>, String> {
-        Ok(self.told(Folder::remove_peer(self, peer))?)
+        Ok(self.notify_written(Folder::remove_peer(self, peer))?)
     }
     async fn migration(&self, name: &str) -> Result<Option<Json>, String> {
         Ok(self.migration_file(name)?.1.map(|mut resource| resource["spec"].take()))
@@ -168,7 +168,7 @@ impl Documents for Folder {
         } else if let Some(namespace) = self.places_with(&["Site"])?.iter().find_map(in_site) {
             resource["metadata"]["namespace"] = namespace;
         }
-        Ok(self.told(write(&file, &serde_saphyr::to_string(&resource).map_err(|e| e.to_string())?))?)
+        Ok(self.notify_written(write(&file, &serde_saphyr::to_string(&resource).map_err(|e| e.to_string())?))?)
     }
     async fn put_secret(&self, name: &str, data: &BTreeMap<String, Vec<u8>>) -> Result<(), String> {
         let secrets = self.refs.join("secrets");
@@ -218,7 +218,7 @@ impl Folder {
     }
 
     /// Triggers a reload of the resources and passes the result through.
-    fn told<T>(&self, done: T) -> T {
+    fn notify_written<T>(&self, done: T) -> T {
         self.written.notify_one();
         done
     }
@@ -321,7 +321,7 @@ impl Folder {
     /// A file also has other contents, so an operator must edit it first.
     fn check_removal(&self, peer: &str) -> Result<(), Error> {
         self.peer(peer)?;
-        let naming = self.naming(peer)?;
+        let naming = self.find_peer_and_rules(peer)?;
         let mut removed: BTreeMap<&Path, usize> = BTreeMap::new();
         for place in naming.iter().filter(|place| sends_elsewhere(&place.node, peer) == Some(false)) {
             *removed.entry(place.file.as_path()).or_default() += 1;
@@ -339,7 +339,7 @@ impl Folder {
 
     /// Deletes the files of a Peer and its rules, and returns their paths. Call [`Folder::check_removal`] first.
     fn remove_peer(&self, peer: &str) -> Result<Vec<String>, Error> {
-        let mut places = self.naming(peer)?;
+        let mut places = self.find_peer_and_rules(peer)?;
         // The Peer's file goes last, so that no rule ever names a peer that is not there.
         let own_file = self.peer(peer)?.file;
         places.sort_by_key(|place| place.file == own_file);
@@ -381,7 +381,7 @@ impl Folder {
     }
 
     /// Finds the Peer with this name and the rules that send to it.
-    fn naming(&self, peer: &str) -> Result<Vec<Place>, Error> {
+    fn find_peer_and_rules(&self, peer: &str) -> Result<Vec<Place>, Error> {
         Ok(self.places()?.into_iter().filter(|place| sends_elsewhere(&place.node, peer).is_some()).collect())
     }
 

@@ -138,7 +138,7 @@ async fn replace(local: &LocalSite<'_>, wanted: WantedRules) -> Result<Vec<Strin
         }
     }
     local
-        .in_force(|now| {
+        .wait_until_active(|now| {
             let rules = &now.rules.rules;
             names.iter().zip(&planned).all(|(name, new)| rules.get(name).is_some_and(|rule| new.is_active_as(rule)))
         })

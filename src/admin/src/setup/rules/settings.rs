@@ -114,7 +114,9 @@ impl RuleSettings {
                 .await?;
         if let Some(wanted) = order_with_window {
             local
-                .in_force(|now| now.rule_options.get(&self.name).is_some_and(|it| it.order_with_window == wanted))
+                .wait_until_active(|now| {
+                    now.rule_options.get(&self.name).is_some_and(|it| it.order_with_window == wanted)
+                })
                 .await?;
         }
         Ok(place)
@@ -194,7 +196,7 @@ async fn apply<T: PartialEq>(
     };
     let place = written.map_err(Error::resources)?;
     if find(&before.rules) != find(&after.rules) {
-        local.in_force(|now| find(&now.rules) != active).await?;
+        local.wait_until_active(|now| find(&now.rules) != active).await?;
     }
     Ok(place)
 }

@@ -81,7 +81,7 @@ fn sends(links: &[Link], site: &str, filter: &Filter) -> bool {
 }
 
 /// Returns the links of a bucket that send less to their sites than is sent to the peer `via`.
-fn narrower<'a>(links: &'a [Link], via: &str) -> Vec<&'a Link> {
+fn narrower_links<'a>(links: &'a [Link], via: &str) -> Vec<&'a Link> {
     let to_relay = || links.iter().filter(|link| link.peer == via && !link.is_suspended);
     links.iter().filter(|link| to_relay().any(|wide| !sends(links, &link.site, &wide.filter))).collect()
 }
@@ -101,20 +101,20 @@ pub(super) async fn find(local: &LocalSite<'_>, channel: &SiteChannel) -> Vec<De
 }
 
 async fn ask(channel: &SiteChannel, own: &Links, via: &str) -> BTreeSet<Detour> {
-    let buckets = Vec::from_iter(own.keys().filter(|bucket| !narrower(&own[*bucket], via).is_empty()).cloned());
+    let buckets = Vec::from_iter(own.keys().filter(|bucket| !narrower_links(&own[*bucket], via).is_empty()).cloned());
     if buckets.is_empty() {
         return BTreeSet::new();
     }
     let theirs: Option<Links> = channel.call(via, TOPIC, &buckets, CALL_MAX).await.ok();
-    through(via, own, theirs.as_ref())
+    detours_through(via, own, theirs.as_ref())
 }
 
 /// Returns the detours through one peer. `theirs` are its relaying links, or `None` if it has not answered. Pure.
-fn through(via: &str, own: &Links, theirs: Option<&Links>) -> BTreeSet<Detour> {
+fn detours_through(via: &str, own: &Links, theirs: Option<&Links>) -> BTreeSet<Detour> {
     let served = BTreeSet::from_iter(own.values().flatten().filter(|it| !it.is_suspended).map(|it| &it.site));
     let mut detours = BTreeSet::new();
     for (bucket, links) in own {
-        for Link { site, is_suspended, .. } in narrower(links, via) {
+        for Link { site, is_suspended, .. } in narrower_links(links, via) {
             let mut add = |message| _ = detours.insert(Detour { site: site.clone(), via: via.into(), message });
             let Some(theirs) = theirs else {
                 add(format!("{via} did not say whether it relays what this site withholds from {site}"));

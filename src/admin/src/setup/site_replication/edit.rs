@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 /// Checks the parts of a request that the resource's schema does not cover.
 pub(super) fn check(request: &SiteRequest) -> Result<(), Error> {
     let peers = &request.peers;
-    let is_window = peers.is_empty() && !request.on_join && window::suits(request);
+    let is_window = peers.is_empty() && !request.on_join && window::needs_no_peer(request);
     let is_exclusion = !request.on_join && exclusion::patterns(request).is_some();
     let why = if peers.is_empty() && !is_window && !is_exclusion || peers.len() > PEERS_MAX {
         format!(

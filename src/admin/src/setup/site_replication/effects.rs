@@ -150,7 +150,7 @@ fn describe(effect: &WindowEffect) -> Vec<WindowNote> {
         sentences.push("Versioning is turned on.".to_owned());
     }
     match &effect.old_versions {
-        Some(old) => sentences.extend(fate(effect, old)),
+        Some(old) => sentences.extend(describe_old_versions(effect, old)),
         None => sentences.push("Its own lifecycle rules decide when old versions expire.".into()),
     }
     let may_expire_now =
@@ -172,7 +172,7 @@ fn describe(effect: &WindowEffect) -> Vec<WindowNote> {
 }
 
 /// Says what happens to the noncurrent versions that a bucket has now.
-fn fate(effect: &WindowEffect, old: &OldVersions) -> Vec<String> {
+fn describe_old_versions(effect: &WindowEffect, old: &OldVersions) -> Vec<String> {
     let WindowEffect { bucket, days, .. } = effect;
     let amount = |it: Amount| {
         let bound = if old.is_complete { "" } else { "At least " };

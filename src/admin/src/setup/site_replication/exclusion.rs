@@ -46,7 +46,8 @@ pub(super) fn plan(
         let name = format!("{KEEPER_PREFIX}{}", resource.name);
         let earlier = own.iter().find(|it| it.name == name).copied();
         let mut kept = earlier.and_then(parse).map(|spec| spec.buckets.include).unwrap_or_default();
-        let leaving = if spec.recovery_window.is_some() { leaving(&spec.buckets, &exclude) } else { Vec::new() };
+        let leaving =
+            if spec.recovery_window.is_some() { newly_excluded_patterns(&spec.buckets, &exclude) } else { Vec::new() };
         let keeper = |include: Vec<String>, windows: &Json| {
             let mut spec = json!({"siteRef": resource.spec["siteRef"]});
             if !include.is_empty() {
@@ -82,7 +83,7 @@ fn parse(resource: &StoredResource) -> Option<SiteReplicationSpec> {
 }
 
 /// Returns the patterns of the buckets that are selected now, and that `exclude` leaves out.
-fn leaving(selected: &Buckets, exclude: &[String]) -> Vec<String> {
+fn newly_excluded_patterns(selected: &Buckets, exclude: &[String]) -> Vec<String> {
     // Two patterns have either no name in common, or all names of the narrower one.
     let common = |one: &String, other: &String| {
         [(one, other), (other, one)].into_iter().find(|(wide, narrow)| matches(wide, narrow)).map(|it| it.1.clone())

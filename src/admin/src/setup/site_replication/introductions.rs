@@ -62,7 +62,7 @@ impl Introductions {
         let service = this.clone();
         this.channel.serve(ROSTER_TOPIC, move |caller, roster: Roster| service.clone().answer(caller, roster));
         let service = this.clone();
-        this.channel.serve(LEAVE_TOPIC, move |caller, (): ()| service.clone().let_go(caller));
+        this.channel.serve(LEAVE_TOPIC, move |caller, (): ()| service.clone().remove_at_own_request(caller));
         detours::serve(this.local.clone(), &this.channel);
         if this.members().len() > 1 {
             this.channel.hold(this.members().into_iter().map(|member| member.peer).collect());
@@ -276,7 +276,7 @@ impl Introductions {
         let mut line = local.audit_for(introducer, "IntroduceSite", site);
         if known.is_none() {
             line.changes = local.documents.add_peer(other).await.map_err(Error::Resources)?;
-            local.in_force(|now| now.rules.peers.contains_key(&name)).await?;
+            local.wait_until_active(|now| now.rules.peers.contains_key(&name)).await?;
         }
         line.changes.push(local.site_replication().write_group(&resource).await?);
         line.finish(200, "");
@@ -318,7 +318,7 @@ impl Introductions {
     }
 
     /// Removes a member at its own request.
-    async fn let_go(self: Arc<Self>, caller: Caller) -> Result<(), CallError> {
+    async fn remove_at_own_request(self: Arc<Self>, caller: Caller) -> Result<(), CallError> {
         if self.local.site_replication().group_members().iter().all(|member| member.peer != caller.peer) {
             return Ok(());
         }

@@ -34,7 +34,7 @@ impl SiteReplication<'_> {
                 .into_iter()
                 .find(|it| it.name == name && it.spec.recovery_window.is_some())
         };
-        self.local.in_force(|now| group(now).is_some()).await?;
+        self.local.wait_until_active(|now| group(now).is_some()).await?;
 
         let _turn = self.local.turn.lock().await;
         let Some(group) = group(&self.local.rules.borrow()) else { return Ok(()) };

@@ -33,7 +33,7 @@ pub(super) fn is_alone(name: &str, spec: &SiteReplicationSpec) -> bool {
 }
 
 /// Whether a request has only the settings that need no peer.
-pub(super) fn suits(SiteRequest { spec, bucket, .. }: &SiteRequest) -> bool {
+pub(super) fn needs_no_peer(SiteRequest { spec, bucket, .. }: &SiteRequest) -> bool {
     let is_ordering = |template: &Json| template.as_object().is_some_and(|it| it.keys().eq(["ordering"]));
     let is_window = |name: &str| name == FIELD || name == HISTORY_FIELD && bucket.is_some();
     !spec.is_empty() && spec.iter().all(|(name, it)| is_window(name) || name == "template" && is_ordering(it))
@@ -116,7 +116,7 @@ pub(super) fn describe(request: &SiteRequest, bucket: &str) -> Vec<String> {
 }
 
 /// Removes everything from a resource that concerns its peers.
-pub(super) fn alone(mut resource: StoredResource) -> StoredResource {
+pub(super) fn without_peer_settings(mut resource: StoredResource) -> StoredResource {
     if let Some(spec) = resource.spec.as_object_mut() {
         spec.retain(|field, _| ["siteRef", "buckets", "historyWindow", FIELD].contains(&field.as_str()));
     }
