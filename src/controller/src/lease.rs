@@ -97,7 +97,7 @@ impl Election {
     }
 
     /// Returns the Lease as this process writes it.
-    fn held(&self, mut metadata: ObjectMeta, before: &LeaseSpec) -> Lease {
+    fn lease_held_by_us(&self, mut metadata: ObjectMeta, before: &LeaseSpec) -> Lease {
         if let Some(journal) = self.journal {
             journal_kind::announce(&mut metadata, &self.me, journal);
         }
@@ -111,14 +111,14 @@ impl Election {
             // Neither an attempt nor the pause after it may outlast the leadership, because another process takes the Lease soon
             // after.
             let attempt = async {
-                match timeout(self.within_lead(self.terms.renew_deadline / 2), self.try_lease()).await {
+                match timeout(self.cap_to_leadership(self.terms.renew_deadline / 2), self.try_lease()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(e)) => self.renewal_failed(&chain(&e)),
                     Err(_) => self.renewal_failed("the request to the API server timed out"),
                 }
             };
             worker.pass(attempt).await;
-            let pause = tokio::time::sleep(self.within_lead(self.terms.retry));
+            let pause = tokio::time::sleep(self.cap_to_leadership(self.terms.retry));
             if stop.run_until_cancelled(pause).await.is_none() {
                 break;
             }
@@ -133,7 +133,7 @@ impl Election {
     }
 
     /// Returns `time`, or the remaining time of this process's leadership if that is shorter.
-    fn within_lead(&self, time: Duration) -> Duration {
+    fn cap_to_leadership(&self, time: Duration) -> Duration {
         if !self.leadership.borrow().is_ours {
             return time;
         }
@@ -143,7 +143,7 @@ impl Election {
 
     fn renewal_failed(&mut self, why: &str) {
         worker::fail("Cannot read or write the leader Lease; will retry.", why);
-        if self.leadership.borrow().is_ours && self.within_lead(Duration::MAX).is_zero() {
+        if self.leadership.borrow().is_ours && self.cap_to_leadership(Duration::MAX).is_zero() {
             tracing::warn!(
                 target: LOG_TARGET, error = why,
                 "Cannot renew the leader Lease; this process stops writing status and starting jobs. Replication \
@@ -158,7 +158,7 @@ impl Election {
         let asked = Instant::now();
         let Some(lease) = self.api.get_opt(&self.name).await? else {
             let metadata = ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() };
-            let lease = self.held(metadata, &LeaseSpec::default());
+            let lease = self.lease_held_by_us(metadata, &LeaseSpec::default());
             let made = self.api.create(&PostParams::default(), &lease).await;
             return self.apply_result(made, asked);
         };
@@ -177,7 +177,7 @@ impl Election {
                 Ok(())
             }
             Step::Acquire | Step::Renew => {
-                let ours = self.held(lease.metadata, &spec);
+                let ours = self.lease_held_by_us(lease.metadata, &spec);
                 let taken = self.api.replace(&self.name, &PostParams::default(), &ours).await;
                 self.apply_result(taken, asked)
             }

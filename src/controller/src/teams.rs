@@ -35,7 +35,7 @@ use tokio::time::sleep;
 use writer::Writer;
 
 /// Changes within this time are handled together, because `kubectl apply` sends resources one after the other.
-const GATHER: Duration = Duration::from_millis(50);
+const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest pause between passes, after which failed requests are repeated.
 const TICK: Duration = Duration::from_secs(2);
 
@@ -116,7 +116,7 @@ impl TeamController {
                     Ok(()) = outcomes.changed() => {}
                     () = sleep(TICK) => {}
                 }
-                sleep(GATHER).await;
+                sleep(DEBOUNCE_INTERVAL).await;
             }
         };
         let client = &self.cluster.client;

@@ -138,7 +138,7 @@ fn conditions_of(report: &Report) -> Vec<ConditionDraft> {
     if done(Step::Heal) {
         all.push(is("Recovered", done(Step::CatchUp), if done(Step::CatchUp) { "CaughtUp" } else { "CatchingUp" }));
     }
-    if let Some(differ) = divergent(report).filter(|_| done(Step::Verify)) {
+    if let Some(differ) = count_differences(report).filter(|_| done(Step::Verify)) {
         all.push(is("Verified", differ == 0, if differ == 0 { "Equal" } else { "Different" }));
     }
     match report.verdict {
@@ -156,7 +156,7 @@ fn failure(report: &Report) -> &'static str {
         () if report.verdict == Verdict::Aborted => "Aborted",
         () if took >= report.plan.deadline_millis => "DeadlineExceeded",
         () if report.steps.iter().any(|w| w.failure.is_some()) => "StepFailed",
-        () if divergent(report).is_some_and(|differ| differ > 0) => "VerificationFailed",
+        () if count_differences(report).is_some_and(|differ| differ > 0) => "VerificationFailed",
         () => "ObjectiveMissed",
     }
 }
@@ -173,7 +173,7 @@ fn step(went: &StepRun) -> DrillStep {
     DrillStep { name, state: state.into(), start_time, end_time, message: went.failure.clone() }
 }
 
-fn divergent(report: &Report) -> Option<u64> {
+fn count_differences(report: &Report) -> Option<u64> {
     report.figures.differences_there.zip(report.figures.differences_here).map(|(there, here)| there + here)
 }
 
@@ -193,7 +193,7 @@ fn figures(report: &Report) -> DrillReport {
         writes_lost: risk.map_or(0, |r| count(r.versions)),
         // A missing figure means no conflicts, because the two sides of a canary drill never write the same key.
         conflicts: report.figures.conflicts.map_or(0, count),
-        divergent: divergent(report).map_or(0, count),
+        divergent: count_differences(report).map_or(0, count),
         versions_due: due.map(|way| count(way.versions)),
         versions_late: due.map(|way| count(way.late)),
         longest_wait: cost.and_then(|cost| cost.longest_wait_seconds).map(|s| format!("{s:.3}s")),

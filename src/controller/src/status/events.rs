@@ -13,12 +13,12 @@ pub struct NewEvent {
 /// Returns the Events to publish when a resource's status changes from `before` to `after`.
 pub fn between(kind: &str, before: &Json, after: &Json) -> Vec<NewEvent> {
     match Kind::parse(kind) {
-        Some(Kind::Rule) => of_rule(before, after),
-        Some(Kind::Peer) => of_peer(before, after),
-        Some(Kind::Site) => of_site(before, after),
-        Some(Kind::Drill) => of_drill(before, after),
-        Some(Kind::User) => of_user(before, after),
-        Some(Kind::Bucket | Kind::BucketAccess) => of_team(before, after),
+        Some(Kind::Rule) => rule_events(before, after),
+        Some(Kind::Peer) => peer_events(before, after),
+        Some(Kind::Site) => site_events(before, after),
+        Some(Kind::Drill) => drill_events(before, after),
+        Some(Kind::User) => user_events(before, after),
+        Some(Kind::Bucket | Kind::BucketAccess) => team_events(before, after),
         Some(Kind::SiteReplication) => {
             on_failure(before, after, "Ready", "SiteReplicationNotReady", "SiteReplicationReady").into_iter().collect()
         }
@@ -29,14 +29,14 @@ pub fn between(kind: &str, before: &Json, after: &Json) -> Vec<NewEvent> {
     }
 }
 
-fn of_rule(before: &Json, after: &Json) -> Vec<NewEvent> {
+fn rule_events(before: &Json, after: &Json) -> Vec<NewEvent> {
     let mut all = Vec::new();
-    match change(before, after, "Accepted") {
+    match condition_change(before, after, "Accepted") {
         Some((_, "True", note)) => all.push(event(false, "RuleAccepted", note)),
         Some((_, "False", note)) => all.push(event(true, "RuleRejected", note)),
         _ => {}
     }
-    match change(before, after, "LagWithinObjective") {
+    match condition_change(before, after, "LagWithinObjective") {
         Some((_, "False", note)) => all.push(event(true, "LagObjectiveExceeded", note)),
         Some(("False", "True", note)) => all.push(event(false, "LagRecovered", note)),
         _ => {}
@@ -50,15 +50,15 @@ fn of_rule(before: &Json, after: &Json) -> Vec<NewEvent> {
     all
 }
 
-fn of_peer(before: &Json, after: &Json) -> Vec<NewEvent> {
-    match change(before, after, "Connected") {
+fn peer_events(before: &Json, after: &Json) -> Vec<NewEvent> {
+    match condition_change(before, after, "Connected") {
         Some((_, "True", note)) => vec![event(false, "PeerConnected", note)],
         Some(("True", "False", note)) => vec![event(true, "PeerLost", note)],
         _ => Vec::new(),
     }
 }
 
-fn of_user(before: &Json, after: &Json) -> Vec<NewEvent> {
+fn user_events(before: &Json, after: &Json) -> Vec<NewEvent> {
     let [old, new] = [before, after].map(|status| {
         let ready = condition(status, "Ready").filter(|ready| ready["status"] == "True");
         ready.and_then(|ready| ready["message"].as_str()).unwrap_or_default()
@@ -67,7 +67,7 @@ fn of_user(before: &Json, after: &Json) -> Vec<NewEvent> {
     on_failure(before, after, "Ready", "UserNotReady", "UserReady").into_iter().chain(warning).collect()
 }
 
-fn of_team(before: &Json, after: &Json) -> Vec<NewEvent> {
+fn team_events(before: &Json, after: &Json) -> Vec<NewEvent> {
     let reason = |kind| condition(after, kind).and_then(|it| it["reason"].as_str()).unwrap_or_default();
     let mut all = Vec::from_iter(on_failure(before, after, "Ready", "NotReady", "Ready"));
     let replicated = on_failure(before, after, "Replicated", "NotReplicated", "Replicated");
@@ -75,23 +75,23 @@ fn of_team(before: &Json, after: &Json) -> Vec<NewEvent> {
     let is_starting = |it: &Json| it["reason"] == "Pending" || it["reason"] == "LagUnknown";
     let failure = |event: &NewEvent| condition(if event.is_warning { after } else { before }, "Replicated");
     all.extend(replicated.filter(|event| !failure(event).is_some_and(is_starting)));
-    all.extend(match change(before, after, "Writable") {
+    all.extend(match condition_change(before, after, "Writable") {
         Some((.., note)) if reason("Writable") == "NearlyFull" => Some(event(true, "NearlyFull", note)),
         _ => on_failure(before, after, "Writable", "NotWritable", "Writable"),
     });
     let has_failed = matches!(reason("Restored"), "Refused" | "Failed" | "Partial" | "Cancelled");
-    let restore = change(before, after, "Restored").filter(|_| reason("Restored") != "Planning");
+    let restore = condition_change(before, after, "Restored").filter(|_| reason("Restored") != "Planning");
     all.extend(restore.map(|(.., note)| event(has_failed, "Restore", note)));
     all
 }
 
-fn of_site(before: &Json, after: &Json) -> Vec<NewEvent> {
+fn site_events(before: &Json, after: &Json) -> Vec<NewEvent> {
     let mut all = Vec::new();
     if let Some(leader) = after["leader"].as_str().filter(|_| before["leader"] != after["leader"]) {
         let note = format!("{leader} is now the leader; it writes resource status and starts jobs");
         all.push(event(false, "LeaderElected", &note));
     }
-    if let Some((_, "False", note)) = change(before, after, "CertificateValid") {
+    if let Some((_, "False", note)) = condition_change(before, after, "CertificateValid") {
         all.push(event(true, "CertificateExpiring", note));
     }
     all.extend(on_failure(before, after, "FullyRedundant", "RedundancyReduced", "RedundancyRestored"));
@@ -108,7 +108,7 @@ fn on_failure(
     failed: &'static str,
     recovered: &'static str,
 ) -> Option<NewEvent> {
-    match change(before, after, kind)? {
+    match condition_change(before, after, kind)? {
         (_, "False", note) => Some(event(true, failed, note)),
         ("False" | "Unknown", "True", "") => Some(event(false, recovered, &format!("the condition {kind} is True"))),
         ("False" | "Unknown", "True", note) => Some(event(false, recovered, note)),
@@ -116,8 +116,9 @@ fn on_failure(
     }
 }
 
-fn of_drill(before: &Json, after: &Json) -> Vec<NewEvent> {
-    let is_over = |kind: &str| change(before, after, kind).filter(|(_, now, _)| *now == "True").map(|(.., note)| note);
+fn drill_events(before: &Json, after: &Json) -> Vec<NewEvent> {
+    let is_over =
+        |kind: &str| condition_change(before, after, kind).filter(|(_, now, _)| *now == "True").map(|(.., note)| note);
     let mut all = Vec::new();
     if after["startTime"].is_string() && !before["startTime"].is_string() {
         let note = "the drill started; it affects only its canary bucket or the links of the rules it names";
@@ -130,7 +131,7 @@ fn of_drill(before: &Json, after: &Json) -> Vec<NewEvent> {
 
 /// The status of a condition before and after, with its present message; `None` if neither status nor reason has
 /// changed.
-fn change<'a>(before: &'a Json, after: &'a Json, kind: &str) -> Option<(&'a str, &'a str, &'a str)> {
+fn condition_change<'a>(before: &'a Json, after: &'a Json, kind: &str) -> Option<(&'a str, &'a str, &'a str)> {
     let (old, new) = (condition(before, kind), condition(after, kind)?);
     let text = |c: Option<&'a Json>, key: &str| c.and_then(|c| c[key].as_str()).unwrap_or_default();
     let is_same = |key: &str| text(old, key) == text(Some(new), key);

@@ -3,22 +3,22 @@
 use super::replication::{ConditionDraft, verdict};
 
 /// The reasons for which a resource is not Ready because its owner wants that. It neither progresses nor has failed.
-const INTENDED: [&str; 2] = ["Suspended", "Disabled"];
+const INTENDED_REASONS: [&str; 2] = ["Suspended", "Disabled"];
 /// The reasons that clear by themselves in an ordinary installation, upgrade or switch.
-const PASSING: [&str; 3] = ["Unreachable", "MemberNotReady", "Switching"];
+const TRANSIENT_REASONS: [&str; 3] = ["Unreachable", "MemberNotReady", "Switching"];
 
 /// Adds Reconciling or Stalled to the conditions of a resource that is not Ready, unless one of them is already True.
 pub(super) fn complete(mut all: Vec<ConditionDraft>) -> Vec<ConditionDraft> {
-    if holds(&all, "Reconciling").or(holds(&all, "Stalled")).is_some() {
+    if find_true_condition(&all, "Reconciling").or(find_true_condition(&all, "Stalled")).is_some() {
         return all;
     }
     let Some(ready) = all.iter().find(|it| it.kind == "Ready" && !it.is_true()) else { return all };
     let reason = ready.reason.as_str();
-    if INTENDED.contains(&reason) {
+    if INTENDED_REASONS.contains(&reason) {
         return all;
     }
     // Resources are applied in any order, so one that is missing may be about to appear.
-    let is_waiting = !ready.is_false() || reason.ends_with("NotFound") || PASSING.contains(&reason);
+    let is_waiting = !ready.is_false() || reason.ends_with("NotFound") || TRANSIENT_REASONS.contains(&reason);
     let added = verdict(if is_waiting { "Reconciling" } else { "Stalled" }, "True", reason, &ready.message);
     all.retain(|it| it.kind != added.kind);
     all.push(added);
@@ -27,7 +27,7 @@ pub(super) fn complete(mut all: Vec<ConditionDraft>) -> Vec<ConditionDraft> {
 
 /// Adds Reconciling to a job or drill until it ends, and Stalled if it has failed or has found differences.
 pub(super) fn complete_task(mut all: Vec<ConditionDraft>, phase: &str) -> Vec<ConditionDraft> {
-    let added = match (holds(&all, "Failed"), holds(&all, "Complete")) {
+    let added = match (find_true_condition(&all, "Failed"), find_true_condition(&all, "Complete")) {
         (Some(failed), _) => verdict("Stalled", "True", &failed.reason, &failed.message),
         (None, Some(complete)) if complete.reason == "Divergent" => {
             verdict("Stalled", "True", &complete.reason, "the sites differ; status.samples has examples")
@@ -42,6 +42,6 @@ pub(super) fn complete_task(mut all: Vec<ConditionDraft>, phase: &str) -> Vec<Co
     all
 }
 
-fn holds<'a>(all: &'a [ConditionDraft], kind: &str) -> Option<&'a ConditionDraft> {
+fn find_true_condition<'a>(all: &'a [ConditionDraft], kind: &str) -> Option<&'a ConditionDraft> {
     all.iter().find(|it| it.kind == kind && it.is_true())
 }

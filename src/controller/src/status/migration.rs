@@ -39,7 +39,7 @@ pub(crate) fn status(view: &View<'_>, object: &Object) -> MigrationStatus {
         None => all.extend([of_phase("Ready", false), of_phase("Reconciling", true)]),
     }
     all.push(of_phase("Complete", phase == Phase::Completed));
-    let buckets: Vec<_> = report.buckets.iter().map(of_bucket).collect();
+    let buckets: Vec<_> = report.buckets.iter().map(bucket_status).collect();
     let pending: Option<i64> = buckets.iter().map(|bucket| bucket.pending_versions).sum();
     MigrationStatus {
         observed_generation: i64::try_from(object.generation).ok(),
@@ -51,7 +51,7 @@ pub(crate) fn status(view: &View<'_>, object: &Object) -> MigrationStatus {
     }
 }
 
-fn of_bucket(bucket: &BucketMigration) -> MigratedBucketStatus {
+fn bucket_status(bucket: &BucketMigration) -> MigratedBucketStatus {
     let listed = bucket.progress.filter(|progress| progress.is_listed);
     let pending = listed.and_then(|progress| i64::try_from(progress.pending_versions).ok());
     let pending_versions = if bucket.phase == Phase::Completed { Some(0) } else { pending };

@@ -242,7 +242,7 @@ impl View<'_> {
         {
             all[1] = verdict("ResolvedRefs", "False", word, why);
         }
-        all.push(connected(shown, cause, suspended, object.spec["type"] == "S3"));
+        all.push(connected_condition(shown, cause, suspended, object.spec["type"] == "S3"));
         all.push(match (shown.and_then(|p| reason::of_incompatibility(p, cause)), shown) {
             (Some((word, why)), _) => verdict("Compatible", "False", word, why),
             (None, Some(p)) if p.is_up => verdict("Compatible", "True", "Compatible", ""),
@@ -308,8 +308,8 @@ impl View<'_> {
         }
         let suspended =
             rule.is_some_and(|r| r.suspend) || !links.is_empty() && links.iter().all(|l| Code::Suspended.affects(l));
-        all.push(existing(rule, &links));
-        all.push(lag(rule, &links));
+        all.push(existing_objects_condition(rule, &links));
+        all.push(lag_condition(rule, &links));
         all.push(stalled(&links, self.report, causes));
         for (kind, state) in
             self.report.guarantees.iter().filter(|it| it.rule == object.name).flat_map(|it| it.options())
@@ -386,7 +386,7 @@ fn last_seen(object: &Object) -> Option<Time> {
     serde_json::from_value(object.status.json()["lastSeenTime"].take()).ok()
 }
 
-fn connected(shown: Option<&PeerReport>, cause: PeerCause, suspended: bool, is_s3: bool) -> ConditionDraft {
+fn connected_condition(shown: Option<&PeerReport>, cause: PeerCause, suspended: bool, is_s3: bool) -> ConditionDraft {
     let kind = "Connected";
     match shown {
         _ if suspended => verdict(kind, "False", "Suspended", "spec.suspend is true"),
@@ -402,7 +402,7 @@ fn connected(shown: Option<&PeerReport>, cause: PeerCause, suspended: bool, is_s
     }
 }
 
-fn existing(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
+fn existing_objects_condition(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
     let kind = "ExistingObjectsCopied";
     match rule {
         None => verdict(kind, "Unknown", "NotInForce", "the rule is not active"),
@@ -424,7 +424,7 @@ fn existing(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
     }
 }
 
-fn lag(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
+fn lag_condition(rule: Option<&Rule>, links: &[&LinkReport]) -> ConditionDraft {
     let kind = "LagWithinObjective";
     let Some(objective) = rule.and_then(|r| r.rpo_millis) else {
         return verdict(kind, "Unknown", "NoObjective", "spec.recoveryPointObjective is not set");

@@ -21,7 +21,8 @@ pub(crate) fn status(
 ) -> SiteReplicationStatus {
     let spec = groups.iter().find(|group| group.name == object.name).map(|group| &group.spec);
     let names = Vec::from_iter(spec.iter().flat_map(|spec| &spec.peers).map(|peer| &peer.name));
-    let mut states = Vec::from_iter(names.iter().map(|name| of_peer(view, report.member(name), &site.causes)));
+    let mut states =
+        Vec::from_iter(names.iter().map(|name| peer_ready_condition(view, report.member(name), &site.causes)));
     // A message may name many links, and the API server limits its size.
     states.iter_mut().for_each(|state| state.message = bounded(&state.message));
     let resource = format!("{}/{}", object.kind, object.name);
@@ -55,7 +56,7 @@ pub(crate) fn status(
     SiteReplicationStatus { observed_generation, conditions, peers_ready, peers: peers.collect() }
 }
 
-fn of_peer(view: &View<'_>, member: Option<&MemberReport>, causes: &Causes) -> ConditionDraft {
+fn peer_ready_condition(view: &View<'_>, member: Option<&MemberReport>, causes: &Causes) -> ConditionDraft {
     let Some(member) = member else {
         return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member");
     };
