@@ -73,8 +73,8 @@ impl<D: Destination> Publisher<D> {
     }
 
     async fn publish(&self, event: &EventMessage) -> anyhow::Result<()> {
-        let connection = in_time(self.connection()).await?;
-        let published = in_time(self.destination.publish(&connection, event)).await;
+        let connection = with_timeout(self.connection()).await?;
+        let published = with_timeout(self.destination.publish(&connection, event)).await;
         if published.is_err() {
             self.connection.lock().await.take_if(|held| Arc::ptr_eq(held, &connection));
         }
@@ -90,6 +90,6 @@ impl<D: Destination> EventReceiver for Publisher<D> {
     }
 }
 
-async fn in_time<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+async fn with_timeout<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     timeout(TIMEOUT, work).await.map_err(|_| anyhow!("the broker did not respond within {} s", TIMEOUT.as_secs()))?
 }

@@ -67,7 +67,7 @@ pub(super) async fn serve(
         let addresses = serde_json::json!({ "peer": peer, "admin": admin, "socket": settings.admin_socket });
         remote.announce(&addresses, settings.ports_file.as_deref())?;
 
-        let owner = format!("{}@{}", entropy::id().as_simple(), reachable(peer));
+        let owner = format!("{}@{}", entropy::id().as_simple(), reachable_address(peer));
         let stored = StoredJournal { store: remote.store.clone(), owner, path: path.clone() };
         let (active, seen) = watch::channel(None);
         let failure = watch::Sender::default();
@@ -112,7 +112,7 @@ pub(super) async fn serve(
     Ok(())
 }
 
-fn reachable(listen: SocketAddr) -> SocketAddr {
+fn reachable_address(listen: SocketAddr) -> SocketAddr {
     let given = std::env::var(ADDRESS_VARIABLE).ok().and_then(|ip| ip.parse().ok());
     let own = given.or_else(address::own).filter(|_| listen.ip().is_unspecified());
     own.map_or_else(|| config::address::near(listen), |ip| SocketAddr::new(ip, listen.port()))

@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
 /// How many connections of one listener are passed on at once. A peer's pool has up to 64.
-const PASSED_ON_MAX: usize = 1024;
+const FORWARDED_CONNECTIONS_MAX: usize = 1024;
 const QUEUED_MAX: usize = 64;
 const RELAY_BUFFER_BYTES: usize = 64 << 10;
 
@@ -135,7 +135,7 @@ impl Listener {
         name: &'static str,
         pass_on: impl Fn(Client) -> F,
     ) {
-        let connections_max = OpenFileLimit::of_process().for_replication(PASSED_ON_MAX);
+        let connections_max = OpenFileLimit::of_process().for_replication(FORWARDED_CONNECTIONS_MAX);
         let stall = Duration::from_secs(2);
         let limits = SlotLimits { connections_max, per_address_max: usize::MAX, stall, waits_when_full: true };
         let mut acceptor = Acceptor::new(name, self, limits);

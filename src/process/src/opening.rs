@@ -9,12 +9,12 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How long the drives may take to open before probes are answered. A faster start binds no port before it has succeeded.
-const SLOW: Duration = Duration::from_secs(5);
+const SLOW_START: Duration = Duration::from_secs(5);
 
 /// Waits for `open`. Meanwhile `/livez` succeeds at `admin`, and every other path returns the progress with status 503.
 pub(super) async fn with_probes<T>(admin: SocketAddr, open: impl Future<Output = T>) -> T {
     let probes = async {
-        tokio::time::sleep(SLOW).await;
+        tokio::time::sleep(SLOW_START).await;
         let routes = Router::new().route("/livez", get(|| async { "ok\n" })).fallback(|| async {
             let drives: String = storage_drive::progress::opening().into_values().map(|line| line + "\n").collect();
             (StatusCode::SERVICE_UNAVAILABLE, format!("opening the drives\n{drives}"))
