@@ -144,7 +144,9 @@ pub fn missing(settings: &Settings) -> Vec<(&'static str, String)> {
         missing.push(("rules_dir", message));
     }
     missing.extend(absent("kubernetes.kubeconfig", settings.kubernetes.iter().flat_map(|k| &k.kubeconfig)));
-    missing.extend(settings.page_token_file.as_deref().and_then(no_token).map(|message| ("page_token_file", message)));
+    missing.extend(
+        settings.page_token_file.as_deref().and_then(token_file_error).map(|message| ("page_token_file", message)),
+    );
     missing
 }
 
@@ -152,7 +154,7 @@ pub fn missing(settings: &Settings) -> Vec<(&'static str, String)> {
 const TOKEN_CHARS_MIN: usize = 16;
 
 /// Returns an error message if the file does not contain a usable token.
-fn no_token(file: &Path) -> Option<String> {
+fn token_file_error(file: &Path) -> Option<String> {
     let message = match std::fs::read_to_string(file) {
         Ok(token) if token.trim().chars().count() >= TOKEN_CHARS_MIN => return None,
         Ok(_) => format!("contains fewer than {TOKEN_CHARS_MIN} characters"),

@@ -179,7 +179,7 @@ fn accumulate(files: &Files, directory: &str, all: &mut Vec<Object>) -> anyhow::
     for object in all {
         let json = &mut object.json;
         if let Some(namespace) = &kustomization.namespace {
-            put_into(json, namespace);
+            set_namespace(json, namespace);
         }
         for label in &kustomization.labels {
             ensure!(!label.include_selectors, "{place}: labels in selectors are not supported");
@@ -269,7 +269,7 @@ fn apply(json: &mut Json, operation: &Operation) -> anyhow::Result<()> {
 }
 
 /// Puts an object into a namespace, unless it belongs to the whole cluster.
-fn put_into(json: &mut Json, namespace: &str) {
+fn set_namespace(json: &mut Json, namespace: &str) {
     if json["kind"] == "Namespace" {
         json["metadata"]["name"] = json!(namespace);
         return;

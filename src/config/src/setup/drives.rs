@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// A bound on the expansion. The configuration enforces the lower limit on the number of drives.
-const MOST: usize = 255;
+const EXPANDED_PATHS_MAX: usize = 255;
 
 /// Expands a pattern into its paths, in order. A pattern without braces is a single path.
 ///
@@ -18,15 +18,21 @@ pub fn expand(pattern: &str) -> Result<Vec<String>, String> {
     let (first, last) = range.split_once("...").or_else(|| range.split_once("..")).ok_or_else(wrong)?;
     let number = |text: &str| text.parse::<usize>().map_err(|_| wrong());
     let (from, to) = (number(first)?, number(last)?);
-    if from > to || to - from >= MOST {
-        return Err(format!("invalid path range `{pattern}`: it must ascend and cover at most {MOST} paths"));
+    if from > to || to - from >= EXPANDED_PATHS_MAX {
+        return Err(format!(
+            "invalid path range `{pattern}`: it must ascend and cover at most {EXPANDED_PATHS_MAX} paths"
+        ));
     }
     // {00...15} keeps its zeros, as shells do.
     let width = if first.starts_with('0') { first.len() } else { 0 };
     let tails = expand(after)?;
     let of = |n: usize| tails.iter().map(move |tail| format!("{before}{n:0width$}{tail}"));
     let paths: Vec<String> = (from..=to).flat_map(of).collect();
-    if paths.len() > MOST { Err(format!("`{pattern}` expands to more than {MOST} paths")) } else { Ok(paths) }
+    if paths.len() > EXPANDED_PATHS_MAX {
+        Err(format!("`{pattern}` expands to more than {EXPANDED_PATHS_MAX} paths"))
+    } else {
+        Ok(paths)
+    }
 }
 
 /// Returns two directories that are on the same file system, or would be created on it.
