@@ -63,7 +63,7 @@ pub fn parse(text: &str) -> Result<Vec<Node>, Malformed> {
             message: format!("the file is longer than the limit of {TEXT_BYTES_MAX} bytes"),
         });
     }
-    let text = text::tidy(text);
+    let text = text::normalize_pasted_text(text);
     let nodes_max = ALIASED_NODES_MAX + text.len() / 4;
     let budget = serde_saphyr::budget! { max_documents: nodes_max, max_nodes: nodes_max, max_events: 4 * nodes_max };
     let options = serde_saphyr::options! { budget: budget };

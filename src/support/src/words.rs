@@ -28,7 +28,7 @@ pub fn bytes(value: u64) -> String {
 /// Formats Unix milliseconds as UTC, such as `2026-11-21 09:14:02Z`.
 pub fn utc(millis: u64) -> String {
     let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
-    let (year, month, day) = civil(days);
+    let (year, month, day) = civil_date(days);
     let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z")
 }
@@ -37,7 +37,7 @@ pub fn utc(millis: u64) -> String {
 ///
 /// # Source
 /// H. Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`; eras of 146,097 days begin in March.
-fn civil(days: u64) -> (u64, u64, u64) {
+fn civil_date(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;

@@ -30,7 +30,7 @@ fn is_other_space(c: char) -> bool {
 
 /// Replaces non-breaking spaces in indentation and after keys, and blanks the Markdown code fences around a copied
 /// text. Quoted strings and line numbers are preserved.
-pub(super) fn tidy(text: &str) -> Cow<'_, str> {
+pub(super) fn normalize_pasted_text(text: &str) -> Cow<'_, str> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let has_fence = text.trim_start().starts_with("```");
     if !has_fence && !text.contains(is_other_space) {
@@ -118,7 +118,7 @@ mod tests {
         #[test]
         fn any_bytes_are_text_or_none(bytes in any::<Vec<u8>>(), text in any::<String>()) {
             let _ = decode(bytes).map(|text| parse(&text));
-            prop_assert_eq!(tidy(&text).lines().count(), text.strip_prefix('\u{feff}').unwrap_or(&text).lines().count());
+            prop_assert_eq!(normalize_pasted_text(&text).lines().count(), text.strip_prefix('\u{feff}').unwrap_or(&text).lines().count());
         }
     }
 }
