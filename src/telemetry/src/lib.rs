@@ -34,7 +34,7 @@ use tracing_subscriber::{EnvFilter, Layer};
 const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::telemetry")];
 
 /// Default filter. openraft logs every step of an election, and every message that a stopped node misses.
-const QUIET: &str = "info,openraft=error";
+const DEFAULT_FILTER: &str = "info,openraft=error";
 
 /// Starts logging to standard error: text on a terminal, JSON elsewhere, filtered by `ISTHMUS_LOG`. Also starts the
 /// export of traces if the environment asks for it. Must be called inside the runtime, which sends the traces.
@@ -43,7 +43,7 @@ const QUIET: &str = "info,openraft=error";
 /// An environment variable with an invalid value. Nothing was started.
 pub fn init() -> Result<(), trace::Error> {
     let is_traced = trace::start()?;
-    let filter = EnvFilter::try_from_env("ISTHMUS_LOG").unwrap_or_else(|_| EnvFilter::new(QUIET));
+    let filter = EnvFilter::try_from_env("ISTHMUS_LOG").unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
     let ceiling = filter::ceiling(filter.max_level_hint().unwrap_or(LevelFilter::TRACE));
     let directives = filter.to_string();
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
@@ -54,7 +54,7 @@ pub fn init() -> Result<(), trace::Error> {
         let log = log::to(std::io::stderr, is_terminal);
         let spans = tracing_subscriber::registry().with(trace::layer());
         spans.with(log.with_filter(filter.add_directive(off).and(ceiling))).try_init().ok();
-        trace::say_ignored();
+        trace::warn_of_ignored_variables();
     } else {
         let log = log::to(std::io::stderr, is_terminal);
         tracing_subscriber::registry().with(log).with(ceiling).with(filter).try_init().ok();

@@ -73,10 +73,10 @@ pub(super) fn layer<S>() -> Option<impl Layer<S>>
 where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
 {
-    Some(of_tracer(&traces()?.tracer))
+    Some(layer_of_tracer(&traces()?.tracer))
 }
 
-fn of_tracer<S>(tracer: &SdkTracer) -> impl Layer<S> + use<S>
+fn layer_of_tracer<S>(tracer: &SdkTracer) -> impl Layer<S> + use<S>
 where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
 {
@@ -90,7 +90,7 @@ where
 }
 
 /// Logs a warning for each ignored OpenTelemetry variable. Call it after logging has started.
-pub(super) fn say_ignored() {
+pub(super) fn warn_of_ignored_variables() {
     for what in traces().iter().flat_map(|traces| &traces.ignored) {
         storage_core::warn!(what, "Ignoring an unsupported OpenTelemetry setting.");
     }
@@ -158,7 +158,7 @@ impl Traces {
     }
 
     /// The cause of some work, if the work is traced.
-    fn caused_by(&self, traceparent: &str) -> Option<SpanContext> {
+    fn traced_parent(&self, traceparent: &str) -> Option<SpanContext> {
         self.followed(sampler::parse(traceparent)?)
     }
 
@@ -167,7 +167,7 @@ impl Traces {
     }
 
     /// Returns the cause of work that may start a new trace, if the work is sampled.
-    fn begun_by(&self, traceparent: Option<&str>) -> Option<Cause> {
+    fn sampled_cause(&self, traceparent: Option<&str>) -> Option<Cause> {
         if let Some(parent) = traceparent.and_then(sampler::parse) {
             return self.followed(parent).map(Cause::Remote);
         }
@@ -221,7 +221,8 @@ mod tests {
     #[tokio::test]
     async fn a_trace_that_begins_here_has_the_id_it_was_sampled_by() {
         let traces = exporting(Sampler::parent_based(0.5));
-        let _default = tracing::subscriber::set_default(tracing_subscriber::registry().with(of_tracer(&traces.tracer)));
+        let _default =
+            tracing::subscriber::set_default(tracing_subscriber::registry().with(layer_of_tracer(&traces.tracer)));
         let begun: Vec<_> = (0..200).filter_map(|_| (&traces).request("PutObject", "b", "k", None)).collect();
         assert!((50..150).contains(&begun.len()), "{} of 200", begun.len());
         for work in &begun {
@@ -240,8 +241,8 @@ mod tests {
             (0..rounds).for_each(|_| work());
             println!("{what}: {} ns", began.elapsed().as_nanos() / rounds);
         };
-        timed("request without a trace", &|| drop(black_box(traces.begun_by(black_box(None)))));
-        timed("request of an unsampled trace", &|| drop(black_box(traces.begun_by(black_box(Some(UNSAMPLED))))));
-        timed("commit or push of one", &|| drop(black_box(traces.caused_by(black_box(UNSAMPLED)))));
+        timed("request without a trace", &|| drop(black_box(traces.sampled_cause(black_box(None)))));
+        timed("request of an unsampled trace", &|| drop(black_box(traces.sampled_cause(black_box(Some(UNSAMPLED))))));
+        timed("commit or push of one", &|| drop(black_box(traces.traced_parent(black_box(UNSAMPLED)))));
     }
 }

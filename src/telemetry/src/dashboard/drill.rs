@@ -13,11 +13,11 @@ pub(super) fn board() -> Board {
         about: "RPO and RTO of recent drills compared with their objectives, the progress of a running drill, and its \
              effect on clients.",
         choices: &[Choice::Peer],
-        panels: [figures(), course()].concat(),
+        panels: [result_panels(), timeline_panels()].concat(),
     }
 }
 
-fn figures() -> Vec<Panel> {
+fn result_panels() -> Vec<Panel> {
     let figure = |name: &str| format!("max by (peer, type) (isthmus_drill_{name}_seconds{{{PEER}}})");
     let versus = |title, name: &str, todo| {
         let (measured, objective) = (figure(name), figure(&format!("{name}_objective")));
@@ -77,7 +77,7 @@ fn colour(step: Step) -> Colour {
     }
 }
 
-fn course() -> Vec<Panel> {
+fn timeline_panels() -> Vec<Panel> {
     let numbers = Step::ALL.iter().map(|step| (f64::from(step.number()), step.name(), colour(*step)));
     vec![
         Panel::new(Chart::States, "Which step is the drill in?", Unit::Plain, PAGE)

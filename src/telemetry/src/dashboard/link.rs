@@ -9,7 +9,7 @@ pub(super) fn board() -> Board {
         about: "Lag, throughput, backlog and failures for the selected buckets and peers. Panels with one line per link \
              show the 20 worst; select a bucket to see another.",
         choices: &[Choice::Bucket, Choice::Peer],
-        panels: [lateness(), flow(), network(), trouble(), proof()].concat(),
+        panels: [lag_panels(), throughput_panels(), network(), failure_panels(), verification_panels()].concat(),
     }
 }
 
@@ -27,7 +27,7 @@ fn link_rate(counter: &str, by: &str) -> String {
     format!("sum by ({by}) (rate(isthmus_link_{counter}_total{{{CHOSEN}}}[$__rate_interval]))")
 }
 
-fn lateness() -> Vec<Panel> {
+fn lag_panels() -> Vec<Panel> {
     let ack = "link_commit_to_ack_seconds";
     let lag = format!("max by ({LINK}) (time() - isthmus_link_oldest_pending_timestamp_seconds{{{CHOSEN}}})");
     vec![
@@ -99,7 +99,7 @@ fn owners() -> String {
     format!("{each} and {} or {owned} / clamp_min({links}, 1)", worst(&format!("abs({each} - 1)")))
 }
 
-fn flow() -> Vec<Panel> {
+fn throughput_panels() -> Vec<Panel> {
     vec![
         Panel::lines(
             "How many versions are replicated per second?",
@@ -180,7 +180,7 @@ fn network() -> Vec<Panel> {
     ]
 }
 
-fn trouble() -> Vec<Panel> {
+fn failure_panels() -> Vec<Panel> {
     vec![
         Panel::lines("Why do replication attempts fail?", Unit::VersionsPerSecond, "IsthmusParked")
             .advice(
@@ -218,7 +218,7 @@ fn trouble() -> Vec<Panel> {
     ]
 }
 
-fn proof() -> Vec<Panel> {
+fn verification_panels() -> Vec<Panel> {
     vec![
         Panel::number("Did verification find differences in the last 24 h?", Unit::Versions, "IsthmusDifferences")
             .advice(

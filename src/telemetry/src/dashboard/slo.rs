@@ -11,7 +11,7 @@ pub(super) fn board() -> Board {
         about: "Attainment, error budget and burn rate of the SLO: over 30 days, 99.9 % of versions, including \
              deletes, are durable at the peer within 60 s.",
         choices: &[Choice::Bucket],
-        panels: [standing(), burning()].concat(),
+        panels: [budget_panels(), burn_rate_panels()].concat(),
     }
 }
 
@@ -24,7 +24,7 @@ fn late(how: &str, window: &str, by: &str) -> String {
     format!("{} / clamp_min({}, {floor})", of(r#", outcome="late""#), of(""))
 }
 
-fn standing() -> Vec<Panel> {
+fn budget_panels() -> Vec<Panel> {
     let month = late("increase", "30d", "");
     vec![
         Panel::number("What share of versions met the SLO in the last 30 days?", Unit::Share, "IsthmusBudgetBurns")
@@ -55,7 +55,7 @@ fn standing() -> Vec<Panel> {
     ]
 }
 
-fn burning() -> Vec<Panel> {
+fn burn_rate_panels() -> Vec<Panel> {
     let burn = |window: &str| format!("({}) / {BUDGET}", late("rate", window, ""));
     let burns = |title, fast: &'static str, slow: &'static str, factor: f64, todo| {
         Panel::lines(title, Unit::Plain, "IsthmusBudgetBurns")

@@ -27,7 +27,7 @@ pub struct ExportSettings {
 }
 
 /// Samplers of the specification that need a server of their own.
-const SAMPLERS_LACKING: [&str; 3] = ["jaeger_remote", "parentbased_jaeger_remote", "xray"];
+const UNSUPPORTED_SAMPLERS: [&str; 3] = ["jaeger_remote", "parentbased_jaeger_remote", "xray"];
 
 /// A variable with an invalid value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,7 +102,7 @@ fn protocol(get: &impl Fn(&str) -> Option<String>) -> Result<(), Error> {
 
 fn sampler(get: &impl Fn(&str) -> Option<String>, ignored: &mut Vec<String>) -> Result<Sampler, Error> {
     let mut named = get("OTEL_TRACES_SAMPLER");
-    if let Some(lacking) = named.take_if(|name| SAMPLERS_LACKING.contains(&name.as_str())) {
+    if let Some(lacking) = named.take_if(|name| UNSUPPORTED_SAMPLERS.contains(&name.as_str())) {
         // The argument of such a sampler means something else, such as an address.
         ignored.push(format!(
             "OTEL_TRACES_SAMPLER={lacking}: not supported; using parentbased_traceidratio with ratio {RATIO_DEFAULT}"

@@ -122,9 +122,9 @@ impl Work {
 /// the request is not sampled.
 pub fn wait(cause: &str, transfer: &Transfer<'_>, since: u64, now: u64) -> Option<String> {
     let traces = super::traces()?;
-    let parent = traces.caused_by(cause)?;
+    let parent = traces.traced_parent(cause)?;
     let at = |millis: u64| UNIX_EPOCH + Duration::from_millis(millis);
-    let attributes = of_transfer(transfer).into_iter().chain(traces.site()).collect::<Vec<_>>();
+    let attributes = transfer_attributes(transfer).into_iter().chain(traces.site()).collect::<Vec<_>>();
     let builder = SpanBuilder::from_name(LINK_WAIT).with_kind(SpanKind::Internal).with_start_time(at(since));
     let builder = builder.with_attributes(attributes);
     // The wait is over when it is recorded, so no `tracing` span could be open during it.
@@ -137,7 +137,7 @@ pub fn wait(cause: &str, transfer: &Transfer<'_>, since: u64, now: u64) -> Optio
 /// the `first` attempt.
 pub fn push(under: &str, transfer: &Transfer<'_>, bytes: u64, attempt: u32, first: Option<&str>) -> Option<Work> {
     let traces = super::traces()?;
-    let mut attributes = of_transfer(transfer);
+    let mut attributes = transfer_attributes(transfer);
     attributes.extend([KeyValue::new(BYTES, number(bytes)), KeyValue::new(ATTEMPT, i64::from(attempt))]);
     let work = Work::begin(traces, LINK_PUSH, "client", Cause::Remote(parse(under)?), attributes);
     if let Some(first) = first.and_then(parse) {
@@ -149,8 +149,8 @@ pub fn push(under: &str, transfer: &Transfer<'_>, bytes: u64, attempt: u32, firs
 /// Starts the span for applying a version received from a peer. `cause` is the `traceparent` that the peer sent.
 pub fn apply(cause: &str, peer: &str, origin: &str, bucket: &str, key: &str, version: VersionId) -> Option<Work> {
     let traces = super::traces()?;
-    let cause = traces.caused_by(cause)?;
-    let mut attributes = of_version(bucket, key);
+    let cause = traces.traced_parent(cause)?;
+    let mut attributes = version_attributes(bucket, key);
     attributes.extend([id(version), KeyValue::new(PEER, peer.to_owned()), KeyValue::new(ORIGIN, origin.to_owned())]);
     Some(Work::begin(traces, PEER_APPLY, "server", Cause::Remote(cause), attributes))
 }
@@ -163,12 +163,12 @@ impl storage_core::trace::Tracer for &'static Traces {
         key: &str,
         parent: Option<&str>,
     ) -> Option<Box<dyn storage_core::trace::TracedWork>> {
-        let cause = self.begun_by(parent)?;
-        Some(Box::new(Work::begin(self, &format!("S3.{operation}"), "server", cause, of_version(bucket, key))))
+        let cause = self.sampled_cause(parent)?;
+        Some(Box::new(Work::begin(self, &format!("S3.{operation}"), "server", cause, version_attributes(bucket, key))))
     }
 
     fn commit(&self, version: VersionId, parent: &str) -> Option<Box<dyn storage_core::trace::TracedWork>> {
-        let cause = Cause::Remote(self.caused_by(parent)?);
+        let cause = Cause::Remote(self.traced_parent(parent)?);
         Some(Box::new(Work::begin(self, STORE_COMMIT, "internal", cause, vec![id(version)])))
     }
 }
@@ -200,15 +200,15 @@ pub(super) fn site(name: &str) -> KeyValue {
     KeyValue::new(SITE, name.to_owned())
 }
 
-fn of_transfer(transfer: &Transfer<'_>) -> Vec<KeyValue> {
-    let mut attributes = of_version(transfer.bucket, transfer.key);
+fn transfer_attributes(transfer: &Transfer<'_>) -> Vec<KeyValue> {
+    let mut attributes = version_attributes(transfer.bucket, transfer.key);
     let link =
         [(RULE, transfer.rule), (PEER, transfer.peer)].map(|(name, value)| KeyValue::new(name, value.to_owned()));
     attributes.extend([id(transfer.version)].into_iter().chain(link));
     attributes
 }
 
-fn of_version(bucket: &str, key: &str) -> Vec<KeyValue> {
+fn version_attributes(bucket: &str, key: &str) -> Vec<KeyValue> {
     let hash = hex::encode(&Sha256::digest(key)[..8]);
     let mut attributes = vec![KeyValue::new(BUCKET, bucket.to_owned())];
     if key.is_empty() {
