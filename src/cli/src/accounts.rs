@@ -244,19 +244,19 @@ pub async fn user(verb: &UserVerb) -> u8 {
         UserVerb::Add { name, policies, groups, key, request } => {
             let (user, policies, groups) = (name.clone(), policies.clone(), groups.clone());
             let change = key.given().map(|key| AddUser { user, policies, groups, key });
-            change_to(request, change, &format!("user {name} created")).await
+            apply_and_print(request, change, &format!("user {name} created")).await
         }
         UserVerb::Disable(of) => change_one(of, disable(of, true), "disabled").await,
         UserVerb::Enable(of) => change_one(of, disable(of, false), "enabled").await,
         UserVerb::Remove(of) => change_one(of, RemoveUser { user: of.name.clone() }, "removed").await,
-        UserVerb::Inherit(of) => change_to(&of.request, Ok(Inherit { user: of.name.clone() }), "inherited").await,
+        UserVerb::Inherit(of) => apply_and_print(&of.request, Ok(Inherit { user: of.name.clone() }), "inherited").await,
         UserVerb::Attach(of) => {
             let (to, policies, groups) = parts(of);
-            change_to(&of.request, Ok(Attach { to, policies, groups }), "attached").await
+            apply_and_print(&of.request, Ok(Attach { to, policies, groups }), "attached").await
         }
         UserVerb::Detach(of) => {
             let (from, policies, groups) = parts(of);
-            change_to(&of.request, Ok(Detach { from, policies, groups }), "detached").await
+            apply_and_print(&of.request, Ok(Detach { from, policies, groups }), "detached").await
         }
         UserVerb::Export(request) => {
             output::data(Format::Json, &or_report!(ask(request, &Export).await).export);
@@ -267,7 +267,7 @@ pub async fn user(verb: &UserVerb) -> u8 {
                 parse_export(&text).map_err(|e| anyhow!("{}: invalid user export: {e}", file.display()))
             });
             let change = accounts.map(|accounts| Replace { from: format!("site {from}"), accounts, kept: None });
-            change_to(request, change, "imported").await
+            apply_and_print(request, change, "imported").await
         }
     }
 }
@@ -289,16 +289,16 @@ pub async fn group(verb: &GroupVerb) -> u8 {
         GroupVerb::Show(of) => show(of, print::group).await,
         GroupVerb::Add(of) => {
             let change = AddGroup { group: of.name.clone(), policies: of.policies.clone() };
-            change_to(&of.request, Ok(change), &format!("group {} created", of.name)).await
+            apply_and_print(&of.request, Ok(change), &format!("group {} created", of.name)).await
         }
         GroupVerb::Remove(of) => change_one(of, RemoveGroup { group: of.name.clone() }, "removed").await,
         GroupVerb::Attach(of) => {
             let (to, policies) = holder(of);
-            change_to(&of.request, Ok(Attach { to, policies, groups: Vec::new() }), "attached").await
+            apply_and_print(&of.request, Ok(Attach { to, policies, groups: Vec::new() }), "attached").await
         }
         GroupVerb::Detach(of) => {
             let (from, policies) = holder(of);
-            change_to(&of.request, Ok(Detach { from, policies, groups: Vec::new() }), "detached").await
+            apply_and_print(&of.request, Ok(Detach { from, policies, groups: Vec::new() }), "detached").await
         }
     }
 }
@@ -314,7 +314,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
             });
             let (policy, replace) = (name.clone(), *replace);
             let change = document.map(|document| AddPolicy { policy, document, replace });
-            change_to(request, change, &format!("policy {name} saved")).await
+            apply_and_print(request, change, &format!("policy {name} saved")).await
         }
         PolicyVerb::Remove(of) => change_one(of, RemovePolicy { policy: of.name.clone() }, "removed").await,
     }
@@ -339,7 +339,8 @@ pub async fn key(verb: &KeyVerb) -> u8 {
                     .ok_or_else(|| anyhow!("invalid duration {overlap:?}: expected a form such as 7d, 24h or 30m"))?;
                 Ok(RotateKey { user: user.clone(), key, overlap_millis })
             });
-            change_to(request, change, &format!("new key for {user} created; the others expire in {overlap}")).await
+            apply_and_print(request, change, &format!("new key for {user} created; the others expire in {overlap}"))
+                .await
         }
     }
 }
@@ -363,7 +364,7 @@ async fn ask(request: &RequestArgs, change: &AccountRequest) -> Result<AccountAn
 }
 
 /// Asks for a change, and prints what was done.
-async fn change_to(request: &RequestArgs, change: anyhow::Result<AccountRequest>, done: &str) -> u8 {
+async fn apply_and_print(request: &RequestArgs, change: anyhow::Result<AccountRequest>, done: &str) -> u8 {
     let Ok(change) = change.inspect_err(|why| eprintln!("{why:#}")) else { return exit::USAGE };
     crate::accounts::check_policy::print_warnings(&isthmus_admin::api::warnings::of_request(&change));
     print_answer(request.output, &or_report!(ask(request, &change).await), done)

@@ -103,12 +103,12 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
     let mut problems = Vec::new();
     let inspection = args.config.as_deref().and_then(|path| {
         let inspection = config::inspect(path, args.role.map(Role::from), !args.without_files);
-        inspection.map_err(|e| problems.push(of_config(e, ProblemCause::FileUnreadable.word()))).ok()
+        inspection.map_err(|e| problems.push(config_diagnostic(e, ProblemCause::FileUnreadable.word()))).ok()
     });
     let source = source(args, inspection.as_ref())?;
     let rules_dir = inspection.as_ref().and_then(|i| i.replicator.as_ref()).map(|r| &r.rules_dir);
     let rules_dir = rules_dir.filter(|dir| source == Source::Folder && dir.is_dir());
-    let texts = texts(rules_dir.into_iter().chain(&args.paths), &mut problems);
+    let texts = read_files(rules_dir.into_iter().chain(&args.paths), &mut problems);
     let mut checked = check(&texts, &source);
     let has_documents = !args.paths.is_empty() || rules_dir.is_some();
     if has_documents && !problems.iter().any(is_unreadable) {
@@ -118,11 +118,11 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
         if !args.without_files {
             check_files(inspection, args.config.as_deref(), &mut checked, &mut problems).await;
         }
-        problems.extend(inspection.problems.iter().cloned().map(|p| of_config(p, "InvalidConfiguration")));
+        problems.extend(inspection.problems.iter().cloned().map(|p| config_diagnostic(p, "InvalidConfiguration")));
         if let (Role::Site, Some(replicator)) = (inspection.role, &inspection.replicator) {
             checked.check_one_process_site(replicator.site_name.as_deref());
         }
-        checked.warnings.extend(inspection.warnings.iter().cloned().map(|w| of_config(w, no_effect::REASON)));
+        checked.warnings.extend(inspection.warnings.iter().cloned().map(|w| config_diagnostic(w, no_effect::REASON)));
         checked.warnings.sort();
     }
     checked.problems.extend(problems);
@@ -159,7 +159,7 @@ fn source(args: &Args, inspection: Option<&Inspection>) -> Result<Source, &'stat
 }
 
 /// Reads the files at these paths, each once.
-fn texts<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<Diagnostic>) -> Vec<Text> {
+fn read_files<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<Diagnostic>) -> Vec<Text> {
     let (mut texts, mut seen) = (Vec::new(), BTreeSet::new());
     for path in paths {
         let files = match path.is_dir() {
@@ -203,7 +203,7 @@ fn whole_file(path: &Path, reason: &str, message: String) -> Diagnostic {
     Diagnostic { file: path.display().to_string(), line: None, object, field, reason: reason.into(), message }
 }
 
-fn of_config(problem: config::Problem, reason: &str) -> Diagnostic {
+fn config_diagnostic(problem: config::Problem, reason: &str) -> Diagnostic {
     let config::Problem { file, line, key, message } = problem;
     Diagnostic { file, line, object: String::new(), field: key, reason: reason.into(), message }
 }

@@ -77,7 +77,7 @@ pub async fn run(args: Args) -> anyhow::Result<u8> {
     let (steps, display) = Steps::display(STEPS, started);
     steps.begin(format_args!("Starting three sites in a full mesh, with {}.", files.summary()));
     let mut sites = Sites::start().await.context("cannot start the three sites")?;
-    let played = play(&mut sites, &files, &steps, started).await;
+    let played = run_scenario(&mut sites, &files, &steps, started).await;
     drop(display);
 
     let played = played.inspect(|verdict| verdict.print(args.output));
@@ -104,7 +104,7 @@ async fn until_ended() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn play(sites: &mut Sites, files: &Files, steps: &Steps, started: Instant) -> anyhow::Result<Verdict> {
+async fn run_scenario(sites: &mut Sites, files: &Files, steps: &Steps, started: Instant) -> anyhow::Result<Verdict> {
     let watched = CancellationToken::new();
     let watch = watch_lag(sites, steps.clone(), watched.clone());
     let load = Load::with_steps(files.inputs.clone(), steps.clone());

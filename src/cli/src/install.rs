@@ -139,7 +139,7 @@ fn documents(args: &Args) -> anyhow::Result<String> {
         write(tree, &site, &further)?;
         all.retain(|document| document["kind"] == "Namespace" || document["kind"] == "Secret");
     }
-    say_what_it_needs(&site, &keys, &dir, args.teams);
+    print_prerequisites(&site, &keys, &dir, args.teams);
     Ok(all.iter().map(|document| format!("---\n{}", yaml(document))).collect())
 }
 
@@ -169,7 +169,7 @@ fn default_image() -> String {
 }
 
 /// Prints the endpoint, credentials and prerequisites to standard error.
-fn say_what_it_needs(site: &ClusterSite, keys: &Keys, dir: &Path, serves_teams: bool) {
+fn print_prerequisites(site: &ClusterSite, keys: &Keys, dir: &Path, serves_teams: bool) {
     let made = if keys.are_new { "were created in" } else { "were read from" };
     let (name, dir, image) = (&site.site, dir.display(), &site.image);
     eprintln!("Site {name}: the keys {made} {dir}. Keep that directory; you need it to run this command again.");

@@ -219,7 +219,7 @@ async fn change_bucket(args: &Args) -> Result<u8, socket::Error> {
     // Without its own lifecycle rule, a bucket can fall back to a shorter window of the site.
     if matches!(args.options.history_window, Some(Window::Days(_) | Window::Auto)) {
         let note = windows::expiring_history(args).await;
-        all::say_window_notes(&args.request, note.as_slice(), args.dry_run || args.request.output.is_data());
+        all::print_window_notes(&args.request, note.as_slice(), args.dry_run || args.request.output.is_data());
     }
     Ok(code)
 }
@@ -244,7 +244,7 @@ async fn replicate_bucket(args: &Args, peers: &[SitePeer]) -> Result<u8, socket:
         bucket_notes.extend(windows::expiring_history(args).await);
     }
     // What expires must not wait for the copy, which can take hours.
-    all::say_window_notes(&args.request, &bucket_notes, args.request.output.is_data());
+    all::print_window_notes(&args.request, &bucket_notes, args.request.output.is_data());
 
     let finish = call(&args.request.socket, api::FINISH_REPLICATION_SETUP).query(&[("bucket", args.bucket())]);
     let reach = match finish.within(TIMEOUT).send().await {
@@ -394,7 +394,7 @@ async fn preview(args: &Args, peer: &SitePeer) -> Result<u8, socket::Error> {
         say_all!(outcome.yaml);
         outcome.peer_error.iter().for_each(|why| eprintln!("WARNING  {why}"));
     });
-    all::say_window_notes(&args.request, &notes, true);
+    all::print_window_notes(&args.request, &notes, true);
     Ok(exit::OK)
 }
 

@@ -104,13 +104,13 @@ impl RuleCommand {
         Ok(match self {
             Self::List(request) => list(&request).await?,
             Self::Show(rule) => {
-                with(&rule, async |request, name| resource::show(request, Kind::Rule, name).await).await?
+                run_for_rule(&rule, async |request, name| resource::show(request, Kind::Rule, name).await).await?
             }
             Self::Add(args) => replicate::run(&args).await,
             Self::Set { rule, settings } => {
-                with(&rule, async |request, name| set(request, name, &settings).await).await?
+                run_for_rule(&rule, async |request, name| set(request, name, &settings).await).await?
             }
-            Self::Remove(rule) => with(&rule, remove).await?,
+            Self::Remove(rule) => run_for_rule(&rule, remove).await?,
             Self::Suspend(links) => suspend::suspend(&select(links)).await,
             Self::Resume(links) => suspend::resume(&select(links)).await,
             Self::Lag(args) => args.watch.run(async || lag::run(&args.request).await).await,
@@ -119,7 +119,7 @@ impl RuleCommand {
             Self::Retry(args) => retry::run(&args).await,
             Self::Skip { links: Links { rule, peer }, key, version } => {
                 let given = [("peer", peer), ("key", key), ("version", version)];
-                with(&rule, async |request, name| skip(request, name, &given).await).await?
+                run_for_rule(&rule, async |request, name| skip(request, name, &given).await).await?
             }
             Self::Release(args) => release::run(&args).await,
             Self::Verify(args) => verify::run(&args).await,
@@ -127,7 +127,10 @@ impl RuleCommand {
     }
 }
 
-async fn with(rule: &OneRule, command: impl AsyncFn(&RequestArgs, &str) -> Result<u8, Error>) -> Result<u8, Error> {
+async fn run_for_rule(
+    rule: &OneRule,
+    command: impl AsyncFn(&RequestArgs, &str) -> Result<u8, Error>,
+) -> Result<u8, Error> {
     for_rule(&rule.request.socket, rule.name(), async |name| command(&rule.request, name).await).await
 }
 

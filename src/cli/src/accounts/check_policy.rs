@@ -21,7 +21,7 @@ use storage_s3::admin::Decision;
 use storage_services::account::AccountRequest;
 
 /// The word for requests without a signature.
-const NOBODY: &str = "anonymous";
+const ANONYMOUS: &str = "anonymous";
 
 /// Arguments of `isthmus policy check`.
 #[derive(clap::Args, Debug)]
@@ -72,8 +72,8 @@ struct Known {
 /// queried, 64 if a name or file is invalid.
 pub async fn run(args: &Args) -> u8 {
     let known = match &args.config {
-        Some(file) => declared(file, &args.user),
-        None => Ok(or_report!(running(&args.target, &args.user).await)),
+        Some(file) => configured_user(file, &args.user),
+        None => Ok(or_report!(running_store_user(&args.target, &args.user).await)),
     };
     let explained = known.and_then(|known| explain(args, &known)).inspect_err(|why| eprintln!("{why:#}"));
     let Ok(explained) = explained else { return exit::USAGE };
@@ -83,9 +83,9 @@ pub async fn run(args: &Args) -> u8 {
 
 fn explain(args: &Args, known: &Known) -> anyhow::Result<Decision> {
     let user = match args.user.as_str() {
-        NOBODY => None,
+        ANONYMOUS => None,
         name => Some(known.user.as_deref().ok_or_else(|| {
-            anyhow!("user {name:?} not found in {}; use {NOBODY} for unsigned requests", known.place)
+            anyhow!("user {name:?} not found in {}; use {ANONYMOUS} for unsigned requests", known.place)
         })?),
     };
     if known.is_disabled {
@@ -133,7 +133,7 @@ fn action_and_resource(args: &Args) -> anyhow::Result<(String, &str)> {
 }
 
 /// Looks up a user in a configuration file.
-fn declared(file: &Path, name: &str) -> anyhow::Result<Known> {
+fn configured_user(file: &Path, name: &str) -> anyhow::Result<Known> {
     let place = file.display().to_string();
     let inspection = config::inspect(file, None, false).map_err(|problem| anyhow!("{problem}"))?;
     let problems = || inspection.problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
@@ -149,7 +149,7 @@ fn declared(file: &Path, name: &str) -> anyhow::Result<Known> {
 }
 
 /// Looks up a user in a running store.
-async fn running(target: &TargetArgs, name: &str) -> Result<Known, Error> {
+async fn running_store_user(target: &TargetArgs, name: &str) -> Result<Known, Error> {
     let socket = target.resolve().map_err(Error::refused)?;
     let answer = call(&socket, api::CHANGE_ACCOUNTS).json(&AccountRequest::List).send().await?;
     let accounts = answer.accounts.unwrap_or_default();

@@ -53,7 +53,7 @@ pub(crate) async fn preview(args: &Args, rules: Option<String>) -> u8 {
     let mut question = LifecycleQuestion { bucket: args.bucket.clone(), rules, place: None, sets: false };
     let ask = |question: &LifecycleQuestion| call(&args.request.socket, api::PREVIEW_LIFECYCLE).json(question);
     let mut answer = or_report!(forecast(&args.request, question.clone()).await);
-    let needs_a_word = answer.forecast.rules.iter().any(empties) && !args.empty_bucket;
+    let needs_a_word = answer.forecast.rules.iter().any(would_empty_bucket) && !args.empty_bucket;
     if args.apply && !needs_a_word {
         question.sets = true;
         let set = or_report!(ask(&question).send().await);
@@ -109,7 +109,7 @@ fn add(whole: &mut Forecast, part: Forecast) {
 const EXAMPLES: usize = 3;
 
 /// Whether a lifecycle rule would remove every object of the bucket at once.
-fn empties(rule: &ForecastRow) -> bool {
+fn would_empty_bucket(rule: &ForecastRow) -> bool {
     rule.prefix.is_empty() && rule.expires > 0 && rule.expires == rule.objects
 }
 
@@ -121,7 +121,7 @@ fn text(bucket: &str, answer: &LifecycleAnswer, is_trial: bool) -> String {
     let all = |of: fn(&ForecastRow) -> u64| forecast.rules.iter().map(of).sum::<u64>();
     if forecast.rules.is_empty() {
         lines.push(format!("NONE  bucket {bucket} has no enabled lifecycle rules"));
-    } else if let Some(rule) = forecast.rules.iter().find(|rule| empties(rule)) {
+    } else if let Some(rule) = forecast.rules.iter().find(|rule| would_empty_bucket(rule)) {
         let (id, objects) = (&rule.id, rule.objects);
         lines.push(format!("EMPTIES  rule {id:?} {word} expire all {objects} objects in bucket {bucket} by {until}"));
     } else {
@@ -141,7 +141,7 @@ fn text(bucket: &str, answer: &LifecycleAnswer, is_trial: bool) -> String {
     );
     lines.extend(is_set.then(|| format!("SET  the rules were applied to bucket {bucket}")));
     if state.pass.begun_millis > 0 {
-        lines.push(format!("\n{}", walk(&state.pass)));
+        lines.push(format!("\n{}", describe_pass(&state.pass)));
     }
     lines.extend(state.next_millis.map(|next| format!("NEXT SCAN  {}", output::utc(next))));
     let waits = state.pass.lacking.iter();
@@ -169,7 +169,7 @@ fn row(rule: &ForecastRow) -> Vec<String> {
     ]
 }
 
-fn walk(pass: &LifecyclePass) -> String {
+fn describe_pass(pass: &LifecyclePass) -> String {
     let LifecyclePass { keys, expired, purged, uploads, guarded, postponed, .. } = pass;
     let when = match (pass.ended_millis, &pass.place) {
         (Some(ended), _) => format!("LAST SCAN  finished {}", output::utc(ended)),
@@ -204,12 +204,15 @@ mod tests {
         let shown = text("logs", &answer, true);
         assert!(shown.starts_with("EMPTIES  rule \"all\" would expire all 7 objects in bucket logs"), "{shown}");
         assert!(shown.contains("WAITS  3 versions must first be delivered to peer fra of rule logs"), "{shown}");
-        assert!(!empties(&ForecastRow { prefix: "x/".into(), ..rule.clone() }));
+        assert!(!would_empty_bucket(&ForecastRow { prefix: "x/".into(), ..rule.clone() }));
         add(
             &mut answer.forecast,
             Forecast { rules: vec![ForecastRow { expires: 0, ..rule }], next: None, until_millis: 0 },
         );
         let summed = &answer.forecast.rules[0];
-        assert!((summed.expires, summed.objects) == (7, 14) && !empties(summed), "the second part has others");
+        assert!(
+            (summed.expires, summed.objects) == (7, 14) && !would_empty_bucket(summed),
+            "the second part has others"
+        );
     }
 }

@@ -49,7 +49,7 @@ impl Load {
         let half = self.inputs.len().div_ceil(2);
         self.steps.expect(half + 2 * CONTESTED + PARTS + SIZES.len(), "uploads");
 
-        let contest = self.contest(&sites[0], &sites[1], "first");
+        let contest = self.write_same_keys_concurrently(&sites[0], &sites[1], "first");
         let large = self.multipart(&sites[0].client, "large/multipart.bin");
         let sizes = self.sizes(&sites[sites.len() - 1]);
         tokio::try_join!(self.put_all(sites, &self.inputs[..half]), contest, large, sizes)?;
@@ -63,7 +63,7 @@ impl Load {
         let overwrites = self.inputs.len().div_ceil(OVERWRITE_EVERY);
         self.steps.expect(self.inputs.len() - half + overwrites + 2 * CONTESTED, "uploads");
 
-        let contest = self.contest(&sites[0], &sites[1], "second");
+        let contest = self.write_same_keys_concurrently(&sites[0], &sites[1], "second");
         tokio::try_join!(self.put_all(sites, &self.inputs[half..]), self.overwrite(sites), contest)?;
         self.delete(sites).await
     }
@@ -85,7 +85,7 @@ impl Load {
     }
 
     /// Writes the same keys at two sites concurrently.
-    async fn contest(&self, a: &Site, b: &Site, round: &str) -> anyhow::Result<()> {
+    async fn write_same_keys_concurrently(&self, a: &Site, b: &Site, round: &str) -> anyhow::Result<()> {
         stream::iter(0..CONTESTED)
             .map(|i| async move {
                 let key = format!("contested/{i}");

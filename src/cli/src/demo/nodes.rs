@@ -51,7 +51,7 @@ pub(super) async fn run(args: &Args, files: &Files, started: Instant) -> anyhow:
         files.summary()
     ));
     let mut nodes = Nodes::start(args.nodes).context("cannot start the nodes")?;
-    let played = play(&mut nodes, &files.inputs, &steps, started).await;
+    let played = run_scenario(&mut nodes, &files.inputs, &steps, started).await;
     drop(display);
 
     let is_clean = played.as_ref().is_ok_and(|verdict| verdict.lost_versions + verdict.mismatches == 0);
@@ -65,7 +65,7 @@ pub(super) async fn run(args: &Args, files: &Files, started: Instant) -> anyhow:
     played.map(|_| if is_clean { exit::OK } else { exit::DEGRADED })
 }
 
-async fn play(nodes: &mut Nodes, inputs: &[Input], steps: &Steps, started: Instant) -> anyhow::Result<Verdict> {
+async fn run_scenario(nodes: &mut Nodes, inputs: &[Input], steps: &Steps, started: Instant) -> anyhow::Result<Verdict> {
     nodes.until_ready().await?;
     let clients = nodes.clients().await;
     let writes = Writes::new(inputs, &clients, steps);

@@ -130,7 +130,9 @@ impl RoleCommand {
                 let [peers, include, exclude] = [peers, include, exclude].map(|list| list.join(","));
                 let mut query =
                     vec![("group", &*group), ("peers", &*peers), ("include", &*include), ("exclude", &*exclude)];
-                query.extend((confirm_start || no_confirm_start).then_some(("confirm_start", word(confirm_start))));
+                query.extend(
+                    (confirm_start || no_confirm_start).then_some(("confirm_start", bool_parameter(confirm_start))),
+                );
                 query.extend(fence.as_deref().map(|fence| ("fence", fence)));
                 let place =
                     call(&request.socket, api::ALLOW_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
@@ -167,8 +169,9 @@ impl RoleCommand {
                 }
                 surprises::warn_of_options(&skip, maintenance);
                 let [without, skip] = [without, skip].map(|list| list.join(","));
-                let mut query = vec![("to", peer.name()), ("without", &*without), ("maintenance", word(maintenance))];
-                query.extend(skipping(&skip));
+                let mut query =
+                    vec![("to", peer.name()), ("without", &*without), ("maintenance", bool_parameter(maintenance))];
+                query.extend(skipped_buckets_parameter(&skip));
                 switch(&peer.request, &group, query, timeout).await
             }
             Self::ActiveActive { skip, lost, at: GroupAtSite { group, request } } if lost.is_empty() => {
@@ -176,24 +179,24 @@ impl RoleCommand {
                 surprises::warn_of_options(&skip, false);
                 let skip = skip.join(",");
                 let mut query = vec![("to", "*")];
-                query.extend(skipping(&skip));
+                query.extend(skipped_buckets_parameter(&skip));
                 switch(&request, &group.group, query, isthmus_report::failover::DEFAULT_TIMEOUT_MILLIS).await
             }
             Self::ActiveActive { lost, at, .. } => force(&at.request, &at.group.group, &lost.join(","), true).await,
             Self::Force { lost, at } => force(&at.request, &at.group.group, &lost.join(","), false).await,
             Self::LateWrites { args, at } => {
-                args.run(&at.request, &existing(&at.request, &at.group.group).await?).await
+                args.run(&at.request, &require_group(&at.request, &at.group.group).await?).await
             }
         }
     }
 }
 
-fn word(is_on: bool) -> &'static str {
+fn bool_parameter(is_on: bool) -> &'static str {
     if is_on { "true" } else { "false" }
 }
 
 /// Returns the parameter for skipped buckets, if there are any. Earlier releases do not know it.
-fn skipping(buckets: &str) -> Option<(&str, &str)> {
+fn skipped_buckets_parameter(buckets: &str) -> Option<(&str, &str)> {
     (!buckets.is_empty()).then_some(("skip", buckets))
 }
 
@@ -201,7 +204,7 @@ async fn find(request: &RequestArgs, group: &str) -> Result<Option<GroupReport>,
     Ok(call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?.into_iter().find(|report| report.group == group))
 }
 
-async fn existing(request: &RequestArgs, group: &str) -> Result<GroupReport, Error> {
+async fn require_group(request: &RequestArgs, group: &str) -> Result<GroupReport, Error> {
     find(request, group).await?.ok_or_else(|| Error::refused(format!("failover group {group:?} not found")))
 }
 
@@ -250,7 +253,7 @@ fn show(request: &RequestArgs, verdict: &str, report: &GroupReport) {
 
 async fn status(request: &RequestArgs, group: Option<&str>) -> Result<u8, Error> {
     let reports = match group {
-        Some(group) => vec![existing(request, group).await?],
+        Some(group) => vec![require_group(request, group).await?],
         None => call(&request.socket, api::LIST_FAILOVER_GROUPS).send().await?,
     };
     if request.output.is_data() {
@@ -325,7 +328,7 @@ fn switch_verdict(report: &GroupReport, id: u64) -> Option<(&'static str, u8)> {
 
 async fn force(request: &RequestArgs, group: &str, lost: &str, is_shared: bool) -> Result<u8, Error> {
     consent(request, group).await?;
-    let query = [("group", group), ("lost", lost), ("active_active", word(is_shared))];
+    let query = [("group", group), ("lost", lost), ("active_active", bool_parameter(is_shared))];
     let forced = call(&request.socket, api::FORCE_FAILOVER).query(&query).within(START_TIMEOUT).send().await?;
     let verdict = |report: &GroupReport| match report.role {
         Role::Standby => Some(("SUPERSEDED", exit::DEGRADED)),

@@ -98,7 +98,7 @@ impl Args {
     }
 
     /// Returns the command that ends an erasure whose other sites can never be asked from here, if there are any.
-    fn assuming(&self, answers: &BTreeMap<String, Answer>) -> Option<String> {
+    fn assume_erased_command(&self, answers: &BTreeMap<String, Answer>) -> Option<String> {
         let refused = answers.iter().filter(|(_, answer)| matches!(answer, Err(Error::Refused(_))));
         let sites = BTreeSet::from_iter(refused.map(|(site, _)| site).chain(&self.assume_erased));
         let options = String::from_iter(sites.iter().map(|site| format!(" --assume-erased {}", shell_word(site))));
@@ -158,7 +158,7 @@ impl Batch<'_> {
     }
 
     /// Erases or counts at all sites at once. `here` is this site's greeting.
-    async fn everywhere(&self, here: &RemovalStep, erases: bool) -> Vec<(String, Answer)> {
+    async fn run_at_all_sites(&self, here: &RemovalStep, erases: bool) -> Vec<(String, Answer)> {
         let peers = here.peers.iter().map(|(site, peer)| (site, Some(peer.as_str())));
         let sites = Vec::from_iter([(&here.site, None)].into_iter().chain(peers));
         let mut answers = join_all(sites.iter().map(|(_, peer)| self.run(*peer, erases))).await;
@@ -197,7 +197,7 @@ async fn greet_peers(batches: &[Batch<'_>], greetings: &[RemovalStep]) -> Vec<Re
 }
 
 /// Returns the latest time of all sites, so that nothing that any of them already has counts as written later.
-fn beginning(here: &[RemovalStep], at_peers: &[RemovalStep]) -> Option<u64> {
+fn latest_site_time(here: &[RemovalStep], at_peers: &[RemovalStep]) -> Option<u64> {
     let here = here.first()?.now_millis?;
     let latest = at_peers.iter().filter_map(|it| it.now_millis).fold(here, u64::max);
     Some(latest.min(here + SKEW_MAX_MILLIS))
@@ -216,14 +216,14 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
     if let Some(site) = args.assume_erased.iter().find(|site| !is_known(site)) {
         return Err(Error::refused(format!("--assume-erased: no site {site:?} is known to have had this data")));
     }
-    let through_millis = beginning(&greetings, &at_peers).filter(|_| args.yes);
+    let through_millis = latest_site_time(&greetings, &at_peers).filter(|_| args.yes);
     batches.iter_mut().for_each(|batch| batch.through_millis = through_millis);
 
     let command = args.command();
     let mut answers = BTreeMap::<String, Answer>::new();
     let mut unmatched = Vec::new();
     for (batch, here) in batches.iter().zip(&greetings) {
-        let mut found = BTreeMap::from_iter(batch.everywhere(here, args.yes).await);
+        let mut found = BTreeMap::from_iter(batch.run_at_all_sites(here, args.yes).await);
         for site in Vec::from_iter(found.values().flatten().flat_map(|sum| sum.peers.keys().cloned())) {
             found
                 .entry(site)
@@ -257,7 +257,7 @@ pub(crate) async fn run(args: Args) -> Result<u8, Error> {
         }
         let unrelated = greetings.iter().flat_map(|it| &it.unrelated).filter(|peer| !answers.contains_key(*peer));
         print_notes(&args, &unmatched, &open, &Vec::from_iter(BTreeSet::from_iter(unrelated.map(String::as_str))));
-        if let Some(command) = args.assuming(&answers).filter(|_| args.yes) {
+        if let Some(command) = args.assume_erased_command(&answers).filter(|_| args.yes) {
             say!(
                 "Once you have erased the data at the UNKNOWN sites, or if their drives no longer exist, run: {command}"
             );

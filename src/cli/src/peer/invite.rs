@@ -108,7 +108,7 @@ pub async fn invite(args: &InviteArgs) -> u8 {
         output::data(args.request.output, &invited);
     } else if let Some(outcome) = outcome {
         say!("INVITED  {head}");
-        all::say_notes(&args.request, &outcome);
+        all::print_resource_notes(&args.request, &outcome);
         say!("Run this at {site}:\n\nisthmus peer join {token} --all{}", all::options_for(&outcome, site));
     } else {
         say!(

@@ -27,7 +27,7 @@ struct Printed<'a> {
     report: &'a ContentsReport,
 }
 
-fn say_details(report: &ContentsReport) {
+fn print_details(report: &ContentsReport) {
     for it in report.unrestored.iter().take(UNRESTORED_SHOWN) {
         say!("not restored  {}  {}  {}", object(&it.bucket, &it.key), it.version_id, printable(&it.reason));
     }
@@ -55,13 +55,13 @@ pub(crate) async fn run(args: &Args) -> Result<u8, Error> {
         output::data(request.output, &Printed { verdict, report: &report });
     } else if let Some(problem) = &problem {
         say!("{verdict}  {problem}\n{}. Repeat the command to continue.", totals(&report));
-        say_details(&report);
+        print_details(&report);
     } else {
         say!("{verdict}  {} from {peer}: {}", count(report.buckets, "bucket"), totals(&report));
         if let Some(withheld) = report.describe(|it| it.outlook == Outlook::Withheld) {
             say!("What was permanently deleted or has expired stays so: {withheld}");
         }
-        say_details(&report);
+        print_details(&report);
     }
     Ok(if problem.is_some() { exit::DEGRADED } else { exit::OK })
 }

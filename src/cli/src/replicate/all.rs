@@ -52,15 +52,15 @@ pub(crate) fn options_for<'a>(outcome: &'a SiteOutcome, peer: &str) -> &'a str {
 }
 
 /// Prints what this site has agreed to.
-pub(crate) fn say_notes(args: &RequestArgs, outcome: &SiteOutcome) {
+pub(crate) fn print_resource_notes(args: &RequestArgs, outcome: &SiteOutcome) {
     for note in outcome.resources.iter().flat_map(|resource| &resource.notes) {
         say!("{}", target::addressed(note, &args.socket));
     }
-    say_window_notes(args, &outcome.notes(), false);
+    print_window_notes(args, &outcome.notes(), false);
 }
 
 /// Prints what windows change in each bucket. If the output is data, the notes go to the standard error.
-pub(super) fn say_window_notes(args: &RequestArgs, notes: &[WindowNote], is_data: bool) {
+pub(super) fn print_window_notes(args: &RequestArgs, notes: &[WindowNote], is_data: bool) {
     for note in notes {
         let line = target::addressed(&note.to_string(), &args.socket);
         if is_data { eprintln!("{line}") } else { say!("{line}") }
@@ -75,7 +75,7 @@ pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, 
         output::data(args.output, &Printed { outcome: &outcome, peers: &peers });
     } else if request.dry_run {
         say_all!(Vec::from_iter(outcome.resources.iter().map(|resource| resource.yaml.as_str())).join("---\n"));
-        say_window_notes(args, &outcome.notes(), true);
+        print_window_notes(args, &outcome.notes(), true);
     } else {
         for PeerVerdict { peer, verdict, message, run_at_peer } in &peers {
             say!("{}  {peer}: {}", verdict.word(), target::hinted(message));
@@ -87,7 +87,7 @@ pub(crate) async fn run(args: &RequestArgs, request: &SiteRequest, waits: bool, 
             say!("DONE  the excluded buckets are saved");
         }
         say_files("written here", &outcome.files);
-        say_notes(args, &outcome);
+        print_resource_notes(args, &outcome);
     }
     Ok(peers.iter().filter(|_| waits).map(|peer| peer.verdict.code(is_strict)).max().unwrap_or(exit::OK))
 }
@@ -118,7 +118,7 @@ async fn follow(
         let flows = &view.flows;
         let mut verdicts = Vec::from_iter(peers.iter().map(|peer| {
             let member = report.member(&peer.name).cloned().unwrap_or_default();
-            verdict_of(peer, judge(&outcome.site, &member, flows, waited), has_agreed(&member))
+            verdict_of(peer, member_state(&outcome.site, &member, flows, waited), has_agreed(&member))
         }));
         let mut hopeless = BTreeSet::new();
         for it in verdicts.iter_mut().filter(|it| it.verdict == State::Held && it.run_at_peer.is_none()) {
@@ -178,7 +178,7 @@ fn has_agreed(member: &MemberReport) -> bool {
 }
 
 /// Decides the state of one member. `own` is this site's ID.
-fn judge(own: &str, member: &MemberReport, flows: &[Flow], waited: Duration) -> (State, String) {
+fn member_state(own: &str, member: &MemberReport, flows: &[Flow], waited: Duration) -> (State, String) {
     let is_ready = member.state == MemberState::Ready;
     if member.state == MemberState::AwaitingConsent || is_ready && !has_agreed(member) {
         return (State::Waiting, "this site has agreed, but the peer has not".into());

@@ -41,7 +41,14 @@ pub async fn run(args: &Args) -> u8 {
     }
     let row = |c: &ConflictReport| {
         let seen = output::utc(c.seen_millis);
-        vec![output::object(&c.bucket, &c.key), mark(&c.later), mark(&c.earlier), why(c).into(), seen, kind(c).into()]
+        vec![
+            output::object(&c.bucket, &c.key),
+            describe_version(&c.later),
+            describe_version(&c.earlier),
+            ordering_reason(c).into(),
+            seen,
+            kind(c).into(),
+        ]
     };
     let head = ["OBJECT", "NEWER VERSION", "OLDER VERSION", "DECIDED BY", "SEEN", "KIND"];
     say!("\n{}", output::table(&head, pairs.iter().map(row).collect()));
@@ -62,7 +69,7 @@ fn kind(pair: &ConflictReport) -> &'static str {
     }
 }
 
-fn mark(version: &VersionMark) -> String {
+fn describe_version(version: &VersionMark) -> String {
     let gone = if version.is_purged == Some(true) { " (since deleted)" } else { "" };
     match &version.origin {
         Some(origin) => format!("{} from {origin}{gone}", version.version_id),
@@ -71,7 +78,7 @@ fn mark(version: &VersionMark) -> String {
 }
 
 /// Why one version reads as the newer: versions are ordered by clock, then origin, then version id.
-fn why(pair: &ConflictReport) -> &'static str {
+fn ordering_reason(pair: &ConflictReport) -> &'static str {
     match (pair.later.born_millis, pair.earlier.born_millis) {
         (Some(later), Some(earlier)) if later > earlier => "later timestamp",
         (Some(_), Some(_)) => "tie-break (counter, site, ID)",

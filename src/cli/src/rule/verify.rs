@@ -109,10 +109,10 @@ pub fn code(report: &VerifyReport) -> u8 {
 
 /// Formats the report as text, with each link's verdict first.
 pub fn text(report: &VerifyReport) -> String {
-    report.links.iter().map(|link| of_link(report, link)).collect()
+    report.links.iter().map(|link| format_link(report, link)).collect()
 }
 
-fn of_link(report: &VerifyReport, link: &LinkVerify) -> String {
+fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
     let place = format!("{} {} {}", link.bucket, if link.is_import { "from" } else { "to" }, link.peer);
     let (versions, time) = (output::count(link.versions, "version"), output::seconds(link.seconds));
     let cost = if link.is_import {

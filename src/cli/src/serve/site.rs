@@ -119,8 +119,10 @@ impl Prepared {
     pub fn say_how_to_reach(&self, addresses: &serde_json::Value) {
         match &self.dir {
             Some(dir) if self.is_external() => external::say(dir, addresses),
-            Some(dir) => lines::say_with(dir, &self.config, addresses, lines::Secret::of_start(self.has_new_secret)),
-            None => lines::say_console(addresses),
+            Some(dir) => {
+                lines::print_access(dir, &self.config, addresses, lines::Secret::of_start(self.has_new_secret))
+            }
+            None => lines::print_console_url(addresses),
         }
         self.next_steps.iter().for_each(|line| say!("{line}"));
     }
@@ -152,7 +154,7 @@ pub fn prepare(args: &Args) -> Result<Prepared, u8> {
     }
     let is_site = |dir: &PathBuf| dir.join(CONFIGURATION).exists() || setup::node::exists(dir);
     let is_new = !args.dir.as_ref().is_some_and(is_site) && !args.cluster.has_token();
-    let mut site = find_or_make(args, &typed).map_err(refuse)?;
+    let mut site = find_or_create_site(args, &typed).map_err(refuse)?;
     site.has_new_secret = is_new && std::env::var(SECRET_KEY_VARIABLE).is_err();
     if let Some((dir, days)) = args.dir.as_ref().zip(args.recovery_window) {
         site.has_new_window = again::ensure_window(dir, days, &typed).map_err(refuse)?;
@@ -160,7 +162,7 @@ pub fn prepare(args: &Args) -> Result<Prepared, u8> {
     Ok(site)
 }
 
-fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
+fn find_or_create_site(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
     let Some(dir) = &args.dir else {
         let config = args.config.clone().expect("clap asks for one of them");
         if config.is_dir() {
@@ -214,7 +216,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
             let remedy = format!("To create a site in a new directory, run: {line}");
             bail!("{} is not a site directory and is not empty: it contains {shown}. {remedy}", dir.display());
         }
-        Found::Nothing => reserved = make(args, dir, &config, typed)?,
+        Found::Nothing => reserved = create_site_directory(args, dir, &config, typed)?,
     }
     if args.tls {
         change::ensure_tls(&config).map_err(|why| anyhow!("cannot turn on TLS in {}: {why:#}", config.display()))?;
@@ -231,7 +233,7 @@ fn find_or_make(args: &Args, typed: &Typed) -> anyhow::Result<Prepared> {
 }
 
 /// Validates the options, then creates the directory of a new site. Returns its bound listeners.
-fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> anyhow::Result<Vec<TcpListener>> {
+fn create_site_directory(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> anyhow::Result<Vec<TcpListener>> {
     let full = absolute_dir(dir)?;
     let name = name(args, &full, typed)?;
     let drives = new_drives(args, &full)?;
@@ -247,7 +249,7 @@ fn make(args: &Args, dir: &Path, config: &Path, typed: &Typed) -> anyhow::Result
         NewSite { dir, name, drives, s3_listen, peer_listen, admin_listen, host, access_key, secret_key, buckets };
     let problems = config::site_text(config, &new.configuration_with(console)).err().unwrap_or_default();
     if !problems.is_empty() {
-        bail!(problems.iter().map(in_words_of_options).collect::<Vec<_>>().join("; "));
+        bail!(problems.iter().map(describe_with_option_name).collect::<Vec<_>>().join("; "));
     }
     new.write_all(console, args.encryption)?;
     Ok(listeners.into())
@@ -286,7 +288,7 @@ fn credentials() -> anyhow::Result<(String, String)> {
 }
 
 /// Formats a configuration problem with the name of the command-line option that caused it.
-fn in_words_of_options(problem: &Problem) -> String {
+fn describe_with_option_name(problem: &Problem) -> String {
     const OPTIONS: [(&str, &str); 5] = [
         ("cluster.zone", "--zone"),
         ("store.buckets", "--bucket"),

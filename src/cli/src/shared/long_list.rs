@@ -15,7 +15,7 @@ pub(crate) fn is_cut(format: Format, length: usize) -> bool {
     format == Format::Table && length > FULL_MAX
 }
 
-fn more(length: usize) -> String {
+fn omitted_entries_line(length: usize) -> String {
     format!("... and {} more; --output wide lists all", length - SHOWN)
 }
 
@@ -34,7 +34,11 @@ pub(crate) fn table<T>(
     if !is_cut(format, items.len()) {
         return output::table(head, sorted.into_iter().map(row).collect());
     }
-    format!("{}\n{}", output::table(head, sorted.into_iter().take(SHOWN).map(row).collect()), more(items.len()))
+    format!(
+        "{}\n{}",
+        output::table(head, sorted.into_iter().take(SHOWN).map(row).collect()),
+        omitted_entries_line(items.len())
+    )
 }
 
 /// Keeps the first of many lines, and adds one that counts the others.
@@ -42,7 +46,7 @@ pub(crate) fn lines(format: Format, mut lines: Vec<String>) -> Vec<String> {
     let length = lines.len();
     if is_cut(format, length) {
         lines.truncate(SHOWN);
-        lines.push(more(length));
+        lines.push(omitted_entries_line(length));
     }
     lines
 }

@@ -134,7 +134,7 @@ impl TargetArgs {
         let variable = || profiles::variable("ISTHMUS_SITE").filter(|_| !self.is_given());
         if let Some(name) = self.site.selected.clone().or_else(variable) {
             let given = [("site", &self.site.selected), ("endpoint-ca", &self.site.endpoint_ca)];
-            let spelled = given.iter().filter_map(|(option, value)| Some(spell(option, value.as_deref()?)));
+            let spelled = given.iter().filter_map(|(option, value)| Some(format_option(option, value.as_deref()?)));
             NAMED.get_or_init(|| Named { site: site.clone(), name, options: spelled.collect() });
         }
         Ok(site)
@@ -148,7 +148,7 @@ impl TargetArgs {
     }
 }
 
-fn spell(option: &str, value: &str) -> String {
+fn format_option(option: &str, value: &str) -> String {
     format!(" --{option} {}", printable(&shell_word(value)))
 }
 
@@ -162,8 +162,8 @@ pub(crate) fn option_for(site: &Path) -> String {
     }
     let text = site.to_string_lossy();
     match text.split_once('#').filter(|_| is_remote(site)) {
-        Some((url, ca)) => spell("site", url) + &spell("endpoint-ca", ca),
-        None => spell("site", &text),
+        Some((url, ca)) => format_option("site", url) + &format_option("endpoint-ca", ca),
+        None => format_option("site", &text),
     }
 }
 
@@ -176,10 +176,10 @@ pub(crate) fn option_for_peer(peer: &str) -> String {
     }
     if is_remote(site) {
         let has_profile = interpret(peer).is_ok_and(|found| found.starts_with(PROFILE_PREFIX));
-        return if has_profile { spell("site", peer) } else { String::new() };
+        return if has_profile { format_option("site", peer) } else { String::new() };
     }
     let beside = Path::new(name).with_file_name(peer).to_string_lossy().into_owned();
-    if find(&beside).is_ok_and(|socket| socket.exists()) { spell("site", &beside) } else { String::new() }
+    if find(&beside).is_ok_and(|socket| socket.exists()) { format_option("site", &beside) } else { String::new() }
 }
 
 /// Completes the commands in a message of `site`, so that they work when pasted.

@@ -3,7 +3,7 @@ use crate::RequestArgs;
 use std::time::Duration;
 
 /// The pause between two runs of the command.
-const EVERY: Duration = Duration::from_secs(2);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Arguments of the commands that show a state and support `--watch`.
 #[derive(clap::Args, Debug)]
@@ -39,7 +39,7 @@ impl Watch {
             }
             tokio::select! {
                 _ = &mut stop => return code,
-                () = tokio::time::sleep(EVERY) => {}
+                () = tokio::time::sleep(REPEAT_INTERVAL) => {}
             }
         }
     }

@@ -48,15 +48,15 @@ pub(crate) async fn store_report(request: &RequestArgs) -> Result<StoreReport, E
         Err(error) => return store_alone(&request.socket).await.ok_or(error),
     };
     let external = report.external_store.map(|_| Safety::External.to_string());
-    report.store.ok_or_else(|| unreported(external.or(report.store_error).or(report.store_unknown)))
+    report.store.ok_or_else(|| no_report_error(external.or(report.store_error).or(report.store_unknown)))
 }
 
 /// Prints that the store's state could not be determined, with the reason `why`, and returns the exit code.
 pub fn unknown(why: Option<String>) -> u8 {
-    unreported(why).report()
+    no_report_error(why).report()
 }
 
-fn unreported(why: Option<String>) -> Error {
+fn no_report_error(why: Option<String>) -> Error {
     Error::Unknown(anyhow::Error::msg(why.unwrap_or("the store has not reported its state".into())))
 }
 

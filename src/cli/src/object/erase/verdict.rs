@@ -22,7 +22,7 @@ pub(super) fn has_found(sum: &RemovalStep) -> bool {
     sum.versions > 0 || sum.uploads > 0 || sum.remnants > 0
 }
 
-fn found(sum: &RemovalStep) -> String {
+fn describe_found(sum: &RemovalStep) -> String {
     let parts = [
         (sum.versions > 0 || !has_found(sum))
             .then(|| format!("{} ({})", count(sum.versions, "version"), bytes(sum.bytes))),
@@ -38,7 +38,7 @@ pub(super) fn judge(answer: &Result<RemovalStep, Error>, is_done: bool, command:
         Ok(sum) => sum,
         Err(error) => return (Verdict::Unknown, format!("it may still have the data: {}", error.reason())),
     };
-    let (verdict, mut message) = match (has_found(sum), found(sum)) {
+    let (verdict, mut message) = match (has_found(sum), describe_found(sum)) {
         (true, found) if sum.needs_administrator => {
             (Verdict::Remains, format!("{found}; its administrator must run: {command}"))
         }

@@ -2,15 +2,15 @@
 
 /// Splits the part of a key below its folder into names that cannot leave a directory.
 pub(super) fn names(relative: &str) -> Result<Vec<&str>, String> {
-    relative.split('/').map(checked).collect()
+    relative.split('/').map(check_path_segment).collect()
 }
 
 /// Returns the last name of a key.
 pub(in crate::object) fn file_name(key: &str) -> Result<&str, String> {
-    checked(key.rsplit('/').next().unwrap_or_default())
+    check_path_segment(key.rsplit('/').next().unwrap_or_default())
 }
 
-fn checked(name: &str) -> Result<&str, String> {
+fn check_path_segment(name: &str) -> Result<&str, String> {
     match name {
         "" => Err("the key has an empty name before or after a slash, so it is not a valid path".into()),
         "." | ".." => Err(format!("the key has the name {name:?}, which is not safe in a path")),

@@ -41,7 +41,7 @@ pub(super) fn check_replicator(
         && *name != site.site_id
     {
         let kept = &site.site_id;
-        let (dir, line) = (dir.display(), go_on(typed, "--name"));
+        let (dir, line) = (dir.display(), restart_advice(typed, "--name"));
         bail!("{dir} contains site {kept}, and a site cannot be renamed. {line}");
     }
     Ok(site.cloned())
@@ -50,7 +50,7 @@ pub(super) fn check_replicator(
 /// Gives the site a recovery window, unless it has that one. Another one is never changed by starting the site. Returns
 /// whether the window is new.
 pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Result<bool> {
-    let (rules, line) = (dir.join("rules"), go_on(typed, "--recovery-window"));
+    let (rules, line) = (dir.join("rules"), restart_advice(typed, "--recovery-window"));
     let snapshot = watch_directory::read(&rules, None).snapshot;
     let Some(site) = snapshot.rules.own_site(None).ok().filter(|site| site.external.is_none()) else {
         bail!("--recovery-window needs a Site with the bundled store in {}. {line}", rules.display());
@@ -85,7 +85,7 @@ pub(super) async fn adopt_rules(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn go_on(typed: &Typed, option: &str) -> String {
+fn restart_advice(typed: &Typed, option: &str) -> String {
     format!("To start the site unchanged, run: {}", typed.without(option))
 }
 
@@ -95,7 +95,7 @@ pub(super) fn check_drives(given: &[PathBuf], store: &Settings, file: &Path, typ
     let known: Vec<PathBuf> = store.drives.iter().map(absolute).collect();
     // The command that created the site must still start it after pool 1 has been removed.
     if !given.is_empty() && !known.is_empty() && given != known {
-        let (at, line) = (file.display(), go_on(typed, "--drives"));
+        let (at, line) = (file.display(), restart_advice(typed, "--drives"));
         let why = "the number of drives cannot be changed; `isthmus storage pool add` adds more";
         bail!("--drives differs from the {} drives in {at}, and {why}. {line}", known.len());
     }
@@ -109,12 +109,12 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
         let asked = config::address::listen(listen, S3_PORT).map_err(|e| anyhow!("--listen: {e}"))?;
         let known = store.s3_listen;
         if asked.ip() != known.ip() || ![0, known.port()].contains(&asked.port()) {
-            bail!("{at} sets s3_listen: {known}; change it there. {}", go_on(typed, "--listen"));
+            bail!("{at} sets s3_listen: {known}; change it there. {}", restart_advice(typed, "--listen"));
         }
     }
     let is_known = |name: &&String| store.buckets.iter().any(|bucket| bucket.name == **name);
     if let Some(bucket) = args.bucket.iter().find(|name| !is_known(name)) {
-        let line = go_on(typed, "--bucket");
+        let line = restart_advice(typed, "--bucket");
         bail!(
             "{at} does not list bucket {bucket}; create it with `isthmus bucket add {bucket}` while the site runs. {line}"
         );

@@ -103,10 +103,10 @@ impl Secret {
 
 /// Prints how to reach a site that listens at `addresses`. Only a terminal gets the secret key.
 pub fn say(dir: &Path, file: &Path, addresses: &Json) {
-    say_with(dir, file, addresses, Secret::of_start(false));
+    print_access(dir, file, addresses, Secret::of_start(false));
 }
 
-pub(super) fn say_with(dir: &Path, file: &Path, addresses: &Json, shown: Secret) {
+pub(super) fn print_access(dir: &Path, file: &Path, addresses: &Json, shown: Secret) {
     let address = |name: &str| addresses[name].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
     let (node, admin) = (addresses["node"].as_str(), address("admin"));
     let store =
@@ -149,7 +149,7 @@ pub(super) fn say_with(dir: &Path, file: &Path, addresses: &Json, shown: Secret)
     if store.console.is_none() {
         say!("\nconsole        off; to turn it on, add `console: {{}}` to the store section of {}", file.display());
     }
-    say_console(addresses);
+    print_console_url(addresses);
     if shown == Secret::Hidden {
         say!("\nTo see the secret key and commands for S3 clients, run: isthmus endpoints --site {folder}");
     } else if let Some((access_key, secret_key)) = &secret {
@@ -162,7 +162,7 @@ pub(super) fn say_with(dir: &Path, file: &Path, addresses: &Json, shown: Secret)
 }
 
 /// Prints the URL of the console, if there is one.
-pub(super) fn say_console(addresses: &Json) {
+pub(super) fn print_console_url(addresses: &Json) {
     if let Some(url) = addresses["console_url"].as_str() {
         say!("\nconsole        {url}");
     }

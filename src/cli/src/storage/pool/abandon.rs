@@ -46,7 +46,7 @@ pub(super) async fn run(Args { ids, accept_data_loss, store }: &Args) -> Result<
         Some(node) => {
             drop(node.send(PoolCommand::Abandon { pools: ids.clone(), is_confirmed: *accept_data_loss }).await?)
         }
-        None => on_one_machine(&file, ids, *accept_data_loss).await?,
+        None => abandon_on_one_machine(&file, ids, *accept_data_loss).await?,
     }
     if !accept_data_loss {
         eprintln!(
@@ -69,7 +69,7 @@ pub(super) async fn run(Args { ids, accept_data_loss, store }: &Args) -> Result<
     Ok(exit::OK)
 }
 
-async fn on_one_machine(file: &ConfigFile, ids: &[PoolId], is_confirmed: bool) -> Result<(), Error> {
+async fn abandon_on_one_machine(file: &ConfigFile, ids: &[PoolId], is_confirmed: bool) -> Result<(), Error> {
     let failed = |error| match error {
         StartError::Drives(OpenError::Busy { .. }) => Error::Refused("the store is running; stop it first".into()),
         error => Error::Unknown(error.into()),

@@ -174,7 +174,7 @@ fn validate(node: &NewNode<'_>, zone: Option<&str>) -> anyhow::Result<()> {
     let Err(problems) = config::store_text(&node.dir.join(STORE), &node_configuration(node, zone)?) else {
         return Ok(());
     };
-    bail!("{}", problems.iter().map(site::in_words_of_options).collect::<Vec<_>>().join("; "))
+    bail!("{}", problems.iter().map(site::describe_with_option_name).collect::<Vec<_>>().join("; "))
 }
 
 /// Returns the drives of a new node. Each must be empty, or be the store's drive for that slot.
