@@ -92,7 +92,7 @@ pub fn plan(route: &Route, query: &Query, body: Bytes, unknown: UnknownFields) -
         }
         Handler::ReadHistory => {
             let conditions = [("s3:prefix".into(), query.get("prefix").unwrap_or_default().into())].into();
-            s3_access.push(AccessQuestion { conditions, ..may("s3:ListBucketVersions", &bucket) });
+            s3_access.push(AccessQuestion { conditions, ..access_question("s3:ListBucketVersions", &bucket) });
             unchanged
         }
         Handler::Restore => {
