@@ -21,8 +21,8 @@ pub enum Action {
     /// Add the link's names to this question, send it to the peer, and answer with `Polled`. It must wait until every earlier
     /// [`Action::OrderLeft`] is saved, because it lets the peer pass skipped versions.
     Poll(Poll),
-    /// Save that the replica is inconsistent until it has all changes made so far. This is the first action of its step,
-    /// because an [`Action::Record`] may remove the last sign that the order was left.
+    /// Save in the store that the replica is inconsistent until it has all changes made so far. This is the first action of its
+    /// step, because an [`Action::Record`] may remove the last evidence that a change was sent out of commit order.
     OrderLeft,
     /// This many versions have become retry rows, in response to `Skip` or `FoundDeleted`.
     Skipped { versions: usize, cause: SkipCause },

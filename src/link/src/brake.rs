@@ -15,7 +15,8 @@ use storage_model::version::{Origin, Version, VersionKind};
 
 /// A window is counted in this many slots: it slides in steps of 1/64 of its length.
 const SLOTS: u64 = 64;
-/// Current objects are counted until this many times the present delete markers would be no mass delete.
+/// The count of current objects may stop once the bucket is known to be so large that even this many times the present
+/// number of delete markers would not be a mass delete.
 const COUNT_AHEAD: u64 = 4;
 
 /// The thresholds at which the mass-delete brake engages.
@@ -30,7 +31,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Whether this many deletes, of which this many are markers, are a mass delete in a bucket of this size.
+    /// Whether `deletes` deletes, `markers` of them delete markers, reach the brake's thresholds in a bucket of size `total`.
     fn is_mass(&self, (deletes, markers): (u64, u64), total: &Total) -> bool {
         let reaches = |part: u64, whole: u64| {
             part >= self.versions_min && u128::from(part) * 100 >= u128::from(self.percent) * u128::from(whole)
@@ -55,10 +56,10 @@ pub struct BrakeState {
 /// What the brake does with a mass delete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MassDeletes {
-    /// It holds the deletes until an operator releases them.
+    /// The brake holds the deletes until an operator releases them.
     #[default]
     Hold,
-    /// It only reports them, because a restore can undo them.
+    /// The brake only reports the deletes, because a restore can undo them.
     Pass,
 }
 
@@ -66,7 +67,7 @@ pub enum MassDeletes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RelayedDeletes {
     Counted,
-    /// They bypass the brake, because they have passed the one at their origin.
+    /// Relayed deletes bypass the brake, because they have already passed the brake at their origin site.
     Trusted,
 }
 
@@ -95,12 +96,12 @@ pub(super) enum Decision {
 #[derive(Clone, Debug, Default)]
 struct Slots(BTreeMap<u64, (u64, u64)>);
 
-/// Deletes taken in and not yet sent, each counted once however often the feed yields it. Bounded by the link's
-/// intake.
+/// The deletes that the link has read and not yet sent. Each counts once, however often the change feed returns it. The
+/// link's limit on queued changes bounds their number.
 #[derive(Debug, Default)]
 struct Waiting {
     slots: Slots,
-    /// The slot in which it was first seen, and how many times it is waiting.
+    /// For each waiting delete: the time slot in which it was first counted, and how many times it is queued.
     sightings: BTreeMap<RowId, (u64, u32)>,
 }
 
@@ -108,17 +109,17 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(super) struct Brake {
     state: Option<BrakeState>,
-    /// If set, only the deletes made at this site count.
+    /// If set, the brake counts only the deletes that were made at the site with this ID.
     pub(super) only_from: Option<Origin>,
     pub(super) mass_deletes: MassDeletes,
-    /// Deletes that the peer took.
+    /// The deletes that the peer has applied, by time slot.
     sent: Slots,
     waiting: Waiting,
     passed: Passed,
     /// The most (deletes, markers) within any window since the last decision.
     peak: (u64, u64),
     total: Option<Total>,
-    /// The peak when the outstanding count was asked for; `None`: no count is outstanding.
+    /// The value of `peak` when the pending count of the bucket was requested, or `None` if no count is pending.
     count_asked_at: Option<(u64, u64)>,
     held_versions: u64,
     held_oldest: Option<Millis>,
@@ -154,7 +155,7 @@ struct Total {
     /// The current objects before the counted markers hid some, if known. It may be a lower bound.
     objects: Option<u64>,
     at: Millis,
-    /// The peak when the count was asked for: the bucket may have grown since.
+    /// The brake's `peak` when this count was requested. The bucket may have grown since.
     count_asked_at: (u64, u64),
 }
 
@@ -171,7 +172,7 @@ impl Slots {
             }
         }
     }
-    /// Deletes and markers in the window that ends with `slot`.
+    /// Returns the numbers of deletes and of delete markers in the time window that ends with `slot`.
     fn within(&self, slot: u64) -> (u64, u64) {
         let window = self.0.range(slot.saturating_sub(SLOTS - 1)..=slot);
         window.fold((0, 0), |(deletes, markers), (_, (d, m))| (deletes + d, markers + m))
@@ -247,8 +248,8 @@ impl Brake {
         state.engaged_at.take().is_some()
     }
 
-    /// Judges the deletes of a batch, and removes the held ones. Returns whether they are the reader's first. That batch
-    /// must stay unfinished until a release, so that the reader's cursor does not pass it.
+    /// Counts the deletes of a batch, and removes those that the brake holds. Returns whether this is the first batch of `reader`
+    /// with a held delete. That batch must stay unfinished until a release, so that the reader's cursor does not pass it.
     pub(super) fn filter(&mut self, terms: &Terms, reader: Reader, changes: &mut Vec<Change>) -> bool {
         let before = changes.len();
         changes.retain(|change| !self.holds(terms, change));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionKind};
 
-/// The version that decides what a client reads.
+/// A key's current version: the object or delete marker that decides what a client reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Current {
     #[serde(with = "order_as_tuple")]
@@ -18,7 +18,7 @@ pub struct Current {
     pub tags: BTreeMap<String, String>,
 }
 
-/// Who has permanently deleted a version.
+/// What permanently deleted a version: a client or a lifecycle rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Deleter {
@@ -67,7 +67,7 @@ impl KeyState {
         self.current.as_ref().map(|current| &current.order)
     }
 
-    /// Whether the site serves an object that this marker has deleted, and that no client has restored there.
+    /// Whether the site serves an object that the marker `hiding` has deleted, and that no client has restored at that site.
     pub fn needs(&self, hiding: &Hiding) -> bool {
         let restored_at = if hiding.may_be_erased { self.restored_at } else { self.unmarked_at };
         self.object().is_some_and(|object| hiding.hides(&object.order)) && restored_at < Some(hiding.base.hlc.bits())
@@ -84,11 +84,11 @@ impl KeyState {
     }
 }
 
-/// A marker that a site takes from its peer.
+/// A delete marker that a recovering site copies from its peer.
 pub struct CopiedMarker<'a> {
     pub hiding: &'a Hiding,
-    /// Whether either site has a version for it to hide. Otherwise only its tombstone is kept, which tells of the delete if
-    /// another site returns with the object.
+    /// Whether either site has a version that the marker must hide. Otherwise only the marker's tombstone is stored, as
+    /// evidence of the delete in case another site comes back with the object.
     pub is_needed: bool,
 }
 
@@ -150,8 +150,8 @@ pub struct Terms {
     pub yields_to: Vec<Filter>,
     pub here: Party,
     pub there: Party,
-    /// If the sites share their expiry rules, when those last changed. An expiry that was due by then holds at both. A later
-    /// one is each site's own work, because the other may have applied a rule of whose removal it had not heard.
+    /// When the expiry rules last changed, if the two sites share them. An expiry that was due by then applies at both sites.
+    /// Each site applies later expiries itself, because the other may have applied a rule before it learned of its removal.
     pub expiries_until: Option<Hlc>,
 }
 
@@ -243,7 +243,8 @@ impl Terms {
         Some(Mismatch { key: key.into(), side, cause, version, rule, hiding })
     }
 
-    /// Returns the marker that `site` needs, and may take from its own history or from the other site.
+    /// If `site` serves a deleted object, returns its side and the delete marker that it needs. The marker comes from
+    /// its own history or from the `other` site.
     fn revived<'a>(&self, site: End<'a>, other: End<'a>) -> Option<(Side, &'a Hiding)> {
         let sends_purge =
             other.state.deleted_other == Some(Deleter::Client) && other.rule.is_some_and(|it| it.version_deletes);

@@ -17,13 +17,14 @@ pub(super) const FIRST_PLACE: u64 = 1 << 62;
 /// A link's backfill state: which existing versions are already covered, and the scan that replicates the rest.
 #[derive(Debug, Default)]
 pub(super) struct Existing {
-    /// All versions in this scope are at the peer, on their way, or part of the pass; `None`: only what changed since
-    /// the rule started.
+    /// The scope in which every version is at the peer, in transit, or part of the running backfill. `None` if the link
+    /// sends only what has changed since the rule started.
     covered: Option<Scope>,
-    /// Since when, if `covered` is `None`.
+    /// The starting point of replication, if `covered` is `None`.
     since: Option<Since>,
     pass: Option<Pass>,
-    /// A pass has compared since the link was loaded: positions in `progress` may be keys, which cannot be a floor.
+    /// Whether a backfill has compared keys since the link was loaded. The positions in `progress` may then be keys,
+    /// which cannot serve as the checkpoint's floor.
     has_compared: bool,
     /// A backfill may have left part of the scope to live replication.
     has_skipped: bool,
@@ -44,7 +45,7 @@ pub(super) struct Existing {
 struct Pass {
     until: Cursor,
     except: Option<Scope>,
-    /// Everything up to `until` has been taken in.
+    /// Whether the backfill has read every change up to `until`.
     is_read: bool,
     compares: bool,
 }
@@ -81,7 +82,7 @@ impl Existing {
             return self.cover_comparing(scope, is_wanted);
         }
         let earlier = self.covered.take();
-        // Sent without a gap until now. What a pass has yet to send does not count.
+        // The scope that has been replicated without a gap. What a running backfill has yet to send does not count.
         let sent = match &self.pass {
             Some(pass) => pass.except.clone(),
             None => earlier.clone(),
@@ -115,8 +116,8 @@ impl Existing {
         self.covered = Some(scope);
     }
 
-    /// A comparison finds what the feed lost, so it continues whatever the rule says of existing objects. It starts
-    /// at the first key again if it has passed keys under a narrower scope.
+    /// Applies the rule's new `scope` to a running comparison. The comparison finds what the change feed has lost, so
+    /// it continues even if the rule skips existing objects. It restarts at the first key if the scope has widened.
     fn cover_comparing(&mut self, scope: Scope, is_wanted: bool) {
         let earlier = match &self.since {
             // The rule did not copy existing objects before, and now does.

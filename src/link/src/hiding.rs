@@ -7,8 +7,8 @@
 use serde::{Deserialize, Serialize};
 use storage_model::version::{Birth, Hlc, Order, Version, VersionId, VersionKind};
 
-/// How long after the removal of a marker the deletion of its object still belongs to the same erasure. A later one deletes
-/// an object that was restored in between.
+/// The longest time between the removal of a delete marker and the permanent delete of its object for both to count as
+/// one erasure. After that, the object counts as having been restored in between.
 const ERASURE_MILLIS: u64 = 3_600_000;
 
 /// A delete marker that no link sends, and that hides a key's older versions.
@@ -39,7 +39,8 @@ impl Hiding {
         self.at != self.base.hlc.bits()
     }
 
-    /// Whether a site may take the marker, if it follows the other's expiries that were due until this time.
+    /// Whether another site may copy this marker. A client's delete always qualifies, and a lifecycle expiry only if it
+    /// was due by `expiries_until`.
     pub fn is_shared(&self, expiries_until: Option<Hlc>) -> bool {
         !self.is_expiry() || Some(Hlc::from_bits(self.at)) <= expiries_until
     }
@@ -128,7 +129,7 @@ impl History {
         (is_complete && !was_restored && !self.has_object()).then_some(Erasure { marker, substitute, objects })
     }
 
-    /// Returns the marker that a site needs if it still serves an older version of the key.
+    /// Returns the delete marker that any site needs which still serves an older version of this key.
     pub fn hiding(&self) -> Option<Hiding> {
         let has_object = self.has_object();
         let expired =

@@ -31,13 +31,13 @@ mod version_status;
 
 pub use version_status::VersionStatus;
 
-/// A clock that was set back by less is ignored: waiting until it catches up costs at most this.
+/// A clock that was set back by less than this is ignored, because timers are then late by at most this long.
 const CLOCK_SLACK_MS: Millis = 1_000;
 
 /// What is fixed for the lifetime of a [`Machine`].
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// It is used only for retry jitter.
+    /// The random seed, which is used only for retry jitter.
     pub seed: u64,
     pub relayed_deletes: RelayedDeletes,
 }
@@ -75,7 +75,7 @@ pub struct Machine {
     next_ticket: u64,
     flights: BTreeMap<PushId, Flight>,
     in_flight_bytes: u64,
-    /// Kept as a count, because every answer needs it and thousands of pushes may be in flight.
+    /// The number of retry rows in flight. It is stored because every response needs it, and `flights` may hold thousands.
     in_flight_rows: usize,
     next_push: PushId,
     /// Changes queued or in flight; rows are counted in `rows`.
@@ -90,7 +90,7 @@ pub struct Machine {
     is_counting: bool,
     /// No push before this time: a push reported that the peer is gone, and `PeerDown` has not come yet.
     paused_until: Millis,
-    /// The last wake-up the link asked for.
+    /// The time of the last wake-up that the link requested with [`Action::WakeAt`].
     woken_at: Option<Millis>,
     /// The time of the last event.
     seen_at: Millis,
@@ -274,13 +274,14 @@ impl Machine {
         self.progress.shrink();
     }
 
-    /// Whether changes may be sent now, window and bandwidth aside.
+    /// Whether the link may send: it is running and not suspended, and its peer is up. The send window and the
+    /// bandwidth limit are checked separately.
     fn is_open(&self) -> bool {
         let is_suspended = self.settings.suspend && !planted::has(Planted::SuspendedGoesOn);
         self.is_peer_up && !is_suspended && self.phase == Phase::Running
     }
 
-    /// The progress that this batch number belongs to.
+    /// Returns the progress tracker (of the backfill or of live changes) that the batch number `place` belongs to.
     fn progress_of(&mut self, place: u64) -> &mut Progress {
         if place >= FIRST_PLACE { &mut self.existing.progress } else { &mut self.progress }
     }
@@ -289,7 +290,7 @@ impl Machine {
         if item.is_existing() { &mut self.existing.pending } else { &mut self.pending }
     }
 
-    /// Forgets what is queued or in flight, to read it again from the settled cursor. Rows stay.
+    /// Discards the changes that are queued or in flight, so that they are reread from the checkpoint's cursor. Retry rows stay.
     fn rewind(&mut self, out: &mut Vec<Action>) {
         let was_ahead = self.is_reading || self.progress.taken() != self.progress.cursor().as_ref();
 
@@ -330,7 +331,8 @@ impl Machine {
         }
     }
 
-    /// The comparison will find again what was in flight, with everything else.
+    /// Handles an expired feed cursor: resumes reading at `head`, and starts a comparison with the peer. The comparison
+    /// also finds the changes that were in flight.
     fn on_expired(&mut self, head: Cursor, out: &mut Vec<Action>) {
         self.rewind(out);
         self.progress.go_on_at(head.clone());
@@ -371,7 +373,7 @@ impl Machine {
         self.follow_release_counter(now, out);
     }
 
-    /// The clock was set back: cuts every wait that was measured by the old clock.
+    /// Shortens every wait that was scheduled before the clock was set back.
     fn on_clock_back(&mut self, now: Millis) {
         self.pacer = Pacer::default();
         self.paused_until = now;
@@ -381,7 +383,7 @@ impl Machine {
         self.recorder.wait_no_longer(now);
     }
 
-    /// Decides what follows from the current state.
+    /// Appends the actions that the current state requires: transfers, reads, journal writes and the next wake-up.
     fn decide(&mut self, now: Millis, out: &mut Vec<Action>) {
         // What is published counts as delivered, even if the rest of its run must be sent again.
         self.finish_published(out);
@@ -421,8 +423,8 @@ impl Machine {
             && self.recorder.is_idle()
     }
 
-    /// Engages the brake if the waiting deletes are a mass. It runs before any push, so none of them has been sent
-    /// since they were taken in.
+    /// Engages the brake if the queued deletes are a mass delete. Call it before starting transfers, so that none of
+    /// the newly read deletes has been sent.
     fn apply_brake(&mut self, now: Millis, out: &mut Vec<Action>) {
         let Some(terms) = &self.settings.brake else { return };
         let decision = self.brake.decide(now, terms);

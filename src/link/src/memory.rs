@@ -70,7 +70,8 @@ impl MemoryStore {
         }
     }
 
-    /// A change without components to a live version. That of a null version has its birth, which says which write is meant.
+    /// Returns an empty change to a live version, or `None` if there is no such version. For a null version it includes
+    /// the creation record, which identifies the write.
     fn change_of(&self, key: &str, id: VersionId) -> Option<Version> {
         let birth = self.get(key, id).filter(|v| v.is_live())?.birth.clone();
         Some(Version { birth: birth.filter(|_| id.is_null()), ..Version::blank(key, id) })
@@ -277,7 +278,7 @@ impl MemoryStore {
         Stamp::new(self.tick(now, key), self.origin.clone())
     }
 
-    /// Joins a change into the record and moves its feed entry, both or neither. Returns whether the record changed.
+    /// Merges a change into a version's record, and moves its feed entry to the end. Returns whether the record changed.
     fn join(&mut self, now: u64, change: &Version) -> bool {
         if planted::has(Planted::EarlyPurgeForgotten)
             && !change.purges.is_empty()

@@ -5,13 +5,13 @@
 use storage_model::version::VersionId;
 use storage_object::publication::{BATCH_TORN, Progress, Slot};
 
-/// How a peer takes the changes of a link in commit order.
+/// How a peer applies the changes of a link in commit order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// It applies each change at once, so it gets one per round trip.
+    /// The peer applies each change at once, so it gets one change per round trip.
     #[default]
     Serial,
-    /// It stages changes out of sight, and says in the answer to a poll which of them it has published.
+    /// The peer stages changes where clients cannot see them, and its answer to a poll says which it has published.
     Staged,
 }
 
@@ -41,7 +41,7 @@ impl PollAnswer {
     }
 }
 
-/// Reads the peer's message, whose released format has only text for a problem.
+/// Converts the peer's answer to a poll. The released message format describes a problem only as text.
 impl From<Progress> for PollAnswer {
     fn from(Progress { published, is_lost, error, .. }: Progress) -> Self {
         let problem =
@@ -50,12 +50,12 @@ impl From<Progress> for PollAnswer {
     }
 }
 
-/// Whether a link keeps its promise at present, and what it waits for.
+/// Whether a link in commit order currently keeps its replica consistent, and which change it waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OrderState {
     /// The destination cannot stage changes, so it gets one per round trip.
     pub is_serial: bool,
-    /// `None` while the replica is consistent.
+    /// Why the replica may be inconsistent, or `None` while it is consistent.
     pub disorder: Option<Disorder>,
     pub blocker: Option<Blocker>,
 }

@@ -138,14 +138,14 @@ impl Projection {
     fn core_and_part(&self, version: &Version) -> Option<(Core, Option<Version>)> {
         let purges = self.purges(version);
         if let Some(purge) = version.purged() {
-            // What the version was before its purge may be forgotten, on one site earlier than on another. A guard
-            // that came with another purge has no effect until one makes all purges void.
+            // Only the permanent deletes are compared, because each site may drop the rest of a deleted version at its
+            // own time. An Object Lock change that came with another delete has no effect until one voids all deletes.
             let remains = Version { purges, ..Version::blank(&version.key, version.id) };
             let is_sent = !remains.purges.is_empty() && !self.is_too_old(&remains);
             let core = if is_sent && self.sends_from(&purge.origin) { Core::Gone } else { Core::Settled };
             return Some((core, (is_sent && self.covers(version)).then_some(remains)));
         }
-        // Each site makes the markers of its own lifecycle.
+        // Each site creates the delete markers of its own lifecycle rules.
         if version.is_expiry_marker() {
             return None;
         }
@@ -170,9 +170,8 @@ impl Projection {
         if self.covers(version) {
             return Some((core, Some(part)));
         }
-        // By the tags held here the rule does not cover it. The answering side gives its state all the same, because
-        // the asking side may have changed the tags since so that the rule covers it. So it does where an access list
-        // came before the version.
+        // With its local tags, the version is outside the rule. The responding site still reports its state, because
+        // the requesting site may have changed the tags since. The same applies if an ACL arrived before the version.
         (is_born || part.access.is_some()).then(|| (state(), None))
     }
 
@@ -187,7 +186,7 @@ impl Projection {
         self.since.is_some_and(|at| part.max_hlc().millis() < at)
     }
 
-    /// Birth, tags and access control list, as far as the link sends them.
+    /// Returns the version reduced to its creation record, tags and ACL, as far as the link sends them.
     fn whole(&self, version: &Version) -> Version {
         let mut whole = Version { later_guards: Guards::default(), purges: Purges::default(), ..version.clone() };
         whole.birth.iter_mut().for_each(|birth| birth.guards = Guards::default());
@@ -226,7 +225,7 @@ impl Projection {
         if self.object_lock { guards } else { Guards::default() }
     }
 
-    /// The purges the link sends, void ones included.
+    /// Returns the version's permanent deletes that the link sends, including those that Object Lock has made void.
     fn purges(&self, version: &Version) -> Purges {
         let mut purges = version.purges.clone();
         purges.retain(|stamp| self.sends_purge(stamp) && self.sends_from(&stamp.origin));

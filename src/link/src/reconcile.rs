@@ -241,9 +241,9 @@ pub struct Descent {
     here: Vec<Item>,
     /// Ranges whose digests to ask for next, each with its slice of `here`.
     open: Vec<Span>,
-    /// Ranges whose items to ask for, last first.
+    /// The ranges whose items are still to be requested. The last one is requested first.
     leaves: Vec<Span>,
-    /// Items of the last leaf that have arrived so far.
+    /// The peer's items that have arrived so far for the last range in `leaves`.
     there: Vec<Item>,
     differences: Vec<Difference>,
     /// The local versions found so far that were permanently deleted at the peer.
@@ -345,7 +345,8 @@ impl Descent {
         self.differences
     }
 
-    /// Splits a range into about equal parts that end at keys; `None`: it has only one key to end at.
+    /// Splits a key range into about equal parts, with boundaries between keys. Returns `None` if that gives fewer than
+    /// two parts.
     fn split(&self, span: &Span) -> Option<Vec<Span>> {
         let step = (span.to - span.from).div_ceil(FANOUT).max(1);
         let mut parts: Vec<Span> = Vec::with_capacity(FANOUT);

@@ -2,7 +2,7 @@
 //! gets larger batches instead of a queue. A failed write is retried unchanged until it is durable.
 use super::{Action, Checkpoint, Millis, Record};
 
-/// Pause before a failed record is asked for again: doubles from 100 ms up to 5 s, so that a journal that recovers is
+/// The first pause before a failed journal write is retried. It doubles up to 5 s, so that a journal that recovers is
 /// used within seconds.
 const AGAIN_MIN_MS: Millis = 100;
 const AGAIN_MAX_MS: Millis = 5_000;
@@ -14,7 +14,7 @@ pub(super) struct Recorder {
     outstanding: Option<(u64, Record)>,
     failures: u32,
     again_at: Option<Millis>,
-    /// The checkpoint last asked to be recorded.
+    /// The checkpoint of the last journal write that was requested.
     last: Checkpoint,
 }
 

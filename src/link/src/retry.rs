@@ -16,16 +16,17 @@ pub const ROWS_MAX: usize = 10_000;
 const BACKOFF_MIN_MS: Millis = 100;
 /// The longest pause: a peer that recovers is used again within five minutes.
 const BACKOFF_MAX_MS: Millis = 5 * 60 * 1000;
-/// What waits for a clock is tried again within this time, because a clock may be set right at any moment.
+/// The longest wait before retrying a version that is dated ahead of the peer's clock, which may be corrected at any moment.
 const CLOCK_WAIT_MAX_MS: Millis = 60_000;
-/// A version is parked after this many refusals in a row: one may mean that a grant is on its way, five do not.
+/// A version is parked after this many refusals in a row. A single refusal may only mean that a grant has yet to apply.
 const REFUSALS_MAX: u32 = 5;
-/// The same for missing rights, which may take a quarter of an hour to spread: about that long.
+/// A version is parked after this many permission errors in a row. The attempts take about a quarter of an hour, which
+/// is how long new permissions may need to propagate.
 const DENIALS_MAX: u32 = 16;
 /// The text stored in `last_error` while a version's timestamp is too far ahead of the peer's clock.
 pub(super) const CLOCK_AHEAD: &str = "clock_ahead";
 
-/// `last_error` of a version that waits for an older one of its key.
+/// The text stored in `last_error` while a version waits for an older version of its key.
 const BEHIND: &str = "waiting for an older version of the same key that failed to replicate";
 
 /// Identifies a retry row by object key and version ID.
@@ -49,12 +50,12 @@ pub(super) struct Entry {
 pub(super) struct Rows {
     rows: BTreeMap<RowId, Entry>,
     due: BTreeSet<(Millis, RowId)>,
-    /// Rows changed since the last record was built.
+    /// The retry rows that have changed since the last journal write was built.
     touched: BTreeSet<RowId>,
     pub(super) pending: Pending,
     parked: BTreeMap<Reason, u64>,
     clock_ahead: u64,
-    /// The peer orders versions by arrival: of each key only the row that has waited longest may be due.
+    /// Whether the peer orders versions by arrival. If so, only the longest-waiting retry row of each key may be due.
     by_arrival: bool,
 }
 
@@ -272,7 +273,7 @@ impl Rows {
         (upserts, deletes)
     }
 
-    /// Every change of a row goes through here, so that the counts and the due list always agree.
+    /// Changes a retry row. Every change goes through this function, so that the counts and the list of due rows always agree.
     fn alter(&mut self, id: &RowId, change: impl FnOnce(&mut Entry)) {
         let Some(mut entry) = self.take(id) else { return };
         change(&mut entry);
@@ -292,8 +293,8 @@ impl Rows {
         self.rows.insert(id, entry);
         self.update_due_of_key(&key);
     }
-    /// If the peer orders by arrival: makes only the row due that has waited longest of this key, and none while that
-    /// one is parked.
+    /// If the peer orders versions by arrival, schedules only the longest-waiting retry row of this key, and none while
+    /// that row is parked.
     fn update_due_of_key(&mut self, key: &str) {
         if !self.by_arrival {
             return;

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use storage_core::feed::Interest;
 use storage_model::version::{Stamp, Version, VersionId, VersionKind};
 
-/// What a version counts for besides its body, in window and bandwidth, so that deletes are not free.
+/// The bytes that each version counts against the send window and the bandwidth limit besides its data, so that deletes
+/// count too.
 const HEAD_BYTES: u64 = 256;
 
 /// Which objects of a bucket a rule covers; all conditions must hold.
@@ -199,7 +200,8 @@ pub(super) fn weight(body_bytes: u64) -> u64 {
     body_bytes.saturating_add(HEAD_BYTES)
 }
 
-/// A larger version is streamed at the peer's pace, and never takes more memory than this.
+/// The most that one version counts against the limit on bytes in flight. A larger version is streamed at the peer's
+/// pace, and never takes more memory than this.
 const STREAMED_BYTES: u64 = 4 << 20;
 
 /// Returns how much of the link's limit on bytes in flight a change of `weight` bytes uses. The value is capped, so

@@ -11,21 +11,22 @@ use storage_model::version::VersionId;
 use storage_object::copies::References;
 use storage_object::publication::{Poll, STAGED_CHANGES_MAX, Slot};
 
-/// A copy of this size waits until the peer can take its data from the source. A smaller one is sent sooner than that.
+/// A copied object of at least this size waits until the peer has its source, so that its data need not be sent. For a
+/// smaller copy, sending the data is faster.
 const WAITING_COPY_BYTES_MIN: u64 = 1 << 20;
 /// The most empty slots that one poll lists behind the oldest batch.
 const OMISSIONS_MAX: usize = 1_024;
 /// The longest backoff of the change that all others wait for.
 const BLOCKER_PAUSE_MAX_MS: Millis = 5_000;
 
-/// How far a change has come.
+/// The state of a numbered change on its way to publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It is a delete that the brake holds.
+    /// The change is a delete that the mass-delete brake holds.
     Held,
     Waiting,
     Flying,
-    /// It has a row in [`Sequence::failures`].
+    /// The change has failed, and has a row in [`Sequence::failures`].
     Failed,
     Staged(Outcome),
 }
@@ -43,7 +44,7 @@ pub(super) struct Entry {
 #[derive(Debug, Default)]
 pub(super) struct Sequence {
     pub run: u64,
-    /// It is fixed for the run, because it decides what the acknowledgement of a push means.
+    /// Whether the peer stages changes. The mode is fixed for the run, because it decides what an acknowledgement means.
     mode: Mode,
     /// The number of the next slot.
     next: u64,
@@ -62,16 +63,17 @@ pub(super) struct Sequence {
     pub has_omissions: bool,
     /// The polls that have not been answered.
     pub open_polls: usize,
-    /// How many numbers the peer has room for, if it has refused one.
+    /// How many slots the peer can stage at once. It is known only after the peer has refused a change for lack of space.
     room: Option<u64>,
     /// The backoff of failed changes. Unlike the rows in the journal, these are not overtaken.
     pub failures: Rows,
-    /// Why the peer does not publish what it has.
+    /// Why the peer cannot publish the changes that it has staged.
     pub error: Option<String>,
 }
 
 impl Sequence {
-    /// Forgets every change, and begins a new run. Its name is a time, because the epoch can repeat after a journal is lost.
+    /// Discards every change, and begins a new run. The run's ID is a timestamp, because an epoch can repeat after a
+    /// journal is lost.
     pub fn restart(&mut self, now: Millis, mode: Mode) {
         *self = Sequence { run: now.max(self.run + 1), mode, ..Sequence::default() };
     }
@@ -276,7 +278,7 @@ impl Sequence {
         self.mode == Mode::Staged && self.error.is_none() && self.published < complete
     }
 
-    /// Returns the question for the peer, without the link's names, unless everything is published.
+    /// Returns the poll to send to the peer, or `None` if everything is published. The caller adds the link's names.
     pub fn poll(&mut self) -> Option<Poll> {
         self.has_omissions = false;
         let published = self.published;

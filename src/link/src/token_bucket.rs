@@ -3,11 +3,11 @@
 //!
 //! Interactive rules have priority over bulk rules, except for one turn in eight, so bulk traffic is never starved.
 
-/// Unused time that may be caught up on: 100 ms smooth out jitter without a burst.
+/// How much unused bandwidth may be saved up, as a time. 100 ms smooths out jitter without allowing a large burst.
 const BURST_MICROS: u64 = 100_000;
-/// How often in a row a bulk link gives way.
+/// How many times in a row a bulk link yields to an interactive one.
 const GIVES_WAY: u32 = 7;
-/// How long a bulk link waits after it gave way.
+/// How long a bulk link waits after it has yielded to an interactive one.
 const GIVE_WAY_MICROS: u64 = 1_000;
 
 /// The priority class of traffic under a bandwidth limit.
@@ -20,7 +20,7 @@ pub enum Class {
 /// The state of one bandwidth limit.
 #[derive(Debug, Default)]
 pub struct TokenBucket {
-    /// Bytes a second; `None`: no limit.
+    /// The limit in bytes per second, or `None` if there is no limit.
     rate: Option<u64>,
     free_at_micros: u64,
     gave_way: u32,

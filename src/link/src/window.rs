@@ -15,7 +15,7 @@ pub(super) struct Queue {
     len: usize,
 }
 
-/// Changes of one key; exists while a change of the key waits or is in flight.
+/// The queued changes of one key. A lane exists while a change of the key is queued or in flight.
 #[derive(Debug, Default)]
 struct Lane {
     waiting: VecDeque<Item>,
@@ -105,7 +105,7 @@ pub(super) struct Pacer {
     free_at_micros: u64,
 }
 
-/// Unused time that may be caught up on: 100 ms smooth out the shell's jitter without a burst.
+/// How much unused bandwidth may be saved up, as a time. 100 ms smooths out timer jitter without allowing a large burst.
 const BURST_MICROS: u64 = 100_000;
 
 impl Pacer {

@@ -15,7 +15,8 @@ impl Scope {
         Selection { filter: plain(&self.filter), excluded: self.yields_to.iter().map(plain).collect() }
     }
 
-    /// Whether this scope sent every part that `now` sends of an object which both cover and this site wrote.
+    /// Whether this earlier scope sent every part of a version (such as tags) that the scope `now` sends. Only objects
+    /// that both scopes cover and that this site wrote are considered.
     fn sent_all_parts_of(&self, now: &Scope) -> bool {
         let (filter, yields_to) = (now.filter.clone(), now.yields_to.clone());
         let (delete_markers, version_deletes, forward_all) = (true, true, true);

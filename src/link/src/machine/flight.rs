@@ -7,7 +7,7 @@ use crate::scope::{self, Item};
 use crate::sequence::Stage;
 use crate::{Action, Failure, Machine, Millis, Outcome, PushId, Reason, Settings, Why};
 
-/// Pause after a push reported that the peer is gone, unless `PeerDown` comes first as it should.
+/// How long sending pauses after a transfer reports that the peer is gone. Normally `PeerDown` arrives before the pause ends.
 const PEER_GONE_PAUSE_MS: Millis = 1_000;
 
 /// A transfer to the peer that is awaiting its response.
@@ -92,7 +92,7 @@ impl Machine {
         }
     }
 
-    /// Turns a change into a row because an older version of its key has failed: so it holds back only its own key.
+    /// Turns a change into a retry row because an older version of its key has failed, so that it delays only its own key.
     fn wait_for_older(&mut self, now: Millis, item: Item) {
         let row = item.row_id();
         self.land_at_brake(&item, false);
@@ -234,7 +234,7 @@ impl Machine {
         }
     }
 
-    /// Tells the brake that a delete is no longer waiting; `counts`: it counts as sent.
+    /// Tells the brake that a delete is no longer queued. If `counts` is set, the brake counts the delete as sent.
     pub(super) fn land_at_brake(&mut self, item: &Item, counts: bool) {
         let Some(terms) = &self.settings.brake else { return };
 
@@ -249,7 +249,7 @@ impl Machine {
         self.queue.land(key, back, self.settings.by_arrival);
     }
 
-    /// Takes a push out of flight; `None`: a rewind has forgotten it.
+    /// Removes a transfer from those in flight and returns it. Returns `None` if a rewind has discarded it.
     pub(super) fn land(&mut self, id: PushId) -> Option<Flight> {
         let flight = self.flights.remove(&id)?;
         self.in_flight_bytes -= scope::room(flight.weight);

@@ -9,8 +9,8 @@ use crate::{Action, Change, Machine};
 use storage_core::feed::Cursor;
 use storage_model::version::Version;
 
-/// Versions taken in and not yet at the peer, as a multiple of the window: enough to keep the window
-/// full while the feed is read, and a bound on memory.
+/// The most versions that are read and not yet at the peer, as a multiple of the send window. This bounds memory, and
+/// is enough to keep the window full while the change feed is read.
 const INTAKE_WINDOWS: usize = 4;
 
 impl Machine {

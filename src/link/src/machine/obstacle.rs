@@ -14,7 +14,7 @@ use storage_model::version::{Version, VersionId};
 const OVERTAKE_AFTER_MILLIS: Millis = 30_000;
 
 impl Machine {
-    /// Returns why the oldest change fails, if it does.
+    /// Returns the failure that blocks the oldest change of a link in commit order, if there is one.
     pub fn obstacle(&self) -> Option<Obstacle<'_>> {
         if let Some(error) = &self.sequence.error {
             return Some(Obstacle { is_parked: false, error });
@@ -28,7 +28,8 @@ impl Machine {
         Some(Obstacle { is_parked: row.state == RowState::Parked, error: &row.last_error })
     }
 
-    /// Returns the oldest live versions that have failed. For a full peer, all that it still lacks count.
+    /// Returns up to `limit` of the oldest live versions that have failed. If the peer is out of space (`is_full`),
+    /// returns instead the oldest with object data that it still lacks.
     pub fn held_up(&self, is_full: bool, limit: usize) -> Vec<Version> {
         let has_failed = |entry: &Entry| self.sequence.failures.get(&entry.item.row_id()).is_some();
         let entries = self.sequence.entries().map(|(_, entry)| entry).filter(|entry| self.is_lacking(entry));
@@ -62,7 +63,7 @@ impl Machine {
         self.last_error.as_deref()
     }
 
-    /// Lets the brake judge deletes that are to go ahead of the link.
+    /// Checks deletes that are to overtake the link against the mass-delete brake, and then sends or postpones them.
     pub(super) fn on_deletes_proposed(
         &mut self,
         now: Millis,
@@ -104,7 +105,7 @@ impl Machine {
         entry.item.change.version.is_live() && !is_staged && entry.stage != Stage::Held
     }
 
-    /// Skips as many of these changes as there is room for rows, and returns that number.
+    /// Skips the changes with these numbers, as far as the limit on retry rows allows, and returns how many were skipped.
     pub(super) fn skip_all(&mut self, now: Millis, mut numbers: Vec<u64>, cause: SkipCause) -> usize {
         numbers.truncate(ROWS_MAX.saturating_sub(self.rows.len()));
         numbers.iter().for_each(|number| self.skip_change(now, *number, cause));

@@ -14,7 +14,7 @@ use crate::{SkipCause, Why};
 use storage_core::feed::Cursor;
 use storage_object::publication::Poll;
 
-/// The most unanswered polls of a run. A further one starts only to tell the peer about a slot that stays empty.
+/// The most unanswered polls in one run. A poll starts beside an unanswered one only to report a slot that stays empty.
 const POLLS_MAX: usize = 4;
 
 /// The state of a link in commit order that outlasts a rewind.
@@ -24,7 +24,7 @@ pub(crate) struct Ordering {
     peer_mode: Option<Mode>,
     /// The changes must be read and numbered again.
     pub(super) needs_new_run: bool,
-    /// The order was left in a way that [`Machine::disorder`] does not show, and that has yet to be reported.
+    /// Whether commit order was broken in a way that [`Machine::disorder`] does not show, and that has yet to be reported.
     was_disturbed: bool,
     /// Whether there was a [`Disorder`] at the last report.
     had_disorder: bool,
@@ -46,7 +46,7 @@ impl Machine {
         self.sequence.blocker().map(|number| self.sequence.get(number).item.change.pending_since)
     }
 
-    /// Whether the next publication leaves the replica inconsistent, if the order is exact only after `settles_at`.
+    /// Whether the next publication leaves the replica inconsistent. Changes committed up to `settles_at` count as out of order.
     pub fn is_out_of_order(&self, settles_at: Option<Millis>) -> bool {
         let is_settling = self.blocked_since().zip(settles_at).is_some_and(|(since, settles_at)| since <= settles_at);
         is_settling || self.disorder().is_some()
@@ -82,7 +82,8 @@ impl Machine {
         }
     }
 
-    /// Whether the order was left since the last call. The replica is then inconsistent until it has all changes made so far.
+    /// Whether commit order was broken since the last call. The replica is then inconsistent until it has all changes
+    /// made so far.
     pub(crate) fn take_disturbance(&mut self) -> bool {
         // The end of a disorder counts too: its last version was sent in its present state, which may be ahead of the order.
         let has_disorder = self.disorder().is_some();
@@ -109,7 +110,7 @@ impl Machine {
         Some(number)
     }
 
-    /// Notes how the peer takes changes. The present run cannot change its mode, so it ends.
+    /// Records whether the peer stages changes or applies them at once. A run cannot change its mode, so a new mode ends it.
     pub(crate) fn set_peer_mode(&mut self, mode: Mode) {
         // A peer that was rolled back after a crash shows half a batch, until that is sent again.
         let was_rolled_back = self.ordering.peer_mode == Some(Mode::Staged) && mode == Mode::Serial;
@@ -119,7 +120,7 @@ impl Machine {
         self.ordering.peer_mode = Some(mode);
     }
 
-    /// Forgets the numbered changes, as part of a rewind.
+    /// Starts a new run, as part of a rewind. The numbered changes of the previous run are discarded.
     pub(super) fn begin_run(&mut self) {
         self.sequence.restart(self.seen_at, self.ordering.peer_mode.unwrap_or_default());
         self.ordering.needs_new_run = false;
@@ -145,7 +146,8 @@ impl Machine {
         }
     }
 
-    /// Shows a new change to the brake. A held delete keeps its number, so nothing after it is published.
+    /// Checks a new change against the brake, and returns its initial stage. A held delete keeps its number, so nothing
+    /// after it is published.
     fn first_stage(&mut self, change: &Change) -> Stage {
         let is_held = self.settings.brake.as_ref().is_some_and(|terms| self.brake.holds(terms, change));
         if !is_held {
@@ -268,7 +270,8 @@ impl Machine {
         }
     }
 
-    /// Returns the next question about publication. While another is unanswered, there is one only if it has news for the peer.
+    /// Returns the next poll that asks the peer what it has published. While another poll is unanswered, returns one
+    /// only if there are new empty slots to report.
     pub(crate) fn next_poll(&mut self, is_polling: bool) -> Option<Poll> {
         let would_repeat = is_polling && !self.sequence.has_omissions;
         if self.sequence.mode() == Mode::Serial || would_repeat {
@@ -278,7 +281,7 @@ impl Machine {
     }
 
     pub(crate) fn on_polled(&mut self, run: u64, answer: PollAnswer) {
-        // The peer says this only once, so it also counts in the answer to an earlier run.
+        // The peer reports a partly published batch only once, so the report counts even in the answer to an earlier run.
         self.ordering.was_disturbed |= answer.problem == Some(PollProblem::BatchTorn);
 
         // The numbers of an earlier run mean other changes.
