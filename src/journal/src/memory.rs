@@ -32,7 +32,7 @@ impl Default for MemoryJournal {
 struct State {
     links: BTreeMap<LinkId, Link>,
     inbound: BTreeMap<String, u64>,
-    /// In the order in which they were seen.
+    /// The recorded conflicts, in the order in which they were seen.
     conflicts: Vec<Conflict>,
     specs: BTreeMap<String, (u64, String)>,
     command_states: BTreeMap<String, String>,
@@ -44,7 +44,7 @@ struct State {
 
 #[derive(Default)]
 struct Link {
-    /// Who owns the link; empty: nobody.
+    /// The holder of the link's lease, or an empty string if there is none.
     holder: String,
     epoch: u64,
     /// Until when the claim holds, or since when nobody owns the link; Unix milliseconds.

@@ -90,7 +90,7 @@ pub struct Settings {
 pub struct PostgresJournal {
     pool: PgPool,
     calls: Queue,
-    /// Leases would expire if their renewals waited behind the other calls.
+    /// A separate queue for lease renewals. Leases would expire if their renewals waited behind the other calls.
     renewals: Queue,
     settings: Settings,
     /// When a table was first found missing, unless a statement has succeeded since.

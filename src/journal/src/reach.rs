@@ -25,7 +25,7 @@ struct SinceColumn {
     remade: Option<u64>,
 }
 
-/// Cursors are opaque and have about a hundred bytes: as arrays of numbers they are long but simple.
+/// The stored form of a running backfill. Its cursors, of about a hundred bytes, become JSON arrays of numbers.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PassColumn {

@@ -30,9 +30,9 @@ fn is_postgres(e: &sqlx::Error) -> bool {
     e.as_database_error().is_some_and(|d| d.try_downcast_ref::<PgDatabaseError>().is_some())
 }
 
-/// Nearly all errors may pass: a full disk, a server that starts, stops or fails over. Retrying does not help with a
-/// file that is corrupt or not a database (SQLITE_CORRUPT, SQLITE_NOTADB), with what tables, permissions or types do
-/// not allow (SQLSTATE classes 42 and 22), or with values that cannot be decoded.
+/// Classifies a database error. Most are temporary, such as a full disk or a server that starts, stops or fails over.
+/// Retrying does not help with a file that is corrupt or not a database (SQLITE_CORRUPT, SQLITE_NOTADB), with schema,
+/// permission or type errors (SQLSTATE classes 42 and 22), or with values that cannot be decoded.
 impl From<sqlx::Error> for Error {
     fn from(e: sqlx::Error) -> Self {
         let is_lasting = match &e {

@@ -155,14 +155,14 @@ fn state_word(state: RowState) -> &'static str {
     }
 }
 
-/// A link's number and epoch; `None`: it was never claimed.
+/// Returns a link's database ID and epoch, or `None` if it was never claimed.
 async fn find(db: &mut SqliteConnection, link: &LinkId) -> Result<Option<(i64, u64)>, Error> {
     let sql = "SELECT id, epoch FROM link WHERE rule = ? AND bucket = ? AND peer = ?";
     let found = sqlx::query(sql).bind(&link.rule).bind(&link.bucket).bind(&link.peer).fetch_optional(db).await?;
     found.map(|r| Ok((r.try_get("id")?, uint(&r, "epoch")?))).transpose()
 }
 
-/// The number of a link, if its current epoch is this one.
+/// Returns a link's database ID, or [`Error::Fenced`] unless `epoch` is its current epoch.
 async fn owned(db: &mut SqliteConnection, link: &LinkId, epoch: u64) -> Result<i64, Error> {
     match find(db, link).await? {
         Some((id, current)) if current == epoch => Ok(id),

@@ -93,7 +93,7 @@ impl StoredJournal {
 
     /// Replaces the working copy.
     pub async fn install(&self, file: NamedTempFile) -> Result<(), Error> {
-        // Until the store has it, this may be the only copy.
+        // The file is synced because it may be the only copy of the journal until the store has it.
         self.replace(blocking(move || file.as_file().sync_all().map(|()| file)).await?)
     }
 

@@ -9,7 +9,8 @@ use sqlx::{Connection, PgConnection};
 use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 
-/// More than the database can have lost. Adding it keeps the numbers of lost commits from being used again.
+/// The amount added to each catalog's revision after a server change. It exceeds the number of commits that can have
+/// been lost, so that their revisions are never reused.
 const REVISION_GAP: i64 = 1 << 32;
 const EPOCH_GAP: i64 = 1 << 10;
 /// Replicators commit every few seconds, so a server whose last commit is older than this may come from a backup.
@@ -18,9 +19,9 @@ const FAILOVER_MAX: Duration = Duration::from_secs(120);
 /// A running PostgreSQL server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Server {
-    /// When its process started.
+    /// When the server's process started.
     started: String,
-    /// Its timeline, which a promotion changes, and the ID of our table, which loading a dump changes.
+    /// The server's timeline, which a promotion changes, and the ID of the journal's table, which loading a dump changes.
     history: String,
     /// Whether commits wait for a standby.
     is_synchronous: bool,
@@ -37,7 +38,8 @@ enum Succession {
     Rewound,
 }
 
-/// `last_commit_age` is the age of the last commit that `current` has taken over, if it knows that.
+/// Classifies the change from the `previous` server to the `current` one. `last_commit_age` is the age of the last
+/// commit that `current` has taken over, if it knows that.
 fn succession(previous: &Server, current: &Server, last_commit_age: Option<Duration>) -> Succession {
     if previous.history == current.history {
         return if previous.started == current.started { Succession::None } else { Succession::Restarted };
@@ -94,7 +96,8 @@ pub(super) async fn has_only_asynchronous_standbys(db: &mut PgConnection) -> boo
     sqlx::query_scalar(sql).fetch_one(db).await.unwrap_or(false)
 }
 
-/// Invalidates what the running replicators remember, and tells the catalogs when that happened.
+/// Raises all link epochs and catalog revisions, so that running replicators cannot rely on what they remember. Also
+/// writes the current time into these `notes` of the catalogs.
 async fn distrust(db: &mut PgConnection, notes: &[&str]) -> sqlx::Result<()> {
     // A link that continued from its position in memory would never repeat the retries whose rows were lost.
     let fence = sqlx::query("UPDATE link_owner SET epoch = epoch + $1 WHERE epoch <= $2");

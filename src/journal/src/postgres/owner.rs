@@ -12,12 +12,12 @@ use sqlx::{Connection as _, Row as _};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The SQL here counts in milliseconds.
+/// Converts a duration to the milliseconds that this module's SQL statements take.
 fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-/// The owner's row; `None`: the link was never claimed.
+/// Reads the row with a link's lease holder and whether the lease is valid, or `None` if the link was never claimed.
 async fn owner(db: &mut PgConnection, link: &LinkId) -> Result<Option<PgRow>, sqlx::Error> {
     let sql = "SELECT o.holder, o.expires > clock_timestamp() AS is_held
          FROM link_owner o JOIN link l ON l.id = o.link WHERE l.rule = $1 AND l.bucket = $2 AND l.peer = $3";

@@ -4,8 +4,8 @@
 use sqlx::{PgConnection, Row};
 use std::collections::BTreeSet;
 
-/// The order in which the two connections ask. A pooler that reuses its last session gives both the same one, and a
-/// pooler that takes its sessions in turn gives one of them two.
+/// The order in which two connections query their server session. A pooler that reuses its last session gives both the
+/// same one, and a pooler that rotates its sessions gives one connection two different ones.
 const TURNS: [usize; 8] = [0, 0, 1, 1, 0, 1, 0, 0];
 
 /// Whether each of two connections has a server session of its own.

@@ -46,7 +46,7 @@ impl Writes {
                 drop(db);
                 replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| _ = reply.send(outcome));
             };
-            // As a task, it would wait behind all busy links again after each statement.
+            // The commit gets its own thread, because an async task would wait behind all busy links after each statement.
             tokio::task::spawn_blocking(|| Handle::current().block_on(committing));
         }
         outcome.await.unwrap_or_else(|_| Err(Error::Unavailable("the process is stopping".into())))

@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 
 type Reply = oneshot::Sender<Result<(), Error>>;
 
-/// What the store has of a working copy.
+/// The head and the layout that the store has of a working copy when its writer starts.
 pub(crate) struct Start {
     pub(super) head: Head,
     pub(super) layout: Layout,
@@ -37,7 +37,7 @@ pub(crate) struct Writer {
 struct Task {
     journal: StoredJournal,
     connection: Arc<Mutex<SqliteConnection>>,
-    /// It stays open, because closing it would release SQLite's lock.
+    /// The database file. It stays open, because closing it would release SQLite's lock.
     file: Arc<File>,
     head: Head,
     layout: Layout,
