@@ -81,7 +81,7 @@ type Handler = Arc<dyn Fn(Caller, &[u8]) -> BoxFuture<'static, Result<Vec<u8>, C
 /// Sends requests to peers, and passes theirs to the handler of each topic.
 pub struct SiteChannel {
     peers: Arc<dyn Peers>,
-    /// `None` once the replicator has stopped.
+    /// The handler of each topic, or `None` once the replicator has stopped.
     handlers: Mutex<Option<BTreeMap<&'static str, Handler>>>,
     handled_bytes: Semaphore,
     held: watch::Sender<BTreeSet<String>>,
@@ -108,7 +108,7 @@ impl SiteChannel {
         self.held.send_replace(peers);
     }
 
-    /// Waits for a short time, and fails if the peer is still held.
+    /// Waits briefly while [`SiteChannel::hold`] delays this peer, and fails if it is still delayed afterwards.
     pub async fn until_released(&self, peer: &str) -> Result<(), CallError> {
         let is_held = self.held.borrow().contains(peer);
         if is_held && timeout(HOLD_MAX, self.held.subscribe().wait_for(|held| !held.contains(peer))).await.is_err() {

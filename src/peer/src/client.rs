@@ -133,7 +133,7 @@ struct Shared {
     has_nodes: bool,
     pieces: Arc<Semaphore>,
     extra_reads: Arc<Semaphore>,
-    /// In the main session, the way to the pooled one.
+    /// In the main session, the state that opens and holds the pooled session.
     pooling: OnceLock<Pooling>,
     /// In the pooled session, its pool.
     pool: Option<Pool>,

@@ -27,7 +27,8 @@ pub const INLINE_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes of frames that wait for the writer; further senders wait in their own tasks. Twice the largest
 /// inline body, so that one is written while the next is prepared.
 const OUTBOX_BYTES: usize = 2 << 20;
-/// The same for a pooled session, whose link may be so slow that an urgent frame must not find more ahead of it.
+/// The most bytes of frames that wait for the writer in a pooled session. Its link may be so slow that an urgent frame
+/// must not find more ahead of it.
 pub(super) const POOLED_OUTBOX_BYTES: usize = 2 * DATA_BYTES_MAX + 1024;
 /// How many bodies of each of the two priorities a sender may have partly sent in a pooled session.
 pub(super) const POOLED_BODIES_PER_PRIORITY: usize = 6;
@@ -270,7 +271,7 @@ pub struct FrameReader<R> {
     stream: R,
     buffer: BytesMut,
     silence_max: Duration,
-    /// When the silence becomes too long. Only received bytes move it, not another call.
+    /// When the idle timeout expires. Only received bytes postpone it, and a new read does not.
     silent_at: Instant,
     heard_at: Instant,
     read: Arc<AtomicU64>,
@@ -284,7 +285,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         FrameReader { stream, buffer: BytesMut::with_capacity(READ_BYTES), silence_max, silent_at, heard_at, read }
     }
 
-    /// Moves the timeout to what `deadline` makes of the time of the last received byte. Returns whether that is still ahead.
+    /// Sets the idle timeout to the time that `deadline` computes from the arrival of the last byte. Returns whether
+    /// that time is still in the future.
     pub(super) fn extend_timeout(&mut self, deadline: impl FnOnce(Instant) -> Instant) -> bool {
         self.silent_at = deadline(self.heard_at);
         self.silent_at > Instant::now()

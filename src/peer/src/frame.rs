@@ -220,7 +220,7 @@ impl Frame {
     }
 }
 
-/// The size of the first frame in `buffer`, its length word included; `None`: that word is not complete yet.
+/// Returns the size of the first frame in `buffer`, including its length prefix, or `None` if that prefix is incomplete.
 fn announced(buffer: &[u8]) -> Result<Option<usize>, Error> {
     let Some(word) = buffer.first_chunk() else { return Ok(None) };
     match u32::from_be_bytes(*word) as usize {
@@ -263,7 +263,7 @@ fn assemble(stream: u32, (kind, flags, head, raw): Parts<'_>) -> Result<Bytes, E
     Ok(out.freeze())
 }
 
-/// The length word of a frame, with room for the rest.
+/// Returns a buffer that holds a frame's length prefix and has capacity for the rest of the frame.
 fn begin(length: usize) -> Result<BytesMut, Error> {
     let word = u32::try_from(length).ok().filter(|_| length <= FRAME_BYTES_MAX);
     let word = word.ok_or(Error::Oversized { bytes: length as u64 })?;
@@ -378,7 +378,7 @@ impl Message {
     }
 }
 
-/// Encodes fields with a single value, number 1.
+/// Encodes a payload that has a single field, with the number 1.
 fn single<T: minicbor::Encode<()> + minicbor::CborLen<()>>(value: &T) -> Vec<u8> {
     let mut fields = Fields::default();
     fields.put(1, value);

@@ -32,7 +32,7 @@ const SPAN_BYTES_MAX: usize = 96 << 20;
 const SPAN_SEGMENTS_MAX: usize = 1 << 15;
 /// A segment of this size holds more than pings and credit.
 const BUSY_SEGMENT_BYTES: usize = 2 << 10;
-/// How long a pool counts as busy after such a segment.
+/// How long a pool counts as busy after a segment of at least `BUSY_SEGMENT_BYTES`.
 const BUSY_FOR: Duration = Duration::from_secs(5);
 /// How long the network counts as the limit after data has had to wait for it.
 const LIMITED_FOR: Duration = Duration::from_secs(2);

@@ -194,7 +194,7 @@ struct Authenticated<S> {
     known: KnownPeer,
 }
 
-/// Who called, after the TLS handshake.
+/// The kind of client that has connected, as known after the TLS handshake.
 enum Caller<S> {
     Peer(Authenticated<S>),
     /// A client with a single join or setup request. The peer is `None` if the client sent no certificate.
@@ -211,7 +211,7 @@ enum Opened<S> {
     Visitor(TlsStream<S>, Option<KnownPeer>),
 }
 
-/// Whether a caller says by ALPN that it comes for this.
+/// Whether a client's TLS handshake offers the ALPN protocol `what`.
 fn comes_for<S: AsyncRead + AsyncWrite + Unpin>(started: &StartHandshake<S>, what: &[u8]) -> bool {
     started.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == what))
 }

@@ -107,7 +107,7 @@ pub fn settings_to_join(roots: Option<RootCertStore>) -> ClientConfig {
     settings
 }
 
-/// Accepts any certificate whose key the other end holds.
+/// A certificate verifier for joining, which accepts any certificate whose private key the server holds.
 #[derive(Debug)]
 struct ProvenLater(Arc<CryptoProvider>);
 

@@ -135,7 +135,7 @@ impl PeerClient {
     }
 }
 
-/// A connection after Hello.
+/// A connection on which both ends have exchanged Hello frames.
 pub(super) struct Greeted<S> {
     pub stream: TlsStream<S>,
     pub greeting: Greeting,
@@ -150,7 +150,7 @@ pub(super) struct Greeting {
     pub endpoint: String,
     /// Whether the peer announces further endpoints.
     pub has_nodes: bool,
-    /// Unix milliseconds.
+    /// When the peer's certificate expires, in Unix milliseconds.
     pub certificate_until: u64,
     pub round_trip: Duration,
 }

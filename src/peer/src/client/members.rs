@@ -37,7 +37,8 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
     let role = PoolRole::Member(id);
     let mut controller = Controller::new();
     let mut dialing = FuturesUnordered::new();
-    // These reached another replicator. They stay open for a moment, so that a balancer that counts connections moves on.
+    // The connections that reached another replicator. They stay open briefly, so that a load balancer that counts
+    // connections moves on.
     let mut strays: Vec<(Instant, Greeted<Box<dyn Stream>>)> = Vec::new();
     let mut pause = PAUSE_MIN;
     let mut dial_at = Instant::now();
@@ -113,7 +114,7 @@ struct Controller {
 enum Phase {
     /// New members are being opened.
     Growing { since: Instant },
-    /// Their first data is not acknowledged yet.
+    /// The first data of the new members is not acknowledged yet.
     Settling { until: Instant },
     Measuring {
         since: Instant,

@@ -64,7 +64,7 @@ pub struct TransportStats {
     pub totals: Totals,
     /// An earlier value of `totals`, and its age of a few seconds. It is `None` just after connecting.
     pub earlier: Option<(Totals, Duration)>,
-    /// `None` if there were no transfers for most of those seconds.
+    /// What limited the transfers in the last few seconds, or `None` if there were none for most of that time.
     pub bottleneck: Option<Bottleneck>,
 }
 
@@ -125,7 +125,7 @@ impl Meter {
     }
 }
 
-/// Judges one moment from the number of transfers in each [`Stage`].
+/// Returns what limits the transfers at one moment, from the number of transfers in each [`Stage`].
 fn bottleneck([read, send, credit, ack]: [usize; 4], is_backlogged: bool, are_acks_slow: bool) -> Option<Bottleneck> {
     if is_backlogged || send > 0 {
         Some(Bottleneck::Network)

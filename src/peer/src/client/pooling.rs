@@ -27,7 +27,8 @@ use tokio_util::task::TaskTracker;
 const NEARBY: Duration = Duration::from_millis(2);
 /// A nearby peer gets a pool too if pings take this long, because then the link is slow.
 const SLOW: Duration = Duration::from_millis(500);
-/// The most object data in flight on the main connection to a distant peer. A lossy connection needs two round trips for it.
+/// The most object data in flight on the main connection to a distant peer. A lossy connection sends this much in two
+/// round trips.
 const MAIN_BYTES_MAX: usize = 128 << 10;
 /// The most bulk data in flight on the main connection before a pool is opened.
 const TRICKLE_BYTES_MAX: u64 = 16 << 10;
@@ -141,7 +142,7 @@ impl Shared {
                 }
                 State::Opening(opening) => opening.clone(),
                 State::Open(_) | State::Closed { .. } => {
-                    // It has its own task, because the transfer that asked first may be cancelled or paused.
+                    // The pool is opened by its own task, because the transfer that asked first may be cancelled or paused.
                     let opening = pooling.dialer.tasks.spawn(self.clone().run_opening()).map(drop).boxed().shared();
                     *state = State::Opening(opening.clone());
                     opening

@@ -132,7 +132,7 @@ impl Shared {
         self.spend(window, cost).await
     }
 
-    /// Waits until the receiver takes another version.
+    /// Waits until the receiver's limit on unacknowledged versions allows another one.
     async fn slot(&self) -> Result<OwnedSemaphorePermit, Error> {
         let slot = self.spend_credit(&self.flow.slots, 1).await?;
         if self.leaving.load(Ordering::Acquire) { Err(self.gone()) } else { Ok(slot) }
@@ -163,7 +163,7 @@ impl Shared {
         ack
     }
 
-    /// `head`: the encoded Put, without the bytes of its body.
+    /// Sends a version in a single Put frame, with its body inline. `head` is the encoded Put, without the body.
     async fn push_whole(&self, head: Bytes, body: Option<(Body, usize)>, transfer: &Transfer) -> Result<Ack, Error> {
         let size = body.as_ref().map_or(0, |(_, size)| *size);
         let cost = credit_cost(&head) + size;

@@ -11,7 +11,7 @@ use storage_model::version::{Hlc, Origin, Stamp, VersionId};
 use storage_model::wire::Fields;
 use storage_object::{BucketDocument, DocumentKind};
 
-/// The most documents of one bucket: one of each kind, and room for kinds of newer builds.
+/// The most bucket configurations in one frame: one of each kind, and room for the kinds of newer releases.
 const DOCUMENTS_MAX: usize = 16;
 
 /// A request for a bucket's settings, which may also carry bucket configuration to replicate.
@@ -51,7 +51,7 @@ pub struct BucketState {
 pub struct ChangedBuckets {
     /// The opaque position to send with the next request.
     pub token: String,
-    /// `None` if any bucket may have changed.
+    /// The buckets whose settings may have changed, or `None` if any bucket may have.
     pub buckets: Option<BTreeSet<String>>,
 }
 
@@ -89,7 +89,7 @@ impl ChangedBuckets {
     }
 }
 
-/// A document on the wire: kind, HLC bits, origin, text.
+/// The wire format of a bucket configuration: kind, HLC bits, origin site and text.
 type DocumentFields = (String, u64, String, Option<String>);
 
 impl BucketAsk {

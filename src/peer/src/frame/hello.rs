@@ -78,9 +78,9 @@ pub(crate) fn release_among(features: &[String]) -> Option<String> {
 /// The part that a connection takes in a connection pool. The receiver agrees to either by answering with the pool's ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PoolRole {
-    /// It is the first member of a new pool.
+    /// The connection is the first member of a new pool.
     New,
-    /// It belongs to the pool with this ID.
+    /// The connection joins the pool with this ID.
     Member(String),
 }
 

@@ -262,7 +262,7 @@ impl Answer {
     }
 }
 
-/// Encodes a core as no byte, one byte, or the 16 bytes of a hash.
+/// Encodes the compared state of a version ([`Core`]) as no byte, one byte, or the 16 bytes of a hash.
 fn core_bytes(core: Core) -> ByteVec {
     match core {
         Core::Settled => Vec::new(),

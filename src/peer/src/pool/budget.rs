@@ -11,7 +11,7 @@ pub(crate) const MEMBERS_MAX: usize = 256;
 pub(crate) const MEMBERS_MIN: usize = 2;
 /// The bytes that all busy pools together may have on their way into this site's store.
 pub(crate) const WINDOW_BYTES_TOTAL: usize = 128 << 20;
-/// Every pool may have this many, which is more than the largest frame and the credit that the receiver has yet to return.
+/// The smallest receive window of a pool. It exceeds the largest frame plus the credit that the receiver has yet to return.
 pub(crate) const WINDOW_BYTES_MIN: usize = 10 << 20;
 
 pub(crate) struct Budget {

@@ -31,7 +31,7 @@ pub(super) struct Scheduler {
     members: BTreeMap<MemberId, Member>,
     /// How long a segment should take at most until it is acknowledged.
     pub target_delay: Duration,
-    /// The moving average of how long it does take.
+    /// The moving average of the time until a segment is acknowledged.
     delay: Duration,
     pub delivered_bytes: u64,
     pub resent_bytes: u64,
@@ -185,7 +185,7 @@ impl Scheduler {
         late.into_iter().for_each(|number| self.send_again(number));
     }
 
-    /// This leaves TCP the time to repair a single loss.
+    /// Returns how long a segment may stay unacknowledged before it counts as late. That leaves TCP time to repair a single loss.
     fn late_after(&self) -> Duration {
         self.delay + self.delay.max(self.target_delay)
     }

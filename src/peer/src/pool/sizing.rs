@@ -17,11 +17,11 @@ const NEARLY_FULL_FOR: Duration = Duration::from_secs(4);
 const GAIN_MIN: f64 = 0.1;
 /// On a link that already had a queue, each new member must also add this share of an old one's rate.
 const YIELD_WHEN_FULL_MIN: f64 = 0.3;
-/// Two rates in a row below this share of the best one since the last trial start another.
+/// A new trial starts when two rates in a row are below this share of the best rate since the last trial.
 const DECLINE: f64 = 0.75;
 /// The measurements that a trial gets, because new members start slowly.
 const TRIAL_INTERVALS: u32 = 2;
-/// The pause after a failed trial doubles between these.
+/// The shortest and the longest pause after a failed trial. The pause doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(64);
 /// A pool shrinks each time that no data has waited for this long.
@@ -35,7 +35,7 @@ const OVERLOAD_RATIO: f64 = 0.08;
 /// The round-trip time of the path.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoundTrip {
-    /// The shortest one ever measured.
+    /// The shortest round-trip time ever measured.
     pub base: Duration,
     pub current: Duration,
 }

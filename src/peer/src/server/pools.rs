@@ -16,7 +16,8 @@ pub(super) type Owner = (KnownPeer, String);
 pub(super) struct Pools {
     open: Mutex<HashMap<String, (Owner, Pool)>>,
     budget: Arc<Budget>,
-    /// Members do not use the listener's connection slots, so they never keep a peer from connecting.
+    /// The limit on the pools' member connections. They do not use the listener's connection slots, so they never keep
+    /// a peer from connecting.
     members: Arc<Semaphore>,
 }
 
@@ -29,7 +30,7 @@ pub(super) struct Registration {
 
 /// The permission for one more connection.
 pub(super) struct Admission {
-    /// `None` if a load balancer has sent the connection to another replicator than the one with its pool.
+    /// The pool to join, or `None` if a load balancer has sent the connection to another replicator than the one with its pool.
     pub pool: Option<Pool>,
     permit: OwnedSemaphorePermit,
 }

@@ -49,7 +49,7 @@ const READS_AT_ONCE: usize = 4;
 const READS_MAX: usize = 64;
 /// The most bytes of whole bodies that the store works on at once, for one connection: each takes three times its size there.
 const STORING_BYTES: usize = 8 << 20;
-/// Smaller bodies do not count, so that they never wait behind large ones.
+/// Smaller bodies do not count against `STORING_BYTES`, so that they never wait behind large ones.
 const STORING_BYTES_MIN: usize = 64 << 10;
 /// The most streamed bodies that the store works on at once, for a pooled session. It exceeds the number that a sender may leave
 /// incomplete, so some of them can always finish.
@@ -100,7 +100,7 @@ struct StreamState {
     body: Option<(mpsc::UnboundedSender<Piece>, Arc<Window>)>,
 }
 
-/// What arrives for a body. The channel needs no limit of its own: the stream's window is one.
+/// The data or the end of a streamed body. Their channel needs no bound, because the stream's flow-control window limits it.
 enum Piece {
     Data(Bytes, usize),
     End,
@@ -376,7 +376,7 @@ impl Session {
         self.charge(cost)?;
         let slot = take_slot(&mut put.unknown).map_err(|_| Ended::Protocol("invalid slot in a Put frame"))?;
         let is_streamed = matches!(put.body, PutBody::Streamed);
-        // Taken out, so that the bytes are freed once the store has coded them.
+        // The body is taken out of the frame, so that its bytes are freed once the store has erasure-coded them.
         let (sender, body) = match std::mem::replace(&mut put.body, PutBody::None) {
             PutBody::Streamed => {
                 let window = Arc::new(Window::new(self.windows.stream_bytes));
