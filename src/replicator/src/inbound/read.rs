@@ -76,8 +76,8 @@ impl ReadSources {
         buckets.into_iter().collect()
     }
 
-    /// The links whose rules allow reading their bucket from the peer, and that are not suspended. After a loss of data
-    /// all rules do, until everything is back.
+    /// Returns the links whose rules allow proxied reads from the peer, and that are not suspended. After a data loss
+    /// all rules allow them, until the resync has ended.
     fn lending<'a>(&'a self, applied: &'a RuleSet) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
         let is_incomplete = self.is_incomplete();
         let allows = move |(rule, d): &(&Rule, &Destination)| {

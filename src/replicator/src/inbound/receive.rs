@@ -58,11 +58,11 @@ use tracing::Instrument;
 
 /// Longest key. Source: Amazon S3 User Guide, "Naming Amazon S3 objects".
 const KEY_BYTES_MAX: usize = 1024;
-/// After this time a sender should try again what this site cannot accept at the moment.
+/// How long a sender should wait before it retries a version that this site cannot accept at the moment.
 const RETRY_MS: u64 = 500;
 
-/// How long a known epoch is trusted without asking the journal, where another replicator of this site may have
-/// recorded a higher one. This is only the second fence: a sender that has lost its link stops by itself.
+/// How long a cached epoch is trusted before the journal is asked again, where another replicator of this site may have
+/// recorded a higher one. This check is only a second safeguard: a sender that has lost its lease stops by itself.
 const EPOCH_FRESH_MS: u64 = 2_000;
 
 /// The receiving side of a site.
@@ -90,11 +90,11 @@ pub(crate) struct SiteReceiver {
 /// What the receiver needs for site replication and ordered links.
 #[derive(Clone)]
 pub(crate) struct SiteServices {
-    /// Takes the requests that concern no single bucket. Its handlers check their own permissions.
+    /// Handles the requests that concern no single bucket. Each of its handlers checks the peer's permissions itself.
     pub channel: Arc<SiteChannel>,
     /// Knows which grants come from a SiteReplication.
     pub members: Arc<Members>,
-    /// Says up to when each bucket is consistent, which a change out of order contradicts.
+    /// Records up to when each received bucket is consistent. A change that arrives out of commit order withdraws that claim.
     pub figures: Arc<Figures>,
 }
 
@@ -102,7 +102,7 @@ pub(crate) struct SiteServices {
 /// last confirmed that epoch.
 pub(crate) type Epochs = Mutex<BTreeMap<String, (u64, u64)>>;
 
-/// What has happened since the process started.
+/// The receiver's counters since the process started.
 #[derive(Default)]
 pub(crate) struct Counts {
     /// The write conflicts that were detected.
@@ -217,7 +217,8 @@ impl SiteReceiver {
         Ok(peer.map(|peer| self.drills.granting(peer, bucket)))
     }
 
-    /// Lets a peer without a grant find the versions that it wrote, if a rule sends the bucket to it. Use it only to answer.
+    /// Adds a temporary grant with which a peer that has none can find the versions that it wrote, if a rule sends the
+    /// bucket to it. Use the result only to answer comparisons, never to accept writes.
     fn with_own_versions(&self, mut peer: PeerDoc, question: &Question) -> PeerDoc {
         let (bucket, asked) = (&question.bucket, &question.projection.prefix);
         if peer.inbound.is_empty() {
@@ -478,11 +479,10 @@ impl SiteReceiver {
         if epoch < highest { Err(Ack::Fenced { highest }) } else { Ok(()) }
     }
 
-    /// Records a conflict for each version of the key that was born without knowing this one, or that this one did
-    /// not know.
+    /// Records a conflict for each version of the key that was written concurrently with `version`.
     async fn note_conflicts(&self, bucket: &str, version: &Version) {
         let Some(birth) = &version.birth else { return };
-        // It knew its base and everything before, except for the null versions of other sites.
+        // The writer had seen the version's base and everything before it, except for the null versions of other sites.
         let known =
             birth.base.as_ref().map(|base| base.hlc).filter(|_| !version.id.is_null() && !version.is_displaced());
         let Ok(siblings) = self.store.versions_since(bucket, &version.key, known).await else { return };
@@ -522,7 +522,7 @@ fn traced(incoming: &Incoming) -> Option<Work> {
     span::apply(traceparent.as_deref()?, peer, origin, bucket, &version.key, version.id)
 }
 
-/// How long a version must wait for this site's clock; `None`: not at all.
+/// Returns how many milliseconds a version must wait for this site's clock, or `None` if it can be applied now.
 ///
 /// A date ahead of this clock only orders the versions of one key, and is taken as it is. But a retention must not end
 /// early because the clock of another site is ahead.
@@ -577,18 +577,18 @@ pub(crate) async fn deletes_data(store: &dyn Store, bucket: &str, version: &Vers
     Ok(held.into_iter().chain(null.filter(|null| null.displaced_id() == Some(version.id))).any(|held| is_object(&held)))
 }
 
-/// The answer to a version that the grant does not cover.
+/// Returns the response to a version that the peer's grant does not cover.
 fn refused(refusal: Refusal) -> Ack {
     let why = Why::new(Reason::Grant, refusal.to_string());
     if refusal.is_retryable() { retry(why) } else { Ack::Refused(why) }
 }
 
-/// Asks the sender to try again.
+/// Returns the response that asks the sender to retry a version later.
 fn retry(why: Why) -> Ack {
     Ack::Retry { after_ms: RETRY_MS, why }
 }
 
-/// Translates an error of the store for the sender: what it should try again, and what needs a person.
+/// Converts a store error into the response to the sender, which either retries the version or leaves it to an operator.
 fn ack_error(error: Error) -> Ack {
     match error {
         Error::NoSuchBucket(name) => {

@@ -17,7 +17,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(120);
 pub(super) struct Attempts(BTreeMap<(String, String, String), Attempt>);
 
 struct Attempt {
-    /// Why the attempt failed. `None` if it succeeded; the store then removes the version from its list soon.
+    /// Why the attempt failed, or `None` if it succeeded. The store soon removes a refetched version from its list of lost ones.
     failure: Option<String>,
     backoff: Duration,
     due: Instant,

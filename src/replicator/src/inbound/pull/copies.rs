@@ -25,8 +25,8 @@ const END_MAX: Duration = Duration::from_secs(10);
 /// The imports share their memory, so more buckets at a time would only add listings.
 const BUCKETS_AT_ONCE: usize = 4;
 
-/// The names under which the journal has the times when a restore of a rule's keys last began, and was last complete. Any
-/// one copy of these keys is enough.
+/// Returns the journal keys for the times when a restore of a rule's keys last began, and last completed. They name no
+/// target, because a restore from any one copy is enough.
 fn marks(rule: &Rule) -> [String; 2] {
     // A rule that selects by tags has copied only some of the keys, so its copy cannot stand for another one.
     let part = if rule.filter.tags.is_empty() { String::new() } else { format!("-of-{}", rule.name) };
@@ -215,7 +215,7 @@ impl CopyPull<'_> {
     }
 }
 
-/// Says why an import copies nothing at present, if that is so.
+/// Returns why an import is not copying at present, or `None` if it is.
 fn obstacle(report: LinkReport) -> Option<String> {
     if matches!(report.state(), LinkState::Live | LinkState::CatchingUp) {
         return None;
@@ -227,7 +227,7 @@ fn obstacle(report: LinkReport) -> Option<String> {
     )
 }
 
-/// Says what a comparison without differences does not mean.
+/// Returns the caveats for a restore's report: what may be missing even though the comparison found no difference.
 fn notes(proof: &Proof, hiding_keys: u64) -> Vec<String> {
     let mut notes = Vec::new();
     if proof.versions == 0 && proof.count == 0 {

@@ -36,25 +36,25 @@ const FETCHES_MAX: usize = 64;
 /// How long a peer may take to answer any read.
 const PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whose versions are fetched.
+/// Selects the versions to fetch, by the site that wrote them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reach<'a> {
-    /// This site's, as far as the peer's grant allows.
+    /// The versions that this site wrote, as far as the peer's grant allows.
     Own,
-    /// Everybody's. An operator has asked for that, so it needs no grant, except to delete data permanently.
+    /// The versions of all sites. An operator has asked for them, so only permanent deletes of data need a grant.
     All,
-    /// Those that these lost sites have created or changed, as far as the peer's grant allows.
+    /// The versions that these lost sites have created or changed, as far as the peer's grant allows.
     Lost(&'a [String]),
 }
 
-/// Is told the size of each version that has been stored.
+/// A callback that receives the size in bytes of each version that has been fetched and stored.
 pub(super) type Progress<'a> = &'a (dyn Fn(u64) + Sync);
 
 /// Runs the fetches of a site.
 pub(crate) struct Fetcher {
     pub(super) site: Arc<Site>,
     turns: Semaphore,
-    /// Peers hold the same versions of a bucket, so they are asked one after another.
+    /// One lock per bucket. Peers hold the same versions of a bucket, so it is fetched from one peer at a time.
     buckets: KeyLocks,
 }
 
@@ -63,11 +63,11 @@ struct Fetch<'a> {
     fetcher: &'a Fetcher,
     source: &'a Source,
     reach: Reach<'a>,
-    /// The peer, with what it may bring back.
+    /// The Peer resource, with the grant that decides which versions may be fetched from it.
     peer: PeerDoc,
-    /// Whether the bucket has Object Lock. Otherwise the locks that an archive has added stay there.
+    /// Whether the local bucket has Object Lock. If not, the locks that an archive has added are not fetched.
     has_lock: bool,
-    /// The name under which the store takes the versions.
+    /// The bucket name to pass to the store when fetched versions are applied.
     target: String,
     progress: Progress<'a>,
 }
@@ -80,7 +80,7 @@ enum FetchError {
     Interrupted(String),
 }
 
-/// The policy that finds the keys which have a hiding marker at the peer.
+/// The walk policy that finds the keys for which the peer has a delete marker that no link sends.
 struct PeerDeletes<'a> {
     fetcher: &'a Fetcher,
     source: &'a Source,
@@ -212,7 +212,8 @@ impl Fetch<'_> {
         own_result
     }
 
-    /// Takes the markers that no link sends. Returns the prefixes of the peer's rules, which an older release does not tell.
+    /// Copies the peer's delete markers that no link sends. Returns the prefixes of the peer's rules, or none if its
+    /// release is too old to report them.
     async fn deletes(&self) -> anyhow::Result<Vec<String>> {
         let mut pages = Walk::new(PeerDeletes { fetcher: self.fetcher, source: self.source, peer: &self.peer }).pages();
         let mut rules = Vec::new();
@@ -310,7 +311,7 @@ impl Fetch<'_> {
         first_skipped.map_or(Ok(()), |why| Err(anyhow!(why)))
     }
 
-    /// Reduces a peer's record to what this fetch takes of it.
+    /// Reduces a peer's version record to the parts that this fetch may store, or returns `None` if there are none.
     fn wanted(&self, version: Version, is_whole: bool) -> Option<Version> {
         let mut version = if is_whole { version } else { own_part(&version, &Origin::new(&self.fetcher.site.id))? };
         if !self.has_lock && version.purges.is_empty() {

@@ -38,7 +38,8 @@ const POLL: Duration = Duration::from_millis(200);
 /// How often a restore tries a bucket again while nothing arrives.
 const RETRIES: u64 = 3;
 const BUCKETS_AT_ONCE: usize = 8;
-/// Work in the background rests at least this long, and this many times as long as it took.
+/// The shortest pause before a background request is repeated. The duration of the last run is added to it,
+/// multiplied by `REST_FACTOR` if that run had no error.
 const REST_MIN: Duration = Duration::from_secs(3);
 const REST_FACTOR: u32 = 50;
 /// Beyond this many reports, the finished ones are forgotten.
@@ -64,7 +65,7 @@ pub(crate) struct Request {
 
 struct Entry {
     report: watch::Receiver<ContentsReport>,
-    /// The result before it, for a caller that cannot wait.
+    /// The report of the previous run, for a caller that cannot wait for this one.
     previous: Option<ContentsReport>,
     rests_until: Option<Instant>,
 }
@@ -86,12 +87,12 @@ impl Requests {
         Requests { fetcher, tasks, entries: Mutex::default() }
     }
 
-    /// Returns the report of the last run.
+    /// Returns the report of the last run of this comparison or restore.
     pub fn report(&self, request: &Request) -> Option<watch::Receiver<ContentsReport>> {
         self.entries.lock().get(request).map(|entry| entry.report.clone())
     }
 
-    /// Starts the work, unless it is running.
+    /// Starts a comparison or restore, unless the same request is already running.
     pub fn start(self: &Arc<Self>, request: Request) -> watch::Receiver<ContentsReport> {
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(&request).filter(|entry| entry.report.borrow().is_running) {
@@ -117,7 +118,7 @@ impl Requests {
         report
     }
 
-    /// Starts the work, unless it is running or resting.
+    /// Starts a comparison or restore, unless the same request is running or has finished too recently.
     pub(super) fn repeat(self: &Arc<Self>, request: Request) {
         let rests_until = self.entries.lock().get(&request).and_then(|entry| entry.rests_until);
         if rests_until.is_none_or(|until| until <= Instant::now()) {

@@ -19,28 +19,28 @@ use std::time::Duration;
 use storage_core::worker::{self, Worker};
 use tokio::time::Instant;
 
-/// How often it checks whether there is something to fetch.
+/// How often the resync checks whether there is something to fetch.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Pause before a fetch that failed is tried again.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Everything must have been done for this long before the resync ends. Every link of a peer has asked by then.
+/// How long nothing must have been missing before a resync ends. Every link of a peer checks its bucket here within that time.
 const SETTLED: Duration = Duration::from_secs(10);
 /// Stands for the time of a data loss at a site that has had none. Every real loss is later.
 const NO_LOSS: u64 = 1;
 const BUCKETS_AT_ONCE: usize = 8;
-/// What the replacement of a lost site waits for at first.
+/// What a site that replaces a lost one reports that it is waiting for, until it has a peer.
 const NO_PEER: &str = "replication with a site that has the data; join one, or add the Peer and the rules of a cloud copy \
                        and run `isthmus peer restore PEER`; if there is neither, restart this site without --new-store";
 
-/// When and why fetches have failed, by their names in the journal.
+/// When and why each fetch last failed, by the fetch's name in the journal.
 type Failures = BTreeMap<String, (Instant, String)>;
 
 /// A fetch that has not been completed since the last data loss.
 struct Due {
-    /// Its name in the journal.
+    /// The name under which the journal records that the fetch is complete.
     mark: String,
     source: Source,
-    /// Why it cannot run in this process.
+    /// Why the fetch cannot run in this process, if it cannot.
     obstacle: Option<String>,
 }
 
@@ -128,7 +128,8 @@ impl Resync {
         archives
     }
 
-    /// Lists what has not been fetched after this loss. Outside a resync, only shared buckets count.
+    /// Lists the fetches that have not completed since the data loss at the time `loss`. Outside a resync, only shared
+    /// buckets count.
     fn due(&self, loss: u64, is_resync: bool) -> Vec<Due> {
         let site = &self.fetcher.site;
         let mut due =
@@ -166,7 +167,7 @@ impl Resync {
         }
     }
 
-    /// Returns the name and the error of a fetch that fails.
+    /// Runs one fetch, and records its completion in the journal. If it fails, returns its name and the error.
     async fn fetch(&self, Due { mark, source, obstacle }: Due, loss: u64) -> Option<(String, String)> {
         if let Some(why) = obstacle {
             return Some((mark, why));
@@ -236,7 +237,7 @@ impl Resync {
         }
     }
 
-    /// What an operator has yet to do, if no peer sends the data back by itself.
+    /// Describes what an operator must do before the resync can end, if no peer sends the data back by itself.
     fn missing_sources(&self) -> Vec<String> {
         let site = &self.fetcher.site;
         if self.has_sender() {
@@ -254,7 +255,7 @@ impl Resync {
             .collect()
     }
 
-    /// What peers have yet to do before everything is back here.
+    /// Describes what peers must still do before the resync can end.
     fn peers_behind(&self, loss: u64) -> Vec<String> {
         let site = &self.fetcher.site;
         let mut behind = Vec::from_iter(self.unreachable_senders().iter().map(|peer| format!("{peer} is down")));

@@ -36,7 +36,8 @@ pub(super) struct Source {
     pub bucket: String,
     pub peer_bucket: String,
     pub prefix: String,
-    /// Whether the peer's bucket is a copy only while the two are bound. Otherwise it may be an earlier one of that name.
+    /// Whether the peer's bucket counts as a copy only while site replication binds it to the local one. Without a
+    /// binding, it may be an earlier bucket of the same name.
     pub needs_binding: bool,
 }
 

@@ -51,7 +51,7 @@ async fn proxy_from(store: &dyn Store, reader: Option<&PeerReader>, peer: &str, 
 pub struct PeerReader {
     own_site: String,
     peer: PeerDoc,
-    /// Buckets here, with the settings of the link that sends from them.
+    /// The local buckets that are replicated to the peer, each with the settings of its link.
     sent: Vec<(String, Settings)>,
     /// The local bucket and the peer's bucket of each link to the peer.
     bucket_pairs: BTreeSet<(String, String)>,
@@ -94,13 +94,14 @@ impl PeerReader {
         self.bucket_pairs.iter().filter(|(_, to)| to == destination).map(|(from, _)| from.clone()).collect()
     }
 
-    /// Whether it may learn about any version of the key.
+    /// Whether the peer may learn about any version of the key.
     pub(crate) fn may_ask(&self, bucket: &str, key: &str) -> bool {
         let is_sent = |(of, settings): &(String, Settings)| of == bucket && key.starts_with(&settings.prefix);
         self.sent.iter().any(is_sent) || self.may_bring(bucket, key, &[])
     }
 
-    /// The version as the peer may read it: without its tags if the rule that sends it keeps them here.
+    /// Returns the version as the peer may read it, or `None` if it may not. The tags are removed if the rule does not
+    /// replicate them.
     fn readable(&self, bucket: &str, mut version: Version) -> Option<Version> {
         let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
         let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());
@@ -117,7 +118,8 @@ impl PeerReader {
         Some(version)
     }
 
-    /// What the peer wrote of a version, or on request all that it may relay; also of a version that is deleted.
+    /// Returns the parts of a version that the peer wrote or, on request, all parts that it may relay. Deleted versions
+    /// are included.
     async fn own_version(&self, store: &dyn Store, read: &ReadRequest) -> Result<Option<Version>, Error> {
         let ReadRequest { bucket, key, .. } = read;
         let Some(id) = read.version_id else { return Ok(None) };
@@ -143,7 +145,7 @@ fn unavailable(e: Error) -> ReadAnswer {
     }
 }
 
-/// The version that was asked for, if S3 would return it here.
+/// Returns the requested version, if the local S3 API would serve it.
 async fn find(store: &dyn Store, read: &ReadRequest) -> Result<Option<Version>, Error> {
     let version = match read.version_id {
         Some(id) => store.stat(&read.bucket, &read.key, id).await?,

@@ -40,7 +40,8 @@ pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, chann
     });
 }
 
-/// Only a member that may write the bucket can have created it again.
+/// Restores this site's own settings of a bucket as of a time, at a peer's request. The peer must be a member that may
+/// write the bucket, because only such a member can have recreated it.
 async fn revive_own_settings(site: Arc<SiteReceiver>, caller: Caller, bucket: String, as_of: u64) -> Result<(), Error> {
     let grant = site.members().and_then(|all| all.with(&caller.peer, |it, _| it.grant(&bucket, None)));
     if grant.flatten().is_none() {

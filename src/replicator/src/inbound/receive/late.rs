@@ -11,7 +11,7 @@ use isthmus_peer::Ack;
 use storage_model::version::{Hlc, Order, Version, merge};
 use storage_object::recovery_window::source_id;
 
-/// How often a key is read, while clients or other late writes change it.
+/// The most attempts to cover a late write, while clients or other late writes keep changing its key.
 const ATTEMPTS_MAX: usize = 4;
 
 fn order(version: &Version) -> Option<&Order> {
@@ -41,7 +41,8 @@ fn later(why: impl ToString) -> Ack {
 }
 
 impl SiteReceiver {
-    /// Makes a lost site wait, or covers its change, as the state of the failover requires.
+    /// Checks a version from a site that a forced failover has declared lost. Depending on the failover's state, the
+    /// sender must retry later, or a cover is written first so that the version does not become current.
     pub(super) async fn check_late(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
         match self.outages.intake(&*self.store, site, bucket).await.map_err(later)? {
             Intake::Take => Ok(()),

@@ -29,7 +29,8 @@ impl SiteReceiver {
         })
     }
 
-    /// Stops calling a bucket consistent, because its sender may be lost before it reports that it has left the order.
+    /// Stops reporting a bucket as consistent after a change out of commit order, because the sender may be lost before
+    /// it reports that itself.
     pub(super) async fn note_disorder(&self, site: &str, bucket: &str) {
         if let Some(saving) = self.site.as_ref().and_then(|services| services.figures.doubt(site, bucket)) {
             saving.await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::worker::{self, Worker};
 
-/// Age of the newest piece, in milliseconds, at which nothing can be waiting for the pieces: one week.
+/// The chunks of a transfer count as abandoned once the newest is this old, in milliseconds (one week).
 const AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Time between two runs. The first run comes early enough for a process that is restarted every day.
 const EVERY: Duration = Duration::from_secs(3600);
