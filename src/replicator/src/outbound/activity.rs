@@ -18,14 +18,14 @@ use tokio::time::sleep;
 
 /// How long the store may wait for a change. The figures of an idle link are no older.
 const WAIT: Duration = Duration::from_millis(500);
-/// The pause between two requests, in which the changes of a busy store add up.
+/// The pause between two requests to the store, so that one response reports many changes of a busy store.
 const GATHER: Duration = Duration::from_millis(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How often a store that lacks the request is asked again, because it may have been upgraded.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(10);
 /// Up to this many links can poll and keep reads open at little cost.
 const FEW_LINKS: usize = 32;
-/// How many links start, or look at a bucket that is not known to have changed, at once.
+/// The most links that may be starting, or checking a bucket that is not known to have changed, at the same time.
 const TURNS: usize = 64;
 /// The most open reads of change feeds. They must leave room for other requests on the connection to a separate store.
 const READS_MAX: usize = 512;
@@ -47,9 +47,9 @@ pub(crate) struct Activity {
     /// Every change that was acknowledged before this time (Unix milliseconds) has been signalled.
     pub confirmed_at: Arc<AtomicU64>,
     links: Arc<Subscribers<Interested>>,
-    /// Other tasks that want to hear about a bucket.
+    /// The tasks other than links that are notified when a bucket changes.
     pub others: Arc<Subscribers<Signal>>,
-    /// The buckets that were written while they had no link. Theirs start first.
+    /// The buckets that were written before their links had started. Those links start first.
     early: Mutex<BTreeSet<String>>,
     pub lanes: Lanes,
     pub reads: Arc<Semaphore>,
@@ -63,7 +63,7 @@ impl Default for Activity {
     }
 }
 
-/// The part of a [`BucketWatch`] that the store's news reach.
+/// The part of a [`BucketWatch`] that receives the store's change notifications.
 #[derive(Default)]
 struct Interested {
     signal: Signal,
@@ -74,7 +74,7 @@ struct Interested {
 #[derive(Default)]
 struct Validity {
     until: u64,
-    /// Whether each response of the store extends it.
+    /// Whether each response of the store that shows no change extends `until`.
     is_extended: bool,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct BucketWatch {
 }
 
 impl BucketWatch {
-    /// Returns a watch that never has news, for a link that must poll.
+    /// Returns a watch that never reports a change, for a link that must poll.
     pub fn polling() -> Arc<BucketWatch> {
         Arc::<Activity>::default().watch("")
     }
@@ -105,7 +105,8 @@ impl BucketWatch {
         &self.interested.signal
     }
 
-    /// Records a measurement that began at `at`. With `extends`, it stays valid until there is news. Returns whether it does.
+    /// Records a backlog measurement that began at `at`. With `extends`, it stays valid until the bucket changes,
+    /// unless a change is already unread. Returns whether it stays valid.
     pub fn measured(&self, at: u64, extends: bool) -> bool {
         let mut validity = self.interested.validity.lock();
         *validity = Validity { until: at, is_extended: extends && self.signal().unread() == Updates::NONE };

@@ -34,9 +34,9 @@ pub(crate) struct PeerHandle {
     state: Arc<ConnectionState>,
     /// The error that explains why the peer is not connected, if there is one.
     pub failure: watch::Receiver<Option<Failure<PeerCause>>>,
-    /// When its last connection ended.
+    /// When the last connection to the peer ended.
     ended: watch::Receiver<Option<Instant>>,
-    /// What the peer's store could not do during that connection.
+    /// The capabilities that the peer's store lacked during the last connection.
     last_lacks: watch::Receiver<Vec<Capability>>,
     stop: CancellationToken,
 }
@@ -219,7 +219,7 @@ impl Connections {
         handle
     }
 
-    /// Has the listener trust exactly the CAs of the present peers.
+    /// Makes the peer listener trust exactly the CAs of the Peers in `set`.
     async fn trust(&self, set: &RuleSet) {
         let bundles = set.peers.values().filter_map(|peer| self.refs.bundle(peer).ok()).collect();
         if let Err(e) = self.listener.trust(bundles).await {

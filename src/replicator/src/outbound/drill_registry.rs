@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-/// Time between the deadline of an abandoned live drill and its removal. The fault ends at the deadline, and what
-/// waited for that is sent first.
+/// The time between the deadline of an abandoned live drill and its removal. The fault ends at the deadline, so the
+/// versions that it held back can be sent first.
 const AFTERMATH: Duration = Duration::from_secs(5);
 
 /// The fault that a drill injects at this site.
@@ -35,14 +35,14 @@ pub(crate) struct Fault {
     pub until: Option<Instant>,
 }
 
-/// What this site does in one drill.
+/// This site's participation in one drill.
 pub(crate) struct Part {
-    /// Name of the Peer it drills with.
+    /// The name of the Peer with which the drill runs.
     pub peer: String,
     /// Whether this process drives the drill.
     pub is_driven_here: bool,
-    /// Whether this process set the part up and runs its links. Other processes of the site only accept what arrives
-    /// for a canary, and remove what is left.
+    /// Whether this process set the drill up at this site, and runs its links. The site's other processes only accept
+    /// versions for a canary bucket, and clean up afterwards.
     pub is_made_here: bool,
     pub until: Instant,
     pub fault: Fault,
@@ -59,7 +59,7 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Creates a part without a fault that ends after `ttl`, as a process that has not made it knows it.
+    /// Creates a participation that has no fault and ends after `ttl`. It starts as one that another process has set up.
     pub fn new(peer: String, ttl: Duration, live: Option<LivePart>) -> Part {
         let (is_driven_here, is_made_here, fault, is_s3_fenced, fence_session, is_ending, wait) = Default::default();
         let until = Instant::now() + ttl;
@@ -78,7 +78,7 @@ pub(crate) struct DrillPrefix {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DrilledLink {
     pub name: LinkName,
-    /// Name of its rule.
+    /// The name of the link's rule.
     pub rule: String,
 }
 
@@ -167,7 +167,7 @@ impl Drills {
         })
     }
 
-    /// Whether a drill has this link of the site send nothing.
+    /// Whether a drill's injected fault stops this outgoing link from sending.
     fn is_cut_off(&self, name: &LinkName) -> bool {
         let names_link = |(id, part): (&String, &Part)| match &part.live {
             Some(live) => live.acts_on(name),
@@ -361,8 +361,8 @@ impl Drills {
     }
 }
 
-/// Passes the state of a line on, as broken while a drill cuts the link, for as long as anybody watches. A stopped
-/// link still drains over it.
+/// Forwards the state of a connection to a link, and shows it as broken while a drill cuts the link. Runs for as long
+/// as anybody watches, because a stopped link still drains over the connection.
 async fn pass_on(
     drills: Arc<Drills>,
     name: LinkName,

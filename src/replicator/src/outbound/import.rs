@@ -122,7 +122,8 @@ impl Import {
         self.compare(keys, None).await
     }
 
-    /// With `failures`, it also repairs the differences.
+    /// Lists these keys at the source again, or all keys for `None`, and compares them with the local bucket. With
+    /// `failures`, it also repairs the differences, and adds the keys that it cannot repair.
     async fn compare(&self, keys: Option<&[String]>, mut failures: Option<&mut Failures>) -> Result<Proof, Error> {
         let differences = self.importer.list_again(keys).await?;
         let mut proof = Proof { count: differences.len() as u64, differences, ..Proof::default() };
@@ -210,7 +211,7 @@ impl Import {
         Ok(Some(versions))
     }
 
-    /// Returns the keys at the source that may hide others.
+    /// Returns the keys at the source that may keep other keys out of its listings, as the key `a` hides `a/b` in MinIO.
     pub(crate) fn suspects(&self) -> Suspects {
         let external = self.importer.remote.current();
         external.map(|external| Observer(&external).suspects(&self.importer.source_bucket)).unwrap_or_default()

@@ -44,7 +44,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How long a stopped link may take to end before a new link of the same name starts without waiting for it.
 const END_MAX: Duration = Duration::from_secs(30);
-/// Commands that may wait for one link: only people send them, so there are few.
+/// The capacity of a link's command queue. Only operators cause commands, so there are few.
 const COMMANDS: usize = 16;
 /// How long a link may take to answer. It answers between two steps, and a step waits only for the local store.
 const LINK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,18 +58,18 @@ struct LinkHandle {
     failure: watch::Receiver<Option<Failure<PeerCause>>>,
     /// The journal error that stops the link, if there is one.
     journal_failure: watch::Receiver<Option<Failure<JournalCause>>>,
-    /// For a link to an S3 endpoint: passes changes of the rule to its gate.
+    /// For a link to an external S3 store, passes changes of the rule to its health check (gate).
     gate: Option<watch::Sender<LinkView>>,
     task: JoinHandle<()>,
-    /// The settings for the continuous proof.
+    /// The settings for the link's background verification.
     compared: watch::Sender<Arc<Comparison>>,
-    /// The result of the continuous proof.
+    /// The result of the link's background verification.
     proof: watch::Receiver<Option<ProofReport>>,
-    /// Ends the proof, the gate and the watch over the buckets together with the link.
+    /// Stops the link's background verification, health check and bucket checks when it is dropped.
     _side_tasks: DropGuard,
 }
 
-/// The gate of a link to an S3 endpoint, as other tasks see it.
+/// The channels of the health check (gate) of a link to an external S3 store.
 struct Gateway {
     far_end: Far,
     failure: watch::Receiver<Option<Failure<PeerCause>>>,
@@ -156,7 +156,7 @@ struct State {
     links: BTreeMap<LinkName, LinkHandle>,
     /// Links that were stopped and may still be draining.
     ending: BTreeMap<LinkName, JoinHandle<()>>,
-    /// By Peer name.
+    /// The schedule of the bucket checks, by Peer name.
     bucket_checks: BTreeMap<String, Arc<PeerSchedule>>,
     /// Which link sets the gauges with these labels.
     successions: HashMap<LinkLabels, Arc<Mutex<Succession>>>,
@@ -388,7 +388,7 @@ impl Links {
         }
     }
 
-    /// Passes a changed rule to the proof and the gate of its link.
+    /// Passes a changed rule to the link's background verification and health check.
     fn update_side_tasks(&self, name: &LinkName, view: &LinkView) {
         let state = self.state.lock();
         let Some(link) = state.links.get(name) else { return };
@@ -471,7 +471,7 @@ impl Links {
         state.links.insert(name, handle);
     }
 
-    /// Runs the gate of a link to an S3 endpoint until `stop`.
+    /// Starts the health check (gate) of a link to an external S3 store, which runs until `stop`.
     fn open_gate(&self, view: &LinkView, importer: Option<Arc<Importer>>, stop: CancellationToken) -> Gateway {
         let (far, far_end) = watch::channel(None);
         let not_reached = Failure::new(PeerCause::Unreachable, "the S3 target has not been reached yet");
@@ -490,8 +490,8 @@ impl Links {
     }
 }
 
-/// Runs a link once the former link of its name has ended, whose last record would fence this link, and whose clean-up would
-/// remove what belongs to this one.
+/// Runs a link once its predecessor of the same name has ended. Otherwise the predecessor's last journal write would
+/// fence this link, and its cleanup would remove this link's state.
 async fn run_after(former: Option<JoinHandle<()>>, mut owner: Box<Owner>, importer: Option<Arc<Importer>>) {
     if let Some(mut former) = former
         && timeout(END_MAX, &mut former).await.is_err()

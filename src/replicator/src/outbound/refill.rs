@@ -32,11 +32,11 @@ use tokio::time::Instant;
 
 /// Prefix of the states in the journal: `own`, `peer/<siteID>`, `compared/<link>` and `fetched/<link>`.
 const ROOT: &str = "refill/";
-/// How old the mark of the own store may be. What was written since may be lost without being noticed.
+/// How often the local store's high-water mark is renewed. A loss of what was written since the last mark can go unnoticed.
 const MARK_EVERY: Duration = Duration::from_secs(5);
 /// How far the clocks of two replicators of a site may differ, milliseconds.
 const SKEW_MS: u64 = 10_000;
-/// A link of a peer that has not asked for this long does not run any more.
+/// A peer's link that has not checked its bucket here for this long counts as no longer running.
 const LINK_SILENT: Duration = Duration::from_secs(30);
 
 /// A loss that only the operator knows of, because the journal was lost too.
@@ -54,11 +54,11 @@ pub struct Refill {
     journal: Arc<dyn Journal>,
     clock: Arc<dyn Clock>,
     memory: Mutex<Memory>,
-    /// Held while the own store is judged.
+    /// Held while the local store is checked for data loss.
     judging: tokio::sync::Mutex<()>,
-    /// The start is over: what the journal knows of a loss is known.
+    /// Whether the startup check for data loss has finished.
     is_started: watch::Sender<bool>,
-    /// The last loss of the own store; see [`Refill::last_loss`].
+    /// When the local store last lost data; see [`Refill::last_loss`].
     last_loss: Arc<AtomicU64>,
     /// What else the bucket checks of incoming links reveal, for status reports.
     pub(crate) observations: Arc<Observations>,
@@ -69,27 +69,27 @@ pub struct Refill {
 #[derive(Default)]
 struct Memory {
     own: Option<OwnStore>,
-    /// What the operator has said at the start of this process.
+    /// The data loss that the operator declared when starting this process, if any.
     declared: Option<DeclaredLoss>,
-    /// When the own store was judged last.
+    /// When the local store was last checked for data loss.
     judged_at: Option<Instant>,
     /// Whether a bucket check has asked for the mark. An earlier mark may be that of an empty store, which can lose nothing.
     has_told: bool,
-    /// When this process first saw the own store, Unix milliseconds, and where it ended then.
+    /// When this process first saw the local store, in Unix milliseconds, and where its change feed ended then.
     first_end: Option<(u64, Cursor)>,
-    /// The marks of the peers' stores, by siteID.
+    /// The high-water marks of the peers' stores, by site ID.
     peers: BTreeMap<String, StoreMark>,
-    /// Peers whose memory of the own store was taken into account, by siteID.
+    /// The site IDs of the peers whose high-water mark for the local store has been checked.
     heard: BTreeSet<String>,
-    /// By link: the last losses after which it has compared everything.
+    /// For each link, the latest data losses after which it has compared all keys.
     compared: BTreeMap<String, Losses>,
-    /// By link: the last loss after which this site's own versions were fetched from its peer.
+    /// For each link, the latest data loss after which this site's own versions were fetched from its peer.
     fetched: BTreeMap<String, u64>,
-    /// By incoming link: the last loss here after which it has compared everything, and when its peer said so.
+    /// For each incoming link, the latest local data loss after which it has compared all keys, and when its peer reported that.
     incoming: BTreeMap<String, (u64, Instant)>,
-    /// Own versions fetched since the process started.
+    /// The number of this site's own versions that the resync has fetched in this process.
     versions: u64,
-    /// What the end of the refill waits for.
+    /// Descriptions of what the resync is still waiting for.
     waits_for: Vec<String>,
 }
 
@@ -256,8 +256,8 @@ impl Refill {
     /// Checks for data loss using two change feed positions that a peer sent: the end of the peer's own feed, and the end of
     /// this site's feed as the peer last saw it.
     pub(crate) async fn hear(&self, site: &str, bucket: &str, news: &StoreNews) {
-        // Only while no process ran could a store be replaced, so what one peer remembers counts once. A loss in the
-        // future is none: it would hide all later ones.
+        // A store can only be replaced while no process runs, so each peer's mark is checked once. A loss dated in the
+        // future is ignored, because it would hide all later ones.
         let is_possible = |told: &&StoreMark| told.loss <= self.clock.now_millis();
         if let Some(told) =
             news.remembered.as_ref().filter(is_possible).filter(|_| !self.memory.lock().heard.contains(site))
@@ -301,7 +301,7 @@ impl Refill {
         memory.peers.values().map(|mark| mark.loss).fold(self.last_loss.load(Ordering::Relaxed), u64::wrapping_add)
     }
 
-    /// A link has compared everything after these losses.
+    /// Records in the journal that a link has compared all keys after these data losses.
     async fn set_compared(&self, link: &str, losses: Losses) {
         let state = serde_json::to_string(&losses).expect("the value serializes to JSON");
         if self.keep(&format!("compared/{link}"), &state).await {
@@ -328,7 +328,8 @@ impl Refill {
         Some(RefillReport { since, versions: memory.versions, waits_for: memory.waits_for.clone() })
     }
 
-    /// Compares the own store with what is remembered of it, and remembers how far it has come. Returns whether it could.
+    /// Checks the local store for data loss, unless a recent check covers the peer's mark `told`, and saves a new
+    /// high-water mark. Returns whether the check was possible.
     async fn evaluate_store(&self, bucket: &str, told: Option<&StoreMark>) -> bool {
         let _judging = self.judging.lock().await;
         if self.is_judged(told) {
@@ -368,7 +369,7 @@ impl Refill {
         }
     }
 
-    /// The same for a store that ends here now. The caller holds `judging`.
+    /// Checks the local store for data loss, given that its change feed ends at `now`. The caller holds `judging`.
     async fn evaluate_at(&self, now: Cursor, told: Option<&StoreMark>) -> bool {
         // The cursors of some stores tell nothing of the order of their ends.
         if !now.has_passed(&now) {
@@ -406,7 +407,7 @@ impl Refill {
         true
     }
 
-    /// Whether the last judgement is recent, and covers what a peer has told.
+    /// Whether the last check for data loss is recent, and covers the high-water mark `told` that a peer has sent.
     fn is_judged(&self, told: Option<&StoreMark>) -> bool {
         let memory = self.memory.lock();
         let (Some(own), Some((first_at, first))) = (&memory.own, &memory.first_end) else { return false };
@@ -416,7 +417,8 @@ impl Refill {
         memory.judged_at.is_some_and(|at| at.elapsed() < MARK_EVERY) && told.is_none_or(is_covered)
     }
 
-    /// Whether the own store can be judged: the ends of drives that are away are not known.
+    /// Whether most drives of each erasure set are online. Otherwise the end of the change feed is unknown, and the
+    /// store cannot be checked for data loss.
     async fn has_most_drives(&self) -> bool {
         match self.store.health().await {
             Ok(Some(health)) => {
@@ -428,7 +430,7 @@ impl Refill {
         }
     }
 
-    /// What peers have yet to do: their links that have not compared everything after this loss.
+    /// Lists the incoming links that have not yet compared all keys after the data loss at the time `loss`.
     pub(crate) fn incoming_behind(&self, loss: u64) -> Vec<String> {
         let incoming = &self.memory.lock().incoming;
         let silence_max = LINK_SILENT + check_round(incoming.len());
@@ -455,7 +457,7 @@ impl Refill {
         self.memory.lock().waits_for = waits_for;
     }
 
-    /// The own store has back what its peers hold, unless there was another loss meanwhile.
+    /// Ends the resync that followed the data loss at the time `loss`, unless there has been another loss since.
     pub(crate) async fn end(&self, loss: u64) {
         let _judging = self.judging.lock().await;
         let own = self.memory.lock().own.clone().filter(|own| own.mark.loss == loss && own.is_refilled);
@@ -469,7 +471,7 @@ impl Refill {
         }
     }
 
-    /// Writes one state to the journal; returns whether it is durable.
+    /// Saves one entry of the data loss state in the journal, and returns whether it is durable.
     async fn keep(&self, subject: &str, state: &str) -> bool {
         let kept = self.journal.set_verb_state(&format!("{ROOT}{subject}"), Some(state)).await;
         if let Err(e) = &kept {

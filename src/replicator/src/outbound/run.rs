@@ -93,11 +93,11 @@ pub struct RunningLink<'a> {
     /// The rule as it is at present; the next start of the link uses it.
     view: &'a mut LinkView,
     shown: watch::Sender<LinkReport>,
-    /// What does not fit between the two buckets; some conditions hold the link.
+    /// The incompatibilities between the source and destination buckets. Some of them pause the link.
     conditions: watch::Receiver<Vec<ConditionReport>>,
-    /// The scope that a comparison without regard to age found, or made, complete at the peer.
+    /// The scope in which a comparison has confirmed that the peer has every version, regardless of age.
     covered: watch::Receiver<Option<Scope>>,
-    /// Losses of data after which everything is to be compared.
+    /// The data losses after which the link must compare all keys with the peer.
     losses: watch::Receiver<Option<(Losses, Cursor)>>,
     metrics: Arc<Metrics>,
     gauges: gauges::Gauges,
@@ -112,19 +112,19 @@ pub struct RunningLink<'a> {
     idle: Idle,
     reports: ProgressReports,
     errors: LastErrors,
-    /// The push that has just succeeded.
+    /// The details of the transfer that has just succeeded.
     brought: Brought,
     ending: Ending,
 }
 
-/// Where the link reads.
+/// The link's read positions in the change feed and in its backfill.
 #[derive(Default)]
 struct Place {
     /// Where the next read of the feed begins.
     cursor: Option<Cursor>,
     /// Whether the feed is being read.
     is_intake_open: bool,
-    /// The pass over existing versions, with the position where it continues.
+    /// The running backfill, with the position where it continues.
     backfill: Option<BackfillScan>,
     /// Pause before the next read of the feed, after a failed one.
     pause: Duration,
@@ -132,23 +132,23 @@ struct Place {
     is_bucket_gone: bool,
 }
 
-/// Why something does not proceed. Shown until it does.
+/// The errors that keep parts of a link from making progress. Each is shown until that part works again.
 #[derive(Default)]
 struct LastErrors {
-    /// The own store returned an error for its feed, and when.
+    /// The last error in reading the local store's change feed, and when it occurred.
     feed: Option<(String, Instant)>,
-    /// The journal did not accept the last checkpoint.
+    /// The error with which the journal refused the last checkpoint.
     journal: Option<String>,
     /// Publishes the cause of `journal` for the site's status.
     journal_failure: owner::JournalFailure,
-    /// The pass over existing versions is stuck.
+    /// The error that keeps the backfill from continuing.
     backfill: Option<String>,
 }
 
 /// How far the link has got with ending.
 #[derive(Default)]
 struct Ending {
-    /// The link is draining; this is how it will have ended.
+    /// If the link is draining, the result with which it will end.
     drains_as: Option<Ended>,
     has_stopped: bool,
     /// The command channel is closed.
@@ -196,7 +196,7 @@ impl RunningLink<'_> {
         ended
     }
 
-    /// How the link has ended, if it has.
+    /// Returns why the link has ended, or `None` while it is running.
     fn end(&mut self) -> Option<Ended> {
         let otherwise = match (self.place.is_bucket_gone, self.ending.has_stopped) {
             (true, _) => Ended::BucketGone,
@@ -206,7 +206,7 @@ impl RunningLink<'_> {
         Some(self.ending.drains_as.take().unwrap_or(otherwise))
     }
 
-    /// Tells the state machine what happened and carries out its orders.
+    /// Passes an event to the state machine, and performs the resulting actions.
     fn step(&mut self, event: Event) {
         let can_engage_brake = matches!(event, Event::Changed { .. } | Event::Existing { .. } | Event::Counted { .. });
         if can_engage_brake {
@@ -249,7 +249,8 @@ impl RunningLink<'_> {
         }
     }
 
-    /// Applies the present settings: those of the rule, suspended while the two buckets do not fit.
+    /// Computes the link's current settings from its rule, and returns the event that applies them. The link is
+    /// suspended while its two buckets are incompatible.
     fn refresh_settings(&mut self) -> Event {
         let mut settings = recreated::settings(self.view, self.link.remade());
         settings.suspend |= self.conditions.borrow().iter().any(|c| c.holds);

@@ -13,7 +13,7 @@ use isthmus_rule::{Grant, PeerDoc};
 use std::sync::Arc;
 use storage_model::version::{Version, VersionId, VersionKind};
 
-/// Most bytes of the items in one answer: a version may carry many guards and purges.
+/// The most bytes of items in one answer. One version can have many Object Lock changes and permanent deletes.
 const ITEMS_BYTES_MAX: usize = 1 << 20;
 
 /// Serves a comparison request from an authenticated peer.
@@ -66,7 +66,7 @@ fn allowed(own_site: &str, peer: Option<PeerDoc>, question: &Question) -> Result
     }))
 }
 
-/// A peer may know of a version if it may write it. Of a purge it may know if it may write the purged version.
+/// Whether a peer may learn of a version, which it may if it could write it. For a permanent delete, the deleted version counts.
 fn may_know(peer: &PeerDoc, grant: &Grant, projection: &Projection, version: &Version) -> bool {
     let birth = version.birth.as_ref().map(|b| b.order.origin.as_str());
     let tags = version.tags.as_ref().map(|t| t.stamp.origin.as_str());

@@ -27,7 +27,7 @@ use storage_object::BucketDocument;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// When refused documents are sent again: the peer may have extended the grant since.
+/// The pause before refused bucket configurations are sent again, in case the peer has extended its grant.
 const REFUSED_AGAIN: Duration = Duration::from_secs(30);
 
 /// The task that checks the source and destination buckets of one link.
@@ -37,7 +37,7 @@ pub struct BucketWatcher {
     pub refill: Arc<Refill>,
 }
 
-/// The documents last sent over a connection, and why the peer did not take all of them.
+/// The bucket configurations last sent over a connection, and why the peer refused any of them.
 struct SentConfigurations {
     connection: Arc<Connection>,
     documents: Vec<BucketDocument>,
@@ -204,7 +204,8 @@ impl BucketWatcher {
         Ok(Some(conditions))
     }
 
-    /// What this site tells of the stores. A drill's own bucket lives too shortly to be of interest.
+    /// Returns the change feed positions that this site sends with a bucket check to detect data loss. A drill's
+    /// temporary bucket sends none.
     async fn news(&self, link: &Comparison, route: &Route) -> StoreNews {
         if is_canary(&link.bucket) {
             return StoreNews::default();
@@ -220,8 +221,8 @@ impl BucketWatcher {
         news.own.as_ref().map_or(0, |own| own.loss).max(remembered)
     }
 
-    /// Takes in what the peer tells of the stores. Returns the condition that is shown until a peer that has lost data
-    /// has everything back.
+    /// Checks the change feed positions that the peer sent for data loss at either site. Returns the condition to show
+    /// while the peer is resyncing.
     async fn follow_losses(&self, link: &Comparison, route: &Route, news: &StoreNews) -> Option<ConditionReport> {
         if is_canary(&link.bucket) {
             return None;
@@ -251,7 +252,7 @@ async fn route_changed(route: &mut watch::Receiver<Option<Arc<Route>>>, follows_
     (follows_updates || route.borrow().as_ref().is_some_and(|route| is_derived(&route.id.rule))).then_some(())
 }
 
-/// The documents this link sends: those written at its own site or, if it relays, all but the peer's own.
+/// Returns the bucket configurations that this link sends: those written at this site or, for a relay, all but the peer's own.
 fn to_send(link: &Comparison, own: &BucketInfo) -> Vec<BucketDocument> {
     let settings = &link.settings;
     let is_ours = |d: &&BucketDocument| match settings.forward_all {

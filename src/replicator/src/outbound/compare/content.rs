@@ -42,8 +42,8 @@ pub async fn answer(store: &dyn Store, own_site: &str, peer: Option<PeerDoc>, as
     Answer::Contents(contents)
 }
 
-/// A peer may know the bytes of a version it may write. What this site wrote is not hidden from a peer that holds it
-/// too.
+/// Whether the peer's grant would let it write this version, and so learn its content hash. A version written at this
+/// site counts as allowed for any peer that may write its key.
 fn may_bring(peer: &PeerDoc, own_site: &str, bucket: &str, version: &Version) -> bool {
     let origin = version.birth.as_ref().map(|birth| birth.order.origin.as_str());
     let origins: Vec<&str> = origin.into_iter().filter(|origin| *origin != own_site).collect();

@@ -38,15 +38,15 @@ pub(crate) struct Question {
     digest: Option<[u8; 32]>,
     /// The caller's current versions of the keys that differed.
     named: BTreeMap<String, Current>,
-    /// Leaves out the keys that have no hiding marker.
+    /// Whether to leave out the keys that have no delete marker of the kind that no link sends.
     only_hidden: bool,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Answer {
-    /// The end of the answer, which may come before that of the question.
+    /// The last key that the answer covers. It may come before the end of the requested range.
     upto: Option<String>,
-    /// Absent if the digest matches.
+    /// The state of each key at the answering site, or `None` if the digests match.
     keys: Option<BTreeMap<String, KeyState>>,
     rules: Vec<Sending>,
 }
@@ -95,7 +95,8 @@ fn digest(keys: &BTreeMap<String, KeyState>) -> Option<[u8; 32]> {
     Some(hash.finalize().into())
 }
 
-/// Answers a peer about the keys of which it `may_know`. That function also learns whether the peer has named the key.
+/// Answers a peer's request to compare current objects. `may_know` decides which versions the peer may see. Its second
+/// argument says whether the peer named the key itself.
 pub(crate) async fn answer(
     store: &dyn Store,
     question: &Question,
@@ -139,11 +140,12 @@ pub(crate) struct Copies {
     pub connection: Arc<Connection>,
     pub bucket: String,
     pub peer_bucket: String,
-    /// Each answer brings the peer's rules up to date.
+    /// What is compared, and the rules of both sites. Each answer updates the peer's rules.
     pub terms: Terms,
     /// Whether the bucket has the same expiry rules at both sites.
     pub shares_expiry: bool,
-    /// How long to wait for changes in flight. It is emptied once that was in vain, so a backlog delays only one page.
+    /// The pauses that give changes in flight time to arrive. The list is emptied after they did not help, so that a
+    /// backlog delays only one page.
     pub pauses_millis: &'static [u64],
     /// Whether the peer may learn of the keys that only this site has, as it does if a rule sends them to it.
     pub names_keys: bool,
@@ -153,7 +155,7 @@ pub(crate) struct Copies {
 pub(crate) struct Listing {
     pub upto: Option<String>,
     pub here: BTreeMap<String, History>,
-    /// Absent if the sites have the same current objects.
+    /// The state of each key at the peer, or `None` if the sites have the same current objects.
     pub there: Option<BTreeMap<String, KeyState>>,
 }
 
@@ -172,7 +174,7 @@ pub(crate) type Reconnect<'a> = Box<dyn Fn(Arc<Connection>) -> Option<Arc<Connec
 /// The policy that finds the keys whose current object differs at a peer site.
 pub(crate) struct CurrentObjects<'a> {
     pub copies: Copies,
-    /// Connections are renewed, and the comparison of a large bucket outlasts one.
+    /// Supplies the connection for each page, because the comparison of a large bucket outlasts a single connection.
     pub reconnect: Reconnect<'a>,
 }
 

@@ -53,7 +53,8 @@ const PAGE_OVERHEAD: Duration = Duration::from_millis(4);
 /// the delete to this site by then.
 const RECHECKED_MAX: usize = 256;
 
-/// Passes at a target that is paid by the request: each costs one or more for 1,000 versions.
+/// The pause between verification passes at a target that charges per request. A pass takes at least one request per
+/// 1,000 versions.
 const PAID_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A link's verification is overdue if no pass finishes for this long.
@@ -96,7 +97,7 @@ struct Pass {
     /// The keys and IDs of the first [`RECHECKED_MAX`] of them.
     #[serde(skip)]
     to_recheck: Vec<(String, VersionId)>,
-    /// Everything compared so far was at the peer, or is there after a repair.
+    /// Whether every version compared so far was at the peer, or is there after a repair.
     is_proven: bool,
     /// Whether the current objects are compared too. That reads each page again, so every second pass does it.
     compares_current: bool,
@@ -113,9 +114,9 @@ impl Pass {
 #[derive(Default, Serialize, Deserialize)]
 struct Tombstones {
     count: u64,
-    /// When the oldest was deleted, Unix milliseconds.
+    /// When the oldest of the versions was permanently deleted, in Unix milliseconds.
     oldest_at: Option<u64>,
-    /// Those that the link should bring and the peer did not have.
+    /// The number of permanent deletes that the link should have sent, and that the peer did not have.
     unacked: u64,
 }
 

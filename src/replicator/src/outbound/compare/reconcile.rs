@@ -32,9 +32,9 @@ pub(crate) const PAGE_ITEMS: usize = 16_384;
 /// Most versions of one page that the peer may hold and this site may lack. Above it the comparison stops and says
 /// so.
 const SURPLUS_MAX: usize = 200_000;
-/// How often a question is asked. The line may be opened again in between.
+/// The most attempts at one comparison request. The connection may be reopened between them.
 const ATTEMPTS: u32 = 5;
-/// Pause before a question is asked again.
+/// The pause before a comparison request is retried.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long one answer may take: the peer reads the keys of a page from its drives, while others wait too.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
@@ -226,7 +226,7 @@ impl Sides {
         Ok(Findings::of(descent))
     }
 
-    /// The differences of one page from a foreign target, whose keys are listed.
+    /// Compares one page with an external S3 target by listing the target's keys, and returns the differences.
     async fn list(&self, end: &End, mut page: Page) -> Result<Vec<Difference>, Error> {
         let Some(claim) = self.claim.clone() else {
             return Err(Error::NotPushedHere("this process holds no lease on the link".into()));
@@ -238,7 +238,7 @@ impl Sides {
         Ok(foreign::page(end, &here, &page.range, &page.items).await?)
     }
 
-    /// Asks the peer, repeatedly if the line breaks or the peer's store does not answer.
+    /// Sends a comparison request to the peer, and retries it if the connection breaks or the peer's store does not answer.
     async fn ask(&self, ask: &RangeQuestion) -> Result<Answer, Error> {
         self.ask_repeatedly(|| self.ask_once(ask)).await
     }
@@ -305,7 +305,7 @@ impl Sides {
         self.ask_repeatedly(once).await.map(drop)
     }
 
-    /// Waits for an answer and counts it and its bytes.
+    /// Waits for the peer's answer, with a timeout, and adds the request to the comparison's statistics.
     async fn answered(
         &self,
         asking: impl Future<Output = Result<(Answer, u64), client::Error>>,

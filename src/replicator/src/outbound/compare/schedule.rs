@@ -18,16 +18,18 @@ const POLL_PER_LINK: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_secs(10);
 /// How long a peer may take to answer.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Checks in flight, and urgent ones beside them. A peer closes a connection that has more than 64 open requests.
+/// The most bucket checks in flight to one peer, and the most urgent ones beside them. A peer closes a connection that
+/// has more than 64 open requests.
 const TURNS: usize = 24;
 const URGENT_TURNS: usize = 8;
 
 /// What the bucket checks of the links to one peer share.
 pub(crate) struct PeerSchedule {
-    /// By the name of the destination bucket.
+    /// The links to notify of a change, by the name of their destination bucket.
     links: Arc<Subscribers<Signal>>,
     lanes: Lanes,
-    /// Held by the link that asks next: the peer's last token, and when to ask.
+    /// The token from the peer's last list of changed buckets, and when to request the next. The link that will ask
+    /// holds the lock.
     asking: tokio::sync::Mutex<(String, Instant)>,
     /// Whether the peer last said that it is resyncing.
     is_resyncing: Mutex<bool>,
@@ -56,7 +58,7 @@ impl Schedule {
         Schedule { activity, peer, signal, _subscriptions }
     }
 
-    /// Whether the link waits for news instead of polling.
+    /// Whether the link waits for change notifications instead of polling.
     pub fn follows_updates(&self) -> bool {
         self.activity.has_many_links() && self.activity.mode() == Mode::Following
     }
@@ -75,7 +77,8 @@ impl Schedule {
         }
     }
 
-    /// Waits until the next check is due. `settled` is the connection, if only news can change the result of the last one.
+    /// Waits until the next bucket check is due. `settled` is the connection of the last check, if only a change at one
+    /// of the sites can alter its result.
     pub async fn wait(&self, settled: Option<Arc<Connection>>) {
         if !self.follows_updates() {
             return sleep(self.poll_interval()).await;

@@ -78,7 +78,7 @@ pub(crate) fn begun(rule: &str, repair: bool, links: &[Comparison]) -> VerifyRep
     VerifyReport { rule: rule.into(), repair, existing, links }
 }
 
-/// Changes the shown report of one link.
+/// A callback that applies a change to the published report of one link.
 type Update<'a> = dyn Fn(&mut dyn FnMut(&mut LinkVerify)) + Sync + 'a;
 
 /// Compares the links one at a time and publishes the progress. Cancel-safe: completed repairs remain.
@@ -157,13 +157,13 @@ impl Comparison {
         is_up && is_live(&report) && !is_refilled
     }
 
-    /// What is shown of the peer's store while that is being filled again.
+    /// Returns the message of the link's condition for a peer that has lost data and is resyncing, if there is one.
     fn peer_loss(&self) -> Option<String> {
         let conditions = self.watch.conditions.borrow();
         ConditionCause::PeerLostData.find(&conditions).map(|c| c.message.clone())
     }
 
-    /// Waits until this process pushes the link, which may be just starting.
+    /// Waits until this process owns the link, which may be just starting, and fails after a timeout.
     async fn pushed_here(&self) -> Result<(), Error> {
         let mut shown = self.watch.report.clone();
         let is_pushed = |report: &LinkReport| report.is_pushed_here();
@@ -330,8 +330,8 @@ impl Comparison {
         matches!(tokio::time::timeout(SETTLE_MAX, shown.wait_for(has_caught_up)).await, Ok(Ok(_)))
     }
 
-    /// Why the link sends nothing at present, in words that help to fix it. `None` if it sends, or is not pushed
-    /// here.
+    /// Returns why the link sends nothing at present, with advice. Returns `None` if it is sending, or this process
+    /// does not own it.
     fn hold_reason(&self) -> Option<String> {
         if !self.watch.route.borrow().as_ref()?.held.borrow().all {
             return None;

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The shortest time between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The default of a Peer's `probe.interval`. Only this one grows while the source is idle.
+/// The default of a Peer's `probe.interval`. Unlike any other interval, the default grows while the source is idle.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 /// The most requests that one check takes. Each may take as long as the Peer's probe.
 const REQUESTS: u32 = 4;

@@ -19,7 +19,7 @@ pub(crate) struct CopyPulls {
     refs: Refs,
     /// Makes the replicator plan its links again.
     replan: Arc<Notify>,
-    /// The links that write these copies, once for each request.
+    /// The links that write the copies which are being restored from, with one entry per restore.
     running: Mutex<Vec<LinkName>>,
 }
 
@@ -130,8 +130,8 @@ impl Import {
         self.importer.state()?.error.map(|problem| problem.to_string())
     }
 
-    /// Lists the source again and compares it with the local bucket. What is missing is tried once more, which also gives the
-    /// reasons.
+    /// Lists the source again and compares it with the local bucket. Missing versions are tried once more. Returns the
+    /// final comparison, and why keys failed.
     pub(crate) async fn conclude(&self) -> Result<(Proof, Failures), Error> {
         let proof = self.prove(None).await?;
         if proof.count == 0 {

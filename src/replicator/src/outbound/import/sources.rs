@@ -35,7 +35,7 @@ pub(crate) struct Sources {
     refs: Refs,
     tasks: Tasks,
     memory: Arc<Memory>,
-    /// By catalog name.
+    /// The Peers that imports read, by catalog name.
     peers: Mutex<BTreeMap<String, Peer>>,
     /// The readers of each catalog outlive its store, so that a link which is ending sees those of the next store.
     readers: Mutex<BTreeMap<String, Arc<Readers>>>,
@@ -47,7 +47,8 @@ struct Peer {
     _tasks: DropGuard,
 }
 
-/// Another endpoint gets another catalog, because objects that it lacks were not deleted.
+/// Returns the name of a Peer's catalog. It includes the endpoint, because objects that a new endpoint lacks must not
+/// count as deleted.
 fn catalog_name(doc: &ForeignDoc) -> String {
     format!("{CATALOG_PREFIX}{}@{}", doc.name, doc.endpoint)
 }

@@ -13,7 +13,7 @@ impl Refill {
     /// Checks the local store against the result of [`Refill::remembered_mark`] at `site`. Returns whether that is done.
     pub(crate) async fn check_remembered(&self, site: &str, mark: &str) -> bool {
         let _judging = self.judging.lock().await;
-        // As in `hear`, a peer's memory counts once, and a loss in the future is none.
+        // As in `hear`, each peer's mark is checked once, and a loss dated in the future is ignored.
         let told = MarkRow::parse(mark).filter(|told| told.mark.loss <= self.clock.now_millis());
         let Some(told) = told.filter(|_| !self.has_heard(site) && self.store.external().is_none()) else { return true };
         let is_checked = self.evaluate_current_end(None, Some(&told.mark)).await;

@@ -127,8 +127,8 @@ impl RunningLink<'_> {
         }
     }
 
-    /// Ends a link whose present run the peer has given up for another process's, such as that of a copy of this site. The link
-    /// then starts again in a higher epoch, which outranks any run whatever the clocks were.
+    /// Ends the link because the peer has replaced its run with another process's, such as that of a copy of this site.
+    /// The link then restarts with a higher epoch, which outranks any run regardless of clocks.
     pub(super) fn replaced(&self) -> Ended {
         storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Another process has sent to the peer as this link; the link starts again.");
         Ended::Fenced { highest: self.route.claim.epoch }
@@ -179,7 +179,7 @@ impl RunningLink<'_> {
         }
     }
 
-    /// The own store returned no batch of its feed.
+    /// Handles an error in reading the local store's change feed.
     fn feed_error(&mut self, last_error: FeedError) -> Event {
         match last_error {
             FeedError::BucketGone => {

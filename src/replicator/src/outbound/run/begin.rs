@@ -171,8 +171,8 @@ pub(super) async fn load_import(
     Ok(Loaded { is_new: checkpoint.is_none(), checkpoint, rows, saved_brake: None })
 }
 
-/// Where a link begins whose former bucket was in a store that is lost: at the beginning of the new one, with the same
-/// older versions in its scope. `None`: the bucket was deleted by a user, or there is no former one.
+/// Returns the starting checkpoint of a link whose former bucket was lost with its store: the beginning of the new change feed,
+/// with the same older versions in scope. Returns `None` if a user deleted the bucket, or there is no former one.
 async fn after_loss(
     shared: &SiteResources,
     known: &[(LinkId, Checkpoint)],
@@ -208,7 +208,7 @@ async fn needs_backfill(shared: &SiteResources, view: &LinkView, bucket: &str) -
     }
 }
 
-/// Where a link begins that the journal does not know. `None` means the beginning of the feed.
+/// Returns the starting position of a link that the journal does not know. `None` means the beginning of the feed.
 ///
 /// If the store knows the link, the journal was lost, and only the floor that the store keeps is certain. Changes
 /// behind the floor are read again. What lies before it is compared with the peer, since the rule may have been a

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// How far the feed has been searched for deletes.
 #[derive(Default)]
 pub(super) struct Search {
-    /// `None` stands for the position of the link.
+    /// Where the search continues in the change feed, or `None` to start at the link's own position.
     pub cursor: Option<Cursor>,
     pub is_busy: bool,
     /// The pause before the next read.
@@ -14,8 +14,8 @@ pub(super) struct Search {
 }
 
 pub(super) enum Input {
-    /// `None` if the feed had nothing new.
+    /// A read of the change feed has finished. `None` means that the feed had nothing new.
     Read(Option<Result<FeedBatch, store::Error>>),
-    /// `next` is absent if the page must be sent again.
+    /// The deletes of a page were sent. `next` is where the search continues, or `None` if the page must be sent again.
     Sent { applied: Vec<Change>, next: Option<Cursor> },
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// the store report the entries of slow drives.
 const LINGER: Duration = Duration::from_secs(1);
 const SHORT_LINGER: Duration = Duration::from_millis(70);
-/// How long a link that has work keeps its turn, and so delays those that may have none.
+/// The longest time that a busy link keeps its turn to query the store, and so delays the links that wait for one.
 const TURN_MAX: Duration = Duration::from_secs(2);
 /// Even without news, a link reads its feed and repeats its progress report about this often, or less often at a large site.
 const REVISIT_MIN: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ pub(super) struct Idle {
     changed_at: Option<Instant>,
     /// The bucket may have been deleted since it was last looked up.
     pub doubts_bucket: bool,
-    /// After news that all links get, the wait for a turn to look at the store, and then the turn.
+    /// The link's wait for a turn to query the store, after a notification that went to all links.
     pub queued: Option<BoxFuture<'static, Turn>>,
     turn: Option<(Turn, Instant)>,
     /// A factor around 1 that keeps the links from revisiting their feeds together.
@@ -58,7 +58,7 @@ impl Idle {
         }
     }
 
-    /// Reacts to the unread news.
+    /// Handles the change notifications for the link's bucket that have not been read yet.
     pub fn take_updates(&mut self) {
         let news = self.watch.signal().take();
         self.doubts_bucket |= news.settings || news.anything;
@@ -74,7 +74,8 @@ impl Idle {
         self.turn = Some((turn, Instant::now()));
     }
 
-    /// Ends the turn when the link's work is done. It keeps it while the store fails, because other links would only fail too.
+    /// Gives up the link's turn to query the store once its work is done. The link keeps the turn while the store
+    /// fails, because other links would only fail too.
     pub fn end_turn(&mut self, has_work: bool) {
         let is_failing = self.watch.activity.mode() == Mode::Failing;
         self.turn.take_if(|(_, began)| !is_failing && (!has_work || began.elapsed() >= TURN_MAX));

@@ -19,17 +19,17 @@ use tokio::time::Instant;
 const EVERY_MIN: Duration = Duration::from_millis(100);
 /// How often it is measured at least, however long it takes.
 const EVERY_MAX: Duration = Duration::from_millis(500);
-/// How often a link without work is measured. Its feed and its line wake it when something changes.
+/// How often an idle link is measured. A change to its feed or its connection wakes it earlier.
 const EVERY_IDLE: Duration = Duration::from_secs(1);
 /// How often one of many links reports while it keeps its measurement, and at least while the site is overloaded.
 const KEPT_PER_LINK: Duration = Duration::from_millis(1);
 const KEPT_MAX: Duration = Duration::from_secs(4);
 /// Measuring takes at most one twentieth of the link's time, because the link waits meanwhile.
 const SHARE: u32 = 20;
-/// The pass over existing versions is counted only at every twentieth measurement, because the store walks over
-/// everything it counts.
+/// The backfill's unread versions are counted only once in this many measurements, because the store must read all that
+/// it counts.
 const COUNT_EXISTING_EVERY: u32 = 20;
-/// The own store's feed counts as working again when no read has failed for this long and its backlog can be counted.
+/// The local change feed counts as working again when no read has failed for this long and its backlog can be counted.
 const FEED_WORKS_AFTER: Duration = Duration::from_secs(1);
 
 /// The schedule of a link's backlog measurements, and the counters kept between them.
@@ -46,7 +46,7 @@ pub(super) struct Measures {
     is_asleep: bool,
     /// The next measurement must come from the store.
     is_requested: bool,
-    /// Measurements left until the pass over existing versions is counted again.
+    /// The number of measurements until the backfill's unread versions are counted again.
     until_counted: u32,
     /// The last count of the backfill's unread versions, and [`isthmus_link::Machine::rewinds`] at that time. The count stays
     /// an upper bound until the link rewinds.
@@ -97,16 +97,16 @@ pub(super) struct Measurement {
     /// Unix milliseconds.
     at: u64,
     basis: Basis,
-    /// Backlog behind the link's cursor; `None` if it cannot be counted at the moment.
+    /// The unread changes after the link's cursor, or `None` if they cannot be counted at the moment.
     behind: Option<Backlog>,
-    /// Backlog behind the pass over existing versions. The outer `None` means that it was not counted this time, the
-    /// inner one that it could not be.
+    /// The backfill's unread versions. The outer `None` means that they were not counted this time, and the inner one
+    /// that they could not be counted.
     behind_pass: Option<Option<Backlog>>,
 }
 
 /// Where a measurement comes from.
 enum Basis {
-    /// An earlier one, because the bucket has not changed.
+    /// The measurement repeats an earlier one, because the bucket has not changed.
     Kept,
     Store {
         /// Whether the link's bucket exists, if it was looked up successfully.
@@ -122,7 +122,7 @@ pub(super) struct BacklogQuestion {
     route: Arc<Route>,
     interest: Interest,
     cursor: Option<Cursor>,
-    /// Position of the pass over existing versions, if it is to be counted this time.
+    /// The position of the backfill, if its unread versions are to be counted this time.
     pass_cursor: Option<Option<Cursor>>,
     looks_for_bucket: bool,
     is_quiet: bool,
@@ -320,7 +320,7 @@ impl RunningLink<'_> {
         report
     }
 
-    /// What the pass over existing versions has still to read: zero without a pass, `None` if it is not known, as
+    /// Returns what the backfill has yet to read. That is zero without a backfill, and `None` if it is unknown, as
     /// during a comparison with the peer.
     fn existing(&mut self, behind: Option<Backlog>, behind_pass: Option<Option<Backlog>>) -> Option<Backlog> {
         let Some(pass) = self.link.survey() else {

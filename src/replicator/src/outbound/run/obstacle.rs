@@ -12,14 +12,14 @@ use isthmus_report::cause::DestinationCause;
 use std::time::Duration;
 use storage_model::version::{Version, VersionId};
 
-/// The time between two looks at a link that stays blocked.
+/// The time between two checks for deleted versions on a link that stays blocked.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The pause after a look that has found something. The link may have no room to skip it yet.
+/// The pause after a check that has found deleted versions. The link may have no free retry rows to skip them yet.
 const NEXT_PAGE_AFTER: Duration = Duration::from_millis(100);
-/// The versions that one look reads at most, and how many at the same time.
+/// The most versions that one check reads, and how many it reads at the same time.
 const VERSIONS_MAX: usize = 256;
 const READS_AT_ONCE: usize = 16;
-/// A deleted version is still sent in its place, unless it has this size and its transfer has taken this long.
+/// A deleted version is still sent in commit order, unless it has at least this size and its transfer has taken this long.
 const ABANDONED_BYTES_MIN: u64 = 16 << 20;
 const ABANDON_AFTER: Duration = Duration::from_secs(30);
 
@@ -54,7 +54,8 @@ async fn is_deleted(route: &Route, version: &Version) -> bool {
     now.ok().flatten().is_some_and(|now| now.purged().is_some() || order(&now) > order(version))
 }
 
-/// Returns the deleted ones of these versions. While the first one blocks the link, the others can wait for their turn.
+/// Returns those of `versions` that have been permanently deleted. Returns none if the first still exists, because it
+/// keeps blocking the link anyway.
 async fn find_deleted(route: &Route, versions: Vec<Version>) -> Vec<(String, VersionId)> {
     match versions.first() {
         Some(first) if is_deleted(route, first).await => {}

@@ -22,16 +22,16 @@ use storage_model::version::{Hlc, VersionId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-/// A request to the store. The greater one includes the lesser.
+/// A request that updates the store's record of a link's commit order. `Restart` includes `Set`, and sorts above it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mark {
-    /// Says whether the link is ordered.
+    /// Records whether the link keeps commit order.
     Set,
-    /// Says that the order is exact only from now on.
+    /// Records that the link has kept commit order only from now on.
     Restart,
 }
 
-/// What the store has said about the link's order.
+/// Since when the link has kept commit order, according to the store.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Exact {
     #[default]
@@ -81,7 +81,7 @@ pub(super) enum OrderInput {
 #[derive(Default)]
 pub(super) struct Order {
     exact: Exact,
-    /// The time that the link has yet to catch up with, in Unix milliseconds.
+    /// The commit time, in Unix milliseconds, that the link must catch up with before its replica is consistent.
     settles_at: Option<u64>,
     /// The mark that has yet to be sent, and the one that is on its way.
     wanted: Option<Mark>,
@@ -91,7 +91,7 @@ pub(super) struct Order {
     pub search: delete_search::Search,
     pub requests: FuturesUnordered<BoxFuture<'static, OrderInput>>,
     pub polls: FuturesUnordered<BoxFuture<'static, OrderInput>>,
-    /// The polls that the state machine has asked for. It bounds their number.
+    /// The polls that the state machine has requested and that have not been sent yet. The state machine limits their number.
     pub unsent_polls: Vec<Poll>,
     skips: Option<mpsc::Receiver<Skip>>,
     /// Answers the operator whose request to skip the state machine is handling.

@@ -244,9 +244,9 @@ impl NotStarted {
 enum Next {
     /// The link is not started again.
     Stop,
-    /// It is started again at once.
+    /// The link is started again at once.
     Restart,
-    /// Another process has the link or may take it; this one tries again after a pause.
+    /// Another process has the link or may take it, so this process tries again after a pause.
     StandBy,
 }
 

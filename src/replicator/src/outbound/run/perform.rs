@@ -201,7 +201,8 @@ impl RunningLink<'_> {
             // An earlier report must not arrive after the commit, which carries a newer one.
             OptionFuture::from(earlier_report).await;
             if is_restarting {
-                // The record may remove the last sign that the order was left. After an error, the link's own request is repeated.
+                // The checkpoint may remove the last evidence of a change sent out of commit order, so the store is
+                // told first. After an error, the link's own request is repeated.
                 let _ = Box::pin(send_mark(&route, Mark::Restart, true)).await;
             }
 

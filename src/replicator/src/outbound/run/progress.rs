@@ -25,7 +25,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// The state that a running link keeps about its progress reports to the store.
 pub(super) struct ProgressReports {
     refill: Arc<Refill>,
-    /// Where the link stood when it was first seen to leave out older versions.
+    /// The link's feed position when it was first seen to skip older versions.
     start: Option<Start>,
     last: Arc<Mutex<Option<LastReport>>>,
     /// The store's copy of the link's brake.
@@ -67,7 +67,7 @@ impl ProgressReports {
 }
 
 impl LastReport {
-    /// Whether `progress` is worth a request of its own.
+    /// Whether `progress` must be reported now, without waiting for the next checkpoint.
     fn is_outdated_by(&self, progress: &Progress) -> bool {
         let interval = match &self.outcome {
             Outcome::Accepted(last) if last == progress => REFRESH_INTERVAL,

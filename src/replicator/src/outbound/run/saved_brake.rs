@@ -22,7 +22,8 @@ pub(super) async fn save(store: &dyn Store, id: &LinkId, brake: Option<BrakeStat
     store.holds(Request::Set { name: name(id), text }).await.map(drop)
 }
 
-/// Returns the brake that a link starts with: the copy that knows of the last release, and of what has followed.
+/// Returns the more recent of the journal's and the store's copy of a brake: the one with the later release or, if
+/// those are equal, the one that engaged later.
 pub(super) fn latest(in_journal: Option<BrakeState>, in_store: Option<BrakeState>) -> Option<BrakeState> {
     in_journal.into_iter().chain(in_store).max_by_key(|it| (it.released_through, it.engaged_at))
 }

@@ -23,7 +23,7 @@ pub(crate) struct Attempts(Mutex<BTreeMap<VersionKey, EarlierAttempts>>);
 /// The earlier attempts of one version.
 #[derive(Clone, Debug)]
 struct EarlierAttempts {
-    /// Traceparent of the wait.
+    /// The W3C traceparent of the span in which the version waited to be sent. It is the parent of every attempt.
     under: String,
     /// Traceparent of the first attempt.
     first: String,

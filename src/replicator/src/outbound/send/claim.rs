@@ -41,13 +41,13 @@ impl Default for Terms {
 #[derive(Debug)]
 pub struct LinkClaim {
     pub epoch: u64,
-    /// The start of the time that `held_until` counts from.
+    /// The instant from which `held_until` is measured.
     began: Instant,
-    /// In milliseconds since `began`. Until then no other process can own the link.
+    /// When the lease ends, in milliseconds since `began`. Until then no other process can own the link.
     held_until: AtomicU64,
-    /// Another process owns the link, or may own it: nothing more may be sent or recorded.
+    /// Cancelled when another process owns the link, or may own it. Nothing more may be sent or recorded then.
     lost: CancellationToken,
-    /// Another process is to take the link over: what is in flight may finish.
+    /// Cancelled when another process is to take the link over. Transfers in flight may still finish.
     called_back: CancellationToken,
 }
 
@@ -273,7 +273,7 @@ impl Claims {
         Ok(())
     }
 
-    /// Has surplus links drained and given back.
+    /// Asks the links above this process's fair share to drain and release their leases.
     fn call_back(&self) {
         let state = self.state.lock();
         let surplus = state.leases.len().saturating_sub(state.share());

@@ -26,7 +26,7 @@ pub async fn endpoint(refs: &Refs, doc: &ForeignDoc) -> Result<Endpoint, String>
         keys = Some(Keys {
             access_key_id: read(refs, &file(CREDENTIALS[0])).await.map_err(message)?,
             secret_access_key: read(refs, &file(CREDENTIALS[1])).await.map_err(message)?,
-            // Only temporary credentials have one.
+            // Only temporary credentials have a session token.
             session_token: read(refs, &file("sessionToken")).await.ok(),
         });
     }

@@ -51,7 +51,7 @@ pub struct End {
     pub clock: Arc<dyn Clock>,
     /// Triggers an immediate health check after a request fails in a way that suggests the target is down.
     pub suspect: Notify,
-    /// What a request found out about the whole target that a probe cannot see.
+    /// The last error of a transfer that concerns the whole target, and that a health probe would not detect.
     found: Mutex<Option<s3::Error>>,
     /// Whether uploads left over from before the last start were checked.
     is_tidy: AtomicBool,
@@ -94,7 +94,7 @@ impl End {
         self.window.apply(settings);
     }
 
-    /// Has the target probed at once, since a request failed for this reason.
+    /// Triggers an immediate health check of the target, because a request has failed with `error`.
     fn suspect(&self, error: &s3::Error) {
         if matches!(error, s3::Error::Unfit { .. } | s3::Error::Denied(_) | s3::Error::Refused(_)) {
             *self.found.lock() = Some(error.clone());
@@ -112,7 +112,7 @@ impl End {
         }
     }
 
-    /// What requests found out since the last call.
+    /// Takes the last error concerning the whole target that a transfer has met since the previous call.
     fn take_found(&self) -> Option<s3::Error> {
         self.found.lock().take()
     }
@@ -155,7 +155,7 @@ fn is_copy(version: &Version) -> bool {
     Identity::of_version(version).is_some()
 }
 
-/// Whether the link sends the bytes or the marker of a version.
+/// Whether the link sends the version itself (its object data or delete marker), and not only later changes to it.
 fn sends_birth(settings: &Settings, version: &Version) -> bool {
     version.is_live()
         && !is_copy(version)
@@ -163,7 +163,7 @@ fn sends_birth(settings: &Settings, version: &Version) -> bool {
         && to_send(settings, version).is_some_and(|part| part.birth.is_some())
 }
 
-/// The hash of what the target should hold of a version, as comparisons use it.
+/// Returns the hash of the state that the target should hold for a version, as comparisons use it.
 fn state(settings: &Settings, version: &Version) -> u128 {
     Projection::of(settings).item(version).and_then(|item| item.hash).unwrap_or(0)
 }
@@ -211,8 +211,8 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
     Ok(Outcome::Applied)
 }
 
-/// Sends a version after those that were born before it. If it came late, the later ones at the target are sent
-/// again, so that it ends up below them.
+/// Sends a version after the older versions of its key. If the target already has newer ones, they are sent again, so
+/// that this version ends up below them.
 async fn in_order(
     end: &End,
     route: &Route,
@@ -252,7 +252,7 @@ async fn in_order(
     Ok(())
 }
 
-/// Updates what may have changed since a version was sent.
+/// Updates the tags and locks of a replica, which may have changed since its version was sent.
 async fn update(
     end: &End,
     settings: &Settings,

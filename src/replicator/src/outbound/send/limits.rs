@@ -19,7 +19,7 @@ use storage_object::Body;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Bytes charged at once: few enough that on a slow line an interactive version soon gets its turn.
+/// The most bytes that are charged at once: few enough that an interactive version soon gets its turn on a slow connection.
 const SLICE_BYTES: u64 = 64 << 10;
 
 /// One shared bandwidth limit.
@@ -163,7 +163,8 @@ impl SiteLimits {
         let most = own.transfers_max.unwrap_or(Semaphore::MAX_PERMITS).clamp(1, Semaphore::MAX_PERMITS);
         let mut permits = self.flights.permits.lock();
         if permits.0 != most {
-            // Versions in flight under the former number finish beside the new ones, once.
+            // Transfers that started under the previous limit finish beside the new ones, so the new limit can be
+            // exceeded briefly.
             *permits = (most, Arc::new(Semaphore::new(most)));
         }
     }

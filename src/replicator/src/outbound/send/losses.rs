@@ -33,9 +33,9 @@ pub struct LinkLosses {
     pub heard: watch::Sender<Option<(Losses, Cursor)>>,
     /// The latest data losses after which the link has finished comparing all keys with the peer.
     pub compared: watch::Sender<Losses>,
-    /// The link has just begun and sends everything anyway.
+    /// Whether the link has just been created, and so sends everything without a comparison.
     is_new: AtomicBool,
-    /// When the own store last lost data.
+    /// When the local store last lost data, in Unix milliseconds.
     last_here: Arc<AtomicU64>,
 }
 

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use storage_object::Body;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The most streamed bodies of one priority.
+/// The most streamed bodies of one priority that a link may have open.
 const STREAMED_MAX: usize = 4;
-/// The most bytes of smaller bodies of one priority.
+/// The most bytes that a link may have open in bodies of one priority that are too small to be streamed.
 const INLINE_BYTES: usize = 16 << 20;
-/// The least that a body counts, so that another link's version never waits behind thousands of tiny ones.
+/// The least size that a body is charged, so that another link's version never waits behind thousands of tiny ones.
 const BYTES_MIN: u64 = 64 << 10;
 
 pub(crate) struct OpenReads {

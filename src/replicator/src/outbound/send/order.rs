@@ -33,11 +33,11 @@ impl LinkOrder {
     }
 }
 
-/// How a version travels to a peer site.
+/// The priority with which a version is sent to a peer site, and where the peer is to stage it.
 #[derive(Clone, Copy)]
 pub(crate) struct Passage {
     pub priority: Priority,
-    /// `None` if the peer is to apply the version at once.
+    /// Where the peer stages the version, or `None` if it is to apply it at once.
     pub placement: Option<Placement>,
 }
 

@@ -28,7 +28,8 @@ use std::time::Duration;
 use storage_model::version::{Version, VersionId, VersionKind};
 use tokio::sync::{Notify, watch};
 
-/// A read of the feed that waits this long has reached the store, and the link has time for one more question.
+/// How long a read of the change feed waits before the link checks that its bucket still exists. By then the read has
+/// reached the store, and the link is idle.
 const CHECK_BUCKET_AFTER: Duration = Duration::from_millis(100);
 
 pub(crate) const DATA_LOST: &str = "the version's data is lost in the local store; see `isthmus storage lost`";
@@ -238,7 +239,7 @@ impl Route {
         turn.release_sources();
         let written_at = version.birth.as_ref().map_or(0, |birth| birth.order.hlc.millis());
         if has_bytes && self.losses.may_have_returned(written_at) {
-            // The peer probably has it, since it was there when this site had lost it.
+            // The version may have been restored from a peer after a data loss, so it is first offered without its data.
             let outgoing = self.outgoing(version.clone(), settings.forward_all);
             if let Some(answered) = Box::pin(self.refer(connection, outgoing, 0, passage)).await {
                 return answered.map_or_else(push_error, push_result);
@@ -303,7 +304,7 @@ impl Route {
         RecoverableData(&*self.local_store()).read(&self.bucket, &version.key, source_id(version), range).await
     }
 
-    /// Gives up a version that was deleted. Its deletion follows in the change feed.
+    /// Records that a transfer was abandoned because its version was deleted. The delete follows in the change feed.
     pub(crate) fn dropped(&self) -> Pushed {
         self.limits.order.has_dropped.store(true, Ordering::Relaxed);
         Pushed::Done(Outcome::Superseded)
@@ -327,7 +328,7 @@ impl Route {
         Some(answered)
     }
 
-    /// A version to send, without bytes.
+    /// Builds the outgoing message for a version, without its object data.
     fn outgoing(&self, version: Version, relayed: bool) -> Outgoing {
         let claim = self.claim.clone();
         Outgoing {
@@ -349,7 +350,7 @@ pub(crate) fn is_too_old_for(connection: &Connection, settings: &Settings, versi
     version.purged().is_some() && !settings.version_deletes && !connection.undeletes()
 }
 
-/// Translates an error, for a push without an ack.
+/// Converts the error of a transfer that got no acknowledgement into its result.
 fn push_error(e: Error) -> Pushed {
     match e {
         e if e.is_peer_gone() => {
@@ -388,9 +389,9 @@ pub fn link_of_consumer(name: &str) -> Option<LinkId> {
     peer.contains('@').then_some(LinkId { rule, bucket, peer })
 }
 
-/// The own store announced a version and does not find it. A missing version never counts as deleted, since a
-/// deletion leaves at least a tombstone. After a few attempts the version is parked: a store that was restored from a
-/// backup will not find it again by itself.
+/// Returns the result for a version that is in the change feed but missing from the local store. It never counts as
+/// deleted, because a delete leaves a tombstone. After a few attempts it is parked, since a store that was restored
+/// from a backup will not find it again by itself.
 fn not_found() -> Pushed {
     let message = "the version is in the change feed but missing from the local store; check whether the store was restored from a backup";
     Pushed::Failed(Failure::Refused(Why::new(Reason::OwnStore, message)))
@@ -408,12 +409,12 @@ pub(super) fn unprepared(error: &store::Error) -> Pushed {
     })
 }
 
-/// The own store does not answer at the moment.
+/// Returns the failure reason for an error in reading the local store.
 fn own_store_error(e: &store::Error) -> Why {
     Why::new(Reason::OwnStore, format!("cannot read the local store: {e}"))
 }
 
-/// The peer reports that something it was sent is missing.
+/// Returns the retryable result for a peer's report that data which was sent to it is missing.
 fn lacks(what: &str) -> Pushed {
     Pushed::Failed(Failure::Retryable(Why::new(Reason::Digest, what)))
 }

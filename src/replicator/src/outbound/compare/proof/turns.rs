@@ -16,14 +16,14 @@ const PAGES_PER_QUEUE: usize = 4;
 pub(crate) struct Turns {
     pub passes: Passes,
     state: Mutex<State>,
-    /// Held by the link that is next.
+    /// The lock held by the link whose turn is next.
     front: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Each peer has its own queues, so that one that hangs does not stop the others. Passes that have begun have the
-    /// second, so that a large bucket does not wait for all small ones before each page.
+    /// The queues of waiting links. Each peer has its own, so that one that hangs does not stop the others. Passes that
+    /// have begun use a separate queue, so that a large bucket does not wait for all small ones before each page.
     queues: BTreeMap<(String, bool), Arc<Semaphore>>,
     next_at: Option<Instant>,
 }

@@ -113,7 +113,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// What the peer reads of a null version that it keeps displaced; `None` if it does not.
+    /// Asks the peer to hash a null version under the derived ID that it gets after a conflict. Returns `None` if the
+    /// peer has no such version.
     async fn content_of_twin(&self, sides: &Sides, span: &Span) -> Result<Option<Content>, Error> {
         let version = self.store.stat(&self.bucket, &span.key, span.version_id).await?;
         let Some(version_id) = version.and_then(|version| version.displaced_id()) else { return Ok(None) };
@@ -122,13 +123,13 @@ impl Comparison {
         Ok(sides.ask_contents(&ask).await?.pop().filter(|content| *content != Content::Absent))
     }
 
-    /// A version that was deleted here in the meantime does not count as different.
+    /// Whether a version is still live at this site. One that was deleted during the comparison does not count as different.
     async fn is_still_held(&self, (key, id): &VersionKey) -> Result<bool, Error> {
         Ok(self.store.stat(&self.bucket, key, *id).await?.is_some_and(|version| version.is_live()))
     }
 }
 
-/// What is wrong with the bytes of a span; `None` if nothing is.
+/// Compares the local and the peer's hash of a byte range. Returns a description of the problem, or `None` if there is none.
 fn verdict(here: Result<[u8; 32], isthmus_backend::Error>, there: Content) -> Option<String> {
     match (here, there) {
         (Ok(here), Content::Hash(there)) if here == there => None,

@@ -147,7 +147,7 @@ impl Comparison {
         Ok(Some(tally))
     }
 
-    /// Repairs what it can if that was requested, and counts the rest.
+    /// Repairs the keys whose current object differs, if that was requested, and adds the remaining ones to `tally`.
     pub(crate) async fn repair_or_count(&self, connection: &Connection, mismatches: Vec<Mismatch>, tally: &mut Tally) {
         let repair = |it: Mismatch| {
             async move { (self.repair && self.repair_current(connection, &it).await.is_some(), it) }.boxed()
@@ -162,7 +162,8 @@ impl Comparison {
         }
     }
 
-    /// Returns `None` if the difference remains. Its report then names a command that repairs it.
+    /// Tries to repair one key whose current object differs. Returns `None` if the difference remains, and the report
+    /// then names a command that repairs it.
     async fn repair_current(&self, connection: &Connection, mismatch: &Mismatch) -> Option<()> {
         let Mismatch { key, side, cause, version, hiding, .. } = mismatch;
         let route = self.watch.route.borrow().clone().filter(|route| !route.held.borrow().all)?;

@@ -9,7 +9,7 @@ const EVERY: Duration = Duration::from_secs(1);
 struct Waiter {
     link: LinkId,
     owner: String,
-    /// Dropping it ends the wait.
+    /// The link waits until this sender is dropped.
     waits: oneshot::Sender<()>,
 }
 

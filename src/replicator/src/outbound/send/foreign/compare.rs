@@ -94,8 +94,8 @@ pub async fn page(end: &End, here: &Here<'_>, range: &KeyRange, items: &[Item]) 
     Ok(differences)
 }
 
-/// What the target holds of one key, according to the map, or to an examination if map and list disagree. `seen` is
-/// newest first.
+/// Returns the comparison items for the target's versions of one key. They come from the version ID map, or from
+/// inspecting the target if the map and the listing disagree. `listed` is ordered newest first.
 async fn of_key(
     end: &End,
     here: &Here<'_>,
@@ -103,7 +103,7 @@ async fn of_key(
     listed: Vec<RemoteVersion>,
     rows: Vec<Mapped>,
 ) -> Result<Vec<Item>, Error> {
-    // What holds other bytes than ours is not there. It is replaced when the version is sent again.
+    // A replica whose data differs counts as missing. It is replaced when the version is sent again.
     let ours = here.store.versions_of(here.bucket, &key).await.map_err(Failed::from)?;
     let differs = |row: &Mapped| {
         let held = listed.iter().find(|held| held.remote_id == row.remote_id);
@@ -136,12 +136,13 @@ async fn of_key(
     Ok(rows.into_iter().map(item).collect())
 }
 
-/// A version of the map as an item. Its state is the hash of everything that was sent, guards included.
+/// Converts an entry of the version ID map into a comparison item. Its hash covers everything that was sent, including locks.
 fn item(row: Mapped) -> Item {
     Item { key: row.key, version_id: row.version_id, hash: Some(row.state), beside: None, purged_at: None, twin: None }
 }
 
-/// The state of a version whose id was just found out, if the target holds everything we would send.
+/// Returns the state hash of a version whose ID at the target was just discovered, if the target holds everything that
+/// the link would send.
 async fn state_of_found(
     end: &End,
     here: &Here<'_>,

@@ -27,9 +27,9 @@ const PAUSE: Duration = Duration::from_secs(3);
 /// Pause before refused credentials are tried again, unless their files change. Many servers lock an access key after
 /// wrong signatures, which would hit its other users too.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
-/// Pause before rights are tried again, which take a while to count.
+/// The pause before a check that was denied is retried. New permissions take a while to apply.
 const DENIED_PAUSE: Duration = Duration::from_secs(10);
-/// While versions are denied, a canary tells this often whether that concerns the whole link.
+/// While the target denies versions, how often a test write (canary) checks whether it denies the whole link.
 const DENIED_EVERY: Duration = Duration::from_secs(10);
 /// Number of requests that checking a bucket takes; its time limit is that of a probe times this.
 const REQUESTS: u32 = 12;
@@ -124,7 +124,7 @@ impl<E> Gate<E> {
         }
     }
 
-    /// Waits until it may try again; `false` if the link is gone.
+    /// Waits until a failed health check may be retried. Returns `false` if the link is gone.
     async fn wait(&mut self, last_error: &Error, options: &watch::Receiver<OptionsByRule>) -> bool {
         let pause = match last_error {
             _ if is_about_credentials(last_error) => REFUSED_PAUSE,
@@ -145,7 +145,7 @@ impl<E> Gate<E> {
         }
     }
 
-    /// The settings it would open with at present.
+    /// Returns the settings with which the target would be opened now.
     async fn settings(&self, options: &watch::Receiver<OptionsByRule>) -> Result<GateSettings, Error> {
         let view = self.view.borrow().clone();
         let FarDoc::S3(doc) = view.peer.clone() else {
@@ -192,7 +192,7 @@ impl<E> Gate<E> {
         Canary { prefix: settings.prefix.clone(), id, now_millis: self.clock.now_millis() }
     }
 
-    /// If the rule replicates retention and legal hold, the target needs Object Lock if the local bucket has it.
+    /// Fails if the rule replicates retention and legal holds, and the local bucket has Object Lock but the target does not.
     async fn fits(&self, has_lock_there: bool) -> Result<(), Error> {
         let rule = self.view.borrow().rule.clone();
         if !rule.replicate.object_lock || has_lock_there {

@@ -26,8 +26,8 @@ pub struct Known<'a> {
     bucket: String,
     key: String,
     rows: BTreeMap<VersionId, Mapped>,
-    /// Copies of our versions that do not count: the next write replaces them, or they hold other bytes. By version, with their id
-    /// there.
+    /// The copies at the target that do not count as replicas, because the next write replaces them or their data
+    /// differs. Each entry has the local version ID and the ID at the target.
     strays: Vec<(VersionId, String)>,
     has_looked: bool,
 }
@@ -170,7 +170,8 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// Which of our versions an object without our metadata is: the target has kept its ID, or it was restored from there.
+    /// Identifies the local version of a target object that lacks isthmus's metadata, by its version ID. That works if
+    /// the target has kept the local ID, or the version was restored from the target.
     async fn by_id(&self, object: &RemoteVersion) -> Result<Option<Identity>, Failed> {
         let id = version_id_of(&self.key, &object.remote_id);
         if id.is_null() || self.end.target.is_mirror() {
@@ -180,7 +181,8 @@ impl<'a> Known<'a> {
         Ok(version.and_then(|version| version.birth.as_ref().map(Identity::of)))
     }
 
-    /// Whether an object that says it is this version of ours is none that counts.
+    /// Whether a target object that claims to be the local version `id` does not count as its replica: it was written
+    /// without versioning, or its data differs.
     async fn is_stray(&self, object: &RemoteVersion, id: VersionId) -> Result<bool, Failed> {
         if object.remote_id == NULL && !id.is_null() {
             // It was written while the bucket kept no versions.
@@ -205,7 +207,8 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// Finds our delete markers: by their ids where the target keeps those, else among the versions of the key that are known on both sides.
+    /// Matches the local delete markers to those at the target: by ID if the target keeps IDs, and otherwise by their
+    /// position among the versions that both sides have.
     async fn markers(&mut self, listed: &[RemoteVersion]) -> Result<Vec<Mapped>, Failed> {
         let mut versions: Vec<Version> = self.store.versions_of(&self.bucket, &self.key).await?;
         versions.sort_by_key(|v| v.birth.as_ref().map(|b| b.order.clone()));
@@ -246,7 +249,7 @@ impl<'a> Known<'a> {
         row
     }
 
-    /// The listed versions that the map lacks.
+    /// Returns the versions in the target's listing that the version ID map lacks.
     fn unknown<'l>(&self, listed: &'l [RemoteVersion]) -> Vec<&'l RemoteVersion> {
         let known: BTreeSet<&String> = self.rows.values().map(|row| &row.remote_id).collect();
         listed.iter().filter(|s| !known.contains(&s.remote_id)).collect()

@@ -14,7 +14,7 @@ pub struct MapWriter {
 struct WaitingRow {
     epoch: u64,
     row: Mapped,
-    /// Told once the row is durable. If it is dropped, the caller writes the row itself and so gets its own error.
+    /// Notified once the row is durable. If this sender is dropped, the caller writes the row itself and so gets its own error.
     written: oneshot::Sender<()>,
 }
 

@@ -26,8 +26,8 @@ pub(super) struct PartSender<'a> {
 }
 
 impl PartSender<'_> {
-    /// Only this site writes to the upload, and a part is complete or absent. So its size identifies it, whereas its ETag
-    /// is not an MD5 if the target encrypts.
+    /// Returns the ETag and size of a part if the target has it from an earlier attempt. Its size identifies it, because only
+    /// this site writes to the upload and a part is complete or absent. Its ETag is not an MD5 if the target encrypts.
     fn held(&self, part: &Part) -> Option<(String, u64)> {
         self.held.get(&part.number).filter(|(_, size)| *size == part.size_bytes).cloned()
     }

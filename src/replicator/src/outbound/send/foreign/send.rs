@@ -96,7 +96,7 @@ async fn check_overwrites_nothing(end: &End, key: &str, birth: &Birth) -> Result
     }
 }
 
-/// The bytes, charged to the bandwidth limits as they are read; `None` for an empty object.
+/// Returns a version's data as a stream that is charged to the bandwidth limits as it is read, or `None` for an empty object.
 async fn body(end: &End, route: &Route, version: &Version, birth: &Birth) -> Result<Option<Body>, store::Error> {
     if birth.size_bytes == 0 {
         return Ok(None);

@@ -27,7 +27,7 @@ const WHOLE_BYTES_MAX: u64 = 2 * PIECE_BYTES;
 const MEMORY_BYTES: u64 = 64 << 20;
 /// The additional memory for parallel ranges. About half of it holds ranges that wait for slower ones.
 const RANGES_BYTES: usize = 128 << 20;
-/// What a transfer counts as at least, which limits a process to 256 downloads.
+/// The least memory that a transfer is charged, which limits a process to 256 downloads.
 const TRANSFER_BYTES_MIN: u64 = MEMORY_BYTES / 256;
 /// Transfers in chunks can take hours, so they must leave memory for small objects.
 const LARGE_TRANSFERS_MAX: usize = 6;
@@ -77,7 +77,7 @@ fn is_parallel(size_bytes: u64, distance: &Distance) -> bool {
         && (whole_downloads <= 2 * CONNECTIONS_MIN || whole_downloads < distance.connections())
 }
 
-/// Where the data of a version is.
+/// A version's downloaded data: none, all in memory, or in chunks in the local store.
 enum Data {
     None,
     Whole(Bytes),

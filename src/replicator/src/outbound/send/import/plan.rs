@@ -212,7 +212,8 @@ fn time(version: &Version) -> Option<Hlc> {
     version.birth.as_ref().map(|birth| birth.order.hlc)
 }
 
-/// A null version that was written again may have the same content and other metadata, so its time counts too.
+/// Whether two creation records describe the same write. A null version that was written again may have the same
+/// content and other metadata, so its time counts too.
 fn is_same_write(theirs: &Birth, ours: &Birth) -> bool {
     (theirs.kind, theirs.size_bytes, &theirs.etag) == (ours.kind, ours.size_bytes, &ours.etag)
         && (!theirs.order.version_id.is_null() || ours.order.hlc >= theirs.order.hlc)

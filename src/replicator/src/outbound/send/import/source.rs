@@ -100,7 +100,8 @@ impl Importer {
     }
 }
 
-/// To the link, [`Error::NoSuchBucket`] means that the local bucket is gone.
+/// Reports a missing source bucket as unavailable, because the link takes [`Error::NoSuchBucket`] to mean that the
+/// local bucket is gone.
 fn of_source(error: Error) -> Error {
     match error {
         Error::NoSuchBucket(name) => Error::Unavailable(format!("bucket {name} does not exist at the source")),

@@ -33,11 +33,11 @@ impl Importer {
 /// The vanished versions of one bucket that this process has come across.
 #[derive(Default)]
 pub(crate) struct Vanished {
-    /// When each was first kept, in Unix milliseconds.
+    /// When each vanished version was first kept, in Unix milliseconds, by key and version ID.
     pub kept: BTreeMap<(String, VersionId), u64>,
-    /// When an operator last released them.
+    /// When an operator last released the vanished versions for deletion.
     released_at: Option<u64>,
-    /// How far the copy has been searched for them since the start or that release.
+    /// How far the copy has been searched for vanished versions since the process started or they were last released.
     pub search: Search,
 }
 

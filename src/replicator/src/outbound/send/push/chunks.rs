@@ -24,7 +24,7 @@ const PIECE_BYTES: u64 = 8 << 20;
 const WHOLE_BYTES_MAX: u64 = 2 * PIECE_BYTES;
 /// Pieces sent in parallel; the connection allows fewer if several versions are sent in pieces.
 const AT_ONCE: usize = 4;
-/// The same for a distant peer, where most of them only wait for their acknowledgement.
+/// The number of chunks sent in parallel to a distant peer, where most of them only wait for their acknowledgement.
 const DISTANT_AT_ONCE: usize = 12;
 
 /// A chunked transfer of one large version.

@@ -96,7 +96,8 @@ impl Route {
         Ok(batch)
     }
 
-    /// If the removal of a marker would show what this site has deleted, returns its substitute and those versions.
+    /// If removing a delete marker would expose versions at the peer that this site has deleted, returns the marker's
+    /// substitute and those versions.
     pub(crate) async fn exposed(
         &self,
         settings: &Settings,

@@ -10,16 +10,16 @@ use std::time::Duration;
 use storage_model::version::{Birth, Version};
 use tokio::time::{Instant, sleep};
 
-/// The time that a version gets to arrive directly. A waiting version takes up room in the link's window.
+/// How long a relay waits for a version to reach the peer directly from its origin. A waiting version occupies the link's window.
 const HEAD_START_MILLIS: u64 = 5_000;
 const HEAD_START_MAX_MILLIS: u64 = 20_000;
-/// A large version gets as much longer as it takes at this rate.
+/// The assumed rate of a direct transfer. A relay waits longer for a large version, by the time that its data takes at this rate.
 const BYTES_PER_MILLISECOND: u64 = 4_000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Returns how much longer a relay leaves a version to the site that wrote it. If the relay's own writes wait behind it,
-/// it gets only the time for its data, because that site may be waiting for those writes in the same way.
+/// Returns how much longer a relay waits for the origin site to deliver a version itself. If the relay's own writes wait behind
+/// the version, only the time for its data is allowed, because the origin may be waiting for those writes in the same way.
 fn head_start(birth: &Birth, now: u64, delays_own: bool) -> Duration {
     let fixed = if delays_own { 0 } else { HEAD_START_MILLIS };
     let allowed = (fixed + birth.size_bytes / BYTES_PER_MILLISECOND).min(HEAD_START_MAX_MILLIS);
