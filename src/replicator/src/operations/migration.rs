@@ -59,7 +59,7 @@ pub struct Migrations {
     links: Arc<Links>,
     /// Makes the replicator plan its links again.
     replan: Arc<Notify>,
-    /// By URL.
+    /// The stores that are being migrated from, by URL.
     old_stores: watch::Sender<BTreeMap<String, Arc<OldStore>>>,
     /// Keeps a reload from replacing an inventory that was saved meanwhile.
     inventory_turn: tokio::sync::Mutex<()>,
@@ -190,7 +190,7 @@ fn problem(error: isthmus_backend::migration::Error) -> Problem {
     Problem::new(error.reason, error.message)
 }
 
-/// Fails if there are any examples.
+/// Fails with a problem that names the first `examples`, unless there are none.
 fn refuse(reason: &str, message: String, examples: impl Iterator<Item = String>) -> Result<(), Problem> {
     let examples: Vec<String> = examples.take(EXAMPLES_MAX).collect();
     if examples.is_empty() { Ok(()) } else { Err(Problem { reason: reason.into(), message, examples }) }

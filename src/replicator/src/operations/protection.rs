@@ -69,7 +69,7 @@ struct Listing {
 /// The searches that accompany the verification of a rule, by peer, or `None` while they run.
 type Verified = Option<BTreeMap<String, Result<Findings, search::Error>>>;
 
-/// The service. None of its locks is held while another is taken.
+/// The service that finds the data which no link will send. None of its locks is held while another is taken.
 pub(crate) struct Protection {
     local: Arc<Holdings>,
     links: Arc<Links>,

@@ -33,7 +33,7 @@ const WORKING_MAX: usize = 8;
 const WAITING_MAX: usize = 1_000;
 /// The most finished restores, and the most finished plans, whose reports are kept.
 const FINISHED_MAX: usize = 20;
-/// Ends the ID of a restore that a Bucket declares. Its report is kept for as long as that does.
+/// The suffix of the ID of a restore that a Bucket declares. Its report is kept for as long as the Bucket declares it.
 pub(crate) const DECLARED: &str = "-declared";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 

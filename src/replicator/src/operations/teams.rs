@@ -50,9 +50,9 @@ const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default, PartialEq)]
 pub struct Outcome {
     pub report: TeamsReport,
-    /// By BucketAccess. The Secret of one that is absent here is left as it is.
+    /// The contents of each BucketAccess's Secret. The Secret of a BucketAccess that is absent here is left as it is.
     pub secrets: BTreeMap<ClaimId, Credentials>,
-    /// Kept for the next pass, so that a journal outage removes no CA from the Secrets.
+    /// The peers' endpoints and CAs. They are kept for the next pass, so that a journal outage removes no CA from the Secrets.
     peers: credentials::Peers,
 }
 

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Status {
-    /// Why it would turn clients away even as the active site.
+    /// Why the member would turn clients away even as the active site.
     pub obstacle: Option<GroupState>,
-    /// `None` if it has no FailoverGroup of its own.
+    /// Whether the member confirms its starts (`--confirm-start`), or `None` if it has no FailoverGroup of its own.
     pub confirms_start: Option<bool>,
-    /// The members to which it cannot connect.
+    /// The other members to which this member cannot connect.
     pub unreachable: BTreeSet<String>,
-    /// The members that it hears from, and that have no obstacle.
+    /// The other members that this member hears from, and that have no obstacle.
     pub usable: BTreeSet<String>,
 }
 
@@ -111,7 +111,7 @@ impl Contacts {
         }
     }
 
-    /// Returns what this site tells the others about its lines.
+    /// Returns what this site tells the other members about its connections to them.
     pub fn status(&self) -> Status {
         let sites_where = |holds: fn(&Contact) -> bool| -> BTreeSet<String> {
             self.0.iter().filter(|(_, contact)| holds(contact)).map(|(site, _)| site.clone()).collect()

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 /// The pause between two looks at the store, and between two exchanges with a peer.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause while clients may be waiting.
+/// The shorter pause between two checks while clients may be waiting.
 const HURRIED: Duration = Duration::from_millis(200);
 /// The pause before a fence that did not work is tried out again. Each trial edits a bucket's policy twice.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5 * 60);

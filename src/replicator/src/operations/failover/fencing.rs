@@ -26,7 +26,7 @@ const STRAY_REPORTED: Duration = Duration::from_secs(3600);
 /// The site's groups, each with the fence that its resource has chosen.
 pub(super) type Roles = Vec<(Group, Option<Fence>)>;
 
-/// What the roles mean for one bucket.
+/// The fencing state that the site's failover roles require for one bucket.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Goal {
     /// The term and the switch for which clients must stay away, if they must.
@@ -36,7 +36,7 @@ pub(super) struct Goal {
     is_watched: bool,
 }
 
-/// What must happen to the statement in a bucket's policy.
+/// What must happen to the fencing statement in a bucket's policy.
 #[derive(PartialEq)]
 enum Edit {
     Set,

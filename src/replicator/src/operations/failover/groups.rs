@@ -317,12 +317,13 @@ impl Groups {
         Ok(())
     }
 
-    /// Applies an event in the store, and returns the state afterwards.
+    /// Applies an event to a failover group in the store, and returns the group's new state.
     pub(super) async fn step(&self, name: &str, event: Event) -> Result<Group, AdminError> {
         self.step_unless(name, event, || None).await
     }
 
-    /// Like [`Groups::step`], unless `objection` names one. No peer's message is applied or answered between the two.
+    /// Applies an event like [`Groups::step`], unless `objection` returns a reason against it. No peer's message is
+    /// applied or answered between that check and the event.
     pub(super) async fn step_unless(
         &self,
         name: &str,
@@ -341,7 +342,7 @@ impl Groups {
         Ok(group)
     }
 
-    /// Passes a peer's state to the store, or the fact that it has none.
+    /// Passes a peer's state of a group to the store, or the fact that it has none. Returns this site's new state.
     pub(super) async fn hear(&self, name: &str, site: &str, state: Option<Group>) -> Result<Group, AdminError> {
         let event = state.clone().map_or_else(|| Event::NoGroupAt(site.into()), |state| Event::Hear(Box::new(state)));
         let own = self.step(name, event).await?;
@@ -398,7 +399,7 @@ impl Groups {
         Options { confirms_start, needs_fence: self.fenceless(own).contains(site) }
     }
 
-    /// Changes what is heard of a group's members, and wakes nobody.
+    /// Updates the record of contacts with a group's members, without waking the tasks that watch the groups.
     fn note_contact(&self, name: &str, note: impl FnOnce(&mut Contacts)) {
         self.known.send_if_modified(|known| {
             note(known.contacts.entry(name.into()).or_default());

@@ -78,7 +78,7 @@ pub(super) fn disagree_on_roles(own: &Group, theirs: &Group) -> bool {
     own.term != theirs.term && later.term.active.is_some() && own.buckets() != theirs.buckets()
 }
 
-/// Says that a forced failover has brought other buckets than this site had agreed to.
+/// Returns the warning that a forced failover covered other buckets than this site has in the group.
 pub(super) fn limited(name: &str, own: &Group) -> String {
     let list = |items: &BTreeSet<String>| Vec::from_iter(items.iter().cloned()).join(",");
     let Patterns { include, exclude } = own.buckets();
@@ -147,7 +147,7 @@ pub(super) fn against_clients(
     of_store.filter(|state| *state != GroupState::NoSynchronousPeer || own.buckets().contains("*"))
 }
 
-/// Says which writes this site waits for, which an operator can do without.
+/// If this site is waiting for missing writes, returns a message that says so and names the command to serve without them.
 pub(super) fn confirmable(name: &str, own: &Group, local: &Local, is_resyncing: bool) -> Option<String> {
     let awaited = local.awaited(own).join(", ");
     let what = if !awaited.is_empty() {
@@ -162,7 +162,7 @@ pub(super) fn confirmable(name: &str, own: &Group, local: &Local, is_resyncing: 
     Some(format!("this site {what}, run `{}`", for_group("isthmus failover confirm", name)))
 }
 
-/// Says how a switch to `to` can go on although `site` is unreachable.
+/// Returns advice on how a switch to `to` can continue although `site` is unreachable.
 pub(super) fn way_around(own: &Group, to: Option<&str>, site: &str) -> String {
     match (to, own.term.active.as_deref()) {
         (None, _) => format!("If {site} is lost, add --lost {site}"),
@@ -216,7 +216,7 @@ pub(super) fn against_loss(name: &str, own: &Group, member: &GroupMember, silenc
     }
 }
 
-/// Says what to do instead of forcing a failover without a member that runs.
+/// Returns advice on what to do instead of forcing a failover without a member that is still running.
 fn still_running(name: &str, own: &Group, GroupMember { site, line, .. }: &GroupMember) -> String {
     let command = for_group(&format!("isthmus failover switch {}", own.site), name);
     let switch = &*format!("use `{command}`, which loses nothing");

@@ -30,7 +30,7 @@ pub(super) struct Message {
     /// The buckets that the switch does not wait for. An earlier release ignores them, and so only waits longer.
     #[serde(default)]
     pub skipped: BTreeSet<String>,
-    /// An earlier release sends none.
+    /// What the sender says about itself. An earlier release sends none.
     #[serde(default)]
     pub status: Option<Status>,
     #[serde(default)]
@@ -53,7 +53,7 @@ pub(super) enum Ask {
 pub(super) struct Reply {
     /// `None` if the site has no such group with the sender.
     pub state: Option<Group>,
-    /// Why the answer is no.
+    /// Why the site refuses the request or is not ready, if that is so.
     #[serde(default, rename = "cause")]
     pub obstacle: Option<Obstacle>,
     /// The obstacle as text, which is all that an earlier release sends and reads.

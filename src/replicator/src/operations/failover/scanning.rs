@@ -10,7 +10,7 @@ pub(super) fn is_outdated(scan: &ScanReport, began: u64) -> bool {
     !scan.has_events() && !scan.is_failing() && scan.scanned_at.is_some_and(|at| at <= began)
 }
 
-/// Removes from a link's report what the scans of a switch make up for.
+/// Removes the conditions and the lag from a link's report that the scans during a switch make irrelevant.
 pub(super) fn discount(link: &mut LinkReport, scan: &ScanReport, began: u64) {
     // A rebuilt catalog has every version that the store has, and its links send them all again.
     let covered = [Code::EventsFailing, Code::CatalogRebuilt].map(Code::word);

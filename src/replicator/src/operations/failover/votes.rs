@@ -35,7 +35,7 @@ pub(crate) struct Votes {
     members: Arc<Members>,
     /// A position in the store's list of changed buckets, and at least all buckets that clients could write to then.
     buckets: Mutex<(String, BTreeSet<String>)>,
-    /// What each group's votes were last about, and when that began here, in Unix milliseconds.
+    /// For each group, the term and switch of its last votes, and when they began here, in Unix milliseconds.
     subjects: parking_lot::Mutex<BTreeMap<String, (Subject, u64)>>,
 }
 
@@ -205,7 +205,8 @@ impl Votes {
         Ok(known.1.clone())
     }
 
-    /// Returns what a site that still has clients must reach. The coordinator's clock may differ, so the time is this site's.
+    /// Returns how far the links of a site that still has clients must get. The coordinator's clock may differ, so the
+    /// time is this site's.
     fn caught_up(&self, name: &str, own: &Group) -> Readiness {
         // Replicators make all writes to the bucket of a drill.
         if is_canary(name) {

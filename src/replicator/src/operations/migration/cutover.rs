@@ -325,8 +325,8 @@ impl<'a> Cutover<'a> {
     }
 }
 
-/// Keeps the import frozen when it is dropped, because the store may have completed. An import could then overwrite or
-/// remove what applications write.
+/// A guard that leaves the import frozen when it is dropped, because the store may have completed the cutover. An
+/// import could then overwrite or remove what applications write.
 struct Fence(Option<Frozen>);
 
 impl Drop for Fence {

@@ -40,9 +40,9 @@ struct Examined {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 enum Identity {
     Same,
-    /// It has a new creation time, and the copy has nothing older to look for.
+    /// The old bucket has a new creation time, and the copy has no older keys with which to check its identity.
     Unproven,
-    /// It has a new creation time, and lacks what was copied before.
+    /// The old bucket has a new creation time, and lacks what was copied before.
     Replaced,
 }
 

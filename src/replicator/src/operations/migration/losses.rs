@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Losses {
     /// Some of the affected keys, by bucket.
     keys: BTreeMap<String, Vec<String>>,
-    /// Why there may be more.
+    /// Why the list of affected keys may be incomplete, if it may be.
     pub incomplete: Option<String>,
 }
 

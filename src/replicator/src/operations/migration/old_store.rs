@@ -35,7 +35,7 @@ pub(super) struct OldStore {
 /// What was last done with the accounts.
 enum Accounts {
     Untouched,
-    /// A refresh that began at this time.
+    /// The accounts were imported by a refresh that began at this time, with this result.
     Imported(Instant, Result<Refreshed, Problem>),
     Released,
 }
@@ -44,7 +44,7 @@ enum Accounts {
 #[derive(Clone)]
 pub(super) struct Refreshed {
     pub inventory: Arc<Inventory>,
-    /// `None` if the migration imports no accounts.
+    /// The result of importing the accounts, which is `None` if the migration imports none.
     pub accounts: Result<Option<AccountsReport>, Problem>,
 }
 

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How soon the background search returns to a bucket that has changed, or of which the peer lacked something.
 const REPEAT_SOON_MILLIS: u64 = 30_000;
-/// How soon it returns otherwise. Delete markers, tags and losses at the peer do not show in a bucket's usage.
+/// How soon the background search returns to a bucket that seems unchanged. Delete markers, tags and losses at the peer
+/// do not show in a bucket's usage.
 const REPEAT_MILLIS: u64 = 30 * 60_000;
 
 /// The number and size of a bucket's versions. An external store does not report them.

@@ -43,7 +43,7 @@ pub(crate) struct Overview {
 pub(crate) struct History {
     pub(super) store: Arc<dyn Store>,
     pub(super) channel: Arc<SiteChannel>,
-    /// `None` for this site.
+    /// The peer whose copy is read, or `None` for this site's.
     pub(super) peer: Option<String>,
     /// The bucket's name at that site.
     pub(super) bucket: String,

@@ -41,7 +41,7 @@ pub(super) struct KeyHistory {
     returned: BTreeSet<VersionId>,
 }
 
-/// Leaves out a delete marker.
+/// Returns the entry if it is an object, and `None` for a delete marker.
 pub(super) fn object(entry: &Option<Entry>) -> Option<&Entry> {
     entry.as_ref().filter(|entry| !entry.version.is_delete_marker())
 }

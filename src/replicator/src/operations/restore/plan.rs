@@ -16,14 +16,14 @@ pub(super) enum Scope {
     Versions,
 }
 
-/// Why the keys are being read.
+/// The purpose of one pass of a restore over its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pass {
-    /// To plan or to write for the first time.
+    /// The pass plans the restore, or writes for the first time.
     First,
-    /// To undo what a returning peer has brought. The first pass ended at this time.
+    /// The pass undoes the changes that a returning peer has brought. The first pass ended at `written_at`.
     Again { written_at: u64 },
-    /// To compare them with the restored time. The first pass ended at this time.
+    /// The pass compares the keys with the restored time. The first pass ended at `written_at`.
     Compare { written_at: u64 },
 }
 
@@ -196,7 +196,7 @@ pub(super) fn count(counts: &mut RestoreCounts, key: &str, step: &Step) {
     }
 }
 
-/// Returns the bucket that had the name at a time, or last before it. `all` begins with the oldest.
+/// Of the buckets that have had one name, returns the one that had it at `time`, or last before. `all` begins with the oldest.
 pub(super) fn incarnation_at(all: &[Incarnation], time: u64) -> Option<&Incarnation> {
     recovery_window::incarnation_at(all, time, |it| it.created_millis)
 }

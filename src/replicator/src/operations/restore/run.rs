@@ -130,7 +130,8 @@ impl Run {
         self.report.creates_bucket && self.report.request.into.is_none()
     }
 
-    /// Renews the doubts, which make the verdict `PARTIAL`. Returns since when the history is complete.
+    /// Updates the report's doubts about the history, which make the verdict `PARTIAL`. Returns since when the history
+    /// is complete.
     async fn check_history(&mut self) -> Result<Option<u64>, AdminError> {
         let RestoreReport { request, to, plan, state, .. } = &self.report;
         let overview = self.site.history(&request.bucket, request.from.as_deref()).existing().await?;

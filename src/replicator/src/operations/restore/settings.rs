@@ -23,7 +23,7 @@ pub(super) fn warnings(changes: &[SettingChange], is_revived: bool) -> Vec<Strin
     changes.iter().map(warning).collect()
 }
 
-/// Objects to a default retention that is newer than the restored time. Nobody could remove it from the restored objects.
+/// Returns an objection if a default retention was set after the restored time. Nobody could remove it from the restored objects.
 pub(super) fn objection(changes: &[SettingChange], bucket: &str) -> Option<String> {
     changes.iter().find(|change| change.locks)?;
     Some(format!(

@@ -51,7 +51,7 @@ impl Site {
         History { store: self.status.store.clone(), channel: self.channel.clone(), peer, bucket }
     }
 
-    /// Removes the members from which a strict class keeps a bucket. If the store does not answer, all of them stay.
+    /// Removes from `peers` those that the bucket's strict BucketClass excludes. If the store does not answer, all of them stay.
     pub async fn confine(&self, bucket: &str, peers: &mut BTreeSet<String>) {
         let mut strict_classes = self.status.rules.borrow().classes(&self.status.site);
         strict_classes.retain(|class| class.spec.strict);
@@ -216,7 +216,7 @@ impl Site {
         found
     }
 
-    /// Objects to a time at which the history shows late writes as current, because their covers are dated later.
+    /// Returns an objection if the history at `time` shows late writes as current, because their covers are dated later.
     pub(super) fn late_writes_at(&self, bucket: &str, time: u64) -> Option<String> {
         let spans = |outage: &Outage| {
             let had_begun = outage.missing_since.is_none_or(|since| since <= time);

@@ -167,7 +167,8 @@ impl<'a> Peers<'a> {
         Replicated::new(true, "Replicating", format!("the bucket replicates to {}", class.peers.join(", ")))
     }
 
-    /// The messages have no figures that change, because each change is a write to the API server.
+    /// Returns the reason code and message for a problem in replicating a bucket to a peer. The messages have no
+    /// changing numbers, because each change is a write to the API server.
     fn problem(&self, bucket: &str, peer: &str) -> Option<(&'static str, String)> {
         match self.members.member(peer).map(|member| member.state) {
             Some(MemberState::Ready) => {}

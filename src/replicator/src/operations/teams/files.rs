@@ -114,7 +114,7 @@ impl Directories {
         }
     }
 
-    /// A team may have made the file with its own key from a generated one.
+    /// Whether a BucketAccess names this file as the source of its own key. A team may have created it from a generated file.
     fn is_own_key(&self, claims: &Claims, namespace: &str, path: &Path) -> bool {
         let specs = claims.own_keys.keys().filter_map(|id| claims.accesses.get(id)?.spec.as_ref().ok());
         specs.filter_map(|spec| spec.key_secret_ref.as_ref()).any(|it| self.secret(namespace, &it.name) == path)

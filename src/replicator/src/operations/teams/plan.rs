@@ -26,7 +26,7 @@ pub(super) struct Input {
     pub claims: Arc<Claims>,
     pub classes: BTreeMap<String, Class>,
     pub may_lack_classes: bool,
-    /// The name under which other machines reach the store's.
+    /// The host name under which other machines reach the store.
     pub store_host: String,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Answers {
     pub site: String,
     /// The buckets that the store could not make private, with the errors.
     pub maybe_public: BTreeMap<String, String>,
-    /// By `namespace/name`.
+    /// The store's answer for each BucketAccess, by `namespace/name`.
     pub granted: BTreeMap<String, Granted>,
     pub endpoint: EndpointSettings,
 }
@@ -121,7 +121,7 @@ pub(super) fn bound(buckets: &[TeamBucket]) -> Bound<'_> {
 /// What became of each Bucket before the store was asked.
 #[derive(Default)]
 pub(super) struct Planned {
-    /// In the order of the request.
+    /// The Buckets that were sent to the store, in the order of the request.
     sent: Vec<ClaimId>,
     refusals: BTreeMap<ClaimId, Verdict>,
 }
@@ -184,7 +184,8 @@ fn must_be_private(input: &Input, bucket: &TeamBucket) -> bool {
     is_ruled_out || claim.is_some_and(|claim| claim.spec.as_ref().is_ok_and(|spec| !spec.public_read))
 }
 
-/// Removes public access and deletion unless the class allows them, so that it can withdraw them from an existing bucket.
+/// Returns a Bucket's spec without the public access and deletion that its class forbids, so that a class can withdraw
+/// them from an existing bucket.
 fn restricted(input: &Input, spec: &BucketSpec) -> Option<BucketSpec> {
     let allow = &input.classes.get(&spec.class_name)?.spec.allow;
     let deletion_policy = if allow.deletion { spec.deletion_policy } else { DeletionPolicy::Retain };

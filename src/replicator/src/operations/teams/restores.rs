@@ -13,7 +13,8 @@ const WORKING_MAX: usize = 2;
 /// Why a restore cannot start now.
 type Hold = Option<&'static str>;
 
-/// A restore may exceed the limit on recoverable data, because a mistake often reaches it, but only by half.
+/// Returns why a team's restore cannot start now. The recoverable data may exceed its limit by up to half, because the
+/// mistake to be undone often reaches that limit.
 pub(super) fn hold(is_standby: bool, kept: Option<&Recoverable>) -> Hold {
     let is_overfull = kept.is_some_and(|it| it.limit_bytes.is_some_and(|limit| it.bytes / 3 > limit / 2));
     let standby = is_standby.then_some("this site is a standby; apply the restore at the active site");

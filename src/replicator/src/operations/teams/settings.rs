@@ -31,7 +31,7 @@ fn leaves(name: &str, values: impl IntoIterator<Item = impl Display>) -> String 
     Vec::from_iter(values.into_iter().map(|value| format!("<{name}>{}</{name}>", escape(value.to_string())))).concat()
 }
 
-/// The rules are sorted, so that reordering them changes nothing.
+/// Converts lifecycle rules to XML. They are sorted by ID, so that reordering them changes nothing.
 fn lifecycle(rules: &[LifecycleRule]) -> String {
     let mut sorted = Vec::from_iter(rules);
     sorted.sort_by(|a, b| a.id.cmp(&b.id));

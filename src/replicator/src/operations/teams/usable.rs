@@ -4,7 +4,7 @@ use isthmus_report::failover::{GroupReport, Role};
 use isthmus_report::teams::{Replicated, TeamBucket};
 use storage_s3::serving::Obstacle;
 
-/// A bucket refuses large objects well before it is full.
+/// The percentage of use from which a bucket counts as nearly full. It refuses large objects well before it is full.
 const NEARLY_FULL_PERCENT: u64 = 90;
 const HOUR_MILLIS: u64 = 3_600_000;
 

@@ -55,7 +55,8 @@ struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    /// The entry is made now, so that a decision during the count can remove it.
+    /// Starts a count of an incident. Its entry in the schedule is created now, so that a decision during the count can
+    /// remove it.
     fn begin(schedule: &'a Schedule, case: Case<'a>, is_complete: bool) -> Self {
         let began = Instant::now();
         schedule.next.lock().insert(Schedule::name(case), (began, is_complete));

@@ -27,7 +27,7 @@ pub(super) struct LateKey {
     pub written_at: u64,
     /// The version or delete marker that was current at the lost site.
     pub wanted: Option<Version>,
-    /// The one that is current now.
+    /// The version or delete marker that is current now.
     pub current: Option<Version>,
 }
 
@@ -35,7 +35,8 @@ fn order(version: &Version) -> Option<&Order> {
     version.birth.as_ref().map(|birth| &birth.order)
 }
 
-/// Returns the version, unless it reads like a missing key. Unlike [`Version::is_delete_marker`], this suits tombstones too.
+/// Returns the version if it is an object, and not a delete marker. Unlike [`Version::is_delete_marker`], this works
+/// for tombstones too.
 fn object(version: Option<&Version>) -> Option<&Version> {
     version.filter(|it| it.birth.as_ref().is_some_and(|birth| birth.kind == VersionKind::Object))
 }

@@ -41,7 +41,7 @@ struct Position {
     forced_at: u64,
     site: String,
     bucket: String,
-    /// `None` before the bucket's search has begun.
+    /// Where the search of the bucket's change feed continues, or `None` before it has begun.
     cursor: Option<Cursor>,
 }
 
@@ -64,7 +64,7 @@ impl Position {
         })
     }
 
-    /// Returns its place in the order in which incidents and their buckets are searched.
+    /// Returns the sort key of this position, in the order in which incidents and their buckets are searched.
     fn place(&self) -> (u64, &str, &str) {
         (self.forced_at, &self.site, &self.bucket)
     }
@@ -75,7 +75,7 @@ struct Task<'a> {
     late: &'a Late,
     case: Case<'a>,
     bucket: &'a str,
-    /// `None` for a list.
+    /// The decision to apply, or `None` if the late writes are only listed.
     review: Option<Review>,
     /// Whether a list includes the late writes that took effect by themselves.
     lists_those_in_effect: bool,
@@ -264,7 +264,8 @@ enum Filled {
     PageFull,
 }
 
-/// Only an active site decides, because it alone knows for certain which keys clients have changed.
+/// Checks that this site may decide on late writes. A standby may not, because only an active site knows for certain
+/// which keys clients have changed.
 fn check_role(own: &Group, action: LateAction) -> Result<(), AdminError> {
     let why = match &own.term.active {
         Some(active) if *active != own.site => format!("this site is a standby; repeat the command at {active}"),

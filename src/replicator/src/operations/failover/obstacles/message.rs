@@ -6,7 +6,7 @@ use std::fmt;
 /// The most characters of each part of a peer's obstacle that are kept.
 const CHARS_MAX: usize = 1_000;
 
-/// What stands in the way at one site.
+/// Why one site is not ready for a switch, with the commands that help.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::operations::failover) struct Obstacle {
@@ -15,7 +15,7 @@ pub(in crate::operations::failover) struct Obstacle {
     see: Option<String>,
     /// The buckets without which the switch could go on, separated by commas.
     skip: Option<String>,
-    /// Whether no waiting can remove it.
+    /// Whether the obstacle remains however long the switch waits.
     pub is_lasting: bool,
 }
 
@@ -40,7 +40,7 @@ impl Obstacle {
         Obstacle { is_lasting, ..self }
     }
 
-    /// Describes why a check has failed. Any error but an obstacle may pass.
+    /// Converts the error of a failed check into an obstacle. Any error that is not already an obstacle counts as temporary.
     pub fn of(error: anyhow::Error) -> Self {
         error.downcast::<Obstacle>().unwrap_or_else(|error| Obstacle::new(error.to_string()))
     }
@@ -51,7 +51,7 @@ impl Obstacle {
         Obstacle::new(what).lasting_if(remedy == Remedy::ManualAction)
     }
 
-    /// Limits what a peer can make this site save.
+    /// Truncates the obstacle's texts, to limit what a peer can make this site save.
     pub fn shortened(self) -> Self {
         let cut = |text: String| text.chars().take(CHARS_MAX).collect::<String>();
         Obstacle { what: cut(self.what), see: self.see.map(cut), skip: self.skip.map(cut), is_lasting: self.is_lasting }
@@ -64,7 +64,8 @@ impl Obstacle {
         if self.is_lasting { format!("{NEEDS_ACTION} at {site}, where {text}") } else { format!("at {site}, {text}") }
     }
 
-    /// The advice names the commands that have the option, because a drill of the whole site prints it too.
+    /// Returns the advice to skip buckets, if that would help. It names the commands that have the option, because a
+    /// drill of the whole site prints it too.
     fn skip_advice(&self) -> String {
         let Some(buckets) = &self.skip else { return String::new() };
         format!("; to go on anyway, add --skip {buckets} to `failover switch` or `failover active-active`")

@@ -24,7 +24,7 @@ pub(super) fn check_writes(changes: &Changes, expiring: &[String]) -> Result<(),
 /// The multipart uploads that the old store lists.
 #[derive(Default)]
 pub(super) struct ListedUploads {
-    /// Those that were found to be abandoned, which are not examined again while writes are held.
+    /// The uploads that were found to be abandoned. They are not examined again while writes are held.
     idle: BTreeSet<Upload>,
 }
 
