@@ -29,17 +29,17 @@ type Scopes = BTreeMap<String, Vec<Scope>>;
 /// What site replication does with one bucket and one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sharing {
-    /// It sends the bucket, or may be about to.
+    /// Site replication sends the bucket to the peer, or may be about to.
     Selected,
-    /// It sends other buckets, but an administrator at one of the two sites has left this one out.
+    /// Site replication sends other buckets to the peer, but an administrator at one of the two sites has left this one out.
     Excluded,
-    /// It would send the bucket, but an administrator must first resolve a conflict.
+    /// Site replication would send the bucket, but an administrator must first resolve a conflict.
     InConflict,
-    /// It does not send the bucket for another reason.
+    /// Site replication does not send the bucket, for any other reason.
     Unrelated,
 }
 
-/// Lets callers wait for a pass of a loop that begins after their call.
+/// Lets callers request a new pass of a background loop, and wait for one that begins after their call.
 #[derive(Default)]
 pub(crate) struct Passes {
     asked: watch::Sender<u64>,
@@ -97,7 +97,7 @@ pub(crate) struct Known {
     pub buckets: Option<Arc<PeerStatus>>,
     pub derivation: Derivation,
     pub acceptance: Option<Acceptance>,
-    /// The session of the store in which it had all of the member's buckets.
+    /// The store session in which the local store had learned of all of the member's buckets.
     heard_in: Option<u64>,
     /// The buckets that may receive objects, each with the session in which the store said so.
     admitted: BTreeMap<String, (Option<u64>, Binding)>,
@@ -320,7 +320,7 @@ impl Members {
         has_changed || !former.is_empty()
     }
 
-    /// Takes the store's list for a member, and returns whether its rules or grants change.
+    /// Records the store's list of the buckets shared with a member, and returns whether the derived rules or grants change.
     pub(crate) fn take_buckets(&self, peer: &str, status: PeerStatus) -> bool {
         let session = self.store.session();
         // A setting that one team has chosen must not keep the whole site waiting.
@@ -364,7 +364,7 @@ pub(crate) enum StoreError {
 
 /// Requests to the local store.
 impl Members {
-    /// Tells the store what it shares with whom, unless it has been told.
+    /// Tells the store which buckets it shares with each member, and their recovery windows, unless that is unchanged.
     pub(crate) async fn configure(&self) -> Result<(), StoreError> {
         let mut configured = self.configured.lock().await;
         let wanted = (self.scopes(), self.windows.lock().clone());

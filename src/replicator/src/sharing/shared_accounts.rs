@@ -110,7 +110,7 @@ impl SharedAccounts {
         }
     }
 
-    /// Returns `None` if the store is external or too old.
+    /// Sends the store a request about shared accounts. Returns `None` if the store is external or too old.
     async fn share(&self, request: Request) -> Result<Option<Response>> {
         let Some(store) = &self.store else { return Ok(None) };
         match store.share(sharing::Request::Members(request)).await? {

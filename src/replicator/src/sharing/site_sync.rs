@@ -28,7 +28,7 @@ const GATHER_PER_BUCKET: Duration = Duration::from_micros(200);
 const GATHER_MIN: Duration = Duration::from_millis(5);
 const GATHER_MAX: Duration = Duration::from_secs(1);
 
-/// The buckets that each peer is asked about, and the task that asks.
+/// For each peer, the buckets whose recovery windows it is asked about, and the task that asks.
 type Questions = BTreeMap<String, (BTreeSet<String>, AbortOnDropHandle<()>)>;
 
 /// The stage between the watcher of the resources and their readers.

@@ -26,9 +26,9 @@ const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(2);
 const COMPARISON_POLL: Duration = Duration::from_millis(100);
 /// Time between two checks of the journal, which counts its rows for it.
 const JOURNAL_EVERY: Duration = Duration::from_secs(60);
-/// Time between two looks at the consumers of the store, which counts for each what waits for it.
+/// The time between two listings of the store's change feed consumers, for each of which the store counts a backlog.
 const CONSUMERS_EVERY: Duration = Duration::from_secs(60);
-/// A store with many consumers is asked less often.
+/// The time between two listings of the consumers grows with their number, at this rate per consumer.
 const EVERY_PER_CONSUMER: Duration = Duration::from_millis(30);
 /// How long after a start no pass counts as overdue, so that a site that was switched off can catch up.
 const PASS_GRACE: Duration = Duration::from_hours(1);

@@ -38,7 +38,7 @@ struct Saved {
     /// The rule and peer of each link that is running.
     running: BTreeSet<(String, String)>,
     blocked: BTreeSet<BlockedIncoming>,
-    /// By `RULE/PEER`, except for unordered links.
+    /// The replica state of each link in commit order, by `RULE/PEER`.
     replicas: BTreeMap<String, Replica>,
 }
 

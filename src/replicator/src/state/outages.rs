@@ -23,7 +23,7 @@ pub(crate) struct Forced {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Intake {
     Take,
-    /// It is a late write, which must not become current.
+    /// The change is a late write from a lost site, and must not become current.
     Cover {
         forced_at: u64,
     },

@@ -1,4 +1,4 @@
-//! Wakes the tasks that wait for news about a bucket, and limits how many of them act at once.
+//! Wakes the tasks that wait for a change to a bucket, and limits how many of them act at once.
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 pub(crate) struct Updates {
     pub objects: bool,
     pub settings: bool,
-    /// Nothing is known about this bucket in particular, and all others get the same news.
+    /// Whether anything may have changed. Nothing is known about this bucket in particular, and all others get the same update.
     pub anything: bool,
 }
 
@@ -28,7 +28,7 @@ impl Updates {
     }
 }
 
-/// The unread news of one task.
+/// The bucket updates that one task has not read yet.
 #[derive(Default)]
 pub(crate) struct Signal {
     updates: Mutex<Updates>,
@@ -48,12 +48,12 @@ impl Signal {
         *self.updates.lock()
     }
 
-    /// Marks the news as read. Call it before looking at the bucket, so that a later change raises the signal again.
+    /// Takes the unread updates. Call it before reading the bucket, so that a later change raises the signal again.
     pub fn take(&self) -> Updates {
         std::mem::take(&mut *self.updates.lock())
     }
 
-    /// Waits for unread news that is wanted. Cancel-safe.
+    /// Waits for an unread update of a wanted kind. Cancel-safe.
     pub async fn wait(&self, is_wanted: fn(Updates) -> bool) {
         loop {
             let raised = self.raised.notified();
@@ -127,7 +127,7 @@ impl Lanes {
         Lanes { ordinary: Arc::new(Semaphore::new(ordinary)), urgent: Arc::new(Semaphore::new(urgent)) }
     }
 
-    /// Waits for a turn, in the second lane too once `becomes_urgent` has returned.
+    /// Waits for a turn in the ordinary lane, and also in the urgent lane once `becomes_urgent` has completed.
     pub async fn turn(&self, becomes_urgent: impl Future<Output = ()>) -> Turn {
         let urgent = async {
             becomes_urgent.await;

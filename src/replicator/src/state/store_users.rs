@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an error. It is short because the store may come back without its users.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the store calls them, where somebody wants to change one by hand.
+/// The source that the store names for these users when somebody tries to change one by hand.
 const SOURCE: &str = storage_services::account::RESOURCE_SOURCE;
 
 /// Syncs the StoreUser resources to the store after every change, and publishes the result for each user.
@@ -86,7 +86,7 @@ async fn list(store: &dyn Administration) -> Result<AccountList, Error> {
     Ok(store.administer(AccountRequest::List).await?.accounts.unwrap_or_default())
 }
 
-/// The request that puts these users in the place of those before.
+/// Reads the users' Secrets, and builds the request that replaces the store's previous StoreUser accounts with these.
 fn read(users: &[StoreUserDoc], refs: &Refs) -> AccountRequest {
     let (mut accounts, mut keep) = (ManagedAccounts::default(), Vec::new());
     for doc in users {
@@ -111,7 +111,7 @@ fn read(users: &[StoreUserDoc], refs: &Refs) -> AccountRequest {
     AccountRequest::Replace { from: SOURCE.into(), accounts, kept: Some(keep) }
 }
 
-/// The keys of a user; `None`: one of its Secrets cannot be read.
+/// Reads a user's access keys. Returns `None` if one of its Secrets cannot be read.
 fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
     let text = |secret: &str, key: &str| {
         let file = refs.file(&FileRef { is_secret: true, name: secret.into(), key: key.into() }).ok()?;

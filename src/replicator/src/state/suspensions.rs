@@ -28,7 +28,7 @@ pub enum Subject {
 /// The state of a subject in the journal. Unknown fields come from later versions and are ignored.
 #[derive(Serialize, Deserialize)]
 struct SuspensionRow {
-    /// Unix milliseconds.
+    /// When the subject was suspended, in Unix milliseconds.
     suspended_at: Option<u64>,
 }
 
@@ -56,7 +56,7 @@ impl Subject {
             Subject::Link(uid, name) => uid == rule && name == peer,
         }
     }
-    /// The command that suspended it, in the spelling that the consoles of all releases parse.
+    /// Returns the command that suspends this subject, in the spelling that the consoles of all releases parse.
     fn command(&self, rule: &str) -> String {
         let words = match self {
             Subject::Rule(_) => format!("suspend --rule {rule}"),

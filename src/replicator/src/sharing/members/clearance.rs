@@ -1,4 +1,4 @@
-//! Decides when the objects of a shared bucket may travel.
+//! Decides when the objects of a shared bucket may be sent and accepted.
 //!
 //! A sender waits until the peer has every setting that was written before the object was read. A receiver accepts an
 //! object only from the bucket that its own is bound to, and never into a later bucket of the same name.
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long a version waits for its bucket before it goes back to the link's queue.
 pub const WAIT_MAX: Duration = Duration::from_secs(2);
-/// The most links that wait within the store, where later changes of a setting cannot keep them waiting.
+/// The most links that wait for their bucket with an open request to the store, which later changes of a setting cannot prolong.
 pub(super) const OPEN_WAITS_MAX: usize = 32;
 
 /// Makes the versions of one link wait for the settings of their bucket. Concurrent versions share one request to the store.
@@ -86,7 +86,8 @@ impl Clearance {
 }
 
 impl Members {
-    /// Waits for the store to let a bucket's objects travel. Thousands of links may wait, so only a few keep a request open.
+    /// Waits until the store allows a shared bucket's objects to be sent or received, and returns its binding, or
+    /// `None` after a timeout. Thousands of links may wait, so only a few keep a request open.
     async fn cleared(&self, peer: &str, bucket: &str, is_sending: bool) -> Option<Binding> {
         let (mut progress, deadline) = (self.progress.subscribe(), Instant::now() + WAIT_MAX);
         let turn = self.open_waits.try_acquire();
@@ -130,12 +131,13 @@ impl Members {
         self.with(peer, |_, known| known.derivation.granted.contains(bucket)) == Some(true)
     }
 
-    /// Returns the name under which the store takes a version from a peer's link, or `None` if the link must wait.
+    /// Returns the bucket name to pass to the store for a version from a peer's link, or `None` if the link must wait.
     pub(crate) async fn admit(&self, peer: &str, link: &str, bucket: &str) -> Option<String> {
         self.admit_from(peer, link.rsplit_once('/')?.1, bucket).await
     }
 
-    /// The same for a version from the peer's bucket with the ID `source`.
+    /// Returns the bucket name to pass to the store for a version from the peer's bucket with the ID `source`, or
+    /// `None` if the version must wait.
     pub(crate) async fn admit_from(&self, peer: &str, source: &str, bucket: &str) -> Option<String> {
         let session = self.store.session();
         let name_for = |binding: &Binding| (binding.peer_id == source).then(|| binding.exact_name(bucket));

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 /// The state of the rules that have a `recoveryWindow`.
 #[derive(Default)]
 pub(crate) struct RuleWindows {
-    /// By the Peer's name.
+    /// What each peer last said about the recovery windows of its buckets, by Peer name.
     pub answers: Mutex<BTreeMap<String, Answer>>,
     pub applied: watch::Sender<Applied>,
 }
@@ -23,7 +23,7 @@ impl RuleWindows {
 }
 
 impl Members {
-    /// Gives the written rules of a snapshot what their windows and the peers' answers call for.
+    /// Adjusts the user-written rules of a snapshot to their recovery windows and to the peers' answers about theirs.
     pub(crate) fn apply_rule_windows(&self, snapshot: &mut Snapshot, site: &str) {
         let windows = self.windows.lock().clone();
         let answers = self.rule_windows.answers.lock().clone();

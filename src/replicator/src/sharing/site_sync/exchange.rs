@@ -47,7 +47,7 @@ enum Reply {
         message: Message,
         /// Whether the answering site has its own connection to the caller, which its links need.
         is_connected: bool,
-        /// The IDs of the sites from which it receives objects.
+        /// The IDs of the sites from which the answering site receives objects.
         sources: Vec<String>,
         /// The sender's recovery windows.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -112,7 +112,7 @@ impl PeerWindows {
         }
     }
 
-    /// Describes the buckets. A peer learns nothing about one to which it may not write.
+    /// Describes the recovery windows of the requested buckets. A peer learns nothing about a bucket to which it may not write.
     fn protections(&self, peer: &str, request: &Request) -> Protections {
         let windows = self.members.windows.lock().clone();
         let doc = self.published.borrow().rules.peers.get(peer).cloned();

@@ -25,7 +25,7 @@ const COMMAND_WAIT: Duration = Duration::from_secs(2);
 /// A suspension in the store.
 #[derive(Serialize, Deserialize)]
 struct Saved {
-    /// Unix milliseconds.
+    /// When the subject was suspended, in Unix milliseconds.
     suspended_at: u64,
     revision: u64,
 }
