@@ -275,7 +275,7 @@ pub fn conclude_with(
     report.left_to_a_person = remaining_tasks(&report.plan, machine, extent);
 }
 
-/// What the drill acts on, in words.
+/// Describes the buckets or rules that the drill acts on.
 fn scope(plan: &Plan) -> String {
     match plan.is_live() {
         false => format!("canary (bucket `{}`)", canary(&plan.id)),
@@ -286,7 +286,7 @@ fn scope(plan: &Plan) -> String {
     }
 }
 
-/// The failure, with its direction if only one is cut.
+/// Describes the simulated failure, with its direction if only one is cut.
 fn kind(plan: &Plan) -> String {
     match plan.direction {
         Direction::Both => plan.kind.name().into(),

@@ -46,12 +46,12 @@ fn is_drained(link: &LinkReport) -> bool {
 }
 
 impl NamedLink {
-    /// The names of its rule and its peer.
+    /// Returns the names of the link's rule and peer.
     fn key(&self) -> (String, String) {
         (self.rule.name.clone(), self.name.peer.clone())
     }
 
-    /// One of its retry rows, under the names people know.
+    /// Converts one of the link's retry rows into a report, which names the rule and the peer.
     fn row_report(&self, row: Row) -> RowReport {
         RowReport {
             rule: self.rule.name.clone(),
@@ -262,7 +262,7 @@ impl Commands {
         Ok(all)
     }
 
-    /// The state of one version in the own store; unknown if the store does not answer.
+    /// Returns the state of one version in the local store, which is unknown if the store does not answer.
     async fn mark(&self, bucket: &str, key: &str, version_id: String) -> VersionMark {
         let version = match version_id.parse::<VersionId>() {
             Ok(id) => self.status.store.stat(bucket, key, id).await.ok().flatten(),

@@ -29,7 +29,7 @@ const OTHERS_MAX: usize = 100;
 /// How long those measurements may take. It is less than the time between two points.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Points from which the speed of a backlog is taken: one minute.
+/// The number of samples from which the rate of a shrinking backlog is calculated. They span one minute.
 const SPEED_POINTS: usize = 3;
 /// A backlog that would take longer than this, in milliseconds, is shown as unknown: 30 days.
 const ETA_MAX: u64 = 30 * 86_400_000;
@@ -73,8 +73,7 @@ struct LinkHistory {
     is_old: bool,
     /// Whether the link was among the latest samples.
     is_present: bool,
-    /// Time of the measurement in Unix milliseconds, and the versions that waited. Holds the newest points at which
-    /// they were known.
+    /// The newest known backlogs, each as the time of its measurement in Unix milliseconds and its number of versions.
     backlogs: VecDeque<(u64, u64)>,
 }
 

@@ -9,7 +9,7 @@ use isthmus_routes::error::{AdminError, RouteGroup};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Keys of a page.
+/// The most keys in one page of the listing.
 const KEYS: usize = 1_000;
 
 #[derive(Deserialize)]

@@ -41,15 +41,15 @@ const POLICY: &str =
     "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 /// Most bytes of the table of links, whose hour of lag takes up to 1 kB each.
 const LINKS_BYTES_MAX: usize = 44_000;
-/// A longer table of links follows its totals and causes.
+/// A table with more links than this is preceded by their totals and causes.
 const LINKS_WITHOUT_TOTALS_MAX: usize = 20;
 /// Most bytes of the table of peers.
 const PEERS_BYTES_MAX: usize = 6_000;
-/// Most peers that are down named under "Needs attention".
+/// The most unreachable peers that are named under "Needs attention".
 const DOWN_MAX: usize = 10;
 /// Maximum number of rejected resources that are listed.
 const PROBLEMS_MAX: usize = 20;
-/// Drills shown.
+/// The number of drills that the status page shows.
 const DRILLS: usize = 5;
 
 /// What the page is made from.
@@ -262,7 +262,7 @@ fn needs_attention(snapshot: &SiteSnapshot, waiting: &Waiting, now: u64) -> Stri
         let command = code(&format!("isthmus peer explain {}", p.peer));
         format!("<li>peer {} has been unreachable {since} ({command})</li>", escaped(&p.peer))
     });
-    // Of the peers each is named, with the time since when it is down.
+    // Each unreachable peer already has its own item, with the time since when it is down.
     let others = snapshot.findings().into_iter().filter(|finding| finding.code != Code::PeerDown);
     let tasks = others.map(|r| format!("<li>{}: {} (<code>{}</code>)</li>", r.code.what(), r.count, r.code.command()));
     let items: String = down.chain(tasks).chain(waiting.conflict_tasks(now)).collect();

@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 const BASELINE: Duration = Duration::from_secs(3);
 /// How long the canary's links may take to start.
 const LINKS_UP: Duration = Duration::from_secs(30);
-/// A fault that nobody lifts lasts longer than planned by this much.
+/// How much longer than planned a fault lasts if the drill fails to remove it.
 const FAULT_SPARE: Duration = Duration::from_secs(10);
 /// How long the direction that is not cut may take to send everything. Less than [`FAULT_SPARE`], so that the cut is
 /// still in place.
@@ -43,7 +43,7 @@ const OTHER_WAY: Duration = Duration::from_secs(8);
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// If a live drill ends before it has caught up, what still waits gets this long to be sent.
 const SETTLES: Duration = Duration::from_secs(5);
-/// How long the peer may take to remove what the drill made.
+/// How long the peer may take to remove the drill's canary bucket or test objects.
 const GONE: Duration = Duration::from_secs(40);
 /// The step that ends the fault at the peer.
 const LIFT: Act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
@@ -59,9 +59,9 @@ pub(super) struct Conductor {
     machine: Machine,
     show: watch::Sender<Report>,
     client: Option<Client>,
-    /// How many versions of the links were in time before the fault, here and there.
+    /// The SLO counters of the drill's links before the fault, at this site and at the peer.
     before: Option<[Option<Judged>; 2]>,
-    /// What the fault cost, once that is counted.
+    /// The fault's impact on the replication SLO, once that has been counted.
     cost: Option<Cost>,
 }
 
@@ -291,7 +291,7 @@ impl Conductor {
         Ok(Found::Fault { at, shown_lag_millis })
     }
 
-    /// State of the drill's links here and there; empty for a peer that does not answer.
+    /// Returns the state of the drill's links at this site and at the peer. That of a peer that does not answer is empty.
     async fn both(&self) -> [DrillState; 2] {
         let there = self.ask_peer(Act::Look, SETTLES).await.unwrap_or_default();
         [observer::state(&self.site, &self.plan.id).await, there]
@@ -306,9 +306,8 @@ impl Conductor {
         self.cost = Some(Cost::new(way(before_here, here.judged), way(before_there, there.judged), longest));
     }
 
-    /// Waits until nothing is under way from here, and with `both` from the peer either, by measurements made after
-    /// this call. In a live drill clients keep writing: there it waits until everything that existed at the call has
-    /// arrived.
+    /// Waits until new measurements show no backlog from this site and, with `both`, none from the peer. If real
+    /// clients keep writing, it waits only for what existed at the time of the call.
     async fn drained(&self, both: bool) -> anyhow::Result<()> {
         if self.plan.is_live() || self.extent != Extent::Plan {
             let began = Instant::now();

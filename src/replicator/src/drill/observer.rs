@@ -63,8 +63,8 @@ pub(super) async fn state(site: &DrillSite, id: &str) -> DrillState {
     state
 }
 
-/// How many versions of these links arrived in time, summed up. `None` if this process does not push one of them.
-/// The counts begin when the last of the links began to count.
+/// Returns the summed SLO counters of these links, or `None` if this process does not own one of them. The counts begin
+/// when the last of the links began to count.
 fn judged(site: &DrillSite, drilled: &[DrilledLink]) -> Option<Judged> {
     let of = |drilled: &DrilledLink| link_report(site, drilled)?.judged;
     let add = |a: Judged, b: Judged| Judged {
@@ -90,8 +90,7 @@ pub(super) fn note_waits(site: &DrillSite) {
     }
 }
 
-/// What these links still have to send, and the age of its oldest version, from measurements made after this
-/// call; each `None` if not known.
+/// Measures these links again, and returns their backlog and the age of its oldest version. Each is `None` if it is unknown.
 async fn measure_drilled(site: &DrillSite, drilled: &[DrilledLink]) -> (Option<u64>, Option<u64>) {
     let now = site.shared.clock.now_millis();
     let (mut backlog, mut lag_millis) = (Some(0), Some(0));

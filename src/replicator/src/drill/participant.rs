@@ -46,7 +46,7 @@ const NO_CLIENT: &str = "this site's store does not support drill writes from th
 #[derive(Debug, Serialize, Deserialize)]
 struct DrillRecord {
     peer: String,
-    /// Unix milliseconds.
+    /// The drill's deadline, in Unix milliseconds.
     until_millis: u64,
     /// Where a live drill writes; absent for a canary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -405,7 +405,7 @@ impl Participant {
 
     /// Counts a drill's test versions that remain at this site, reading at most one page per prefix.
     pub(super) async fn left_in(&self, places: &[DrillPrefix]) -> Result<u64, store::Error> {
-        /// More than any live drill writes.
+        /// The most versions that are counted per prefix, which is more than any live drill writes.
         const PAGE: usize = 1_000;
         let mut left = 0;
         for DrillPrefix { bucket, prefix } in places {

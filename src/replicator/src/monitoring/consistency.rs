@@ -8,7 +8,8 @@ use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use isthmus_rule::Rule;
 use std::collections::BTreeSet;
 
-/// A smaller version that is being sent is only the first of a backlog, and skipping it would gain nothing.
+/// The smallest version whose transfer is reported as blocking a link. A smaller one is only the first of a backlog,
+/// and skipping it would gain nothing.
 const BLOCKER_BYTES_MIN: u64 = 1 << 20;
 
 /// Sets the state and the blocker of a `replica` that has been dated.

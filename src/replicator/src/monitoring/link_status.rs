@@ -20,9 +20,10 @@ use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::worker::Worker;
 
-/// How often a replicator checks whether it has news for the others.
+/// How often a replicator checks whether it has new observations for the site's other replicators.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
-/// It looks at every link, so a large site checks less often.
+/// The time between two checks for new observations grows with the number of links, at this rate per link, because a
+/// check reads every link.
 const SHARE_PER_LINK: Duration = Duration::from_millis(1);
 const SHARE_MAX: Duration = Duration::from_secs(10);
 

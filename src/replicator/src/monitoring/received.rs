@@ -58,7 +58,7 @@ pub struct Receipts {
     tasks: Tasks,
     sender: Arc<Sender>,
     pub(crate) figures: Arc<Figures>,
-    /// By Peer name.
+    /// The contact with each peer, and the guard that stops its task, by Peer name.
     contacts: Mutex<BTreeMap<String, (Arc<Contact>, DropGuard)>>,
     /// The verdict that the store last had.
     verdict: Mutex<Option<Verdict>>,

@@ -21,9 +21,9 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(100);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Permission {
     Erase,
-    /// It learns how much is left, but only an administrator of this site can erase that.
+    /// The peer learns how much is left, but only an administrator of this site can erase that.
     Count,
-    /// It learns only that there is no such bucket, if that is so.
+    /// The peer learns only that there is no such bucket, if that is so.
     LearnAbsence,
     Nothing,
 }

@@ -27,7 +27,7 @@ pub(super) struct Flow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Offer {
     Serves,
-    /// It could, but lacks this many versions.
+    /// The site could take the clients, but lacks this many versions.
     CatchesUp(Option<u64>),
     #[default]
     Refuses,

@@ -60,7 +60,7 @@ struct Exchanged {
 }
 
 impl Exchanged {
-    /// Gives an answer its whole table.
+    /// Completes the table in a peer's answer, which omits its buckets if they are unchanged or the peer's release is older.
     fn complete(&mut self, progress: &mut Progress) {
         match progress.digest {
             None => progress.table = Table::without_buckets(progress.until),

@@ -22,9 +22,9 @@ use std::time::Duration;
 use storage_core::shared_buckets::BucketState;
 use tokio::time::{Instant, timeout};
 
-/// A summary looks at every link, so a site with many links uses it for longer.
+/// How long a summary is reused, per link. Building one reads every link, so a site with many links reuses it for longer.
 const KEPT_PER_LINK: Duration = Duration::from_millis(1);
-/// On an external store, it also reads the state of each bucket's scans.
+/// How long a summary is reused per link on an external store, where building it also reads the state of each bucket's scans.
 const KEPT_PER_EXTERNAL_LINK: Duration = Duration::from_millis(5);
 const KEPT_MIN: Duration = Duration::from_millis(100);
 const KEPT_MAX: Duration = Duration::from_secs(10);

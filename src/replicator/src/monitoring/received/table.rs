@@ -72,7 +72,7 @@ pub(super) struct Table {
     pub listed_at: Option<u64>,
     /// Whether the sender leaves out none of its buckets.
     pub has_all_buckets: bool,
-    /// By the name of the destination bucket.
+    /// The entry of each bucket, by the name of the destination bucket.
     pub buckets: BTreeMap<String, Entry>,
 }
 
@@ -110,7 +110,8 @@ impl Table {
         }
     }
 
-    /// Returns the table after a change has reached a bucket out of order, if that contradicts it.
+    /// Returns the table with a bucket no longer marked as consistent, because a change has reached it out of order.
+    /// Returns `None` if the table makes no such claim.
     pub fn doubting(&self, bucket: &str) -> Option<Table> {
         let entry = self.buckets.get(bucket).filter(|it| it.is_staged && it.state == ReplicaState::Consistent)?;
         let mut table = self.clone();
