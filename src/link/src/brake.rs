@@ -116,7 +116,7 @@ pub(super) struct Brake {
     sent: Slots,
     waiting: Waiting,
     passed: Passed,
-    /// The most (deletes, markers) within any window since the last decision.
+    /// The highest numbers of deletes and of delete markers within any time window since the brake's last decision.
     peak: (u64, u64),
     total: Option<Total>,
     /// The value of `peak` when the pending count of the bucket was requested, or `None` if no count is pending.

@@ -262,8 +262,8 @@ fn to_send(link: &Comparison, own: &BucketInfo) -> Vec<BucketDocument> {
     own.documents.iter().filter(|d| d.kind.is_replicated()).filter(is_ours).cloned().collect()
 }
 
-/// Lists what does not fit between the two buckets. A destination may be stricter than its source. `is_shared` says
-/// whether the rule is derived, and so cannot be edited. A pure function.
+/// Returns a condition for each incompatibility between the two buckets. A destination may be stricter than its source.
+/// `is_shared` says whether the rule is derived, and so cannot be edited. This function does no I/O.
 fn judge(
     own: &BucketInfo,
     there: Option<&BucketState>,

@@ -39,7 +39,7 @@ pub(super) enum Blocked {
 }
 
 impl Blocked {
-    /// The cause of the condition, if an operator must fix the rule or its bucket; `None`: it resolves itself.
+    /// Returns the condition's cause if an operator must fix the rule or its bucket, or `None` if the problem is temporary.
     pub(super) fn cause(&self) -> Option<ConditionCause> {
         match self {
             Blocked::MissingBucket(_) | Blocked::MissingImportBucket(_) => Some(ConditionCause::BucketNotFound),

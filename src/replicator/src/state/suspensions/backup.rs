@@ -104,7 +104,7 @@ impl SuspensionStore {
         Ok((active, revision))
     }
 
-    /// Records that no suspension is missing any more, and has the links planned again if that is news.
+    /// Records that no suspension is missing any more, and has the links planned again if anything has changed.
     fn note_complete(&self, has_changed: bool) {
         if !self.is_complete.swap(true, Ordering::SeqCst) || has_changed {
             self.replan.notify_one();
