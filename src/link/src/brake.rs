@@ -32,7 +32,7 @@ pub struct Terms {
 
 impl Terms {
     /// Whether `deletes` deletes, `markers` of them delete markers, reach the brake's thresholds in a bucket of size `total`.
-    fn is_mass(&self, (deletes, markers): (u64, u64), total: &Total) -> bool {
+    fn is_mass_delete(&self, (deletes, markers): (u64, u64), total: &Total) -> bool {
         let reaches = |part: u64, whole: u64| {
             part >= self.versions_min && u128::from(part) * 100 >= u128::from(self.percent) * u128::from(whole)
         };
@@ -173,7 +173,7 @@ impl Slots {
         }
     }
     /// Returns the numbers of deletes and of delete markers in the time window that ends with `slot`.
-    fn within(&self, slot: u64) -> (u64, u64) {
+    fn counts_in_window(&self, slot: u64) -> (u64, u64) {
         let window = self.0.range(slot.saturating_sub(SLOTS - 1)..=slot);
         window.fold((0, 0), |(deletes, markers), (_, (d, m))| (deletes + d, markers + m))
     }
@@ -220,7 +220,7 @@ impl Brake {
     /// Returns the number of sent or queued deletes that were committed within the brake's time window ending at `now`.
     pub(super) fn recent(&self, now: Millis, terms: &Terms) -> u64 {
         let slot = slot(terms, now);
-        self.sent.within(slot).0 + self.waiting.slots.within(slot).0
+        self.sent.counts_in_window(slot).0 + self.waiting.slots.counts_in_window(slot).0
     }
 
     /// Initializes the brake of a new link, or releases the held deletes if the rule's `brakeRelease` was increased.
@@ -250,7 +250,7 @@ impl Brake {
 
     /// Counts the deletes of a batch, and removes those that the brake holds. Returns whether this is the first batch of `reader`
     /// with a held delete. That batch must stay unfinished until a release, so that the reader's cursor does not pass it.
-    pub(super) fn filter(&mut self, terms: &Terms, reader: Reader, changes: &mut Vec<Change>) -> bool {
+    pub(super) fn remove_held(&mut self, terms: &Terms, reader: Reader, changes: &mut Vec<Change>) -> bool {
         let before = changes.len();
         changes.retain(|change| !self.holds(terms, change));
         changes.len() < before && !std::mem::replace(&mut self.is_holding[reader as usize], true)
@@ -276,7 +276,7 @@ impl Brake {
         }
         let slot = slot(terms, since);
         self.waiting.add(slot, &change.version);
-        let (sent, waiting) = (self.sent.within(slot), self.waiting.slots.within(slot));
+        let (sent, waiting) = (self.sent.counts_in_window(slot), self.waiting.slots.counts_in_window(slot));
         self.peak = (self.peak.0.max(sent.0 + waiting.0), self.peak.1.max(sent.1 + waiting.1));
         false
     }
@@ -315,7 +315,7 @@ impl Brake {
     }
 
     /// Resets all delete counts after the brake's thresholds changed, because the old counts are no longer comparable.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset_counts(&mut self) {
         self.forget_waiting();
         (self.sent, self.total) = (Slots::default(), None);
         self.count_asked_at = self.count_asked_at.map(|_| (0, 0));
@@ -329,7 +329,7 @@ impl Brake {
     }
 
     /// Records the size of the bucket, to which the percentage threshold applies.
-    pub(super) fn counted(&mut self, now: Millis, versions: u64, objects: Option<u64>) {
+    pub(super) fn set_bucket_size(&mut self, now: Millis, versions: u64, objects: Option<u64>) {
         let count_asked_at = self.count_asked_at.take().unwrap_or_default();
         let objects = objects.map(|left| left.saturating_add(count_asked_at.1));
         self.total = Some(Total { versions, objects, at: now, count_asked_at });
@@ -347,9 +347,9 @@ impl Brake {
         }
         let must_wait = peak.0 >= terms.versions_min;
         match self.total.filter(|total| now.saturating_sub(total.at) < terms.window_millis) {
-            Some(total) if terms.is_mass(peak, &total) => {
-                if !terms.is_mass(total.count_asked_at, &total) {
-                    return self.ask(true);
+            Some(total) if terms.is_mass_delete(peak, &total) => {
+                if !terms.is_mass_delete(total.count_asked_at, &total) {
+                    return self.request_count(true);
                 }
                 if self.mass_deletes == MassDeletes::Pass {
                     self.peak = (0, 0);
@@ -363,11 +363,11 @@ impl Brake {
                 self.peak = (0, 0);
                 Decision::Nothing
             }
-            None => self.ask(must_wait),
+            None => self.request_count(must_wait),
         }
     }
 
-    fn ask(&mut self, wait: bool) -> Decision {
+    fn request_count(&mut self, wait: bool) -> Decision {
         let ask = self.count_asked_at.is_none();
         self.count_asked_at.get_or_insert(self.peak);
         Decision::Count { ask, wait }

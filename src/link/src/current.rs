@@ -231,7 +231,7 @@ impl Terms {
             });
         let (newer, older) = if here.state.order() > there.state.order() { (here, there) } else { (there, here) };
         let newest = newer.state.current.as_ref()?;
-        let revived = self.revived(here, there).or_else(|| self.revived(there, here));
+        let revived = self.marker_for_revived(here, there).or_else(|| self.marker_for_revived(there, here));
         let (side, cause) = match &revived {
             Some((side, _)) => (*side, Cause::Revived),
             None => explain(newer, older, newest)?,
@@ -245,7 +245,7 @@ impl Terms {
 
     /// If `site` serves a deleted object, returns its side and the delete marker that it needs. The marker comes from
     /// its own history or from the `other` site.
-    fn revived<'a>(&self, site: End<'a>, other: End<'a>) -> Option<(Side, &'a Hiding)> {
+    fn marker_for_revived<'a>(&self, site: End<'a>, other: End<'a>) -> Option<(Side, &'a Hiding)> {
         let sends_purge =
             other.state.deleted_other == Some(Deleter::Client) && other.rule.is_some_and(|it| it.version_deletes);
         let may_take = |it: &&Hiding| other.sends_markers() && !sends_purge && it.is_shared(self.expiries_until);

@@ -77,9 +77,9 @@ impl Existing {
     /// Applies the rule's new `scope` from `now` on. If the scope widened and existing objects are to be replicated
     /// (`is_wanted`), starts a backfill up to the link's cursor `settled`. The caller must first discard all changes
     /// that it has read.
-    pub(super) fn cover(&mut self, scope: Scope, settled: Option<Cursor>, is_wanted: bool, now: Millis) {
+    pub(super) fn apply_scope(&mut self, scope: Scope, settled: Option<Cursor>, is_wanted: bool, now: Millis) {
         if self.is_comparing() {
-            return self.cover_comparing(scope, is_wanted);
+            return self.apply_scope_to_comparison(scope, is_wanted);
         }
         let earlier = self.covered.take();
         // The scope that has been replicated without a gap. What a running backfill has yet to send does not count.
@@ -118,7 +118,7 @@ impl Existing {
 
     /// Applies the rule's new `scope` to a running comparison. The comparison finds what the change feed has lost, so
     /// it continues even if the rule skips existing objects. It restarts at the first key if the scope has widened.
-    fn cover_comparing(&mut self, scope: Scope, is_wanted: bool) {
+    fn apply_scope_to_comparison(&mut self, scope: Scope, is_wanted: bool) {
         let earlier = match &self.since {
             // The rule did not copy existing objects before, and now does.
             Some(_) if is_wanted => None,
@@ -188,7 +188,7 @@ impl Existing {
     }
 
     /// Records that the backfill has read all of its changes.
-    pub(super) fn end_of_reading(&mut self) {
+    pub(super) fn finish_reading(&mut self) {
         if let Some(pass) = &mut self.pass {
             pass.is_read = true;
         }
@@ -212,7 +212,7 @@ impl Existing {
 
     /// Decides whether reading for the backfill must start (`Some(Some(scan))`), stop (`Some(None)`) or stay as it is
     /// (`None`). `has_room` says whether the queue can accept more changes.
-    pub(super) fn steer(&mut self, has_room: bool) -> Option<Option<BackfillScan>> {
+    pub(super) fn update_reading(&mut self, has_room: bool) -> Option<Option<BackfillScan>> {
         let wanted = self.survey().filter(|_| has_room);
         let was_reading = std::mem::replace(&mut self.is_reading, wanted.is_some());
         (self.is_reading != was_reading).then_some(wanted)
@@ -226,10 +226,10 @@ impl Existing {
     }
     /// Returns the commit time up to which the backfill is complete. It is `Millis::MAX` if no backfill is running, and
     /// 0 if the backfill compares keys with the peer, because keys are not in commit order.
-    pub(super) fn through(&self) -> Millis {
+    pub(super) fn complete_through(&self) -> Millis {
         match &self.pass {
             Some(pass) if pass.compares => 0,
-            Some(_) => self.progress.newest_folded(),
+            Some(_) => self.progress.newest_completed(),
             None => Millis::MAX,
         }
     }

@@ -106,7 +106,7 @@ impl Machine {
         let known = Checkpoint { reach: Some(existing.reach()), ..checkpoint };
 
         // The rule may have changed while no process ran it.
-        existing.cover(settings.scope(), cursor.clone(), settings.existing_objects, committed_through);
+        existing.apply_scope(settings.scope(), cursor.clone(), settings.existing_objects, committed_through);
 
         let mut machine = Machine {
             progress: Progress::new(cursor, floor, committed_through, rows.len()),
@@ -179,7 +179,7 @@ impl Machine {
             Event::Changed { changes, cursor, cuts } => self.take_in(changes, cursor, &cuts, out),
             Event::CaughtUp => self.is_caught_up = self.is_reading,
             Event::Expired { head } => self.on_expired(head, out),
-            Event::Existing { changes, cursor, is_last } => self.take_in_existing(changes, cursor, is_last),
+            Event::Existing { changes, cursor, is_last } => self.queue_backfill_batch(changes, cursor, is_last),
             Event::Covered { scope } => self.existing.covered_by(&scope, self.settings.scope()),
 
             Event::PeerUp(mode) => self.on_peer_up(now, mode, out),
@@ -200,7 +200,7 @@ impl Machine {
                 out.push(Action::Skipped { versions, cause: SkipCause::Deleted });
             }
 
-            Event::Counted { versions, objects } => self.brake.counted(now, versions, objects),
+            Event::Counted { versions, objects } => self.brake.set_bucket_size(now, versions, objects),
             Event::MassDeletes(treatment) => self.set_mass_deletes(treatment),
             Event::Release => {
                 if self.brake.release(now) {
@@ -212,7 +212,7 @@ impl Machine {
 
             Event::Recorded { seq } => self.recorder.recorded(seq),
             Event::RecordFailed { seq } => self.recorder.failed(now, seq),
-            Event::RuleAltered(settings) => self.on_altered(now, settings, out),
+            Event::RuleAltered(settings) => self.on_rule_altered(now, settings, out),
             Event::Retry(which) => {
                 self.rows.release(now, &which);
                 self.sequence.failures.release(now, &which);
@@ -276,7 +276,7 @@ impl Machine {
 
     /// Whether the link may send: it is running and not suspended, and its peer is up. The send window and the
     /// bandwidth limit are checked separately.
-    fn is_open(&self) -> bool {
+    fn may_send(&self) -> bool {
         let is_suspended = self.settings.suspend && !planted::has(Planted::SuspendedGoesOn);
         self.is_peer_up && !is_suspended && self.phase == Phase::Running
     }
@@ -306,16 +306,16 @@ impl Machine {
 
         // The rows of the forgotten batches must go on holding back the floor.
         let taken = self.progress.taken().cloned();
-        self.rows.land_all();
+        self.rows.clear_in_flight();
         if let Some(first) = self.progress.rewind() {
-            self.rows.move_back(first..FIRST_PLACE);
+            self.rows.reassign_batches(first..FIRST_PLACE);
         }
         if let Some(cursor) = taken.filter(|_| planted::has(Planted::NoRewind)) {
             self.progress.take_in(cursor, 0, 0);
         }
         let (first, was_reading) = self.existing.rewind();
         if let Some(first) = first {
-            self.rows.move_back(first..u64::MAX);
+            self.rows.reassign_batches(first..u64::MAX);
         }
 
         // The readers stop, and `decide` starts them again at the earlier positions.
@@ -335,14 +335,14 @@ impl Machine {
     /// also finds the changes that were in flight.
     fn on_expired(&mut self, head: Cursor, out: &mut Vec<Action>) {
         self.rewind(out);
-        self.progress.go_on_at(head.clone());
+        self.progress.resume_after_expiry(head.clone());
         if !planted::has(Planted::ExpiredGoesOn) {
             self.existing.compare(head.clone());
         }
         out.push(Action::Rewind(Some(head)));
     }
 
-    fn on_altered(&mut self, now: Millis, settings: Settings, out: &mut Vec<Action>) {
+    fn on_rule_altered(&mut self, now: Millis, settings: Settings, out: &mut Vec<Action>) {
         let is_altered = scope::is_altered(&self.settings, &settings);
         let has_other_order = settings.commit_order != self.settings.commit_order;
         let is_being_suspended = settings.suspend && !self.settings.suspend;
@@ -356,7 +356,7 @@ impl Machine {
             self.progress_of(entry.place).release(entry.place);
         }
         if is_altered {
-            self.existing.cover(settings.scope(), self.progress.cursor(), settings.existing_objects, now);
+            self.existing.apply_scope(settings.scope(), self.progress.cursor(), settings.existing_objects, now);
         }
 
         if settings.bandwidth != self.settings.bandwidth {
@@ -365,7 +365,7 @@ impl Machine {
         if settings.brake != self.settings.brake {
             // Waiting deletes were counted under the old terms.
             self.rewind(out);
-            self.brake.forget();
+            self.brake.reset_counts();
         }
         self.settings = settings;
 
@@ -378,9 +378,9 @@ impl Machine {
         self.pacer = Pacer::default();
         self.paused_until = now;
         self.woken_at = None;
-        self.rows.wait_no_longer(now);
-        self.sequence.failures.wait_no_longer(now);
-        self.recorder.wait_no_longer(now);
+        self.rows.limit_waits(now);
+        self.sequence.failures.limit_waits(now);
+        self.recorder.limit_waits(now);
     }
 
     /// Appends the actions that the current state requires: transfers, reads, journal writes and the next wake-up.
@@ -392,7 +392,7 @@ impl Machine {
         }
 
         self.apply_brake(now, out);
-        if self.is_open() && now >= self.paused_until {
+        if self.may_send() && now >= self.paused_until {
             self.push_rows(now, out);
             self.push_ordered(now, out);
             self.push_changes(now, out);
@@ -412,7 +412,7 @@ impl Machine {
             self.phase = Phase::Stopped;
             out.push(Action::Stop);
         }
-        self.wake(now, out);
+        self.schedule_wake_up(now, out);
     }
 
     /// A draining link also waits for a publication that is under way, or the next owner would repeat its changes.
@@ -438,15 +438,15 @@ impl Machine {
     }
 
     fn record(&mut self, now: Millis, out: &mut Vec<Action>) {
-        out.extend(self.recorder.ask_again(now));
+        out.extend(self.recorder.retry_write(now));
         if !self.recorder.is_idle() {
             return;
         }
 
         let checkpoint = self.checkpoint();
-        if self.rows.is_touched() || self.recorder.is_news(&checkpoint) {
-            let (upserts, deletes) = self.rows.take_touched();
-            out.push(self.recorder.ask(Record { checkpoint, upserts, deletes }));
+        if self.rows.has_unsaved_changes() || self.recorder.has_changed(&checkpoint) {
+            let (upserts, deletes) = self.rows.take_unsaved_changes();
+            out.push(self.recorder.start_write(Record { checkpoint, upserts, deletes }));
         }
     }
 
@@ -455,9 +455,10 @@ impl Machine {
         let floor = if planted::has(Planted::FloorFromCursor) { cursor.clone() } else { self.floor() };
 
         // Everything is replicated up to just before the oldest change that is not.
-        let oldest = earliest(self.oldest_taken_in(), self.rows.pending.oldest());
+        let oldest = earliest(self.oldest_unfinished(), self.rows.pending.oldest());
         let before_oldest = oldest.map_or(Millis::MAX, |t| t.saturating_sub(1));
-        let committed_through = self.progress.newest_folded().min(before_oldest).min(self.existing.through());
+        let committed_through =
+            self.progress.newest_completed().min(before_oldest).min(self.existing.complete_through());
 
         let reach = Some(self.existing.reach());
         Checkpoint { cursor, floor, committed_through, reach, brake: self.brake.state() }
@@ -475,9 +476,9 @@ impl Machine {
     }
 
     /// Asks to be woken when something is next due, unless an earlier wake-up is already set.
-    fn wake(&mut self, now: Millis, out: &mut Vec<Action>) {
+    fn schedule_wake_up(&mut self, now: Millis, out: &mut Vec<Action>) {
         let mut at = self.recorder.again_at();
-        if self.is_open() {
+        if self.may_send() {
             let start = self.paused_until.max(self.pacer.ready_at());
             let queue_due = (self.queue.len() + self.sequence.len() > 0 && start > now).then_some(start);
             let next = |rows: &Rows| rows.next_due().map(|due| due.max(start)).filter(|due| *due > now);

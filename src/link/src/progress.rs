@@ -61,7 +61,7 @@ impl Progress {
     /// Continues from `cursor` after the previous feed position expired. The positions of existing retry rows are no
     /// longer valid, so those rows keep the low-water mark at the beginning of the feed. Call it only when no changes
     /// are outstanding.
-    pub(super) fn go_on_at(&mut self, cursor: Cursor) {
+    pub(super) fn resume_after_expiry(&mut self, cursor: Cursor) {
         debug_assert!(self.is_settled(), "no changes are outstanding");
         (self.taken, self.folded) = (Some(cursor.clone()), Some(cursor));
         self.holds.values_mut().for_each(|hold| hold.before = None);
@@ -94,7 +94,7 @@ impl Progress {
     }
 
     /// Returns the newest commit time among the completed batches before the cursor.
-    pub(super) fn newest_folded(&self) -> Millis {
+    pub(super) fn newest_completed(&self) -> Millis {
         self.newest_folded
     }
 

@@ -152,7 +152,7 @@ impl Projection {
         if !self.delete_markers && version.birth.as_ref().is_some_and(|b| b.kind == VersionKind::DeleteMarker) {
             return None;
         }
-        let (whole, guards) = (self.whole(version), self.guards(version));
+        let (whole, guards) = (self.creation_tags_and_acl(version), self.guards(version));
         let is_born = whole.birth.is_some();
         let is_bare = guards.is_empty() && purges.is_empty();
         let is_blank = !is_born && whole.tags.is_none() && whole.access.is_none();
@@ -187,7 +187,7 @@ impl Projection {
     }
 
     /// Returns the version reduced to its creation record, tags and ACL, as far as the link sends them.
-    fn whole(&self, version: &Version) -> Version {
+    fn creation_tags_and_acl(&self, version: &Version) -> Version {
         let mut whole = Version { later_guards: Guards::default(), purges: Purges::default(), ..version.clone() };
         whole.birth.iter_mut().for_each(|birth| birth.guards = Guards::default());
         whole.tags = whole.tags.filter(|_| self.object_tags);

@@ -148,7 +148,7 @@ impl Item {
             // A purge made here is compared below, with the other purges.
             _ => true,
         };
-        is_core_there && self.has_gathered_within(there)
+        is_core_there && self.has_locks_and_deletes_within(there)
     }
 
     /// Looks for this write among the peer's items `there` under its other version ID (see the `twin` field). Returns
@@ -167,7 +167,7 @@ impl Item {
         items.get(at.ok()?)
     }
 
-    fn has_gathered_within(&self, there: &Item) -> bool {
+    fn has_locks_and_deletes_within(&self, there: &Item) -> bool {
         let Some(ours) = &self.beside else { return true };
         let Some(theirs) = &there.beside else { return false };
         // If either cannot be decoded, the version is sent: the receiver joins it with its own record anyway.

@@ -4,8 +4,8 @@ use super::{Action, Checkpoint, Millis, Record};
 
 /// The first pause before a failed journal write is retried. It doubles up to 5 s, so that a journal that recovers is
 /// used within seconds.
-const AGAIN_MIN_MS: Millis = 100;
-const AGAIN_MAX_MS: Millis = 5_000;
+const RETRY_MIN_MS: Millis = 100;
+const RETRY_MAX_MS: Millis = 5_000;
 
 /// Tracks a link's outstanding journal write, its retries, and the last checkpoint submitted.
 #[derive(Debug, Default)]
@@ -35,13 +35,13 @@ impl Recorder {
         self.again_at
     }
     /// Whether `checkpoint` differs from the last one submitted to the journal.
-    pub(super) fn is_news(&self, checkpoint: &Checkpoint) -> bool {
+    pub(super) fn has_changed(&self, checkpoint: &Checkpoint) -> bool {
         let decisions = |c: &Checkpoint| (c.cursor.clone(), c.floor.clone(), c.reach.clone(), c.brake);
         decisions(checkpoint) != decisions(&self.last)
     }
 
     /// Returns the action that writes `record` to the journal. Call it only when no other write is outstanding.
-    pub(super) fn ask(&mut self, record: Record) -> Action {
+    pub(super) fn start_write(&mut self, record: Record) -> Action {
         debug_assert!(self.is_idle(), "only one journal write is outstanding at a time");
         self.seq += 1;
         self.last = record.checkpoint.clone();
@@ -50,7 +50,7 @@ impl Recorder {
     }
 
     /// Returns the action that retries the failed journal write, if its backoff has elapsed.
-    pub(super) fn ask_again(&mut self, now: Millis) -> Option<Action> {
+    pub(super) fn retry_write(&mut self, now: Millis) -> Option<Action> {
         let (seq, record) = self.outstanding.as_ref()?;
         if self.again_at? > now {
             return None;
@@ -60,8 +60,8 @@ impl Recorder {
     }
 
     /// Limits the wait before retrying a failed journal write to the maximum backoff, in case the clock was set back.
-    pub(super) fn wait_no_longer(&mut self, now: Millis) {
-        self.again_at = self.again_at.map(|at| at.min(now.saturating_add(AGAIN_MAX_MS)));
+    pub(super) fn limit_waits(&mut self, now: Millis) {
+        self.again_at = self.again_at.map(|at| at.min(now.saturating_add(RETRY_MAX_MS)));
     }
 
     pub(super) fn recorded(&mut self, seq: u64) {
@@ -73,7 +73,7 @@ impl Recorder {
     }
     pub(super) fn failed(&mut self, now: Millis, seq: u64) {
         if self.outstanding.as_ref().is_some_and(|(ours, _)| *ours == seq) {
-            let pause = AGAIN_MIN_MS.saturating_mul(1 << self.failures.min(16)).min(AGAIN_MAX_MS);
+            let pause = RETRY_MIN_MS.saturating_mul(1 << self.failures.min(16)).min(RETRY_MAX_MS);
             self.failures = self.failures.saturating_add(1);
             self.again_at = Some(now.saturating_add(pause));
         }

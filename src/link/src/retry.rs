@@ -27,7 +27,7 @@ const DENIALS_MAX: u32 = 16;
 pub(super) const CLOCK_AHEAD: &str = "clock_ahead";
 
 /// The text stored in `last_error` while a version waits for an older version of its key.
-const BEHIND: &str = "waiting for an older version of the same key that failed to replicate";
+const WAITS_FOR_OLDER_VERSION: &str = "waiting for an older version of the same key that failed to replicate";
 
 /// Identifies a retry row by object key and version ID.
 pub(super) type RowId = (String, VersionId);
@@ -104,7 +104,8 @@ impl Rows {
         self.touched.insert(id.clone());
         self.alter(id, |e| {
             if e.row.last_error.is_empty() {
-                (e.row.last_error, e.row.reason, e.row.next_attempt) = (BEHIND.into(), Reason::Order, now);
+                (e.row.last_error, e.row.reason, e.row.next_attempt) =
+                    (WAITS_FOR_OLDER_VERSION.into(), Reason::Order, now);
             }
         });
     }
@@ -119,7 +120,7 @@ impl Rows {
     }
 
     /// Brings forward retries that are scheduled too far ahead because the clock was set back.
-    pub(super) fn wait_no_longer(&mut self, now: Millis) {
+    pub(super) fn limit_waits(&mut self, now: Millis) {
         self.retry_all_by(now.saturating_add(CLOCK_WAIT_MAX_MS));
     }
 
@@ -139,7 +140,7 @@ impl Rows {
     }
 
     /// Marks a retry row as in flight. It is not due again until [`Rows::land`] or [`Rows::fail`] is called.
-    pub(super) fn take_off(&mut self, id: &RowId) {
+    pub(super) fn mark_in_flight(&mut self, id: &RowId) {
         self.alter(id, |e| e.is_in_flight = true);
     }
     /// Marks a retry row as no longer in flight, without counting a failed attempt.
@@ -246,23 +247,23 @@ impl Rows {
     }
 
     /// Marks all retry rows as no longer in flight, after the link has abandoned its transfers.
-    pub(super) fn land_all(&mut self) {
+    pub(super) fn clear_in_flight(&mut self) {
         let in_flight: Vec<RowId> =
             self.rows.iter().filter(|(_, e)| e.is_in_flight).map(|(id, _)| id.clone()).collect();
         in_flight.iter().for_each(|id| self.land(id));
     }
     /// Moves the retry rows of discarded batches to the first of those batches. `places` is the range of their batch numbers.
-    pub(super) fn move_back(&mut self, places: std::ops::Range<u64>) {
+    pub(super) fn reassign_batches(&mut self, places: std::ops::Range<u64>) {
         let moved = self.rows.values_mut().filter(|e| places.contains(&e.place));
         moved.for_each(|e| e.place = places.start);
     }
 
     /// Whether any retry row changed since the last journal write was built.
-    pub(super) fn is_touched(&self) -> bool {
+    pub(super) fn has_unsaved_changes(&self) -> bool {
         !self.touched.is_empty()
     }
     /// Takes the retry row changes for the next journal write: the rows to upsert and the IDs to delete.
-    pub(super) fn take_touched(&mut self) -> (Vec<Row>, Vec<RowId>) {
+    pub(super) fn take_unsaved_changes(&mut self) -> (Vec<Row>, Vec<RowId>) {
         let (mut upserts, mut deletes) = (Vec::new(), Vec::new());
         for id in std::mem::take(&mut self.touched) {
             match self.rows.get(&id) {

@@ -192,7 +192,7 @@ impl Sequence {
         }
 
         for id in self.failures.due(now, usize::MAX) {
-            self.failures.take_off(&id);
+            self.failures.mark_in_flight(&id);
             let failed = Vec::from_iter(self.of_version(&id).filter(|it| self.get(*it).stage == Stage::Failed));
             for number in failed {
                 self.set(number, Stage::Waiting);
@@ -200,7 +200,7 @@ impl Sequence {
         }
 
         // These rows are never saved, so their list of unsaved changes must not grow.
-        self.failures.take_touched();
+        self.failures.take_unsaved_changes();
     }
 
     /// Forgets a version's failures once none of its changes needs another attempt.

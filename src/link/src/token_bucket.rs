@@ -6,9 +6,9 @@
 /// How much unused bandwidth may be saved up, as a time. 100 ms smooths out jitter without allowing a large burst.
 const BURST_MICROS: u64 = 100_000;
 /// How many times in a row a bulk link yields to an interactive one.
-const GIVES_WAY: u32 = 7;
+const YIELDS_MAX: u32 = 7;
 /// How long a bulk link waits after it has yielded to an interactive one.
-const GIVE_WAY_MICROS: u64 = 1_000;
+const YIELD_MICROS: u64 = 1_000;
 
 /// The priority class of traffic under a bandwidth limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +55,9 @@ impl TokenBucket {
             return Err(self.free_at_micros);
         }
         if class == Class::Bulk {
-            if is_wanted && self.gave_way < GIVES_WAY {
+            if is_wanted && self.gave_way < YIELDS_MAX {
                 self.gave_way += 1;
-                return Err(now_micros.saturating_add(GIVE_WAY_MICROS));
+                return Err(now_micros.saturating_add(YIELD_MICROS));
             }
             self.gave_way = 0;
         }
@@ -80,7 +80,7 @@ mod tests {
         while bucket.take(1_000_000, 1, Class::Bulk, true).is_err() {
             refused += 1;
         }
-        assert_eq!(refused, GIVES_WAY);
+        assert_eq!(refused, YIELDS_MAX);
         assert!(bucket.take(2_000_000, 1, Class::Interactive, true).is_ok());
     }
 

@@ -230,7 +230,7 @@ fn deletes_that_do_not_wait_any_more_are_forgotten_and_the_others_are_not() {
         slots.add(7, is_marker);
     }
     slots.remove(7, true);
-    assert_eq!(slots.within(7), (2, 1));
+    assert_eq!(slots.counts_in_window(7), (2, 1));
     slots.remove(7, true);
     slots.remove(7, false);
     assert!(slots.0.is_empty(), "nothing is kept of what is over");
@@ -273,14 +273,14 @@ fn a_count_serves_for_a_window_and_a_mass_it_has_let_go_is_not_held_against_late
     let mut brake = Brake::load(Some(BrakeState::default()));
     (0..TERMS.versions_min).for_each(|_| take_delete(&mut brake, NOW));
     assert_eq!(brake.decide(NOW, &TERMS), Decision::Count { ask: true, wait: true });
-    brake.counted(NOW, 1_000, None);
+    brake.set_bucket_size(NOW, 1_000, None);
     let end = NOW + TERMS.window_millis;
     assert_eq!(brake.decide(end - 1, &TERMS), Decision::Nothing, "20 of 1,000");
     take_delete(&mut brake, NOW + 10 * TERMS.window_millis);
     assert_eq!(brake.decide(NOW + 10 * TERMS.window_millis, &TERMS), Decision::Nothing, "one");
     let mut brake = Brake::load(Some(BrakeState::default()));
     (0..TERMS.versions_min).for_each(|_| take_delete(&mut brake, NOW));
-    brake.counted(NOW, 1_000, None);
+    brake.set_bucket_size(NOW, 1_000, None);
     assert_eq!(brake.decide(end, &TERMS), Decision::Count { ask: true, wait: true }, "it is a window old");
 }
 
@@ -289,7 +289,7 @@ fn a_bucket_is_not_counted_for_ever_because_of_a_few_deletes_long_ago() {
     let mut brake = Brake::load(Some(BrakeState::default()));
     (0..TERMS.versions_min / 2).for_each(|_| take_delete(&mut brake, NOW));
     assert_eq!(brake.decide(NOW, &TERMS), Decision::Count { ask: true, wait: false });
-    brake.counted(NOW, 1_000, None);
+    brake.set_bucket_size(NOW, 1_000, None);
     assert_eq!(brake.decide(NOW, &TERMS), Decision::Nothing);
     assert_eq!(brake.decide(NOW + 2 * TERMS.window_millis, &TERMS), Decision::Nothing, "a count has judged it");
 }
@@ -317,7 +317,7 @@ proptest! {
             let is_held = brake.holds(&TERMS, &one);
             let mut decision = brake.decide(at, &TERMS);
             while let Decision::Count { ask: true, .. } = decision {
-                brake.counted(at, total, None);
+                brake.set_bucket_size(at, total, None);
                 decision = brake.decide(at, &TERMS);
             }
             if decision == Decision::Engaged {

@@ -45,7 +45,7 @@ impl Machine {
             return Progress { through: through.into_iter().flatten().collect(), ..known };
         };
         let mut pending = rows(RowState::Pending);
-        let is_slow = self.oldest_taken_in().is_some_and(|since| now.saturating_sub(since) >= SLOW_MS);
+        let is_slow = self.oldest_unfinished().is_some_and(|since| now.saturating_sub(since) >= SLOW_MS);
         let through = if is_slow && !self.settings.commit_order && self.pending.versions <= room as u64 {
             // Later versions have overtaken the slow one. Deletes at the brake need no entry: nobody can read them.
             pending.extend(self.unfinished());

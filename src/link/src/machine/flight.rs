@@ -58,11 +58,11 @@ impl Machine {
                 continue;
             }
 
-            self.rows.take_off(&id);
+            self.rows.mark_in_flight(&id);
             let (key, version_id) = id.clone();
             let row = self.rows.get(&id).map(|row| (row.pending_since, row.traceparent.clone()));
             let (pending_since, traceparent) = row.unwrap_or((now, None));
-            let id = self.fly(now, Flight { key: key.clone(), weight, load: Load::Row(id) });
+            let id = self.start_transfer(now, Flight { key: key.clone(), weight, load: Load::Row(id) });
             out.push(Action::PushRow { id, key, version_id, pending_since, traceparent });
         }
     }
@@ -87,7 +87,7 @@ impl Machine {
             }
 
             let change = item.change.clone();
-            let id = self.fly(now, Flight { key: item.key().to_string(), weight, load: Load::Change(item) });
+            let id = self.start_transfer(now, Flight { key: item.key().to_string(), weight, load: Load::Change(item) });
             out.push(Action::Push { id, change, placement: None });
         }
     }
@@ -95,11 +95,11 @@ impl Machine {
     /// Turns a change into a retry row because an older version of its key has failed, so that it delays only its own key.
     fn wait_for_older(&mut self, now: Millis, item: Item) {
         let row = item.row_id();
-        self.land_at_brake(&item, false);
+        self.finish_at_brake(&item, false);
         self.make_row(&row, &item);
         self.progress_of(item.batch).finish(item.batch);
         self.rows.wait(&row, now);
-        self.land_key(&row.0, None);
+        self.release_key(&row.0, None);
     }
 
     /// A backfill leaves half of the window's versions and a sixteenth of its bytes to live changes.
@@ -111,16 +111,16 @@ impl Machine {
 
     /// Whether the bandwidth limit and the send window allow another transfer.
     pub(super) fn may_start(&self, now: Millis, weight: u64) -> bool {
-        self.pacer.ready_at() <= now && self.has_room(weight)
+        self.pacer.ready_at() <= now && self.window_has_room(weight)
     }
 
-    fn has_room(&self, weight: u64) -> bool {
+    fn window_has_room(&self, weight: u64) -> bool {
         let Settings { window_versions, window_bytes, .. } = self.settings;
         let fits = self.in_flight_bytes.saturating_add(scope::room(weight)) <= window_bytes;
         self.flights.is_empty() || (fits && self.flights.len() < window_versions)
     }
 
-    pub(super) fn fly(&mut self, now: Millis, flight: Flight) -> PushId {
+    pub(super) fn start_transfer(&mut self, now: Millis, flight: Flight) -> PushId {
         let id = self.next_push;
         self.next_push += 1;
         self.in_flight_bytes += scope::room(flight.weight);
@@ -134,7 +134,7 @@ impl Machine {
     pub(super) fn on_pushed(&mut self, id: PushId, outcome: Outcome, out: &mut Vec<Action>) {
         let Some(flight) = self.land(id) else { return };
         if !matches!(flight.load, Load::Ordered(_)) {
-            self.land_key(&flight.key, None);
+            self.release_key(&flight.key, None);
         }
 
         let is_backfill = flight.is_existing();
@@ -143,7 +143,7 @@ impl Machine {
                 let since = item.change.pending_since;
                 let bytes = item.bytes();
                 self.pending_of(&item).remove(since, bytes);
-                self.land_at_brake(&item, outcome == Outcome::Applied);
+                self.finish_at_brake(&item, outcome == Outcome::Applied);
                 self.progress_of(item.batch).finish(item.batch);
                 ((flight.key, item.change.version.id), Some((since, bytes)))
             }
@@ -180,11 +180,11 @@ impl Machine {
         if failure == Failure::PeerGone {
             self.paused_until = now.saturating_add(PEER_GONE_PAUSE_MS);
             return match flight.load {
-                Load::Change(item) => self.land_key(&flight.key, Some(item)),
+                Load::Change(item) => self.release_key(&flight.key, Some(item)),
                 Load::Ordered(number) => self.sequence.set(number, Stage::Waiting),
                 Load::Row(row) | Load::Outdated(row) => {
                     self.rows.land(&row);
-                    self.land_key(&flight.key, None);
+                    self.release_key(&flight.key, None);
                 }
             };
         }
@@ -201,7 +201,7 @@ impl Machine {
                 let row = (flight.key, item.change.version.id);
                 // A change that is read and fails again after a broken connection still counts as one delete.
                 let is_first = self.rows.get(&row).is_none();
-                self.land_at_brake(&item, is_first);
+                self.finish_at_brake(&item, is_first);
                 self.make_row(&row, &item);
                 self.progress_of(item.batch).finish(item.batch);
                 row
@@ -210,7 +210,7 @@ impl Machine {
             Load::Ordered(number) => return self.on_stalled(now, number, &failure),
         };
 
-        self.land_key(&row.0, None);
+        self.release_key(&row.0, None);
         self.rows.fail(&row, now, self.seed, &failure);
         self.last_error = self.rows.get(&row).map(|r| r.last_error.clone());
     }
@@ -235,7 +235,7 @@ impl Machine {
     }
 
     /// Tells the brake that a delete is no longer queued. If `counts` is set, the brake counts the delete as sent.
-    pub(super) fn land_at_brake(&mut self, item: &Item, counts: bool) {
+    pub(super) fn finish_at_brake(&mut self, item: &Item, counts: bool) {
         let Some(terms) = &self.settings.brake else { return };
 
         // The brake has not seen the deletes that a comparison finds.
@@ -245,7 +245,7 @@ impl Machine {
         }
     }
 
-    fn land_key(&mut self, key: &str, back: Option<Item>) {
+    fn release_key(&mut self, key: &str, back: Option<Item>) {
         self.queue.land(key, back, self.settings.by_arrival);
     }
 

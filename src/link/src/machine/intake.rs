@@ -15,7 +15,7 @@ const INTAKE_WINDOWS: usize = 4;
 
 impl Machine {
     pub(super) fn take_in(&mut self, changes: Vec<Change>, cursor: Cursor, cuts: &[usize], out: &mut Vec<Action>) {
-        if !self.is_open() {
+        if !self.may_send() {
             // The reader was ahead: this batch is dropped, so it must be read again.
             self.is_reading = true;
             self.rewind(out);
@@ -24,7 +24,7 @@ impl Machine {
 
         let newest = changes.iter().map(|c| c.pending_since).max().unwrap_or(0);
         if self.settings.commit_order {
-            return self.take_in_ordered(changes, cursor, cuts, newest);
+            return self.queue_ordered_batch(changes, cursor, cuts, newest);
         }
 
         let takes_all = planted::has(Planted::ReplicaResentAsOwn);
@@ -43,8 +43,8 @@ impl Machine {
 
     /// Queues a batch of changes from the backfill. A batch that arrives after reading was stopped is ignored, because
     /// it will be read again.
-    pub(super) fn take_in_existing(&mut self, changes: Vec<Change>, cursor: Cursor, is_last: bool) {
-        if !self.existing.is_reading() || !self.is_open() {
+    pub(super) fn queue_backfill_batch(&mut self, changes: Vec<Change>, cursor: Cursor, is_last: bool) {
+        if !self.existing.is_reading() || !self.may_send() {
             return;
         }
 
@@ -70,19 +70,19 @@ impl Machine {
         }
 
         if is_last {
-            self.existing.end_of_reading();
+            self.existing.finish_reading();
         }
     }
 
     /// Removes the deletes that the brake holds, and returns whether their batch must stay unfinished.
     fn hold_deletes(&mut self, reader: Reader, changes: &mut Vec<Change>) -> bool {
         let Some(terms) = &self.settings.brake else { return false };
-        self.brake.filter(terms, reader, changes) && !planted::has(Planted::CursorPastBraked)
+        self.brake.remove_held(terms, reader, changes) && !planted::has(Planted::CursorPastBraked)
     }
 
     /// Whether further changes could be sent and, if they fail, be recorded.
     fn can_take_more(&self) -> bool {
-        self.is_open() && self.rows.len() < ROWS_MAX && !self.recorder.is_failing()
+        self.may_send() && self.rows.len() < ROWS_MAX && !self.recorder.is_failing()
     }
 
     /// Pauses or resumes reading the change feed according to the queue's size. Reading resumes only below half of the
@@ -113,6 +113,6 @@ impl Machine {
         // A comparison also finds the deletes that the brake holds.
         let is_braked = self.existing.is_comparing() && self.brake.engaged_at().is_some();
         let may_read = has_room && !is_braked && self.can_take_more();
-        out.extend(self.existing.steer(may_read).map(Action::Existing));
+        out.extend(self.existing.update_reading(may_read).map(Action::Existing));
     }
 }

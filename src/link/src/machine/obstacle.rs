@@ -48,8 +48,8 @@ impl Machine {
 
     /// Whether the link is sending, and its oldest change has waited so long that deletes may overtake it.
     pub fn is_overdue(&self, now: Millis) -> bool {
-        let oldest = earliest(self.oldest_taken_in(), self.rows.pending.oldest());
-        self.is_open() && oldest.is_some_and(|since| now.saturating_sub(since) >= OVERTAKE_AFTER_MILLIS)
+        let oldest = earliest(self.oldest_unfinished(), self.rows.pending.oldest());
+        self.may_send() && oldest.is_some_and(|since| now.saturating_sub(since) >= OVERTAKE_AFTER_MILLIS)
     }
 
     /// Returns the failure that keeps later changes from the peer. An unordered link passes failures until it has too many.

@@ -127,7 +127,7 @@ impl Machine {
     }
 
     /// Numbers the changes of one read. Those between two `cuts` form a batch, which the peer shows all at once.
-    pub(super) fn take_in_ordered(&mut self, changes: Vec<Change>, cursor: Cursor, cuts: &[usize], newest: Millis) {
+    pub(super) fn queue_ordered_batch(&mut self, changes: Vec<Change>, cursor: Cursor, cuts: &[usize], newest: Millis) {
         let wanted = Vec::from_iter(changes.into_iter().enumerate().filter(|(_, it)| self.includes(&it.version)));
         let read = self.progress.take_in(cursor, wanted.len(), newest);
 
@@ -140,7 +140,7 @@ impl Machine {
             for (_, change) in batch {
                 let item = Item { change: change.clone(), batch: read, ticket: 0 };
                 self.pending.add(change.pending_since, item.bytes());
-                items.push((item, self.first_stage(change)));
+                items.push((item, self.initial_stage(change)));
             }
             self.sequence.push_batch(items);
         }
@@ -148,7 +148,7 @@ impl Machine {
 
     /// Checks a new change against the brake, and returns its initial stage. A held delete keeps its number, so nothing
     /// after it is published.
-    fn first_stage(&mut self, change: &Change) -> Stage {
+    fn initial_stage(&mut self, change: &Change) -> Stage {
         let is_held = self.settings.brake.as_ref().is_some_and(|terms| self.brake.holds(terms, change));
         if !is_held {
             return Stage::Waiting;
@@ -199,7 +199,8 @@ impl Machine {
             let change = item.change.clone();
             self.brake.let_pass(&change.version);
             self.sequence.set(number, Stage::Flying);
-            let id = self.fly(now, Flight { key: change.version.key.clone(), weight, load: Load::Ordered(number) });
+            let id = self
+                .start_transfer(now, Flight { key: change.version.key.clone(), weight, load: Load::Ordered(number) });
             out.push(Action::Push { id, change, placement: self.sequence.placement(number) });
         }
     }
@@ -304,7 +305,7 @@ impl Machine {
             let pending_since = item.change.pending_since;
             let bytes = item.bytes();
             self.pending.remove(pending_since, bytes);
-            self.land_at_brake(&item, outcome == Outcome::Applied);
+            self.finish_at_brake(&item, outcome == Outcome::Applied);
             self.progress.finish(item.batch);
             self.clear_error();
 
@@ -358,7 +359,7 @@ impl Machine {
         // The row must exist before the cursor may pass the change.
         let id = item.row_id();
         let is_new = self.rows.get(&id).is_none();
-        self.land_at_brake(&item, is_new);
+        self.finish_at_brake(&item, is_new);
         self.make_row(&id, &item);
         self.progress.finish(item.batch);
         if is_new {
@@ -374,7 +375,7 @@ impl Machine {
                 _ => continue,
             }
             flight.load = Load::Outdated(id.clone());
-            self.rows.take_off(&id);
+            self.rows.mark_in_flight(&id);
         }
     }
 }

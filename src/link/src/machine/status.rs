@@ -68,7 +68,7 @@ impl Machine {
 
         LinkFigures {
             state: self.state(now).word(),
-            oldest_pending: earliest(self.oldest_taken_in(), rows.oldest()),
+            oldest_pending: earliest(self.oldest_unfinished(), rows.oldest()),
             pending_versions: self.pending.versions + self.existing.pending.versions + rows.versions + dropped,
             pending_bytes: self.pending.bytes.saturating_add(self.existing.pending.bytes).saturating_add(rows.bytes),
             existing_versions: self.existing.pending.versions,
@@ -100,7 +100,7 @@ impl Machine {
 
     /// Returns the commit time of the oldest change that was read but is not replicated and has no retry row. This
     /// includes deletes held by the brake.
-    pub(crate) fn oldest_taken_in(&self) -> Option<Millis> {
+    pub(crate) fn oldest_unfinished(&self) -> Option<Millis> {
         let (_, held) = self.brake.held();
         earliest(earliest(self.pending.oldest(), self.existing.pending.oldest()), held)
     }
