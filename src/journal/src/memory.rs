@@ -64,7 +64,7 @@ impl MemoryJournal {
     pub fn set_full(&self, full: bool) {
         self.state.lock().full = full;
     }
-    fn writing(&self) -> Result<MutexGuard<'_, State>, Error> {
+    fn lock_for_write(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state.lock();
         if state.full { Err(Error::Unavailable("the journal is full".into())) } else { Ok(state) }
     }
@@ -82,7 +82,7 @@ impl State {
 #[async_trait]
 impl Journal for MemoryJournal {
     async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let now = self.clock.now_millis();
         let entry = state.links.entry(link.clone()).or_insert(Link { expires: now, ..Link::default() });
         if entry.holder != holder && now < entry.expires + millis(terms.patience) {
@@ -101,7 +101,7 @@ impl Journal for MemoryJournal {
         held: &[(LinkId, u64)],
         lease: Duration,
     ) -> Result<Renewed, Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let now = self.clock.now_millis();
         let expires = now + millis(lease);
         state.holders.retain(|name, until| *until > now && name != holder);
@@ -118,7 +118,7 @@ impl Journal for MemoryJournal {
         Ok(Renewed { kept, holders: state.holders.len() as u64 })
     }
     async fn free(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let now = self.clock.now_millis();
         let entry = state.owned(link, epoch)?;
         entry.holder.clear();
@@ -138,7 +138,7 @@ impl Journal for MemoryJournal {
         Ok(self.state.lock().links.get(link).map_or(0, parked) as u64)
     }
     async fn record(&self, link: &LinkId, epoch: u64, record: &Record) -> Result<(), Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let entry = state.owned(link, epoch)?;
         entry.checkpoint = Some(record.checkpoint.clone());
         for (key, id) in &record.deletes {
@@ -150,7 +150,7 @@ impl Journal for MemoryJournal {
         Ok(())
     }
     async fn release(&self, link: &LinkId, epoch: u64) -> Result<(), Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let entry = state.owned(link, epoch)?;
         entry.checkpoint = None;
         entry.rows.clear();
@@ -185,7 +185,7 @@ impl Journal for MemoryJournal {
         upserts: &[Mapped],
         deletes: &[(String, VersionId)],
     ) -> Result<(), Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let entry = state.owned(link, epoch)?;
         for gone in deletes {
             entry.mapped.remove(gone);
@@ -206,7 +206,7 @@ impl Journal for MemoryJournal {
         version: (&str, VersionId),
         upload_id: Option<&str>,
     ) -> Result<(), Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let entry = state.owned(link, epoch)?;
         let (key, version_id) = (version.0.to_string(), version.1);
         match upload_id {
@@ -223,13 +223,13 @@ impl Journal for MemoryJournal {
         if epoch > EPOCH_MAX {
             return Err(Error::EpochTooHigh { epoch });
         }
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let known = state.inbound.entry(incoming.into()).or_default();
         *known = epoch.max(*known);
         Ok(*known)
     }
     async fn add_conflict(&self, conflict: &Conflict) -> Result<(), Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         let pair = |c: &Conflict| (c.bucket.clone(), c.key.clone(), c.later.clone(), c.earlier.clone());
         if !state.conflicts.iter().any(|known| pair(known) == pair(conflict)) {
             state.conflicts.push(conflict.clone());
@@ -253,18 +253,18 @@ impl Journal for MemoryJournal {
         Ok(state.specs.iter().map(|(name, (generation, spec))| (name.clone(), *generation, spec.clone())).collect())
     }
     async fn forget_spec(&self, document: &str) -> Result<(), Error> {
-        self.writing()?.specs.remove(document);
+        self.lock_for_write()?.specs.remove(document);
         Ok(())
     }
     async fn accept_spec(&self, document: &str, generation: u64, spec: &str) -> Result<(), Error> {
-        self.writing()?.specs.insert(document.into(), (generation, spec.into()));
+        self.lock_for_write()?.specs.insert(document.into(), (generation, spec.into()));
         Ok(())
     }
     async fn verb_states(&self) -> Result<Vec<(String, String)>, Error> {
         Ok(self.state.lock().command_states.iter().map(|(subject, state)| (subject.clone(), state.clone())).collect())
     }
     async fn set_verb_state(&self, subject: &str, command: Option<&str>) -> Result<(), Error> {
-        let mut state = self.writing()?;
+        let mut state = self.lock_for_write()?;
         match command {
             Some(command) => state.command_states.insert(subject.into(), command.into()),
             None => state.command_states.remove(subject),

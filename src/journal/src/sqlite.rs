@@ -148,7 +148,7 @@ fn open_error(path: &Path, e: sqlx::Error) -> Error {
     }
 }
 
-fn state_word(state: RowState) -> &'static str {
+fn state_name(state: RowState) -> &'static str {
     match state {
         RowState::Pending => "pending",
         RowState::Parked => "parked",
@@ -202,7 +202,7 @@ async fn upsert_rows(db: &mut SqliteConnection, link: i64, rows: &[Row]) -> Resu
                 .push_bind(i64::from(row.attempts))
                 .push_bind(int(row.next_attempt))
                 .push_bind(row.last_error.clone())
-                .push_bind(state_word(row.state))
+                .push_bind(state_name(row.state))
                 .push_bind(blob(&row.floor))
                 .push_bind(row.reason.word())
                 .push_bind(row.traceparent.clone());

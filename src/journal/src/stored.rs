@@ -51,7 +51,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     tokio::task::spawn_blocking(work).await.map_err(unavailable)?.map_err(unavailable)
 }
 
-fn log_of(path: &Path) -> PathBuf {
+fn wal_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push("-wal");
     name.into()
@@ -98,7 +98,7 @@ impl StoredJournal {
     }
 
     fn replace(&self, file: NamedTempFile) -> Result<(), Error> {
-        match fs::remove_file(log_of(&self.path)) {
+        match fs::remove_file(wal_path(&self.path)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unavailable(error)),
             _ => file.persist(&self.path).map(drop).map_err(|failed| unavailable(failed.error)),
         }

@@ -74,8 +74,8 @@ pub(super) async fn check(db: &mut PgConnection) -> sqlx::Result<()> {
     let succession = previous.map_or(Succession::None, |previous| succession(&previous, &current, last_commit_age));
     match succession {
         Succession::None => {}
-        Succession::Restarted => distrust(&mut tx, &[RESTARTED_NOTE]).await?,
-        Succession::Rewound => distrust(&mut tx, &[RESTARTED_NOTE, REWOUND_NOTE]).await?,
+        Succession::Restarted => invalidate_cached_state(&mut tx, &[RESTARTED_NOTE]).await?,
+        Succession::Rewound => invalidate_cached_state(&mut tx, &[RESTARTED_NOTE, REWOUND_NOTE]).await?,
     }
     let update = sqlx::query("UPDATE journal_server SET started = $1, history = $2, is_synchronous = $3");
     update.bind(&current.started).bind(&current.history).bind(current.is_synchronous).execute(&mut *tx).await?;
@@ -98,7 +98,7 @@ pub(super) async fn has_only_asynchronous_standbys(db: &mut PgConnection) -> boo
 
 /// Raises all link epochs and catalog revisions, so that running replicators cannot rely on what they remember. Also
 /// writes the current time into these `notes` of the catalogs.
-async fn distrust(db: &mut PgConnection, notes: &[&str]) -> sqlx::Result<()> {
+async fn invalidate_cached_state(db: &mut PgConnection, notes: &[&str]) -> sqlx::Result<()> {
     // A link that continued from its position in memory would never repeat the retries whose rows were lost.
     let fence = sqlx::query("UPDATE link_owner SET epoch = epoch + $1 WHERE epoch <= $2");
     fence.bind(EPOCH_GAP).bind(i64::MAX - EPOCH_GAP).execute(&mut *db).await?;

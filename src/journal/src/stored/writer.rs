@@ -4,7 +4,7 @@
 //! stays the same while its pages are read.
 use super::format::{Head, Page};
 use super::layout::{Layout, SEGMENT_PAGES};
-use super::{SEGMENTS_AT_ONCE, StoredJournal, blocking, log_of, unavailable};
+use super::{SEGMENTS_AT_ONCE, StoredJournal, blocking, unavailable, wal_path};
 use crate::Error;
 use futures::{StreamExt, TryStreamExt, stream};
 use sqlx::SqliteConnection;
@@ -119,7 +119,7 @@ impl Task {
         let mut db = self.connection.lock().await;
         // A call that was cancelled may still be running on the connection's thread.
         sqlx::Connection::ping(&mut *db).await?;
-        let (log, codec) = (log_of(&self.journal.path), self.head.codec.clone());
+        let (log, codec) = (wal_path(&self.journal.path), self.head.codec.clone());
         let logged: Vec<Page> = blocking(move || {
             let (log, mut number) = (File::open(log)?, [0; size_of::<Page>()]);
             let frames = codec.frames_in(log.metadata()?.len());
