@@ -253,7 +253,7 @@ impl Connection {
     /// Waits for a permit to send one chunk of a large version. The number of permits is small because each chunk is held in
     /// memory. Fails with [`Error::PeerGone`] if the connection ends.
     pub async fn piece_turn(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {
-        self.shared.pieces.acquire().await.map_err(|_| self.shared.gone())
+        self.shared.pieces.acquire().await.map_err(|_| self.shared.peer_gone_error())
     }
 
     /// Resolves when the connection has ended, with the reason; immediately if it already has.
@@ -315,7 +315,13 @@ impl<'a> Transport<'a> {
 
     /// Waits like [`Connection::piece_turn`], for a permit that can be kept with the chunk's data.
     pub async fn owned_chunk_turn(self) -> Result<OwnedSemaphorePermit, Error> {
-        self.connection.shared.pieces.clone().acquire_owned().await.map_err(|_| self.connection.shared.gone())
+        self.connection
+            .shared
+            .pieces
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(|_| self.connection.shared.peer_gone_error())
     }
 }
 
@@ -327,14 +333,14 @@ impl Drop for Connection {
 }
 
 impl Shared {
-    fn gone(&self) -> Error {
+    fn peer_gone_error(&self) -> Error {
         Error::PeerGone(self.ended.borrow().clone().unwrap_or(Ended::Closed))
     }
 
     fn register(&self, waiter: Waiter) -> Result<u32, Error> {
         let mut waiting = self.waiting.lock();
         if waiting.ended {
-            return Err(self.gone());
+            return Err(self.peer_gone_error());
         }
         // Numbers start again after four billion; those still in use are skipped.
         loop {

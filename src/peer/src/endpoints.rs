@@ -16,7 +16,7 @@ pub(super) fn to_features(endpoints: Vec<String>) -> impl Iterator<Item = String
     endpoints.into_iter().take(ENDPOINTS_MAX).map(|endpoint| format!("{FEATURE}{endpoint}"))
 }
 
-pub(super) fn among(features: &[String]) -> Vec<String> {
+pub(super) fn from_features(features: &[String]) -> Vec<String> {
     let is_plain = |text: &&str| {
         text.len() <= ENDPOINT_BYTES_MAX
             && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte))
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn odd_endpoints_and_those_of_another_machine_s_loopback_are_not_used() {
         let announced = ["a:1", "b:1", "127.0.0.1:1", "c:1\n"].map(String::from).to_vec();
-        let announced = among(&Vec::from_iter(to_features(announced)));
+        let announced = from_features(&Vec::from_iter(to_features(announced)));
         assert_eq!(in_order("b:1", announced.clone()), ["b:1", "a:1"]);
         assert_eq!(in_order("localhost:2", announced), ["localhost:2", "a:1", "b:1", "127.0.0.1:1"]);
     }

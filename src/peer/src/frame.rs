@@ -202,7 +202,7 @@ impl Frame {
     /// # Errors
     /// Any [`Error`]: the buffer cannot be used any further.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<(Frame, usize)>, Error> {
-        let Some(bytes) = announced(buffer)?.filter(|bytes| *bytes <= buffer.len()) else { return Ok(None) };
+        let Some(bytes) = announced_size(buffer)?.filter(|bytes| *bytes <= buffer.len()) else { return Ok(None) };
         // A body keeps the memory of its frame, so a frame that shares the buffer with others is copied out.
         let frame = match LARGE_FRAME_BYTES.contains(&bytes) && bytes == buffer.capacity() {
             true => std::mem::take(buffer).freeze(),
@@ -221,7 +221,7 @@ impl Frame {
 }
 
 /// Returns the size of the first frame in `buffer`, including its length prefix, or `None` if that prefix is incomplete.
-fn announced(buffer: &[u8]) -> Result<Option<usize>, Error> {
+fn announced_size(buffer: &[u8]) -> Result<Option<usize>, Error> {
     let Some(word) = buffer.first_chunk() else { return Ok(None) };
     match u32::from_be_bytes(*word) as usize {
         length if length > FRAME_BYTES_MAX => Err(Error::Oversized { bytes: length as u64 }),
@@ -232,13 +232,13 @@ fn announced(buffer: &[u8]) -> Result<Option<usize>, Error> {
 
 /// Returns how many more bytes are certain to belong to the incomplete frame in `buffer`.
 pub(super) fn missing_bytes(buffer: &[u8]) -> Result<usize, Error> {
-    Ok(announced(buffer)?.unwrap_or(LENGTH_BYTES) - buffer.len())
+    Ok(announced_size(buffer)?.unwrap_or(LENGTH_BYTES) - buffer.len())
 }
 
 /// Reserves space for the next read in a buffer that holds no complete frame. A large frame gets an allocation of
 /// exactly its size, so that [`Frame::decode`] need not copy it.
 pub fn make_room(buffer: &mut BytesMut, read_bytes: usize) {
-    match announced(buffer).ok().flatten().filter(|bytes| LARGE_FRAME_BYTES.contains(bytes)) {
+    match announced_size(buffer).ok().flatten().filter(|bytes| LARGE_FRAME_BYTES.contains(bytes)) {
         None => buffer.reserve(read_bytes),
         Some(bytes) if bytes == buffer.capacity() => {}
         Some(bytes) => {
@@ -318,8 +318,8 @@ impl Message {
                 (kind::END, if *aborted { flag::END_ABORT } else { 0 }, Fields::default().to_bytes(), None)
             }
             Message::Ack(ack) => (kind::ACK, 0, ack::to_fields(ack).to_bytes(), None),
-            Message::Credit(bytes) => (kind::CREDIT, 0, single(bytes), None),
-            Message::Ping(number) => (kind::PING, 0, single(number), None),
+            Message::Credit(bytes) => (kind::CREDIT, 0, encode_single_field(bytes), None),
+            Message::Ping(number) => (kind::PING, 0, encode_single_field(number), None),
             Message::Pong { number, clock_millis } => {
                 let mut fields = Fields::default();
                 fields.put(1, number);
@@ -379,7 +379,7 @@ impl Message {
 }
 
 /// Encodes a payload that has a single field, with the number 1.
-fn single<T: minicbor::Encode<()> + minicbor::CborLen<()>>(value: &T) -> Vec<u8> {
+fn encode_single_field<T: minicbor::Encode<()> + minicbor::CborLen<()>>(value: &T) -> Vec<u8> {
     let mut fields = Fields::default();
     fields.put(1, value);
     fields.to_bytes()

@@ -212,7 +212,7 @@ enum Opened<S> {
 }
 
 /// Whether a client's TLS handshake offers the ALPN protocol `what`.
-fn comes_for<S: AsyncRead + AsyncWrite + Unpin>(started: &StartHandshake<S>, what: &[u8]) -> bool {
+fn offers_protocol<S: AsyncRead + AsyncWrite + Unpin>(started: &StartHandshake<S>, what: &[u8]) -> bool {
     started.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == what))
 }
 
@@ -388,7 +388,7 @@ impl Server {
         };
         let started = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(failed)?;
         let is_answered = self.reception.is_some();
-        let (joins, asks) = (comes_for(&started, visit::JOIN), comes_for(&started, visit::ASK));
+        let (joins, asks) = (offers_protocol(&started, visit::JOIN), offers_protocol(&started, visit::ASK));
         let (joins, asks) = (joins && is_answered, asks && is_answered);
         let settings = match (joins, asks) {
             (true, _) => visit::settings_for_strangers(&configs.server),

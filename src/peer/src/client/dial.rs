@@ -225,7 +225,7 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         release: release_among(&features),
         pool: PoolRole::among(&features),
         endpoint: target.endpoint.clone(),
-        has_nodes: !crate::endpoints::among(&features).is_empty(),
+        has_nodes: !crate::endpoints::from_features(&features).is_empty(),
         certificate_until: named.not_after_millis,
         round_trip: sent_at.elapsed(),
     };

@@ -121,21 +121,21 @@ impl Drop for OpenBody<'_> {
 
 impl Shared {
     /// Takes `cost` bytes of a window, in order of arrival. If dropped while waiting, nothing was taken.
-    async fn spend(&self, window: &Arc<Semaphore>, cost: usize) -> Result<OwnedSemaphorePermit, Error> {
+    async fn acquire_window(&self, window: &Arc<Semaphore>, cost: usize) -> Result<OwnedSemaphorePermit, Error> {
         let cost = u32::try_from(cost).expect("a flow-control cost is less than the 1 GiB window limit");
-        window.clone().acquire_many_owned(cost).await.map_err(|_| self.gone())
+        window.clone().acquire_many_owned(cost).await.map_err(|_| self.peer_gone_error())
     }
 
     /// Takes `cost` from one of the receiver's windows.
     async fn spend_credit(&self, window: &Arc<Semaphore>, cost: usize) -> Result<OwnedSemaphorePermit, Error> {
         let _waiting = self.meter.enter(Stage::Credit);
-        self.spend(window, cost).await
+        self.acquire_window(window, cost).await
     }
 
     /// Waits until the receiver's limit on unacknowledged versions allows another one.
     async fn slot(&self) -> Result<OwnedSemaphorePermit, Error> {
         let slot = self.spend_credit(&self.flow.slots, 1).await?;
-        if self.leaving.load(Ordering::Acquire) { Err(self.gone()) } else { Ok(slot) }
+        if self.leaving.load(Ordering::Acquire) { Err(self.peer_gone_error()) } else { Ok(slot) }
     }
 
     /// Compresses a frame if that helps, and waits for room in the outbox. The caller must queue the frame without waiting again,
@@ -143,7 +143,7 @@ impl Shared {
     async fn prepare(&self, mut frame: Bytes, transfer: &Transfer) -> Result<(Bytes, OwnedSemaphorePermit), Error> {
         let _waiting = self.meter.enter(Stage::Send);
         let yields = transfer.priority == Priority::Bulk && self.pool.is_some();
-        let _turn = if yields { Some(self.spend(&self.flow.bulk_turn, 1).await?) } else { None };
+        let _turn = if yields { Some(self.acquire_window(&self.flow.bulk_turn, 1).await?) } else { None };
         if transfer.may_compress
             && self.pool.as_ref().is_some_and(|pool| pool.is_network_limited())
             && let Some(compressed) = compress(&frame)
@@ -151,7 +151,7 @@ impl Shared {
             self.meter.compression_saved_bytes.fetch_add((frame.len() - compressed.len()) as u64, Ordering::Relaxed);
             frame = compressed;
         }
-        let room = self.outbox.room(&frame).await.map_err(|_| self.gone())?;
+        let room = self.outbox.room(&frame).await.map_err(|_| self.peer_gone_error())?;
         if (transfer.may_send)() { Ok((frame, room)) } else { Err(Error::NotOwned) }
     }
 
@@ -169,7 +169,7 @@ impl Shared {
         let cost = credit_cost(&head) + size;
         // The queue of its priority comes first, so that few bulk versions wait in the queues that both share.
         let queue = &self.flow.read_ahead[transfer.priority as usize];
-        let read_ahead = self.spend(queue, size.max(READ_AHEAD_COST_MIN)).await?;
+        let read_ahead = self.acquire_window(queue, size.max(READ_AHEAD_COST_MIN)).await?;
         let slot = self.slot().await?;
         // A body is only read once it may be sent.
         let credit = self.spend_credit(&self.flow.credit, cost).await?;
@@ -187,13 +187,13 @@ impl Shared {
         let stream = self.register(Waiter::Push { slot, credit: Arc::new(Semaphore::new(0)), ack })?;
         credit.forget();
         self.outbox.data(on_stream(frame, stream), room);
-        self.wait_for_ack(acked).await.map(|(ack, _slot)| ack).map_err(|_| self.gone())
+        self.wait_for_ack(acked).await.map(|(ack, _slot)| ack).map_err(|_| self.peer_gone_error())
     }
 
     /// Sends `frame`, an encoded Put, and then its body in Data frames.
     async fn push_streamed(&self, frame: Bytes, body: Body, size: u64, transfer: &Transfer) -> Result<Ack, Error> {
         let stream_bytes = self.flow.windows.stream_bytes as usize;
-        let turn = self.spend(&self.flow.open_bodies[transfer.priority as usize], 1).await?;
+        let turn = self.acquire_window(&self.flow.open_bodies[transfer.priority as usize], 1).await?;
         // Outside a pool, the receiver stores all bodies at once, so each counts as a whole window.
         let reserved = if self.pool.is_some() { size.min(stream_bytes as u64) as usize } else { stream_bytes };
         let _reserved = self.spend_credit(&self.flow.body_bytes, reserved).await?;
@@ -223,7 +223,7 @@ impl Shared {
                 self.wait_for_ack(&mut acked).await
             }
         };
-        let (ack, slot) = answer.map_err(|_| self.gone())?;
+        let (ack, slot) = answer.map_err(|_| self.peer_gone_error())?;
         drop(open);
         drop(slot);
         Ok(ack)

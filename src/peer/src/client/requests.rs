@@ -28,19 +28,19 @@ impl Connection {
         let stream = self.shared.register(Waiter::Hello(tell))?;
         let message = Message::Hello(Hello { links, ..hello() });
         self.shared.outbox.control(&Frame { stream, message });
-        answered.await.map_err(|_| self.shared.gone())
+        answered.await.map_err(|_| self.shared.peer_gone_error())
     }
 
     /// Sends the fields of a call on the site channel, and returns those of the response.
     pub(crate) async fn call(&self, request: Fields) -> Result<Fields, Error> {
-        let turn = self.shared.flow.calls.clone().acquire_owned().await.map_err(|_| self.shared.gone())?;
+        let turn = self.shared.flow.calls.clone().acquire_owned().await.map_err(|_| self.shared.peer_gone_error())?;
         let frame = Frame::connection(Message::Hello(Hello { unknown: request, ..hello() })).encode();
         let frame = frame.map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
-        let room = self.shared.outbox.room(&frame).await.map_err(|_| self.shared.gone())?;
+        let room = self.shared.outbox.room(&frame).await.map_err(|_| self.shared.peer_gone_error())?;
         let (tell, answered) = oneshot::channel();
         let stream = self.shared.register(Waiter::Call(tell, turn))?;
         self.shared.outbox.data(on_stream(frame, stream), room);
-        Ok(answered.await.map_err(|_| self.shared.gone())?.unknown)
+        Ok(answered.await.map_err(|_| self.shared.peer_gone_error())?.unknown)
     }
 
     /// Waits until another long poll may begin.
@@ -120,14 +120,14 @@ impl Connection {
             _ => Lane::Link,
         };
         let turns = self.shared.flow.requests[lane as usize].clone();
-        let turn = turns.acquire_owned().await.map_err(|_| self.shared.gone())?;
+        let turn = turns.acquire_owned().await.map_err(|_| self.shared.peer_gone_error())?;
         let frame = Frame { stream: 0, message }.encode().map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
         let question_bytes = frame.len() as u64;
-        let room = self.shared.outbox.room(&frame).await.map_err(|_| self.shared.gone())?;
+        let room = self.shared.outbox.room(&frame).await.map_err(|_| self.shared.peer_gone_error())?;
         let (tell, answered) = oneshot::channel();
         let stream = self.shared.register(Waiter::Answer(tell, turn))?;
         self.shared.outbox.data(on_stream(frame, stream), room);
-        let (answer, answer_bytes) = answered.await.map_err(|_| self.shared.gone())?;
+        let (answer, answer_bytes) = answered.await.map_err(|_| self.shared.peer_gone_error())?;
         Ok((answer, question_bytes + answer_bytes))
     }
 
@@ -145,14 +145,14 @@ impl Connection {
         let priority = if read.returns { Priority::Bulk } else { Priority::Urgent };
         let path = self.shared.path(priority, read.bytes.into()).await;
         let session = &path.session;
-        let turn = session.flow.reads.clone().acquire_owned().await.map_err(|_| session.gone())?;
+        let turn = session.flow.reads.clone().acquire_owned().await.map_err(|_| session.peer_gone_error())?;
         let mut frame = Frame { stream: 0, message: Message::Read(Box::new(read)) };
         frame.encode().map_err(|_| Error::TooLarge { bytes: FRAME_BYTES_MAX })?;
         let (tell, answered) = oneshot::channel();
         frame.stream = session.register(Waiter::Found(tell, turn))?;
         // The request is small, and must not wait behind the versions that this site sends.
         session.outbox.control(&frame);
-        let answer = answered.await.map_err(|_| session.gone())?;
+        let answer = answered.await.map_err(|_| session.peer_gone_error())?;
         session.meter.reads.fetch_add(1, Ordering::Relaxed);
         Ok(answer)
     }
@@ -169,7 +169,7 @@ impl<'a> PeerInfo<'a> {
         if !self.connection.shared.has_nodes {
             return Ok(Vec::new());
         }
-        Ok(crate::endpoints::among(&self.connection.exchange_hello(Vec::new()).await?.features))
+        Ok(crate::endpoints::from_features(&self.connection.exchange_hello(Vec::new()).await?.features))
     }
 }
 

@@ -178,7 +178,7 @@ impl Answer {
                 f.put(4, is_last);
                 let beside = items.iter().zip(0u32..).filter_map(|(item, at)| {
                     let beside = item.beside.as_deref()?;
-                    Some((at, core_bytes(beside.core), bytes(&beside.gathered)))
+                    Some((at, encode_core(beside.core), bytes(&beside.gathered)))
                 });
                 let beside: Vec<(u32, ByteVec, ByteVec)> = beside.collect();
                 if !beside.is_empty() {
@@ -239,7 +239,7 @@ impl Answer {
                         Error::Malformed("extra item data refers to an item that does not exist".into())
                     })?;
                     item.beside =
-                        Some(Box::new(Beside { core: core_of(&core)?, gathered: Vec::from(gathered).into() }));
+                        Some(Box::new(Beside { core: decode_core(&core)?, gathered: Vec::from(gathered).into() }));
                 }
                 Answer::Items { items, is_last: f.need(4)? }
             }
@@ -263,7 +263,7 @@ impl Answer {
 }
 
 /// Encodes the compared state of a version ([`Core`]) as no byte, one byte, or the 16 bytes of a hash.
-fn core_bytes(core: Core) -> ByteVec {
+fn encode_core(core: Core) -> ByteVec {
     match core {
         Core::Settled => Vec::new(),
         Core::Absent => vec![0],
@@ -273,7 +273,7 @@ fn core_bytes(core: Core) -> ByteVec {
     .into()
 }
 
-fn core_of(bytes: &[u8]) -> Result<Core, wire::Error> {
+fn decode_core(bytes: &[u8]) -> Result<Core, wire::Error> {
     Ok(match bytes {
         [] => Core::Settled,
         [0] => Core::Absent,

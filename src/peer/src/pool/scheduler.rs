@@ -118,11 +118,11 @@ impl Scheduler {
         }
         let segment = match self.resend.pop_first() {
             Some(number) => {
-                let bytes = self.data_of(number)?.clone()?;
+                let bytes = self.segment_data_mut(number)?.clone()?;
                 self.resent_bytes += bytes.len() as u64;
                 Segment { number, bytes }
             }
-            None => self.cut(self.members.get(&id)?.window_bytes / SEGMENTS_PER_WINDOW)?,
+            None => self.cut_segment(self.members.get(&id)?.window_bytes / SEGMENTS_PER_WINDOW)?,
         };
         let member = self.members.get_mut(&id)?;
         member.in_flight_bytes += segment.bytes.len();
@@ -136,7 +136,7 @@ impl Scheduler {
         Some(segment)
     }
 
-    fn cut(&mut self, bytes_max: usize) -> Option<Segment> {
+    fn cut_segment(&mut self, bytes_max: usize) -> Option<Segment> {
         let front = self.queue.front_mut()?;
         // Equal parts leave no tiny rest.
         let parts = front.len().div_ceil(bytes_max.min(SEGMENT_BYTES_MAX));
@@ -160,7 +160,7 @@ impl Scheduler {
         let window = if delay <= self.target_delay { measured.max(member.window_bytes) } else { measured };
         member.window_bytes = window.clamp(WINDOW_BYTES_MIN, SPAN_BYTES_MAX);
         self.delay = (self.delay * 31 + delay.min(self.late_after() * 2)) / 32;
-        if self.data_of(sent.number).and_then(Option::take).is_some() {
+        if self.segment_data_mut(sent.number).and_then(Option::take).is_some() {
             self.delivered_bytes += sent.bytes as u64;
             self.resend.remove(&sent.number);
         }
@@ -191,12 +191,12 @@ impl Scheduler {
     }
 
     fn send_again(&mut self, number: u64) {
-        if self.data_of(number).is_some_and(|data| data.is_some()) {
+        if self.segment_data_mut(number).is_some_and(|data| data.is_some()) {
             self.resend.insert(number);
         }
     }
 
-    fn data_of(&mut self, number: u64) -> Option<&mut Option<Bytes>> {
+    fn segment_data_mut(&mut self, number: u64) -> Option<&mut Option<Bytes>> {
         let index = usize::try_from(number.checked_sub(self.first)?).ok()?;
         self.span.get_mut(index).map(|(_, data)| data)
     }

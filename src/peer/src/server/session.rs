@@ -447,7 +447,7 @@ impl Session {
     /// Sends the ack and releases the stream in one step: the sender may reuse the slot at once, and a connection
     /// that closes after its last stream must have sent the ack.
     fn send_ack(&self, stream: u32, ack: Ack, cost: usize) {
-        self.give_back(cost);
+        self.return_credit(cost);
         {
             let mut streams = self.streams.lock();
             if let Some(state) = streams.get_mut(&stream) {
@@ -474,7 +474,7 @@ impl Session {
         };
         if !is_wanted {
             // The receiver has decided without reading the rest.
-            self.give_back(cost);
+            self.return_credit(cost);
         }
         Ok(())
     }
@@ -500,7 +500,7 @@ impl Session {
         }
     }
 
-    fn give_back(&self, cost: usize) {
+    fn return_credit(&self, cost: usize) {
         if let Some(credit) = self.window.consumed(cost) {
             self.outbox.control(&Frame::connection(Message::Credit(credit)));
         }
@@ -536,7 +536,7 @@ impl Stream for ArrivingBody {
                     let message = Message::Credit(credit);
                     self.session.outbox.control(&Frame { stream: self.stream, message });
                 }
-                self.session.give_back(cost);
+                self.session.return_credit(cost);
                 return Poll::Ready(Some(Ok(bytes)));
             }
             Some(Piece::End) => None,
@@ -555,7 +555,7 @@ impl Drop for ArrivingBody {
         self.pieces.close();
         while let Ok(chunk) = self.pieces.try_recv() {
             if let Piece::Data(_, cost) = chunk {
-                self.session.give_back(cost);
+                self.session.return_credit(cost);
             }
         }
     }
