@@ -18,7 +18,7 @@ const AT_ONCE: usize = 64;
 /// After this time the client gives up on a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the answers to writes that were begun before the fence.
-const QUIET: Duration = Duration::from_secs(6);
+const STARTED_WRITES_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A drill's running test client. Dropping it stops the client.
 pub(super) struct Client {
@@ -63,10 +63,10 @@ impl Client {
     }
 
     /// Waits until every write started before this call has completed.
-    pub(super) async fn quiet(&self) {
+    pub(super) async fn wait_for_started_writes(&self) {
         let all = u32::try_from(AT_ONCE).expect("few");
         // Writes begun in the meantime are refused at once, or answered within their own time limit.
-        let _ = timeout(QUIET, self.turns.acquire_many(all)).await;
+        let _ = timeout(STARTED_WRITES_TIMEOUT, self.turns.acquire_many(all)).await;
     }
 }
 

@@ -33,18 +33,18 @@ use tokio_util::sync::CancellationToken;
 /// How long the client writes before the fault, so that there is a lag to compare with.
 const BASELINE: Duration = Duration::from_secs(3);
 /// How long the canary's links may take to start.
-const LINKS_UP: Duration = Duration::from_secs(30);
+const LINK_START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much longer than planned a fault lasts if the drill fails to remove it.
 const FAULT_SPARE: Duration = Duration::from_secs(10);
 /// How long the direction that is not cut may take to send everything. Less than [`FAULT_SPARE`], so that the cut is
 /// still in place.
-const OTHER_WAY: Duration = Duration::from_secs(8);
+const UNCUT_DIRECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time between two checks of what is waited for.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// If a live drill ends before it has caught up, what still waits gets this long to be sent.
 const SETTLES: Duration = Duration::from_secs(5);
 /// How long the peer may take to remove the drill's canary bucket or test objects.
-const GONE: Duration = Duration::from_secs(40);
+const PEER_CLEANUP_TIMEOUT: Duration = Duration::from_secs(40);
 /// The step that ends the fault at the peer.
 const LIFT: Act = Act::Fault { cut: Cut::NONE, is_fenced: false, ttl_millis: 0 };
 
@@ -168,7 +168,7 @@ impl Conductor {
                 self.client = Some(Client::start(&self.site, &self.plan));
                 sleep(BASELINE).await;
                 ensure!(self.counted().puts > 0, "none of the drill's test writes succeeded");
-                self.before = Some(self.both().await.map(|state| state.judged));
+                self.before = Some(self.states_at_both_sites().await.map(|state| state.judged));
                 Ok(Found::Nothing)
             }
             Step::Cut => self.cut().await,
@@ -184,7 +184,7 @@ impl Conductor {
             Step::FailBack => self.fail_back().await,
             Step::Heal => self.heal().await,
             Step::CatchUp => {
-                self.drained(true).await?;
+                self.wait_until_drained(true).await?;
                 self.move_roles_back().await.map(|()| Found::Nothing)
             }
             Step::Verify => {
@@ -252,7 +252,7 @@ impl Conductor {
             Ok(())
         };
         let late = |_| anyhow!("the links of the canary bucket did not start within 30s");
-        timeout(LINKS_UP, up).await.map_err(late)?.map(|()| Found::Nothing)
+        timeout(LINK_START_TIMEOUT, up).await.map_err(late)?.map(|()| Found::Nothing)
     }
 
     fn shown_lag_millis(&self) -> Option<u64> {
@@ -292,7 +292,7 @@ impl Conductor {
     }
 
     /// Returns the state of the drill's links at this site and at the peer. That of a peer that does not answer is empty.
-    async fn both(&self) -> [DrillState; 2] {
+    async fn states_at_both_sites(&self) -> [DrillState; 2] {
         let there = self.ask_peer(Act::Look, SETTLES).await.unwrap_or_default();
         [observer::state(&self.site, &self.plan.id).await, there]
     }
@@ -300,7 +300,7 @@ impl Conductor {
     /// Counts what the fault has cost in service level so far; does nothing if there was no fault yet.
     async fn count_cost(&mut self) {
         let (Some([before_here, before_there]), Some(_)) = (self.before, self.machine.figures.fault_at) else { return };
-        let [here, there] = self.both().await;
+        let [here, there] = self.states_at_both_sites().await;
         let way = |before: Option<Judged>, after: Option<Judged>| OneWayCost::between(before?, after?);
         let longest = here.longest_wait_millis.zip(there.longest_wait_millis).map(|(a, b)| a.max(b));
         self.cost = Some(Cost::new(way(before_here, here.judged), way(before_there, there.judged), longest));
@@ -308,7 +308,7 @@ impl Conductor {
 
     /// Waits until new measurements show no backlog from this site and, with `both`, none from the peer. If real
     /// clients keep writing, it waits only for what existed at the time of the call.
-    async fn drained(&self, both: bool) -> anyhow::Result<()> {
+    async fn wait_until_drained(&self, both: bool) -> anyhow::Result<()> {
         if self.plan.is_live() || self.extent != Extent::Plan {
             let began = Instant::now();
             self.replicated_since(began, Side::Here).await?;
@@ -346,7 +346,8 @@ impl Conductor {
     /// Waits until everything is at the peer, for as long as the plan allows.
     async fn drain(&mut self) -> anyhow::Result<Found> {
         let most = Duration::from_millis(self.plan.drain_millis.unwrap_or(self.plan.deadline_millis));
-        let drained = async { if self.plan.is_live() { self.drained(false).await } else { self.switched().await } };
+        let drained =
+            async { if self.plan.is_live() { self.wait_until_drained(false).await } else { self.switched().await } };
         timeout(most, drained).await.map_err(|_| anyhow!("the backlog did not drain within {most:?}"))??;
         // A switch accepts writes while it checks the sites, so the downtime begins with the last one.
         let last_write = self.client.as_ref().and_then(|client| client.ledger().last_acked_at());
@@ -411,7 +412,7 @@ impl Conductor {
         let late = |_| {
             anyhow!("the {} partition also stopped replication in the opposite direction", self.plan.direction.name())
         };
-        timeout(OTHER_WAY, self.replicated_since(began, side)).await.map_err(late)??;
+        timeout(UNCUT_DIRECTION_TIMEOUT, self.replicated_since(began, side)).await.map_err(late)??;
         Ok(Some(began.elapsed().as_millis() as u64))
     }
 
@@ -420,7 +421,7 @@ impl Conductor {
         if self.plan.is_live() {
             let ttl_millis = self.plan.deadline_millis;
             self.ask_peer(Act::Fault { cut: Cut::NONE, is_fenced: true, ttl_millis }, PEER_TIMEOUT).await?;
-            self.drained(true).await?;
+            self.wait_until_drained(true).await?;
             self.move_roles_back().await?;
             self.lift_here().await?;
         } else {
@@ -437,7 +438,7 @@ impl Conductor {
         self.await_client().await?;
         if let Some(client) = &self.client {
             client.stop();
-            client.quiet().await;
+            client.wait_for_started_writes().await;
         }
         Ok(Found::Nothing)
     }
@@ -492,7 +493,7 @@ impl Conductor {
         if !places.is_empty() {
             // The fault ends there by itself as well. What waited for that is sent before anything is removed.
             if self.ask_peer(LIFT, SETTLES).await.is_ok() {
-                _ = timeout(SETTLES, self.drained(true)).await;
+                _ = timeout(SETTLES, self.wait_until_drained(true)).await;
             }
             // The report names a role that has not come back.
             _ = self.move_roles_back().await;
@@ -508,15 +509,16 @@ impl Conductor {
             }
             Ok(())
         };
-        let there =
-            timeout(GONE, there).await.unwrap_or_else(|_| Err(anyhow!("the peer has not finished cleaning up")));
+        let there = timeout(PEER_CLEANUP_TIMEOUT, there)
+            .await
+            .unwrap_or_else(|_| Err(anyhow!("the peer has not finished cleaning up")));
         let here =
             self.participant.remove_part(&self.plan.id).await.map_err(|e| anyhow!("cleanup failed at this site: {e}"));
         cleared.and(there).and(here)?;
         if places.is_empty() {
             return Ok(Found::Nothing);
         }
-        Ok(Found::Left { versions: self.participant.left_in(&places).await? })
+        Ok(Found::Left { versions: self.participant.count_remaining_versions(&places).await? })
     }
 }
 

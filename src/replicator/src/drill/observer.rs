@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long to wait for a fresh measurement of a link.
-const MEASURED: Duration = Duration::from_secs(3);
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts comparing the data replicated by the drill's outgoing links with the peer.
 pub(super) fn compare(site: &DrillSite, id: &str) -> anyhow::Result<()> {
@@ -100,7 +100,7 @@ async fn measure_drilled(site: &DrillSite, drilled: &[DrilledLink]) -> (Option<u
         if let Some(route) = route {
             route.measure.notify_one();
         }
-        let Ok(Ok(report)) = timeout(MEASURED, shown.wait_for(|report| report.measured_at > now)).await else {
+        let Ok(Ok(report)) = timeout(MEASURE_TIMEOUT, shown.wait_for(|report| report.measured_at > now)).await else {
             return (None, None);
         };
         let is_known = report.state() == LinkState::Live && report.retry_versions + report.parked_versions == 0;

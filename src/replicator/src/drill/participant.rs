@@ -25,10 +25,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How often deadlines are checked: a fault lasts longer than its deadline by no more than this.
-const LOOK: Duration = Duration::from_millis(250);
+const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often the journal is read for drills of other processes or from before a restart, and how soon a failed
 /// removal is tried again.
-const FRESH: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// A drill is given up once its other site has been disconnected for this long. A step waits only half as long for it.
 const DISCONNECTED_MAX: Duration = Duration::from_secs(20);
 /// How long a link may take to end. By then its versions in flight have arrived or were cut.
@@ -70,7 +70,7 @@ impl Participant {
         let faults = async {
             let worker = Worker::start("drill-deadlines");
             loop {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(DEADLINE_CHECK_INTERVAL).await;
                 worker.sync_pass(|| {
                     self.site.drills.lift_overdue();
                     observer::note_waits(&self.site);
@@ -91,7 +91,7 @@ impl Participant {
                     }
                 };
                 worker.pass(clean).await;
-                tokio::time::sleep(FRESH).await;
+                tokio::time::sleep(RELOAD_INTERVAL).await;
             }
         };
         stop.run_until_cancelled(async { tokio::join!(faults, parts) }).await;
@@ -125,7 +125,7 @@ impl Participant {
             self.site.drills.expire(&plan.id);
         }
         while plan.is_live() && self.site.drills.with_part(&plan.id, |_| ()).is_some() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(DEADLINE_CHECK_INTERVAL).await;
         }
 
         // A peer that stays away for longer cleans up by itself.
@@ -249,7 +249,7 @@ impl Participant {
                 client.clear(bucket, prefix).await?;
             }
             tokio::time::sleep(SETTLES).await;
-            let left = self.left_in(places).await?;
+            let left = self.count_remaining_versions(places).await?;
             if left == 0 || before == Some(left) {
                 return Ok(());
             }
@@ -404,7 +404,7 @@ impl Participant {
     }
 
     /// Counts a drill's test versions that remain at this site, reading at most one page per prefix.
-    pub(super) async fn left_in(&self, places: &[DrillPrefix]) -> Result<u64, store::Error> {
+    pub(super) async fn count_remaining_versions(&self, places: &[DrillPrefix]) -> Result<u64, store::Error> {
         /// The most versions that are counted per prefix, which is more than any live drill writes.
         const PAGE: usize = 1_000;
         let mut left = 0;

@@ -38,7 +38,7 @@ impl ReadSources {
         // A link that is cut by a drill cannot be read over either.
         let link = |r: &Rule, d: &Destination| LinkName { rule: r.uid.clone(), peer: d.peer.clone() };
         let is_cut = |r: &Rule, d: &Destination| self.drills.cut_by(&link(r, d)).is_some();
-        let links = self.lending(&applied).filter(|(rule, d)| covers(rule) && !is_cut(rule, d));
+        let links = self.links_with_proxied_reads(&applied).filter(|(rule, d)| covers(rule) && !is_cut(rule, d));
         let read_proxy = |(_, d): (&Rule, &Destination)| {
             let peer = self.connections.get(&d.peer)?;
             let (site, bucket) = (peer.doc.site_id.clone(), d.bucket.clone());
@@ -69,7 +69,7 @@ impl ReadSources {
     /// contain the patterns of grants.
     fn readable_buckets(&self) -> Vec<String> {
         let applied = self.links.applied();
-        let proxied = self.lending(&applied).map(|(rule, _)| &rule.bucket);
+        let proxied = self.links_with_proxied_reads(&applied).map(|(rule, _)| &rule.bucket);
         let peers = self.connections.all();
         let granted = peers.iter().filter(|_| self.is_incomplete()).flat_map(|peer| &peer.doc.inbound);
         let buckets: BTreeSet<_> = proxied.chain(granted.map(|grant| &grant.bucket)).cloned().collect();
@@ -78,7 +78,10 @@ impl ReadSources {
 
     /// Returns the links whose rules allow proxied reads from the peer, and that are not suspended. After a data loss
     /// all rules allow them, until the resync has ended.
-    fn lending<'a>(&'a self, applied: &'a RuleSet) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
+    fn links_with_proxied_reads<'a>(
+        &'a self,
+        applied: &'a RuleSet,
+    ) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
         let is_incomplete = self.is_incomplete();
         let allows = move |(rule, d): &(&Rule, &Destination)| {
             (rule.read_from_peers || is_incomplete) && !rule.suspend && !d.suspend

@@ -300,7 +300,7 @@ impl SiteReceiver {
             }
             return ack;
         }
-        if let Err(malformed) = well_formed(&version) {
+        if let Err(malformed) = check_well_formed(&version) {
             let reason = malformed.to_string();
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));
@@ -550,7 +550,7 @@ pub(crate) enum Malformed {
 }
 
 /// Checks that an incoming version's record is consistent and valid under S3's rules. No later step validates it.
-pub(crate) fn well_formed(version: &Version) -> Result<(), Malformed> {
+pub(crate) fn check_well_formed(version: &Version) -> Result<(), Malformed> {
     if !(1..=KEY_BYTES_MAX).contains(&version.key.len()) {
         return Err(Malformed::KeyLength(version.key.len()));
     }

@@ -254,7 +254,7 @@ impl Receipts {
 
     /// Runs until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        self.sender.refill.judged().await;
+        self.sender.refill.wait_for_startup_check().await;
         let worker = Worker::start("catch-up-check");
         let mut since = None;
         loop {
@@ -288,7 +288,7 @@ impl Receipts {
                 self.contacts.lock().values().for_each(|(contact, _)| contact.reopen());
             }
             let (sources, is_awaiting) = self.sources().await;
-            let stays = self.is_current.load(Ordering::Relaxed) && !catch_up::steps_aside(&sources);
+            let stays = self.is_current.load(Ordering::Relaxed) && !catch_up::gives_up_clients(&sources);
             let is_current = stays || !(is_awaiting || catch_up::keeps_waiting(&sources, false));
             self.is_current.store(is_current, Ordering::Relaxed);
             // Outside a failover group, nothing says that a balancer sends clients here.
@@ -325,14 +325,14 @@ impl Receipts {
         let mut verdict = found;
         verdict.freshness = match found.freshness {
             _ if self.figures.past_loss().is_none() => Freshness::Resyncing,
-            Freshness::Current if !catch_up::steps_aside(&sources) => Freshness::Current,
+            Freshness::Current if !catch_up::gives_up_clients(&sources) => Freshness::Current,
             _ if is_awaiting || catch_up::keeps_waiting(&sources, is_patient) => Freshness::CatchingUp,
             _ if self.may_be_wiped(&owing).await? => Freshness::CatchingUp,
             _ => Freshness::Current,
         };
         verdict.stands_in = self.stands_in(&owing, is_standby);
         // The store must know what it lacks before it asks for clients.
-        let changes = self.changed_debts(&owing, found.freshness == Freshness::Current);
+        let changes = self.changed_backlogs(&owing, found.freshness == Freshness::Current);
         if !changes.is_empty()
             && let Err(error) = self.store.amend_roles(Amendment::Owing(changes)).await
         {
@@ -382,7 +382,7 @@ impl Receipts {
 
     /// Returns the members of failover groups that have begun or ceased to owe this site a backlog. For a site that has
     /// clients, a new backlog is only lag.
-    fn changed_debts(&self, owing: &BTreeMap<String, bool>, has_clients: bool) -> BTreeMap<String, bool> {
+    fn changed_backlogs(&self, owing: &BTreeMap<String, bool>, has_clients: bool) -> BTreeMap<String, bool> {
         let change = |(site, before): (&String, &bool)| {
             let Heard { answer: Answer::Sends(flow, _), gap, .. } = self.heard(site) else { return None };
             let owes = gap.is_owed(&flow)? && (*before || !has_clients);

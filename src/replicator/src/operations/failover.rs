@@ -170,7 +170,7 @@ impl Failover {
                 Err(_) => silent.push(site),
             }
         }
-        if let Some(why) = obstacles::against_force(name, &group, &lost, &answering) {
+        if let Some(why) = obstacles::obstacle_to_forcing(name, &group, &lost, &answering) {
             return Err(AdminError::Conflict(why));
         }
         let ignores = |it: &&Group| it.has_roles() && !it.consent.peers.contains(&group.site);
@@ -186,9 +186,9 @@ impl Failover {
         silent.retain(|site| may_write(site) && !is_canary(name));
         let objection = || {
             let member = |site: &str| self.groups.member(name, &group, site);
-            silent
-                .iter()
-                .find_map(|site| obstacles::against_loss(name, &group, &member(site), self.groups.silence(name, site)))
+            silent.iter().find_map(|site| {
+                obstacles::obstacle_to_declaring_lost(name, &group, &member(site), self.groups.silence(name, site))
+            })
         };
         let began = Instant::now();
         while objection().is_some() && began.elapsed() < SILENCE_WAIT_MAX {

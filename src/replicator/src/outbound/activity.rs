@@ -19,7 +19,7 @@ use tokio::time::sleep;
 /// How long the store may wait for a change. The figures of an idle link are no older.
 const WAIT: Duration = Duration::from_millis(500);
 /// The pause between two requests to the store, so that one response reports many changes of a busy store.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCHING_PAUSE: Duration = Duration::from_millis(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How often a store that lacks the request is asked again, because it may have been upgraded.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(10);
@@ -192,7 +192,7 @@ impl Activity {
                     let listed_at = asked_at.saturating_add(found.waited_millis).min(clock.now_millis());
                     self.confirmed_at.store(listed_at, Ordering::Release);
                     token = found.token;
-                    (Mode::Following, GATHER)
+                    (Mode::Following, BATCHING_PAUSE)
                 }
                 Ok(None) if store.external().is_some() => (Mode::Polling, UNSUPPORTED_PAUSE),
                 Ok(None) => {

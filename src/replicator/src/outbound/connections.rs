@@ -146,7 +146,7 @@ impl Connections {
             let started = Arc::new(self.start(set, peer, limit, state, dial.clone()));
             self.peers.lock().insert(name.clone(), started);
         }
-        self.trust(set).await;
+        self.update_trusted_cas(set).await;
         self.peers.lock().retain(|name, peer| {
             let stays = set.peers.contains_key(name);
             if !stays {
@@ -195,7 +195,7 @@ impl Connections {
             last_lacks,
             stop: stop.clone(),
         };
-        let files = match self.files_towards(set, peer) {
+        let files = match self.identity_files_for(set, peer) {
             Ok(files) => files,
             Err(e) => {
                 storage_core::error!(peer = %peer.name, error = %e, "Invalid certificate reference for a peer; fix the Peer resource.");
@@ -220,7 +220,7 @@ impl Connections {
     }
 
     /// Makes the peer listener trust exactly the CAs of the Peers in `set`.
-    async fn trust(&self, set: &RuleSet) {
+    async fn update_trusted_cas(&self, set: &RuleSet) {
         let bundles = set.peers.values().filter_map(|peer| self.refs.bundle(peer).ok()).collect();
         if let Err(e) = self.listener.trust(bundles).await {
             storage_core::warn!(error = %e, "Cannot reload the CAs of peers; the peer listener keeps the previous ones and retries within a minute.");
@@ -228,7 +228,7 @@ impl Connections {
     }
 
     /// The certificate this site shows to one peer, and the CA that the peer's certificate must chain to.
-    fn files_towards(&self, set: &RuleSet, peer: &PeerDoc) -> anyhow::Result<IdentityFiles> {
+    fn identity_files_for(&self, set: &RuleSet, peer: &PeerDoc) -> anyhow::Result<IdentityFiles> {
         let site = set.sites.get(&self.site).context("the Site resource no longer exists")?;
         Ok(self.refs.towards(site, peer)?)
     }

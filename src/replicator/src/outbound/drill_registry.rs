@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 
 /// The time between the deadline of an abandoned live drill and its removal. The fault ends at the deadline, so the
 /// versions that it held back can be sent first.
-const AFTERMATH: Duration = Duration::from_secs(5);
+const CLEANUP_DELAY: Duration = Duration::from_secs(5);
 
 /// The fault that a drill injects at this site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -256,7 +256,7 @@ impl Drills {
         let is_cut = self.is_cut_off(name);
         let destination = connection.borrow_and_update().clone().filter(|_| !is_cut);
         let (show, shown) = watch::channel::<Option<FarEnd>>(destination);
-        tasks.spawn(pass_on(self.clone(), name.clone(), connection, is_cut, turned, show));
+        tasks.spawn(forward_connection_state(self.clone(), name.clone(), connection, is_cut, turned, show));
         shown
     }
 
@@ -340,7 +340,7 @@ impl Drills {
     /// Drills whose time is over or whose removal was not finished.
     pub(crate) fn overdue(&self) -> Vec<String> {
         let is_over = |part: &Part| {
-            let grace = if part.live.is_some() { AFTERMATH } else { Duration::ZERO };
+            let grace = if part.live.is_some() { CLEANUP_DELAY } else { Duration::ZERO };
             part.is_ending || part.until + grace <= Instant::now()
         };
         self.parts().iter().filter(|(_, part)| is_over(part)).map(|(id, _)| id.clone()).collect()
@@ -363,7 +363,7 @@ impl Drills {
 
 /// Forwards the state of a connection to a link, and shows it as broken while a drill cuts the link. Runs for as long
 /// as anybody watches, because a stopped link still drains over the connection.
-async fn pass_on(
+async fn forward_connection_state(
     drills: Arc<Drills>,
     name: LinkName,
     mut connection: Far,

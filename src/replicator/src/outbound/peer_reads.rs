@@ -1,5 +1,5 @@
 //! Streams the data of a version from a peer, as a series of read requests.
-use super::send::open_reads::holding;
+use super::send::open_reads::with_permit;
 use futures::{StreamExt, stream};
 use isthmus_backend::Body;
 use isthmus_peer::client::{Connection, Transport};
@@ -33,7 +33,7 @@ pub(crate) fn body(connection: &Arc<Connection>, read: &ReadRequest, range: Rang
             }
         }
     });
-    holding(chunks.buffered(at_once).boxed(), extra)
+    with_permit(chunks.buffered(at_once).boxed(), extra)
 }
 
 /// Ends a stream with an error if its next chunk takes longer than [`PEER_TIMEOUT`].

@@ -167,7 +167,7 @@ impl Refill {
     }
 
     /// Waits until the local store has been checked for data loss at startup.
-    pub(crate) async fn judged(&self) {
+    pub(crate) async fn wait_for_startup_check(&self) {
         // The sender lives as long as `self`.
         let _ = self.is_started.subscribe().wait_for(|is_started| *is_started).await;
     }
@@ -270,7 +270,10 @@ impl Refill {
             return;
         }
         if self
-            .keep(&format!("peer/{site}"), &MarkRow::text(&OwnStore { mark: told.clone(), ..OwnStore::default() }))
+            .save_entry(
+                &format!("peer/{site}"),
+                &MarkRow::text(&OwnStore { mark: told.clone(), ..OwnStore::default() }),
+            )
             .await
         {
             self.memory.lock().peers.insert(site.into(), told.clone());
@@ -279,7 +282,7 @@ impl Refill {
 
     /// Records that a peer's link has compared all keys since this site lost data. `compared_after` is the time of that loss,
     /// in Unix milliseconds. It is `None` for older releases, which do not run the comparison.
-    pub(crate) fn hear_link(&self, site: &str, link: &str, compared_after: Option<u64>) {
+    pub(crate) fn record_incoming_comparison(&self, site: &str, link: &str, compared_after: Option<u64>) {
         let loss = compared_after.unwrap_or_default();
         self.memory.lock().incoming.insert(format!("{site}/{link}"), (loss, Instant::now()));
     }
@@ -304,7 +307,7 @@ impl Refill {
     /// Records in the journal that a link has compared all keys after these data losses.
     async fn set_compared(&self, link: &str, losses: Losses) {
         let state = serde_json::to_string(&losses).expect("the value serializes to JSON");
-        if self.keep(&format!("compared/{link}"), &state).await {
+        if self.save_entry(&format!("compared/{link}"), &state).await {
             self.memory.lock().compared.insert(link.into(), losses);
         }
     }
@@ -332,7 +335,7 @@ impl Refill {
     /// high-water mark. Returns whether the check was possible.
     async fn evaluate_store(&self, bucket: &str, told: Option<&StoreMark>) -> bool {
         let _judging = self.judging.lock().await;
-        if self.is_judged(told) {
+        if self.was_checked_recently(told) {
             return true;
         }
         self.evaluate_current_end(Some(bucket), told).await
@@ -393,7 +396,7 @@ impl Refill {
             (known.mark.loss, &known.mark.end, known.is_refilled) != (own.mark.loss, &own.mark.end, own.is_refilled)
         });
         // A loss is durable before any peer hears of it.
-        if is_news && !self.keep("own", &MarkRow::text(&own)).await {
+        if is_news && !self.save_entry("own", &MarkRow::text(&own)).await {
             return false;
         }
         if own.is_refilled && own.mark.loss > known_loss {
@@ -408,7 +411,7 @@ impl Refill {
     }
 
     /// Whether the last check for data loss is recent, and covers the high-water mark `told` that a peer has sent.
-    fn is_judged(&self, told: Option<&StoreMark>) -> bool {
+    fn was_checked_recently(&self, told: Option<&StoreMark>) -> bool {
         let memory = self.memory.lock();
         let (Some(own), Some((first_at, first))) = (&memory.own, &memory.first_end) else { return false };
         let ends = StoreEnds { first_at: *first_at, first: first.clone(), now: own.mark.end.clone() };
@@ -444,7 +447,7 @@ impl Refill {
     }
 
     pub(crate) async fn set_fetched(&self, link: &str, loss: u64) {
-        if self.keep(&format!("fetched/{link}"), &loss.to_string()).await {
+        if self.save_entry(&format!("fetched/{link}"), &loss.to_string()).await {
             self.memory.lock().fetched.insert(link.into(), loss);
         }
     }
@@ -463,7 +466,7 @@ impl Refill {
         let own = self.memory.lock().own.clone().filter(|own| own.mark.loss == loss && own.is_refilled);
         let Some(own) = own else { return };
         let own = OwnStore { is_refilled: false, ..own };
-        if self.keep("own", &MarkRow::text(&own)).await {
+        if self.save_entry("own", &MarkRow::text(&own)).await {
             let mut memory = self.memory.lock();
             memory.own = Some(own);
             storage_core::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
@@ -472,7 +475,7 @@ impl Refill {
     }
 
     /// Saves one entry of the data loss state in the journal, and returns whether it is durable.
-    async fn keep(&self, subject: &str, state: &str) -> bool {
+    async fn save_entry(&self, subject: &str, state: &str) -> bool {
         let kept = self.journal.set_verb_state(&format!("{ROOT}{subject}"), Some(state)).await;
         if let Err(e) = &kept {
             storage_core::warn!(error = %e, "Cannot save the change feed positions used to detect data loss in the journal; will retry.");

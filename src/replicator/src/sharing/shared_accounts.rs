@@ -57,7 +57,7 @@ impl SharedAccounts {
     ) -> Arc<Self> {
         let service = Arc::new(SharedAccounts { store, members, channel });
         let serving = service.clone();
-        service.channel.serve(TOPIC, move |caller: Caller, poll: Poll| serving.clone().give(caller, poll));
+        service.channel.serve(TOPIC, move |caller: Caller, poll: Poll| serving.clone().answer_poll(caller, poll));
         service
     }
 
@@ -124,7 +124,7 @@ impl SharedAccounts {
     }
 
     /// Answers a member's poll. The consent is checked again after the store has waited for a change.
-    async fn give(self: Arc<Self>, caller: Caller, poll: Poll) -> Result<Update, CallError> {
+    async fn answer_poll(self: Arc<Self>, caller: Caller, poll: Poll) -> Result<Update, CallError> {
         self.check_consent(&caller)?;
         let response = self.ask(Request::Give { member: caller.site.clone(), poll }).await;
         self.check_consent(&caller)?;

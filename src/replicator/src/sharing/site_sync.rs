@@ -140,7 +140,7 @@ impl SiteSync {
                 listed = self.list(revision, WAIT_MILLIS) => listed,
             };
             let worker = worker.get_or_insert_with(|| Worker::start_temporary("site-replication"));
-            let pause = worker.sync_pass(|| self.take(listed, &mut revision));
+            let pause = worker.sync_pass(|| self.apply_listing(listed, &mut revision));
             listings.end(begun);
             _ = timeout(pause, listings.wanted()).await;
         }
@@ -157,7 +157,7 @@ impl SiteSync {
     }
 
     /// Applies the store's answer, and returns the pause before the next request.
-    fn take(&self, listed: Result<Option<Status>, StoreError>, revision: &mut Option<u64>) -> Duration {
+    fn apply_listing(&self, listed: Result<Option<Status>, StoreError>, revision: &mut Option<u64>) -> Duration {
         *self.members.store_error.lock() = listed.as_ref().err().map(|error| format!("local store: {error}"));
         let status = match listed {
             Ok(Some(status)) => status,

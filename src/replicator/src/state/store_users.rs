@@ -39,7 +39,7 @@ pub async fn sync(
         let pass = async {
             let wanted = read(&users, &refs);
             let listed = apply(&wanted, users.is_empty(), &*store, &mut applied).await;
-            states.send_replace(state::of_all(users, &wanted, &listed));
+            states.send_replace(state::states_of_users(users, &wanted, &listed));
             listed
         };
         let warning = "Cannot apply the StoreUser resources to the store; will retry.";

@@ -27,7 +27,7 @@ const BUCKETS_AT_ONCE: usize = 4;
 
 /// Returns the journal keys for the times when a restore of a rule's keys last began, and last completed. They name no
 /// target, because a restore from any one copy is enough.
-fn marks(rule: &Rule) -> [String; 2] {
+fn restore_journal_keys(rule: &Rule) -> [String; 2] {
     // A rule that selects by tags has copied only some of the keys, so its copy cannot stand for another one.
     let part = if rule.filter.tags.is_empty() { String::new() } else { format!("-of-{}", rule.name) };
     ["restoring-copy", "restored-copy"].map(|mark| format!("{mark}{part}/{}/{}", rule.bucket, rule.filter.prefix))
@@ -56,7 +56,7 @@ impl Site {
         if set.foreign.is_empty() {
             return BTreeSet::new();
         }
-        let times = |rule: &Rule| marks(rule).map(|mark| self.comparer.refill.fetched_after(&mark));
+        let times = |rule: &Rule| restore_journal_keys(rule).map(|mark| self.comparer.refill.fetched_after(&mark));
         let selected = pull::copies(&set, &self.name).filter(|(rule, _)| selects(rule, times(rule)));
         selected.map(|(_, copy)| copy.peer.clone()).collect()
     }
@@ -99,20 +99,20 @@ impl CopyPull<'_> {
     /// Restores the copies of one bucket in turn, because the keys of its rules may overlap.
     async fn bucket(&self, copies: Vec<(&Rule, &Destination)>) {
         for (rule, copy) in copies {
-            if let Err(error) = self.one(rule, copy).await {
+            if let Err(error) = self.restore_copy(rule, copy).await {
                 self.show.send_modify(|report| report.errors.push(format!("bucket {}: {error:#}", rule.bucket)));
             }
         }
         self.show.send_modify(|report| report.finished_buckets += 1);
     }
 
-    async fn one(&self, rule: &Rule, copy: &Destination) -> anyhow::Result<()> {
+    async fn restore_copy(&self, rule: &Rule, copy: &Destination) -> anyhow::Result<()> {
         let (site, refill) = (self.site, &self.site.comparer.refill);
         let target = site.links.applied().foreign.get(self.peer).cloned().context("the Peer was removed")?;
         let has_lock = site.copies.check(&target, &copy.bucket, &rule.filter.prefix).await?;
 
         // From here on, the site is degraded until a restore is complete, even if this process is killed.
-        let [begun, complete] = marks(rule);
+        let [begun, complete] = restore_journal_keys(rule);
         let earlier = [refill.last_loss().load(Ordering::Relaxed), refill.fetched_after(&complete) + 1];
         let since = earlier.into_iter().fold(site.comparer.clock.now_millis(), u64::max);
         let since = since.max(refill.fetched_after(&begun));
@@ -258,8 +258,8 @@ mod tests {
             rule.filter.tags.insert("team".into(), name.into());
             rule
         };
-        assert_eq!(marks(&whole("azure")), marks(&whole("google")));
-        assert_ne!(marks(&tagged("azure")), marks(&whole("google")));
-        assert_ne!(marks(&tagged("azure")), marks(&tagged("google")));
+        assert_eq!(restore_journal_keys(&whole("azure")), restore_journal_keys(&whole("google")));
+        assert_ne!(restore_journal_keys(&tagged("azure")), restore_journal_keys(&whole("google")));
+        assert_ne!(restore_journal_keys(&tagged("azure")), restore_journal_keys(&tagged("google")));
     }
 }

@@ -1,7 +1,7 @@
 //! Fetches from one bucket of a peer what this site lacks. It is cancel-safe, and skips what is already present.
 use super::site::{Site, Source};
 use crate::inbound::read::neighbour::while_answering;
-use crate::inbound::receive::{deletes_data, too_early_ms, well_formed};
+use crate::inbound::receive::{check_well_formed, deletes_data, too_early_ms};
 use crate::outbound::compare::current::{self, Copies, Listing, PAUSES_MILLIS};
 use crate::outbound::compare::reconcile::Sides;
 use crate::outbound::compare::reconcile::lacking::{LackingVersions, VersionPlace};
@@ -192,7 +192,7 @@ impl Fetch<'_> {
             return self.versions(of_all_origins(own)).boxed().await;
         }
         // The deletes come first, so that no deleted object is visible meanwhile.
-        let mut sent = self.deletes().boxed().await?;
+        let mut sent = self.copy_delete_markers().boxed().await?;
         // A peer that has no grant for this site returns only what its rules cover, and an older release nothing.
         if !is_only_received {
             sent = vec![self.source.prefix.clone()];
@@ -214,7 +214,7 @@ impl Fetch<'_> {
 
     /// Copies the peer's delete markers that no link sends. Returns the prefixes of the peer's rules, or none if its
     /// release is too old to report them.
-    async fn deletes(&self) -> anyhow::Result<Vec<String>> {
+    async fn copy_delete_markers(&self) -> anyhow::Result<Vec<String>> {
         let mut pages = Walk::new(PeerDeletes { fetcher: self.fetcher, source: self.source, peer: &self.peer }).pages();
         let mut rules = Vec::new();
         while let Some(page) = pages.try_next().await? {
@@ -224,7 +224,7 @@ impl Fetch<'_> {
             for (key, theirs) in listing.there.unwrap_or_default() {
                 let history = listing.here.remove(&key);
                 if self.takes_delete(&copies, &key, history.as_ref(), &theirs) {
-                    work.push(self.hide(key, history.unwrap_or_default(), theirs).boxed());
+                    work.push(self.apply_peer_delete(key, history.unwrap_or_default(), theirs).boxed());
                 }
             }
             stream::iter(work).buffer_unordered(VERSIONS_AT_ONCE).try_collect::<()>().boxed().await?;
@@ -248,7 +248,7 @@ impl Fetch<'_> {
     }
 
     /// Applies a peer's delete to an object that is here, or that may still arrive.
-    async fn hide(&self, key: String, history: History, theirs: KeyState) -> anyhow::Result<()> {
+    async fn apply_peer_delete(&self, key: String, history: History, theirs: KeyState) -> anyhow::Result<()> {
         let comparer = &self.fetcher.site.comparer;
         let store = &comparer.store;
         let ours = KeyState::of(&history, None);
@@ -256,7 +256,7 @@ impl Fetch<'_> {
             return Ok(());
         };
         let marker = copied.hiding.marker(&key);
-        well_formed(&marker)?;
+        check_well_formed(&marker)?;
         ensure!(
             too_early_ms(&marker, comparer.clock.now_millis()).is_none(),
             "a delete is dated ahead of this site's clock"
@@ -290,7 +290,8 @@ impl Fetch<'_> {
         let mut first_skipped = None;
         let mut pages = Walk::new(LackingVersions::new(&sides)).pages();
         while let Some(lacking) = pages.try_next().await? {
-            let fetch = |version: VersionPlace| async move { (self.one(version.clone(), is_whole).await, version.0) };
+            let fetch =
+                |version: VersionPlace| async move { (self.fetch_version(version.clone(), is_whole).await, version.0) };
             let mut fetched = stream::iter(lacking).map(fetch).buffer_unordered(VERSIONS_AT_ONCE);
             while let Some((fetched, key)) = fetched.next().await {
                 match fetched {
@@ -312,7 +313,7 @@ impl Fetch<'_> {
     }
 
     /// Reduces a peer's version record to the parts that this fetch may store, or returns `None` if there are none.
-    fn wanted(&self, version: Version, is_whole: bool) -> Option<Version> {
+    fn parts_to_store(&self, version: Version, is_whole: bool) -> Option<Version> {
         let mut version = if is_whole { version } else { own_part(&version, &Origin::new(&self.fetcher.site.id))? };
         if !self.has_lock && version.purges.is_empty() {
             version.later_guards = Guards::default();
@@ -331,7 +332,7 @@ impl Fetch<'_> {
     }
 
     /// Fetches one version. Succeeds also if there is nothing to fetch any more.
-    async fn one(&self, (key, id): VersionPlace, is_whole: bool) -> Result<(), FetchError> {
+    async fn fetch_version(&self, (key, id): VersionPlace, is_whole: bool) -> Result<(), FetchError> {
         let _turn = self.fetcher.turns.acquire().await;
         let site = &self.fetcher.site;
         let bucket = &self.source.bucket;
@@ -350,7 +351,7 @@ impl Fetch<'_> {
             ReadAnswer::Refused(why) | ReadAnswer::Unavailable(why) => return Err(FetchError::Skipped(why)),
         };
 
-        let Some(version) = self.wanted(version, is_whole).filter(|v| (&v.key, v.id) == (&read.key, id)) else {
+        let Some(version) = self.parts_to_store(version, is_whole).filter(|v| (&v.key, v.id) == (&read.key, id)) else {
             return Ok(());
         };
 
@@ -362,7 +363,7 @@ impl Fetch<'_> {
             may_return = Err(Refusal::VersionDeletes { bucket: bucket.clone() });
         }
         may_return.map_err(|refusal| FetchError::Skipped(refusal.to_string()))?;
-        well_formed(&version).map_err(|malformed| FetchError::Skipped(malformed.to_string()))?;
+        check_well_formed(&version).map_err(|malformed| FetchError::Skipped(malformed.to_string()))?;
 
         // The answer has the beginning of the data, and the rest is read while it is stored.
         let is_object = |kind| version.is_live() && kind == VersionKind::Object;

@@ -108,7 +108,7 @@ impl Requests {
         let (requests, run) = (self.clone(), Run { fetcher: self.fetcher.clone(), request, show });
         self.tasks.spawn(async move {
             let began = Instant::now();
-            run.note(run.all().boxed().await);
+            run.record_error(run.process_all_buckets().boxed().await);
             let factor = if run.show.borrow().errors.is_empty() { REST_FACTOR } else { 1 };
             if let Some(entry) = requests.entries.lock().get_mut(&run.request) {
                 entry.rests_until = Some(Instant::now() + REST_MIN + began.elapsed() * factor);
@@ -162,7 +162,7 @@ struct Run {
 }
 
 impl Run {
-    fn note(&self, result: anyhow::Result<()>) {
+    fn record_error(&self, result: anyhow::Result<()>) {
         if let Err(error) = result {
             self.show.send_modify(|report| report.errors.push(format!("{error:#}")));
         }
@@ -175,7 +175,7 @@ impl Run {
         !is_left_out && self.request.bucket.as_ref().is_none_or(|only| only == bucket)
     }
 
-    async fn all(&self) -> anyhow::Result<()> {
+    async fn process_all_buckets(&self) -> anyhow::Result<()> {
         let site = &self.fetcher.site;
         let Request { peer, bucket, purpose } = &self.request;
         if *purpose == Purpose::Restore && site.links.applied().foreign.contains_key(peer) {
@@ -191,7 +191,7 @@ impl Run {
         let began_at = self.show.borrow().began_at;
         let since = began_at.max(refill.last_loss().load(Ordering::Relaxed)).max(refill.fetched_after(&begun));
         let is_for_archive = matches!(purpose, Purpose::Restore | Purpose::CheckArchive);
-        let received = if *purpose == Purpose::CheckArchive { Vec::new() } else { self.received().await? };
+        let received = if *purpose == Purpose::CheckArchive { Vec::new() } else { self.fetch_incoming_rules().await? };
         if is_for_archive && let Some(member) = timeout(LINKS_TIMEOUT, site.members.compare(peer)).await? {
             ensure!(
                 member.state == MemberState::Ready,
@@ -221,9 +221,10 @@ impl Run {
         }
 
         self.show.send_modify(|report| report.buckets = pairs.len());
-        let mut results = stream::iter(pairs).map(|pair| self.one(pair).boxed()).buffer_unordered(BUCKETS_AT_ONCE);
+        let mut results =
+            stream::iter(pairs).map(|pair| self.process_bucket(pair).boxed()).buffer_unordered(BUCKETS_AT_ONCE);
         while let Some(result) = results.next().await {
-            self.note(result);
+            self.record_error(result);
             self.show.send_modify(|report| report.finished_buckets += 1);
         }
 
@@ -265,7 +266,7 @@ impl Run {
     }
 
     /// Asks the peer what it sends to this site.
-    async fn received(&self) -> anyhow::Result<Vec<Sending>> {
+    async fn fetch_incoming_rules(&self) -> anyhow::Result<Vec<Sending>> {
         let connection = self.fetcher.site.connection(&self.request.peer)?;
         let rules = channel::call_on(&connection, RULES_TOPIC, &self.request.bucket, PEER_TIMEOUT).await;
         self.show.send_modify(|report| report.is_unsupported = matches!(rules, Err(CallError::TooOld)));
@@ -308,7 +309,7 @@ impl Run {
                 }
                 (Ok(_), false) if is_archive => self.show.send_modify(|it| it.surplus_buckets.push(bucket)),
                 (Ok(_), true) => {
-                    self.note(Err(anyhow!("bucket {bucket} is in conflict; see CONFLICT in isthmus status")))
+                    self.record_error(Err(anyhow!("bucket {bucket} is in conflict; see CONFLICT in isthmus status")))
                 }
                 // The peer does not select the bucket, or has kept one that was deleted.
                 (Ok(_), false) | (Err(store::Error::NoSuchBucket(_)), _) => {}
@@ -328,7 +329,7 @@ impl Run {
             match site.members.ask(restore).await {
                 Ok(Response::Buckets(restored)) => awaited.extend(restored),
                 Ok(_) => bail!("the store has restarted; repeat the command"),
-                Err(error) => self.note(Err(error.into())),
+                Err(error) => self.record_error(Err(error.into())),
             }
         }
         // The links of buckets that the archive has just merged by itself may not have started either.
@@ -348,7 +349,7 @@ impl Run {
     }
 
     /// Fetches and compares one bucket.
-    async fn one(&self, pair: Pair) -> anyhow::Result<()> {
+    async fn process_bucket(&self, pair: Pair) -> anyhow::Result<()> {
         let site = &self.fetcher.site;
         let Request { peer, purpose, .. } = &self.request;
         let source = match &pair {

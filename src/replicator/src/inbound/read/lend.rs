@@ -97,7 +97,7 @@ impl PeerReader {
     /// Whether the peer may learn about any version of the key.
     pub(crate) fn may_ask(&self, bucket: &str, key: &str) -> bool {
         let is_sent = |(of, settings): &(String, Settings)| of == bucket && key.starts_with(&settings.prefix);
-        self.sent.iter().any(is_sent) || self.may_bring(bucket, key, &[])
+        self.sent.iter().any(is_sent) || self.may_write(bucket, key, &[])
     }
 
     /// Returns the version as the peer may read it, or `None` if it may not. The tags are removed if the rule does not
@@ -109,7 +109,7 @@ impl PeerReader {
         // What this site wrote is not hidden from a peer that may write the same keys.
         let origins: Vec<&str> = birth.into_iter().chain(tags).chain(access).filter(|o| *o != self.own_site).collect();
         let sent = self.sent.iter().find(|(of, settings)| of == bucket && includes(settings, &version));
-        if sent.is_none() && !self.may_bring(bucket, &version.key, &origins) {
+        if sent.is_none() && !self.may_write(bucket, &version.key, &origins) {
             return None;
         }
         if sent.is_some_and(|(_, settings)| !settings.object_tags) {
@@ -124,15 +124,15 @@ impl PeerReader {
         let ReadRequest { bucket, key, .. } = read;
         let Some(id) = read.version_id else { return Ok(None) };
         let Some(version) = store.stat(bucket, key, id).await? else { return Ok(None) };
-        if read.has_all_origins() && self.may_bring(bucket, key, &origins(&version)) {
+        if read.has_all_origins() && self.may_write(bucket, key, &origins(&version)) {
             return Ok(Some(version));
         }
         let is_sent = self.sent.iter().any(|(of, settings)| of == bucket && key.starts_with(&settings.prefix));
-        let may_return = is_sent || self.may_bring(bucket, key, &[&self.peer.site_id]);
+        let may_return = is_sent || self.may_write(bucket, key, &[&self.peer.site_id]);
         Ok(own_part(&version, &Origin::new(&self.peer.site_id)).filter(|_| may_return))
     }
 
-    fn may_bring(&self, bucket: &str, key: &str, origins: &[&str]) -> bool {
+    fn may_write(&self, bucket: &str, key: &str, origins: &[&str]) -> bool {
         may(&self.peer, &Facts { bucket, key, origins, is_delete_marker: false, is_purge: false, relayed: true })
             .is_ok()
     }

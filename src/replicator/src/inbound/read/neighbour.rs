@@ -35,7 +35,7 @@ pub struct Neighbours {
 impl Neighbours {
     /// Starts proxying reads to `sources`, once the local store has been checked for data loss.
     pub(crate) async fn attach(&self, sources: &Arc<ReadSources>) {
-        sources.refill.judged().await;
+        sources.refill.wait_for_startup_check().await;
         self.sources.send_replace(Some(Arc::downgrade(sources)));
     }
 

@@ -43,7 +43,7 @@ pub(super) async fn answer(receive: &SiteReceiver, site: &str, peer: &str, ask: 
         receive.refill.hear(site, &ask.bucket, &ask.stores).await;
         // A shared bucket that is restored here gets a new link, and the resync must not wait for the former one.
         let link = if is_derived(&ask.link) { &ask.bucket } else { &ask.link };
-        receive.refill.hear_link(site, link, ask.stores.compared_after);
+        receive.refill.record_incoming_comparison(site, link, ask.stores.compared_after);
     }
     let note = |problem| {
         if !is_canary(&ask.bucket) {

@@ -1,5 +1,5 @@
 //! Serves a peer's requests about conditional writes: the exchange of views on the deciding site, and forwarded writes.
-use super::{SiteReceiver, ack_error, retry, well_formed};
+use super::{SiteReceiver, ack_error, check_well_formed, retry};
 use crate::state::outages::Intake;
 use isthmus_backend::Error;
 use isthmus_link::{Reason, Why};
@@ -23,7 +23,7 @@ impl SiteReceiver {
             // A bucket whose grant is unknown gets no view, so that it does not hold up the others.
             let doc = self.peer_for(peer, &bucket).await.ok().flatten();
             let is_granted = doc.is_some_and(|doc| doc.inbound.iter().any(|grant| prefix.starts_with(&grant.prefix)));
-            let heard = if is_granted { self.hear(site, (bucket, prefix), view).await } else { Ok(None) };
+            let heard = if is_granted { self.exchange_view(site, (bucket, prefix), view).await } else { Ok(None) };
             match heard {
                 Ok(view) => views.push(view),
                 Err(error) => return Answer::Unavailable(error.to_string()),
@@ -32,7 +32,12 @@ impl SiteReceiver {
         Answer::Roles(views)
     }
 
-    async fn hear(&self, site: &str, scope: (String, String), view: RoleView) -> Result<Option<RoleView>, Error> {
+    async fn exchange_view(
+        &self,
+        site: &str,
+        scope: (String, String),
+        view: RoleView,
+    ) -> Result<Option<RoleView>, Error> {
         let ((bucket, prefix), is_complete) = (scope, self.refill.is_complete_for(site));
         let request = Request::Hear { bucket, prefix, site: site.into(), view: Some(view), is_complete };
         match self.store.coordinate(request, None).await {
@@ -52,7 +57,7 @@ impl SiteReceiver {
             }
             return ack;
         }
-        if let Err(malformed) = well_formed(&version) {
+        if let Err(malformed) = check_well_formed(&version) {
             let reason = malformed.to_string();
             self.count_refused(&peer, &bucket, "malformed", &reason);
             return Ack::Refused(Why::new(Reason::Rejected, reason));

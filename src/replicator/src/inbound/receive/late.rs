@@ -36,7 +36,7 @@ fn would_show(late: &Version, current: Option<&Version>) -> bool {
     !merged.is_live() || merged.tags != current.tags || merged.access != current.access
 }
 
-fn later(why: impl ToString) -> Ack {
+fn retry_later(why: impl ToString) -> Ack {
     retry(Why::new(Reason::Unavailable, why.to_string()))
 }
 
@@ -44,12 +44,12 @@ impl SiteReceiver {
     /// Checks a version from a site that a forced failover has declared lost. Depending on the failover's state, the
     /// sender must retry later, or a cover is written first so that the version does not become current.
     pub(super) async fn check_late(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
-        match self.outages.intake(&*self.store, site, bucket).await.map_err(later)? {
+        match self.outages.intake(&*self.store, site, bucket).await.map_err(retry_later)? {
             Intake::Take => Ok(()),
-            Intake::Wait(why) => Err(later(why)),
+            Intake::Wait(why) => Err(retry_later(why)),
             Intake::Cover { forced_at } => {
                 let covered = Box::pin(self.cover(bucket, version, forced_at)).await;
-                covered.map_err(|error| later(format!("cannot cover a late write: {error}")))
+                covered.map_err(|error| retry_later(format!("cannot cover a late write: {error}")))
             }
         }
     }

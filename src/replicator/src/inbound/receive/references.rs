@@ -32,7 +32,7 @@ impl SiteReceiver {
         let copy =
             ReplicaCopy { bucket: target.into(), version: Box::new(version.clone()), chunk, traceparent, ticket };
         self.check_readable(peer, bucket, &copy.sources()?).await?;
-        match logged(self.store.copy_replica(copy).await)? {
+        match ok_or_log(self.store.copy_replica(copy).await)? {
             Applied::NeedsBody => None,
             _ if is_hidden => Some(Ack::Applied),
             applied => Some(self.ack_applied(bucket, version, applied).await),
@@ -55,14 +55,14 @@ impl SiteReceiver {
     async fn check_readable(&self, peer: &str, own_bucket: &str, sources: &[(Source, Range<u64>)]) -> Option<()> {
         for (Source { bucket, key, id }, _) in sources {
             let bucket = bucket.as_deref().unwrap_or(own_bucket);
-            let reader = logged(history::reader(self, peer, bucket).await).filter(|it| it.may_ask(bucket, key))?;
-            let source = logged(RecoverableData(&*self.store).entry(bucket, key, *id).await)??;
+            let reader = ok_or_log(history::reader(self, peer, bucket).await).filter(|it| it.may_ask(bucket, key))?;
+            let source = ok_or_log(RecoverableData(&*self.store).entry(bucket, key, *id).await)??;
             reader.listable(bucket, source.version)?;
         }
         Some(())
     }
 }
 
-fn logged<T>(result: Result<T, Error>) -> Option<T> {
+fn ok_or_log<T>(result: Result<T, Error>) -> Option<T> {
     result.map_err(|error| storage_core::debug!(%error, "Cannot copy a replica from local data.")).ok()
 }

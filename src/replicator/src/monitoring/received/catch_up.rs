@@ -112,7 +112,7 @@ pub(super) fn keeps_waiting(sources: &[Source], is_patient: bool) -> bool {
 }
 
 /// Whether a site gives up its clients. The peer must have this site's writes, so the two never do so together.
-pub(super) fn steps_aside(sources: &[Source]) -> bool {
+pub(super) fn gives_up_clients(sources: &[Source]) -> bool {
     sources.iter().any(|Source { is_behind, offer, incoming, outgoing, is_partner }| {
         let has_ours = outgoing.links > 0 && outgoing.until.is_some() && outgoing.lag_millis <= ROUND_MILLIS;
         *is_behind && incoming.lag_millis >= STALE_MILLIS && *offer == Offer::Serves && *is_partner && has_ours
@@ -147,7 +147,7 @@ mod tests {
         let flows = [flow(0, 0), flow(3_000, 0), flow(9_000, 0), flow(60_000, 0), Flow::default()];
         for (a, b) in flows.into_iter().flat_map(|a| flows.map(|b| (a, b))) {
             let waits = |a, b: Flow| keeps_waiting(&behind(Offer::CatchesUp(b.versions), a, b), false);
-            let yields = |a, b| steps_aside(&behind(Offer::Serves, a, b));
+            let yields = |a, b| gives_up_clients(&behind(Offer::Serves, a, b));
             assert!(!(waits(a, b) && waits(b, a)), "{a:?} {b:?}");
             assert!(!(yields(a, b) && yields(b, a)), "{a:?} {b:?}");
         }
@@ -156,10 +156,10 @@ mod tests {
     #[test]
     fn only_a_peer_that_can_take_the_clients_gets_them() {
         let [peer] = behind(Offer::Serves, flow(60_000, 0), flow(0, 0));
-        assert!(keeps_waiting(&[peer], false) && steps_aside(&[peer]));
+        assert!(keeps_waiting(&[peer], false) && gives_up_clients(&[peer]));
         let standby = Source { offer: Offer::Refuses, ..peer };
         for other in [standby, Source { is_partner: false, ..peer }, Source { is_behind: false, ..peer }] {
-            assert!(!keeps_waiting(&[other], true) && !steps_aside(&[other]), "{other:?}");
+            assert!(!keeps_waiting(&[other], true) && !gives_up_clients(&[other]), "{other:?}");
         }
     }
 }

@@ -79,7 +79,7 @@ impl Sender {
         let sees_duplicate = request.instance.is_some_and(|instance| self.note_instance(&caller.peer, instance));
 
         // The marks have been read from the journal by then.
-        self.refill.judged().await;
+        self.refill.wait_for_startup_check().await;
         if let Some((loss, at, end)) = request.mark {
             let own = Some(StoreMark { loss, at, end: Cursor(end.into()) });
             if self.summary().await.contains_key(&caller.peer) {

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 /// The pause between two looks at the store, and between two exchanges with a peer.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The shorter pause between two checks while clients may be waiting.
-const HURRIED: Duration = Duration::from_millis(200);
+const URGENT_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause before a fence that did not work is tried out again. Each trial edits a bucket's policy twice.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The search for writes at a standby takes a query for each bucket, so a large site searches less often.
@@ -172,7 +172,7 @@ impl Failover {
 
     async fn gossip(&self, name: &str, site: &str) {
         while let Some(own) = self.groups.get(name).filter(|own| own.consent.peers.contains(site)) {
-            let pause = if self.exchange(name, &own, site).await.is_ok() { INTERVAL } else { HURRIED };
+            let pause = if self.exchange(name, &own, site).await.is_ok() { INTERVAL } else { URGENT_INTERVAL };
             self.groups.changed(name, &own, pause).await;
         }
     }
@@ -213,11 +213,15 @@ impl Failover {
             let must_settle = !own.is_settled && !own.is_reconciling() && own.term.active.as_ref() == Some(&own.site);
             let result = match own.own_switch() {
                 Some(switch) => self.collect_votes(name, &own, switch).await,
-                None if must_settle => self.settle(name, &own).await.and(self.follow_resource(name, &own).await),
+                None if must_settle => {
+                    self.take_deciding_roles(name, &own).await.and(self.follow_resource(name, &own).await)
+                }
                 None => self.resume_deciding(name, &own).await.and(self.follow_resource(name, &own).await),
             };
             self.groups.note_trouble(name, result.err().map(|error| error.to_string()));
-            self.groups.changed(name, &own, if must_settle || own.switch.is_some() { HURRIED } else { INTERVAL }).await;
+            self.groups
+                .changed(name, &own, if must_settle || own.switch.is_some() { URGENT_INTERVAL } else { INTERVAL })
+                .await;
         }
         self.groups.note_trouble(name, None);
     }
@@ -230,7 +234,7 @@ impl Failover {
         for (site, vote) in switch.voters.iter().zip(votes) {
             match vote {
                 Ok(voted) => _ = ready.insert(site.clone(), voted),
-                Err(why) if why.is_lasting() && self.is_hopeless(name, own, switch, site).await => {
+                Err(why) if why.is_lasting() && self.has_lasting_obstacle(name, own, switch, site).await => {
                     waits_for = Some(why.describe(site, true));
                     break;
                 }
@@ -241,7 +245,7 @@ impl Failover {
     }
 
     /// Whether a site still has a lasting obstacle after a moment, in which a remedy or a new rule may take effect.
-    async fn is_hopeless(&self, name: &str, own: &Group, switch: &Switch, site: &str) -> bool {
+    async fn has_lasting_obstacle(&self, name: &str, own: &Group, switch: &Switch, site: &str) -> bool {
         // Nobody waits for the switch of a resource, and the remedy may be applied together with it. A drill ends its own faults.
         if own.requested.is_some() || is_canary(name) {
             return false;
@@ -267,7 +271,7 @@ impl Failover {
     }
 
     /// Makes the new active site decide the group's conditional writes. Until then they are forwarded, or wait.
-    async fn settle(&self, name: &str, own: &Group) -> Result<(), AdminError> {
+    async fn take_deciding_roles(&self, name: &str, own: &Group) -> Result<(), AdminError> {
         let is_open = self.groups.is_open(name, own);
         // The links of the first rule set tell which rules have a deciding site.
         if is_open && self.votes.has_rules() && self.coordination.take_roles(&own.term, false).await? {

@@ -134,7 +134,7 @@ impl Fencing {
             sleep(GRACE).await;
         }
         for some in pending.chunks(AT_ONCE) {
-            let work = Vec::from_iter(some.iter().map(|(name, goal)| self.reach(store, name, goal).boxed()));
+            let work = Vec::from_iter(some.iter().map(|(name, goal)| self.apply_goal(store, name, goal).boxed()));
             let results = join_all(work).await;
             for ((name, goal), result) in some.iter().zip(results) {
                 self.note_outcome(name, goal, result.err().filter(|error| !matches!(error, Error::NoSuchBucket(_))));
@@ -153,7 +153,7 @@ impl Fencing {
         });
     }
 
-    async fn reach(&self, store: &ExternalStore, bucket: &str, goal: &Goal) -> Result<(), Error> {
+    async fn apply_goal(&self, store: &ExternalStore, bucket: &str, goal: &Goal) -> Result<(), Error> {
         self.with(bucket, |it| it.reached = None);
         match goal.edit() {
             Edit::Set => PolicyFence(store).set(bucket).boxed().await?,

@@ -109,7 +109,7 @@ impl Known {
         if is_refusing_term && *role == Role::Unconfirmed {
             return Some(GroupState::MembersDiffer);
         }
-        obstacles::against_clients(own, *role, self.locals.get(name), of_store)
+        obstacles::obstacle_to_serving(own, *role, self.locals.get(name), of_store)
     }
 
     /// Returns a group's buckets to which this site's role applies.

@@ -118,7 +118,7 @@ pub(super) fn awaited(group: &Group) -> Vec<String> {
 
 /// Returns why this site would turn clients away even as the active site. `of_store` is what its health URL says apart from
 /// the role.
-pub(super) fn against_clients(
+pub(super) fn obstacle_to_serving(
     own: &Group,
     role: Role,
     local: Option<&Local>,
@@ -163,7 +163,7 @@ pub(super) fn confirmable(name: &str, own: &Group, local: &Local, is_resyncing: 
 }
 
 /// Returns advice on how a switch to `to` can continue although `site` is unreachable.
-pub(super) fn way_around(own: &Group, to: Option<&str>, site: &str) -> String {
+pub(super) fn advice_for_unreachable(own: &Group, to: Option<&str>, site: &str) -> String {
     match (to, own.term.active.as_deref()) {
         (None, _) => format!("If {site} is lost, add --lost {site}"),
         (Some(to), _) if to == site => format!("Start or reconnect {site} first"),
@@ -173,7 +173,7 @@ pub(super) fn way_around(own: &Group, to: Option<&str>, site: &str) -> String {
 }
 
 /// Returns why a failover without the `lost` sites must not be forced.
-pub(super) fn against_force(
+pub(super) fn obstacle_to_forcing(
     name: &str,
     own: &Group,
     lost: &BTreeSet<String>,
@@ -202,7 +202,12 @@ pub(super) fn against_force(
 ///
 /// A site doubts its role after a pause of [`SILENCE_MIN`]. Waiting for that long ensures that no failover fits into a pause
 /// which the site would ignore.
-pub(super) fn against_loss(name: &str, own: &Group, member: &GroupMember, silence: Duration) -> Option<String> {
+pub(super) fn obstacle_to_declaring_lost(
+    name: &str,
+    own: &Group,
+    member: &GroupMember,
+    silence: Duration,
+) -> Option<String> {
     let site = &member.site;
     let cannot_write = matches!(member.obstacle, Some(GroupState::Full | GroupState::ReadOnly));
     match member.line {

@@ -166,7 +166,7 @@ impl Peers {
                 return self.wish(name, active, SwitchWish { plan, skipped: request.skipped.clone() }).await;
             }
             Some(active) => {
-                let advice = obstacles::way_around(&own, plan.to.as_deref(), active);
+                let advice = obstacles::advice_for_unreachable(&own, plan.to.as_deref(), active);
                 match self.send(name, active, Ask::Start(plan), request.skipped.clone()).await {
                     Err(AdminError::Unavailable(why)) => {
                         return Err(AdminError::Unavailable(format!("{why}. {advice}")));
@@ -215,7 +215,7 @@ impl Peers {
         let asking = Vec::from_iter(voters.iter().map(|site| self.exchange(name, site, Ask::Nothing)));
         let replies = join_all(asking).await;
         for (site, reply) in voters.iter().zip(replies) {
-            let advice = obstacles::way_around(&own, plan.to.as_deref(), site);
+            let advice = obstacles::advice_for_unreachable(&own, plan.to.as_deref(), site);
             let reply =
                 reply.map_err(|error| AdminError::Conflict(format!("{error}; nothing was changed. {advice}")))?;
             let options = self.groups.options_for(name, &own, site);

@@ -51,7 +51,7 @@ enum Readiness {
     Drained,
 }
 
-fn unless(obstacle: Option<Obstacle>) -> anyhow::Result<()> {
+fn fail_on_obstacle(obstacle: Option<Obstacle>) -> anyhow::Result<()> {
     obstacle.map_or(Ok(()), |obstacle| Err(obstacle.into()))
 }
 
@@ -103,8 +103,10 @@ impl Votes {
         let is_target = switch.to.as_ref().is_none_or(|to| *to == own.site);
         ensure!(own.unheard.is_empty(), "it has not heard from all members since it lost its state");
         let of_group = |what: &str| Obstacle::new(what).see("isthmus failover status");
-        unless(own.is_reconciling().then(|| of_group("it has not caught up with a forced failover")))?;
-        unless((!is_target && self.groups.is_limited(name)).then(|| of_group("it has other buckets in the group")))?;
+        fail_on_obstacle(own.is_reconciling().then(|| of_group("it has not caught up with a forced failover")))?;
+        fail_on_obstacle(
+            (!is_target && self.groups.is_limited(name)).then(|| of_group("it has other buckets in the group")),
+        )?;
         ensure!(!is_target || self.groups.refill.open_loss().is_none(), "it is resyncing after a data loss");
         // The next active site must be able to send to all others, and they must have sent everything to it.
         let mut peers = Vec::new();
@@ -143,7 +145,7 @@ impl Votes {
     /// Keeps a switch from stopping any client unless the fence is known to work. A standby has no clients to stop.
     fn check_fence(&self, name: &str, own: &Group) -> anyhow::Result<()> {
         let Some(store) = self.groups.store.external().filter(|_| own.role(0) == Role::Active) else { return Ok(()) };
-        unless(
+        fail_on_obstacle(
             self.groups.unenforceable(name).map(|why| Obstacle::new(obstacles::useless_fence(name, &why)).lasting()),
         )?;
         let is_known = PolicyFence(store).verdict().is_some() || self.groups.trial_bucket(name, own).is_none();
@@ -168,7 +170,7 @@ impl Votes {
             if member.state == MemberState::Unreachable && member.compared_at >= Some(began) {
                 member.state = MemberState::Ready;
             }
-            unless(obstacles::settings(&member, buckets))?;
+            fail_on_obstacle(obstacles::settings(&member, buckets))?;
         }
         Ok(())
     }
@@ -186,7 +188,7 @@ impl Votes {
         if is_canary(name) || gap(self.bucket_names(false).await?).is_none() {
             return Ok(());
         }
-        unless(gap(self.bucket_names(true).await?))
+        fail_on_obstacle(gap(self.bucket_names(true).await?))
     }
 
     /// Lists the buckets, except those to which the store itself writes. Unless `is_exact`, deleted ones may be included.
@@ -244,7 +246,7 @@ impl Votes {
                 sleep(DRAIN_PAUSE).await;
                 continue;
             }
-            unless(obstacle)?;
+            fail_on_obstacle(obstacle)?;
             ensure!(
                 outdated.is_empty(),
                 "it is scanning the buckets that have no events ({}); large ones need a longer --timeout",

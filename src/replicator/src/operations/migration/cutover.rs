@@ -102,7 +102,7 @@ impl<'a> Cutover<'a> {
         let (proof, took) = self.follow_changes_during(prove).await?;
         self.compared_versions = proof.versions;
         self.is_small = took < BRIEF;
-        self.suspect(proof)?;
+        self.mark_for_recheck(proof)?;
         let mut last_round = Duration::MAX;
         for _ in 0..ROUNDS_MAX {
             let began = Instant::now();
@@ -151,7 +151,7 @@ impl<'a> Cutover<'a> {
             return Ok(());
         }
         self.changes.dirty.clear();
-        self.suspect(proof)
+        self.mark_for_recheck(proof)
     }
 
     /// Copies the acknowledged writes, and returns the keys for which that has failed. Cancel-safe.
@@ -172,7 +172,7 @@ impl<'a> Cutover<'a> {
     }
 
     /// Marks the differences for another comparison, because a write in flight may have caused them.
-    fn suspect(&mut self, proof: Proof) -> Result<(), Problem> {
+    fn mark_for_recheck(&mut self, proof: Proof) -> Result<(), Problem> {
         if is_truncated(&proof) {
             return self.require_equal(&proof);
         }
@@ -268,7 +268,7 @@ impl<'a> Cutover<'a> {
         refuse("Differences", message.into(), self.read_back(true).await?.into_iter())?;
         if self.is_small {
             let proof = self.import.prove(None).await.map_err(failed)?;
-            self.suspect(proof)?;
+            self.mark_for_recheck(proof)?;
         }
         let proof = self.prove_dirty().await?;
         let frozen = self.import.freeze().await;

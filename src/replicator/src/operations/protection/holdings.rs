@@ -93,7 +93,7 @@ impl Holdings {
             // A site that does not answer is assumed to send what it may.
             let sends =
                 self.channel.call(&writer.name, SENDS_TOPIC, &bucket, SENDS_TIMEOUT).await.unwrap_or(Sends::All);
-            expected.extend(origins.iter().filter(|origin| brings(&writer, sends, origin)).cloned());
+            expected.extend(origins.iter().filter(|origin| delivers_origin(&writer, sends, origin)).cloned());
         }
         Ok(Answer { lacking, expected })
     }
@@ -153,7 +153,7 @@ fn remove_all(lacking: &mut BTreeSet<u64>, versions: &[Version], prefix: &str) {
 }
 
 /// Whether `writer` sends the versions of `origin`, and its grant admits them.
-fn brings(writer: &PeerDoc, sends: Sends, origin: &str) -> bool {
+fn delivers_origin(writer: &PeerDoc, sends: Sends, origin: &str) -> bool {
     let is_own = writer.site_id == origin;
     let admits =
         |origins: &[String]| is_own && origins.is_empty() || origins.iter().any(|it| it == origin || it == "*");

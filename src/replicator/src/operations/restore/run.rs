@@ -423,7 +423,7 @@ impl Run {
                 return Err(Obstacle::Peer(format!("{peer} has not got its own settings back yet: {error}")));
             }
 
-            let warning = settings::of_peer(&peer, &error.to_string());
+            let warning = settings::peer_warning(&peer, &error.to_string());
             if !self.report.changed_settings.contains(&warning) {
                 self.report.changed_settings.push(warning);
             }

@@ -2,7 +2,7 @@
 use storage_object::recovery_window::{Revival, SettingChange};
 
 /// Warns of a peer that cannot give its copy of a revived bucket the settings that sites do not share.
-pub(super) fn of_peer(peer: &str, why: &str) -> String {
+pub(super) fn peer_warning(peer: &str, why: &str) -> String {
     format!(
         "{peer} got only the shared settings, so set its own notifications, transitions and inventories again: {why}"
     )

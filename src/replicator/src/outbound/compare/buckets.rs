@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// The pause before refused bucket configurations are sent again, in case the peer has extended its grant.
-const REFUSED_AGAIN: Duration = Duration::from_secs(30);
+const RESEND_REFUSED_AFTER: Duration = Duration::from_secs(30);
 
 /// The task that checks the source and destination buckets of one link.
 pub struct BucketWatcher {
@@ -125,11 +125,11 @@ impl BucketWatcher {
         let own = link.store.bucket(&link.bucket).await?;
         let documents = if link.documents { to_send(link, &own) } else { Vec::new() };
         let is_already_sent = brought.as_ref().is_some_and(|last| {
-            let is_recent = last.refused.is_none() || last.at.elapsed() < REFUSED_AGAIN;
+            let is_recent = last.refused.is_none() || last.at.elapsed() < RESEND_REFUSED_AFTER;
             is_recent && Arc::ptr_eq(&last.connection, &connection) && last.documents == documents
         });
 
-        let stores = self.news(link, &route).await;
+        let stores = self.high_water_marks(link, &route).await;
         let reported = stores.compared_after;
         let ask = BucketAsk {
             link: link_name(&route.id),
@@ -185,7 +185,8 @@ impl BucketWatcher {
         let refused = brought.as_ref().filter(|_| there.is_some()).and_then(|brought| brought.refused.clone());
         let carries_lock = link.settings.object_lock;
         let is_shared = is_derived(&route.id.rule);
-        let mut conditions = judge(&own, there.as_deref(), carries_lock, is_shared, &link.peer, &link.peer_bucket);
+        let mut conditions =
+            find_incompatibilities(&own, there.as_deref(), carries_lock, is_shared, &link.peer, &link.peer_bucket);
         conditions.extend(refused.map(|why| ConditionCause::DocumentsRefused.condition(why, false)));
         let Some(there) = there else { return Ok(Some(conditions)) };
 
@@ -206,7 +207,7 @@ impl BucketWatcher {
 
     /// Returns the change feed positions that this site sends with a bucket check to detect data loss. A drill's
     /// temporary bucket sends none.
-    async fn news(&self, link: &Comparison, route: &Route) -> StoreNews {
+    async fn high_water_marks(&self, link: &Comparison, route: &Route) -> StoreNews {
         if is_canary(&link.bucket) {
             return StoreNews::default();
         }
@@ -264,7 +265,7 @@ fn to_send(link: &Comparison, own: &BucketInfo) -> Vec<BucketDocument> {
 
 /// Returns a condition for each incompatibility between the two buckets. A destination may be stricter than its source.
 /// `is_shared` says whether the rule is derived, and so cannot be edited. This function does no I/O.
-fn judge(
+fn find_incompatibilities(
     own: &BucketInfo,
     there: Option<&BucketState>,
     carries_lock: bool,
@@ -303,7 +304,7 @@ mod tests {
         let own = BucketInfo { name: "logs".into(), versioned: true, object_lock: own_lock, ..BucketInfo::default() };
         let there =
             there.map(|(versioned, object_lock)| BucketState { versioned, object_lock, ..BucketState::default() });
-        let conditions = judge(&own, there.as_ref(), carries_lock, false, "ams", "logs-there");
+        let conditions = find_incompatibilities(&own, there.as_ref(), carries_lock, false, "ams", "logs-there");
         assert!(
             conditions.iter().all(|c| c.message.contains("ams") && c.message.contains("logs-there")),
             "{conditions:?}"
@@ -314,8 +315,16 @@ mod tests {
     #[test]
     fn a_missing_bucket_is_to_be_created_like_the_local_one() {
         let own = BucketInfo { object_lock: true, ..BucketInfo::default() };
-        assert!(judge(&own, None, true, false, "ams", "logs")[0].message.ends_with("with Object Lock enabled"));
-        assert!(judge(&own, None, false, false, "ams", "logs")[0].message.ends_with("with versioning enabled"));
+        assert!(
+            find_incompatibilities(&own, None, true, false, "ams", "logs")[0]
+                .message
+                .ends_with("with Object Lock enabled")
+        );
+        assert!(
+            find_incompatibilities(&own, None, false, false, "ams", "logs")[0]
+                .message
+                .ends_with("with versioning enabled")
+        );
     }
 
     #[test]

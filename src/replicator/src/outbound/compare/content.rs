@@ -26,7 +26,7 @@ pub async fn answer(store: &dyn Store, own_site: &str, peer: Option<PeerDoc>, as
     let mut contents = Vec::with_capacity(ask.spans.len());
     for span in &ask.spans {
         let version = match store.stat(&ask.bucket, &span.key, span.version_id).await {
-            Ok(version) => version.filter(|v| v.is_live() && may_bring(&peer, own_site, &ask.bucket, v)),
+            Ok(version) => version.filter(|v| v.is_live() && may_write(&peer, own_site, &ask.bucket, v)),
             Err(e) => return Answer::Unavailable(e.to_string()),
         };
         contents.push(match version {
@@ -44,7 +44,7 @@ pub async fn answer(store: &dyn Store, own_site: &str, peer: Option<PeerDoc>, as
 
 /// Whether the peer's grant would let it write this version, and so learn its content hash. A version written at this
 /// site counts as allowed for any peer that may write its key.
-fn may_bring(peer: &PeerDoc, own_site: &str, bucket: &str, version: &Version) -> bool {
+fn may_write(peer: &PeerDoc, own_site: &str, bucket: &str, version: &Version) -> bool {
     let origin = version.birth.as_ref().map(|birth| birth.order.origin.as_str());
     let origins: Vec<&str> = origin.into_iter().filter(|origin| *origin != own_site).collect();
     let (key, relayed) = (&*version.key, true);

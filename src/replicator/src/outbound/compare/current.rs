@@ -230,7 +230,7 @@ impl Copies {
     }
 
     /// Returns each difference, with the current versions of both sites in ascending order.
-    fn judge(&self, listing: &Listing) -> Vec<(Mismatch, [Option<Order>; 2])> {
+    fn find_mismatches(&self, listing: &Listing) -> Vec<(Mismatch, [Option<Order>; 2])> {
         let Some(there) = &listing.there else { return Vec::new() };
         let (no_history, no_state) = (History::default(), KeyState::default());
         let judge = |key: &String| {
@@ -246,7 +246,8 @@ impl Copies {
     /// Compares the first page of a range.
     async fn compare(&mut self, range: &KeyRange) -> Result<Step<Compared>, Error> {
         let mut listing = self.list(range, Some(&[])).await?;
-        let suspects = BTreeMap::from_iter(self.judge(&listing).into_iter().map(|(it, [_, newest])| (it.key, newest)));
+        let suspects =
+            BTreeMap::from_iter(self.find_mismatches(&listing).into_iter().map(|(it, [_, newest])| (it.key, newest)));
         let is_known =
             |key: &&String| self.names_keys || listing.there.as_ref().is_some_and(|it| it.contains_key(*key));
         let named = Vec::from_iter(suspects.keys().filter(is_known).cloned());
@@ -260,7 +261,7 @@ impl Copies {
             let remains = |(it, [oldest, _]): (Mismatch, [Option<Order>; 2])| {
                 (oldest < *suspects.get(&it.key)? || it.cause == Cause::Revived).then_some(it)
             };
-            mismatches = self.judge(&listing).into_iter().filter_map(remains).collect();
+            mismatches = self.find_mismatches(&listing).into_iter().filter_map(remains).collect();
 
             let may_be_in_flight =
                 mismatches.iter().any(|it| matches!(it.cause, Cause::Pending | Cause::NotRelayed | Cause::OneWay));

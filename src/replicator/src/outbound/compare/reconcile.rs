@@ -272,7 +272,7 @@ impl Sides {
     pub(crate) async fn ask_contents(&self, ask: &ContentAsk) -> Result<Vec<Content>, Error> {
         let once = || async {
             let Some(FarEnd::Site(connection)) = self.line.borrow().clone() else { return Err(Error::PeerDown) };
-            self.answered(connection.ask_contents(ask.clone())).await
+            self.await_answer(connection.ask_contents(ask.clone())).await
         };
         match self.ask_repeatedly(once).await? {
             Answer::Contents(contents) if contents.len() == ask.spans.len() => Ok(contents),
@@ -282,7 +282,7 @@ impl Sides {
 
     async fn ask_once(&self, ask: &RangeQuestion) -> Result<Answer, Error> {
         let Some(FarEnd::Site(connection)) = self.line.borrow().clone() else { return Err(Error::PeerDown) };
-        self.answered(connection.ask(self.question(ask.clone()))).await
+        self.await_answer(connection.ask(self.question(ask.clone()))).await
     }
 
     fn question(&self, ask: RangeQuestion) -> Question {
@@ -306,7 +306,7 @@ impl Sides {
     }
 
     /// Waits for the peer's answer, with a timeout, and adds the request to the comparison's statistics.
-    async fn answered(
+    async fn await_answer(
         &self,
         asking: impl Future<Output = Result<(Answer, u64), client::Error>>,
     ) -> Result<Answer, Error> {

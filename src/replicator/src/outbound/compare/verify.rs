@@ -164,7 +164,7 @@ impl Comparison {
     }
 
     /// Waits until this process owns the link, which may be just starting, and fails after a timeout.
-    async fn pushed_here(&self) -> Result<(), Error> {
+    async fn wait_until_owned(&self) -> Result<(), Error> {
         let mut shown = self.watch.report.clone();
         let is_pushed = |report: &LinkReport| report.is_pushed_here();
         if matches!(tokio::time::timeout(START_MAX, shown.wait_for(is_pushed)).await, Ok(Ok(_))) {
@@ -177,7 +177,7 @@ impl Comparison {
     /// Compares this link, and concludes its report.
     async fn verify(&self, update: &Update<'_>, retries: usize, current: bool) {
         let began = self.clock.now_millis();
-        let started = self.pushed_here().await;
+        let started = self.wait_until_owned().await;
         let loss_at_start = self.peer_loss();
         let sides = self.sides();
         let compared = match started {
@@ -285,7 +285,7 @@ impl Comparison {
             let fates = self.compare_and_repair(sides, page).await?;
             let differing = fates.iter().filter_map(Fate::version).collect();
             let _turn = reading.lock().await;
-            let bytes = self.bytes_of(sides, items, &differing).await?;
+            let bytes = self.compare_contents(sides, items, &differing).await?;
             Ok::<_, Error>((versions, bytes, fates))
         });
         let mut compared = std::pin::pin!(compared.buffer_unordered(PAGES_AT_ONCE));
@@ -319,7 +319,7 @@ impl Comparison {
     }
 
     /// Waits, for a limited time, until the link has sent everything committed before now; returns whether it has.
-    async fn caught_up(&self) -> bool {
+    async fn wait_until_caught_up(&self) -> bool {
         let now = self.clock.now_millis();
         let mut shown = self.watch.report.clone();
         if let Some(route) = self.watch.route.borrow().as_ref() {

@@ -59,11 +59,11 @@ async fn a_peer_that_remembers_another_store_is_believed_once() {
 #[tokio::test]
 async fn the_links_of_peers_keep_a_refill_open_until_they_have_compared_everything() {
     let site = start(&store().await, &MemoryJournal::default()).await;
-    site.hear_link("ams", "rule/bucket", Some(5));
+    site.record_incoming_comparison("ams", "rule/bucket", Some(5));
     assert_eq!((site.incoming_behind(6).len(), site.incoming_behind(5).len()), (1, 0));
-    site.hear_link("ams", "rule/bucket", Some(6));
+    site.record_incoming_comparison("ams", "rule/bucket", Some(6));
     assert_eq!(site.incoming_behind(6).len(), 0);
-    site.hear_link("osl", "rule/bucket", None);
+    site.record_incoming_comparison("osl", "rule/bucket", None);
     assert_eq!(site.incoming_behind(6).len(), 1, "an older build compares nothing");
 }
 
@@ -71,7 +71,7 @@ async fn the_links_of_peers_keep_a_refill_open_until_they_have_compared_everythi
 async fn a_resync_waits_for_links_that_are_silent_because_thousands_take_turns() {
     let site = start(&store().await, &MemoryJournal::default()).await;
     tokio::time::pause();
-    (0..10_000).for_each(|link| site.hear_link("ams", &link.to_string(), Some(link.min(1))));
+    (0..10_000).for_each(|link| site.record_incoming_comparison("ams", &link.to_string(), Some(link.min(1))));
     tokio::time::sleep(LINK_SILENT * 10).await;
     assert_eq!(site.incoming_behind(1), ["ams/0"]);
     tokio::time::sleep(LINK_SILENT * 10).await;

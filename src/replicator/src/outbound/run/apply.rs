@@ -38,12 +38,12 @@ impl RunningLink<'_> {
                 return Err(Ended::Lost);
             }
             LinkInput::CalledBack => self.start_draining(Ended::CalledBack),
-            LinkInput::Landed(landed) => self.push_landed(landed)?,
+            LinkInput::Landed(landed) => self.on_push_finished(landed)?,
             LinkInput::Order(input) => self.apply_order(input)?,
             LinkInput::Recorded { seq, result } => self.checkpoint_recorded(seq, result)?,
             LinkInput::Reported => return Ok(()),
             LinkInput::Read(read) => self.feed_read(read),
-            LinkInput::Surveyed(surveyed) => self.surveyed(surveyed),
+            LinkInput::Surveyed(surveyed) => self.on_backfill_read(surveyed),
             LinkInput::Counted(size) => Event::Counted { versions: size.versions, objects: size.objects },
             LinkInput::FarEnd => {
                 // Pushes over the old connection will never be answered.
@@ -94,7 +94,7 @@ impl RunningLink<'_> {
         Event::Drain
     }
 
-    fn push_landed(&mut self, Landed { id, pushed, refusal, brought }: Landed) -> Result<Event, Ended> {
+    fn on_push_finished(&mut self, Landed { id, pushed, refusal, brought }: Landed) -> Result<Event, Ended> {
         let saved_bytes = self.route.limits.copies.take_saved_bytes();
         if saved_bytes > 0 {
             self.step(Event::BytesSaved(saved_bytes));
@@ -203,7 +203,7 @@ impl RunningLink<'_> {
         }
     }
 
-    fn surveyed(&mut self, surveyed: Result<Surveyed, BackfillError>) -> Event {
+    fn on_backfill_read(&mut self, surveyed: Result<Surveyed, BackfillError>) -> Event {
         match surveyed {
             Ok(Surveyed { changes, cursor, is_last }) => {
                 let Some(backfill) = &mut self.place.backfill else { return Event::Tick };

@@ -93,12 +93,12 @@ pub(super) async fn load(
 
     if is_new {
         let has_former = !former_buckets.is_empty();
-        checkpoint = match after_loss(shared, &known, &former_buckets, bucket, refill).await? {
+        checkpoint = match checkpoint_after_data_loss(shared, &known, &former_buckets, bucket, refill).await? {
             Some(checkpoint) => Some(checkpoint),
             None if has_former && view.rule.replicate.existing_objects => {
                 Some(recreated::begin(shared, view, id, bucket, floor).await?)
             }
-            None => restart(shared, view, id, bucket, floor).await?,
+            None => position_without_checkpoint(shared, view, id, bucket, floor).await?,
         };
         if let Some(checkpoint) = checkpoint.clone() {
             shared.journal.record(id, epoch, &Record { checkpoint, ..Record::default() }).await?;
@@ -173,7 +173,7 @@ pub(super) async fn load_import(
 
 /// Returns the starting checkpoint of a link whose former bucket was lost with its store: the beginning of the new change feed,
 /// with the same older versions in scope. Returns `None` if a user deleted the bucket, or there is no former one.
-async fn after_loss(
+async fn checkpoint_after_data_loss(
     shared: &SiteResources,
     known: &[(LinkId, Checkpoint)],
     former: &[LinkId],
@@ -214,7 +214,7 @@ async fn needs_backfill(shared: &SiteResources, view: &LinkView, bucket: &str) -
 /// behind the floor are read again. What lies before it is compared with the peer, since the rule may have been a
 /// different one. A new link begins at the end of the feed if its rule leaves existing objects where they are, or if it sends
 /// them as a backfill.
-async fn restart(
+async fn position_without_checkpoint(
     shared: &SiteResources,
     view: &LinkView,
     id: &LinkId,

@@ -165,7 +165,7 @@ impl RunningLink<'_> {
     pub(super) fn kept_measurement(&mut self) -> Option<Measurement> {
         self.idle.check(&self.place.cursor);
         let kept = self.idle.kept.as_ref()?;
-        if self.measures.is_requested || self.pass_to_count().is_some() {
+        if self.measures.is_requested || self.backfill_to_count().is_some() {
             return None;
         }
 
@@ -177,7 +177,7 @@ impl RunningLink<'_> {
     }
 
     /// Returns the position of the backfill, if its unread versions are to be counted.
-    fn pass_to_count(&self) -> Option<Option<Cursor>> {
+    fn backfill_to_count(&self) -> Option<Option<Cursor>> {
         let is_due = self.measures.until_counted == 0 || self.last_count().is_none();
         self.link.survey().filter(|pass| !pass.compares && is_due).map(|pass| pass.cursor)
     }
@@ -191,7 +191,7 @@ impl RunningLink<'_> {
             route: self.route.clone(),
             interest: self.settings.interest(),
             cursor: self.place.cursor.clone(),
-            pass_cursor: self.pass_to_count(),
+            pass_cursor: self.backfill_to_count(),
             looks_for_bucket: self.idle.doubts_bucket || !is_watched,
             is_quiet: self.idle.is_quiet(),
         }
@@ -209,7 +209,7 @@ impl RunningLink<'_> {
         }
 
         // What a resync has to send is unknown until its comparison has ended.
-        let existing = self.existing(behind, behind_pass).filter(|_| !self.awaits_resync());
+        let existing = self.backfill_backlog(behind, behind_pass).filter(|_| !self.awaits_resync());
         let report = self.report(at, behind, existing);
         self.gauges.set(|metrics| metrics.show_link(&self.labels, &report));
         let has_work = has_work(&report);
@@ -322,7 +322,7 @@ impl RunningLink<'_> {
 
     /// Returns what the backfill has yet to read. That is zero without a backfill, and `None` if it is unknown, as
     /// during a comparison with the peer.
-    fn existing(&mut self, behind: Option<Backlog>, behind_pass: Option<Option<Backlog>>) -> Option<Backlog> {
+    fn backfill_backlog(&mut self, behind: Option<Backlog>, behind_pass: Option<Option<Backlog>>) -> Option<Backlog> {
         let Some(pass) = self.link.survey() else {
             self.measures.until_counted = 0;
             return Some(Backlog::default());

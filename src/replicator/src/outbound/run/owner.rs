@@ -121,14 +121,14 @@ impl Owner {
         self.shared.metrics.start_link(&labels);
         self.gauges.take_over(&labels);
         let (mut epoch_min, mut wanted) = (0, None);
-        let mut next_turn = self.turn_after(async {});
+        let mut next_turn = self.wait_for_start_turn(async {});
         loop {
             let turn = tokio::select! {
                 biased;
                 turn = &mut next_turn => turn,
                 command = self.commands.recv() => match command {
                     Some(Command::Alter(next)) => {
-                        (self.view, next_turn) = (*next, self.turn_after(async {}));
+                        (self.view, next_turn) = (*next, self.wait_for_start_turn(async {}));
                         continue;
                     }
                     // Dropping the question tells the caller that the link does not run here.
@@ -167,14 +167,14 @@ impl Owner {
                 let ended = run.run_in_place().await;
                 Ok((ended, run.route.clone()))
             }
-            Ok(Start::AfterCommand) => return Some(self.turn_after(tokio::time::sleep(PAUSE / 100))),
+            Ok(Start::AfterCommand) => return Some(self.wait_for_start_turn(tokio::time::sleep(PAUSE / 100))),
             Ok(Start::Elsewhere(id, by)) => Err(NotStarted::Elsewhere(id, by)),
             Err(blocked) => Err(NotStarted::Blocked(Box::new(blocked), turn)),
         };
         self.journal_failure.send_replace(started.as_ref().err().and_then(NotStarted::journal_failure));
         let (ended, ran) = match started {
             Ok(ran) => ran,
-            Err(why) => return Some(self.wait_out(labels, why)),
+            Err(why) => return Some(self.report_and_wait(labels, why)),
         };
         route.send_replace(None);
         gauges.set(|metrics| metrics.disown(labels));
@@ -183,13 +183,13 @@ impl Owner {
         }
         match Box::pin(release(&shared, labels, &self.path.far_end, &ran.id, &ran.claim, ended)).await {
             Next::Stop => None,
-            Next::Restart => Some(self.turn_after(async {})),
-            Next::StandBy => Some(self.wait_out(labels, NotStarted::Elsewhere(ran.id.clone(), None))),
+            Next::Restart => Some(self.wait_for_start_turn(async {})),
+            Next::StandBy => Some(self.report_and_wait(labels, NotStarted::Elsewhere(ran.id.clone(), None))),
         }
     }
 
     /// Reports why the link does not run, and returns the wait for the next attempt. Only few links can afford to poll.
-    fn wait_out(&self, labels: &LinkLabels, why: NotStarted) -> BoxFuture<'static, Turn> {
+    fn report_and_wait(&self, labels: &LinkLabels, why: NotStarted) -> BoxFuture<'static, Turn> {
         let now = self.shared.clock.now_millis();
         self.shown.send_replace(match &why {
             NotStarted::Elsewhere(_, by) => LinkReport::standby(labels, now, by.clone()),
@@ -199,15 +199,17 @@ impl Owner {
         let (is_one_of_many, mode) = (watch.activity.has_many_links(), watch.activity.mode());
         match why {
             NotStarted::Elsewhere(id, Some(by)) if is_one_of_many => {
-                self.turn_after(async move { claims.stand_by(id, by).await })
+                self.wait_for_start_turn(async move { claims.stand_by(id, by).await })
             }
             NotStarted::Blocked(blocked, _)
                 if is_one_of_many && mode == Mode::Following && blocked.cause().is_some() =>
             {
-                self.turn_after(async move { watch.signal().wait(|news| news.settings || news.anything).await })
+                self.wait_for_start_turn(
+                    async move { watch.signal().wait(|news| news.settings || news.anything).await },
+                )
             }
             // After an error the link keeps its turn for a moment, which limits the rate of attempts of all links.
-            why => self.turn_after(async move {
+            why => self.wait_for_start_turn(async move {
                 tokio::time::sleep(PAUSE / 10).await;
                 drop(why);
                 tokio::time::sleep(PAUSE - PAUSE / 10).await;
@@ -216,7 +218,7 @@ impl Owner {
     }
 
     /// Waits for `delay` and then for a turn to start. A link whose bucket is being written goes first.
-    fn turn_after(&self, delay: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, Turn> {
+    fn wait_for_start_turn(&self, delay: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, Turn> {
         let watch = self.watch.clone();
         Box::pin(async move {
             delay.await;
@@ -265,7 +267,7 @@ async fn release(
             return Next::Stop;
         }
         Ended::Removed => {
-            removal::give_up_uploads(destination, claim.epoch).await;
+            removal::abort_uploads(destination, claim.epoch).await;
             if let Err(e) = removal::forget(shared, &labels.bucket, id, claim.epoch).await {
                 storage_core::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "Cannot delete the saved position of a removed link.");
             }

@@ -115,13 +115,13 @@ impl RunningLink<'_> {
         let delay = if may_delay { erasure::delay(&settings, &change.version, now) } else { None };
         self.under_way.flights.push(Box::pin(async move {
             OptionFuture::from(delay.map(tokio::time::sleep)).await;
-            let Some(destination) = destination else { return landed(id, gone(), None, None) };
+            let Some(destination) = destination else { return landed(id, peer_gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or_else(|| change.traceparent.clone());
             let passage = Passage { priority, placement };
             let push = || {
                 destination
                     .push_with(&route, &settings, &change.version, traceparent, passage)
-                    .instrument(in_log(&attempt))
+                    .instrument(log_span(&attempt))
             };
 
             let may_block_long =
@@ -145,9 +145,9 @@ impl RunningLink<'_> {
         let (route, settings, destination) = self.push_context();
         let is_synchronous = self.view.rule.synchronous.is_some();
         let cause = traceparent.as_deref().map(|cause| (cause, since));
-        let attempt = self.attempts.again(&self.labels, (&key, version_id), cause, self.clock.now_millis());
+        let attempt = self.attempts.start_retry(&self.labels, (&key, version_id), cause, self.clock.now_millis());
         self.under_way.flights.push(Box::pin(async move {
-            let Some(destination) = destination else { return landed(id, gone(), None, None) };
+            let Some(destination) = destination else { return landed(id, peer_gone(), None, None) };
             let traceparent = attempt.as_ref().map(Attempt::traceparent).or(traceparent);
             let pushing = async {
                 let version = match route.current(&key, version_id).await {
@@ -160,7 +160,7 @@ impl RunningLink<'_> {
                 }
                 (pushed, Some(Op::of(&version)))
             };
-            let (pushed, op) = pushing.instrument(in_log(&attempt)).await;
+            let (pushed, op) = pushing.instrument(log_span(&attempt)).await;
             landed(id, pushed, op, attempt)
         }));
     }
@@ -234,7 +234,7 @@ impl RunningLink<'_> {
 }
 
 /// The span for log lines during a push; none if it is not traced.
-fn in_log(attempt: &Option<Attempt>) -> tracing::Span {
+fn log_span(attempt: &Option<Attempt>) -> tracing::Span {
     attempt.as_ref().map_or_else(tracing::Span::none, Attempt::in_log)
 }
 
@@ -247,6 +247,6 @@ fn landed(id: PushId, pushed: Pushed, op: Option<Op>, attempt: Option<Attempt>) 
     Landed { id, pushed, refusal, brought: Brought { op, trace } }
 }
 
-fn gone() -> Pushed {
+fn peer_gone() -> Pushed {
     Pushed::Failed(Failure::PeerGone)
 }

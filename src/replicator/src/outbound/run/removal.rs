@@ -20,7 +20,7 @@ pub(crate) enum Error {
 }
 
 /// Aborts a removed link's incomplete multipart uploads at an external S3 target.
-pub(super) async fn give_up_uploads(destination: &Far, epoch: u64) {
+pub(super) async fn abort_uploads(destination: &Far, epoch: u64) {
     let far = destination.borrow().clone();
     if let Some(FarEnd::S3(end)) = far
         && let Err(e) = foreign::give_up(&end, epoch).await

@@ -45,20 +45,25 @@ impl Attempts {
         let cause = change.traceparent.as_deref()?;
         let version = &change.version;
         let bytes = version.birth.as_ref().map_or(0, |b| b.size_bytes);
-        self.begin(&way(labels, &version.key, version.id), Some((cause, change.pending_since)), bytes, now)
+        self.begin(
+            &describe_transfer(labels, &version.key, version.id),
+            Some((cause, change.pending_since)),
+            bytes,
+            now,
+        )
     }
 
     /// Starts tracing a retry of a failed version. `now` is in Unix milliseconds. `cause` is used if the version failed
     /// before this process started. It comes from the journal and holds the original request's `traceparent` and the time
     /// since which the version has been pending.
-    pub(crate) fn again(
+    pub(crate) fn start_retry(
         self: &Arc<Self>,
         labels: &LinkLabels,
         (key, version): (&str, VersionId),
         cause: Option<(&str, u64)>,
         now: u64,
     ) -> Option<Attempt> {
-        self.begin(&way(labels, key, version), cause, 0, now)
+        self.begin(&describe_transfer(labels, key, version), cause, 0, now)
     }
 
     fn begin(self: &Arc<Self>, way: &Transfer, cause: Option<(&str, u64)>, bytes: u64, now: u64) -> Option<Attempt> {
@@ -133,6 +138,6 @@ impl Drop for Attempt {
     }
 }
 
-fn way<'a>(labels: &'a LinkLabels, key: &'a str, version: VersionId) -> Transfer<'a> {
+fn describe_transfer<'a>(labels: &'a LinkLabels, key: &'a str, version: VersionId) -> Transfer<'a> {
     Transfer { rule: &labels.rule, bucket: &labels.bucket, peer: &labels.peer, key, version }
 }

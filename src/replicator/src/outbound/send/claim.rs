@@ -237,7 +237,7 @@ impl Claims {
             // If the journal hangs, the next renewal must still happen on time.
             let renew = async {
                 match tokio::time::timeout(self.terms.renew, self.renew()).await {
-                    Ok(Ok(())) => self.call_back(),
+                    Ok(Ok(())) => self.release_surplus_links(),
                     Ok(Err(e)) => worker::fail("Cannot renew the leases on this process's links; will retry.", e),
                     Err(_) => worker::fail(
                         "Timed out renewing the leases on this process's links in the journal.",
@@ -274,7 +274,7 @@ impl Claims {
     }
 
     /// Asks the links above this process's fair share to drain and release their leases.
-    fn call_back(&self) {
+    fn release_surplus_links(&self) {
         let state = self.state.lock();
         let surplus = state.leases.len().saturating_sub(state.share());
         state.leases.values().rev().take(surplus).for_each(|lease| lease.called_back.cancel());

@@ -95,7 +95,7 @@ impl End {
     }
 
     /// Triggers an immediate health check of the target, because a request has failed with `error`.
-    fn suspect(&self, error: &s3::Error) {
+    fn request_health_check(&self, error: &s3::Error) {
         if matches!(error, s3::Error::Unfit { .. } | s3::Error::Denied(_) | s3::Error::Refused(_)) {
             *self.found.lock() = Some(error.clone());
         }
@@ -113,7 +113,7 @@ impl End {
     }
 
     /// Takes the last error concerning the whole target that a transfer has met since the previous call.
-    fn take_found(&self) -> Option<s3::Error> {
+    fn take_target_error(&self) -> Option<s3::Error> {
         self.found.lock().take()
     }
 }
@@ -127,7 +127,7 @@ pub async fn push(end: &End, route: &Route, settings: &Settings, version: &Versi
         Ok(outcome) => Pushed::Done(outcome),
         Err(Failed::S3(e)) if e.is_of_target() => {
             storage_core::debug!(key = version.key, error = %e, "A request to the S3 target failed; checking whether the target is available.");
-            end.suspect(&e);
+            end.request_health_check(&e);
             match e {
                 // Perhaps only the answer for this version gets lost, every time. So it counts as an attempt.
                 s3::Error::Silent(_) => Pushed::Failed(Failure::Retryable(why(Reason::Unavailable, &e))),
@@ -170,7 +170,7 @@ fn state(settings: &Settings, version: &Version) -> u128 {
 
 async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: &Version) -> Result<Outcome, Failed> {
     if !end.is_tidy.swap(true, Ordering::Relaxed) {
-        send::reap(end, route).await?;
+        send::abort_stale_uploads(end, route).await?;
     }
     if is_copy(version) {
         return Ok(Outcome::Superseded);
@@ -199,12 +199,12 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
         return Ok(Outcome::Superseded);
     }
     if known.of(version.id).is_none() {
-        known.look_unless_unused(&settings.prefix).await?;
+        known.refresh_unless_unused(&settings.prefix).await?;
     }
     if known.of(version.id).is_some() {
         return update(end, settings, &mut known, version, &part).await;
     }
-    in_order(end, route, settings, &mut known, version).await?;
+    send_in_order(end, route, settings, &mut known, version).await?;
     if let Some(row) = known.settled_newest() {
         end.newest.keep(route.claim.epoch, row.clone());
     }
@@ -213,7 +213,7 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
 
 /// Sends a version after the older versions of its key. If the target already has newer ones, they are sent again, so
 /// that this version ends up below them.
-async fn in_order(
+async fn send_in_order(
     end: &End,
     route: &Route,
     settings: &Settings,
@@ -244,7 +244,7 @@ async fn in_order(
             send::version(end, route, settings, known, later).await?;
             // Where ids are kept it took the place of the former one.
             if known.of(later.id).is_some_and(|row| row.remote_id != former.remote_id) {
-                known.allow()?;
+                known.check_lease()?;
                 end.remove_duplicate(later, &former.remote_id).await?;
             }
         }
@@ -272,14 +272,14 @@ async fn update(
         && (sends_tags || !tags.is_empty())
         && end.target.tags(&version.key, &row.remote_id).await? != tags
     {
-        known.allow()?;
+        known.check_lease()?;
         end.target.set_tags(&version.key, &row.remote_id, &tags).await?;
         outcome = Outcome::Applied;
     }
     // A guard set by another site is not part of our state hash, but must be set at the target all the same.
     let guards = version.guards();
     if settings.object_lock && !guards.is_empty() && end.target.has_lock() {
-        known.allow()?;
+        known.check_lease()?;
         end.target.guard(&version.key, &row.remote_id, &guards, end.clock.now_millis()).await?;
         outcome = Outcome::Applied;
     }
@@ -292,15 +292,15 @@ async fn update(
 async fn purge(end: &End, known: &mut Known<'_>, version: &Version) -> Result<Outcome, Failed> {
     send::forget_upload(end, known, version).await?;
     if known.of(version.id).is_none() {
-        known.look().await?;
+        known.refresh_from_target().await?;
     }
-    known.sweep(version, "").await?;
+    known.delete_duplicates(version, "").await?;
     let remote_id = match known.of(version.id) {
         Some(row) => Some(row.remote_id.clone()),
         None => known.hidden_id(version.id).await?,
     };
     let Some(remote_id) = remote_id else { return Ok(Outcome::AlreadyPresent) };
-    known.allow()?;
+    known.check_lease()?;
     end.target.purge(version, &remote_id).await?;
     known.remove(version.id).await?;
     Ok(Outcome::Applied)

@@ -39,7 +39,7 @@ impl OpenReads {
 }
 
 /// Returns a body that keeps `permit` until it is dropped.
-pub(crate) fn holding(body: Body, permit: impl Send + 'static) -> Body {
+pub(crate) fn with_permit(body: Body, permit: impl Send + 'static) -> Body {
     body.inspect(move |_| _ = &permit).boxed()
 }
 

@@ -8,7 +8,7 @@ mod unreadable;
 use super::claim::LinkClaim;
 use super::limits::LinkLimits;
 use super::losses::LinkLosses;
-use super::open_reads::holding;
+use super::open_reads::with_permit;
 use super::order::Passage;
 use isthmus_backend::external::Cause;
 use isthmus_backend::recovery_window::{RecoverableData, source_id};
@@ -143,7 +143,7 @@ impl Route {
             // The catalog was built again. If the source still has the version, the new change feed brings it.
             Ok(None) if self.is_import => Err(Pushed::Done(Outcome::Superseded)),
             Ok(None) => Err(not_found()),
-            Err(e) => Err(Pushed::Failed(Failure::Retryable(own_store_error(&e)))),
+            Err(e) => Err(Pushed::Failed(Failure::Retryable(local_store_error(&e)))),
         }
     }
 
@@ -228,7 +228,7 @@ impl Route {
         if turn.may_refer(0..size) {
             let outgoing = self.outgoing(version.clone(), settings.forward_all);
             let outgoing = Outgoing { traceparent: traceparent.clone(), ..outgoing };
-            if let Some(answered) = Box::pin(self.refer(connection, outgoing, size, passage)).await {
+            if let Some(answered) = Box::pin(self.send_without_data(connection, outgoing, size, passage)).await {
                 return answered.map_or_else(push_error, push_result);
             }
         }
@@ -241,7 +241,7 @@ impl Route {
         if has_bytes && self.losses.may_have_returned(written_at) {
             // The version may have been restored from a peer after a data loss, so it is first offered without its data.
             let outgoing = self.outgoing(version.clone(), settings.forward_all);
-            if let Some(answered) = Box::pin(self.refer(connection, outgoing, 0, passage)).await {
+            if let Some(answered) = Box::pin(self.send_without_data(connection, outgoing, 0, passage)).await {
                 return answered.map_or_else(push_error, push_result);
             }
         }
@@ -252,7 +252,7 @@ impl Route {
             let _reading = Transport::of(connection).reading();
             let live = self.source.read_version(&self.bucket, &version.key, version.id);
             match self.live_or_kept(&version, 0..size, live).await {
-                Ok(bytes) => body = Some(holding(bytes, permit)),
+                Ok(bytes) => body = Some(with_permit(bytes, permit)),
                 Err(store::Error::NoSuchVersion | store::Error::NoSuchKey) if settings.commit_order => {
                     return self.dropped();
                 }
@@ -267,10 +267,10 @@ impl Route {
                 // A peer that has the object needs no data for a later change, such as a tag.
                 Err(e) if self.is_unreadable(&e) => {
                     let outgoing = Outgoing { traceparent, ..self.outgoing(version, settings.forward_all) };
-                    let answered = Box::pin(self.refer(connection, outgoing, 0, passage)).await;
+                    let answered = Box::pin(self.send_without_data(connection, outgoing, 0, passage)).await;
                     return answered.map_or_else(|| unprepared(&e), |ack| ack.map_or_else(push_error, push_result));
                 }
-                Err(e) => return Pushed::Failed(Failure::Retryable(own_store_error(&e))),
+                Err(e) => return Pushed::Failed(Failure::Retryable(local_store_error(&e))),
             }
         }
         let size = if body.is_some() { version.birth.as_ref().map_or(0, |b| b.sent_bytes()) } else { 0 };
@@ -312,7 +312,7 @@ impl Route {
 
     /// Sends a version, or one of its chunks, without its data, and refunds `bytes` to the link. Returns `None` instead if the
     /// peer asks for the data, as an earlier release always does for a copy.
-    async fn refer(
+    async fn send_without_data(
         &self,
         connection: &Connection,
         outgoing: Outgoing,
@@ -399,7 +399,7 @@ fn not_found() -> Pushed {
 
 /// The result for a version whose record could not be completed.
 pub(super) fn unprepared(error: &store::Error) -> Pushed {
-    let why = own_store_error(error);
+    let why = local_store_error(error);
     Pushed::Failed(if matches!(error, store::Error::Invalid(_)) {
         Failure::Refused(why)
     } else if Cause::of(error) == Some(Cause::AccessDenied) {
@@ -410,12 +410,12 @@ pub(super) fn unprepared(error: &store::Error) -> Pushed {
 }
 
 /// Returns the failure reason for an error in reading the local store.
-fn own_store_error(e: &store::Error) -> Why {
+fn local_store_error(e: &store::Error) -> Why {
     Why::new(Reason::OwnStore, format!("cannot read the local store: {e}"))
 }
 
 /// Returns the retryable result for a peer's report that data which was sent to it is missing.
-fn lacks(what: &str) -> Pushed {
+fn missing_at_peer(what: &str) -> Pushed {
     Pushed::Failed(Failure::Retryable(Why::new(Reason::Digest, what)))
 }
 
@@ -424,9 +424,9 @@ fn push_result(ack: Ack) -> Pushed {
         Ack::Applied => Pushed::Done(Outcome::Applied),
         Ack::AlreadyPresent => Pushed::Done(Outcome::AlreadyPresent),
         Ack::Superseded => Pushed::Done(Outcome::Superseded),
-        Ack::NeedsBody => lacks("the peer does not have the object data yet"),
-        Ack::NeedsPieces { .. } => lacks("the peer is missing chunks of the object"),
-        Ack::Decided(_) => lacks("the peer answered as if the version were a conditional write"),
+        Ack::NeedsBody => missing_at_peer("the peer does not have the object data yet"),
+        Ack::NeedsPieces { .. } => missing_at_peer("the peer is missing chunks of the object"),
+        Ack::Decided(_) => missing_at_peer("the peer answered as if the version were a conditional write"),
         Ack::Refused(why) => Pushed::Failed(Failure::Refused(why)),
         Ack::Retry { why, .. } => Pushed::Failed(Failure::Retryable(why)),
         Ack::ClockAhead { after_ms } => Pushed::Failed(Failure::ClockAhead { after_ms }),

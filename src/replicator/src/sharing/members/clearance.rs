@@ -55,7 +55,7 @@ impl Clearance {
                 *last = (number, false);
                 return false;
             }
-            let binding = self.members.cleared(&self.peer, bucket, true).await;
+            let binding = self.members.wait_for_clearance(&self.peer, bucket, true).await;
             *last = (number, binding.is_some_and(|binding| binding.local_id == link.bucket));
         }
         last.1
@@ -88,7 +88,7 @@ impl Clearance {
 impl Members {
     /// Waits until the store allows a shared bucket's objects to be sent or received, and returns its binding, or
     /// `None` after a timeout. Thousands of links may wait, so only a few keep a request open.
-    async fn cleared(&self, peer: &str, bucket: &str, is_sending: bool) -> Option<Binding> {
+    async fn wait_for_clearance(&self, peer: &str, bucket: &str, is_sending: bool) -> Option<Binding> {
         let (mut progress, deadline) = (self.progress.subscribe(), Instant::now() + WAIT_MAX);
         let turn = self.open_waits.try_acquire();
         let wait_millis = if turn.is_ok() { WAIT_MAX.as_millis() as u64 } else { 0 };
@@ -150,7 +150,7 @@ impl Members {
         }
         // A new recovery window grants permanent deletes, so the store must have it first.
         self.configure().await.ok()?;
-        let binding = self.cleared(peer, bucket, false).await?;
+        let binding = self.wait_for_clearance(peer, bucket, false).await?;
         let name = name_for(&binding);
         self.with(peer, |_, known| known.admitted.insert(bucket.into(), (session, binding)));
         name

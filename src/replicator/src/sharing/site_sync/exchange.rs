@@ -188,7 +188,7 @@ impl Exchange {
                 self.members.ask(Request::Take { peer: peer.clone(), message }).await?;
                 self.members.progress.send_replace(());
                 sources.truncate(SOURCES_MAX);
-                let (state, message) = judge(peer, offer.allowed, there, is_connected);
+                let (state, message) = member_state(peer, offer.allowed, there, is_connected);
                 Ok(is_complete.then_some(Contact { state, message, there: Some(there), compared_at: None, sources }))
             }
         }
@@ -252,7 +252,7 @@ fn as_configured(mut there: Allowed) -> Allowed {
 }
 
 /// Returns the state of a member that has answered.
-fn judge(peer: &str, here: Allowed, there: Allowed, is_connected: bool) -> (MemberState, Option<String>) {
+fn member_state(peer: &str, here: Allowed, there: Allowed, is_connected: bool) -> (MemberState, Option<String>) {
     let (here, there) = (with_classes(here), with_classes(there));
     let (sends, receives) = (here.sends && there.receives, here.receives && there.sends);
     if !sends && !receives {

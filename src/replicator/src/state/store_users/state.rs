@@ -19,7 +19,7 @@ pub enum UserState {
 pub type UserStates = BTreeMap<String, (StoreUserDoc, UserState)>;
 
 /// Returns the states of `users`, given the request that was sent for them and the accounts that the store listed afterwards.
-pub(super) fn of_all(
+pub(super) fn states_of_users(
     users: Vec<StoreUserDoc>,
     sent: &AccountRequest,
     listed: &Result<AccountList, Error>,
@@ -34,7 +34,7 @@ pub(super) fn of_all(
             _ if !is_sent(user.name.clone()) => {
                 UserState::Rejected("SecretNotFound", "cannot read accessKeyId and secretAccessKey as text".into())
             }
-            Ok(listed) => of_one(&user.name, listed, &owners),
+            Ok(listed) => state_of_user(&user.name, listed, &owners),
             Err(Error::Invalid(why)) => UserState::Rejected("RejectedByStore", why.clone()),
             Err(error) => UserState::Unknown(error.to_string()),
         };
@@ -44,7 +44,7 @@ pub(super) fn of_all(
 }
 
 /// Returns the state of one user. `owners` has the name of each access key's user.
-fn of_one(name: &str, listed: &AccountList, owners: &BTreeMap<&str, &str>) -> UserState {
+fn state_of_user(name: &str, listed: &AccountList, owners: &BTreeMap<&str, &str>) -> UserState {
     let Some(user) = listed.users.iter().find(|user| user.name == name) else {
         return UserState::Unknown("the store does not list the user".into());
     };

@@ -33,7 +33,7 @@ impl Comparison {
     ///
     /// # Errors
     /// Any [`Error`], for example if the peer's release does not support content comparisons. The page has no result then.
-    pub(crate) async fn bytes_of(
+    pub(crate) async fn compare_contents(
         &self,
         sides: &Sides,
         mut items: Vec<Item>,
@@ -42,7 +42,7 @@ impl Comparison {
         items.retain(|item| item.hash.is_some() && !known.contains(&(item.key.clone(), item.version_id)));
         let destination = sides.line.borrow().clone();
         if let Some(FarEnd::S3(end)) = destination.filter(|_| !items.is_empty()) {
-            return Box::pin(self.bytes_at_target(&end, items)).await;
+            return Box::pin(self.compare_contents_at_target(&end, items)).await;
         }
 
         let mut result = ContentResult::default();
@@ -102,7 +102,7 @@ impl Comparison {
         for ((span, there), here) in spans.into_iter().zip(there?).zip(here) {
             let is_alike = matches!((&here, &there), (Ok(here), Content::Hash(there)) if here == there);
             let there = if is_alike { there } else { self.content_of_twin(sides, &span).await?.unwrap_or(there) };
-            let Some(why) = verdict(here, there) else { continue };
+            let Some(why) = describe_mismatch(here, there) else { continue };
             let version = (span.key, span.version_id);
             let is_known = result.unlike.iter().any(|(d, _)| d.place() == (version.0.as_str(), version.1));
             if !is_known && self.is_still_held(&version).await? {
@@ -130,7 +130,7 @@ impl Comparison {
 }
 
 /// Compares the local and the peer's hash of a byte range. Returns a description of the problem, or `None` if there is none.
-fn verdict(here: Result<[u8; 32], isthmus_backend::Error>, there: Content) -> Option<String> {
+fn describe_mismatch(here: Result<[u8; 32], isthmus_backend::Error>, there: Content) -> Option<String> {
     match (here, there) {
         (Ok(here), Content::Hash(there)) if here == there => None,
         // Deleted at the peer in the meantime; the next comparison of records will show it.
@@ -157,12 +157,12 @@ mod tests {
     fn bytes_differ_where_either_end_has_others_or_none() {
         let (one, two) = ([1; 32], [2; 32]);
         let lost = || Content::Unreadable("too few shards".into());
-        assert_eq!(verdict(Ok(one), Content::Hash(one)), None);
-        assert_eq!(verdict(Ok(one), Content::Absent), None);
-        assert!(verdict(Ok(one), Content::Hash(two)).is_some_and(|why| why.contains("differs at the peer")));
-        assert!(verdict(Ok(one), lost()).is_some_and(|why| why.contains("at the peer: too few shards")));
+        assert_eq!(describe_mismatch(Ok(one), Content::Hash(one)), None);
+        assert_eq!(describe_mismatch(Ok(one), Content::Absent), None);
+        assert!(describe_mismatch(Ok(one), Content::Hash(two)).is_some_and(|why| why.contains("differs at the peer")));
+        assert!(describe_mismatch(Ok(one), lost()).is_some_and(|why| why.contains("at the peer: too few shards")));
         assert!(
-            verdict(Err(isthmus_backend::Error::NoSuchVersion), Content::Hash(one))
+            describe_mismatch(Err(isthmus_backend::Error::NoSuchVersion), Content::Hash(one))
                 .is_some_and(|why| why.contains("at this site"))
         );
     }

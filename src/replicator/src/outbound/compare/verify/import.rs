@@ -15,14 +15,14 @@ impl Comparison {
     pub(super) async fn compare_import(&self, importer: &Arc<Importer>, update: &Update<'_>) -> Result<(), Error> {
         for unreadable in importer.list_again(None).await?.iter().filter(|it| it.key.starts_with(&self.settings.prefix))
         {
-            update(&mut |report| report.note(&shown(unreadable), Some(unreadable.what.clone())));
+            update(&mut |report| report.note(&to_reported_difference(unreadable), Some(unreadable.what.clone())));
         }
 
         let mut has_caught_up = true;
         let mut pages = importer.walk(&self.settings).paused_by(self.pause.clone()).pages();
         while let Some(page) = pages.try_next().await? {
             // A link that did not catch up in time is not waited for again on every page.
-            has_caught_up = has_caught_up && (page.count == 0 || self.caught_up().await);
+            has_caught_up = has_caught_up && (page.count == 0 || self.wait_until_caught_up().await);
             let is_behind = !has_caught_up && self.has_untried_versions();
             // A receipt goes only after its delete was applied, so the receipts are read before the keys are checked again.
             let awaited = importer.awaiting_receipts(&page.differences).await?;
@@ -115,7 +115,7 @@ impl Comparison {
         difference: Difference,
         is_pending: bool,
     ) -> Result<Fate, Error> {
-        let shown = shown(&difference);
+        let shown = to_reported_difference(&difference);
         // A new catalog lacks the keys that MinIO hides.
         if difference.kind == Kind::OnlyLocal && difference.wanted.is_none() {
             importer.look_up(&difference.key, Vec::new()).await.map_err(Error::Source)?;
@@ -157,7 +157,7 @@ async fn hash(mut body: Body) -> Result<[u8; 32], store::Error> {
 }
 
 /// Converts a difference for the report, in which "here" is the local bucket. An import compares no state hashes.
-fn shown(difference: &Difference) -> reconcile::Difference {
+fn to_reported_difference(difference: &Difference) -> reconcile::Difference {
     let (key, version_id) = (difference.key.clone(), difference.version_id);
     match difference.kind {
         Kind::OnlyAtSource => reconcile::Difference::OnlyThere { key, version_id, is_gone: false },

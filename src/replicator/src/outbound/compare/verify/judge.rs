@@ -54,7 +54,7 @@ impl Comparison {
         }
 
         // Versions in flight differ too. What differs only the second time was written since, and is ignored.
-        let has_caught_up = self.caught_up().await;
+        let has_caught_up = self.wait_until_caught_up().await;
         let second = sides.findings(sides.read(range.clone()).await?).await?;
         let earlier: BTreeMap<_, _> = first.differences.iter().map(|d| (d.place(), d)).collect();
         let (unchanged, changed): (Vec<_>, Vec<_>) = (second.differences.into_iter())

@@ -74,7 +74,7 @@ impl Comparison {
         let is_passed = version.zip(delivered_until).is_some_and(|(version, until)| {
             version.is_wholly_of(&self.settings.own_origin) && latest_commit_millis(version) < until
         });
-        is_passed || self.caught_up().await
+        is_passed || self.wait_until_caught_up().await
     }
 }
 

@@ -23,7 +23,7 @@ enum Verdict {
 
 impl Comparison {
     /// Compares the data of these versions with their replicas.
-    pub(super) async fn bytes_at_target(&self, end: &End, items: Vec<Item>) -> Result<ContentResult, Error> {
+    pub(super) async fn compare_contents_at_target(&self, end: &End, items: Vec<Item>) -> Result<ContentResult, Error> {
         let route = self.watch.route.borrow().clone();
         let route = route.ok_or_else(|| Error::NotPushedHere("its lease has ended".into()))?;
         let comparing = Vec::from_iter(items.iter().map(|item| self.compare_replica(end, &route, item).boxed()));

@@ -67,7 +67,7 @@ pub async fn page(end: &End, here: &Here<'_>, range: &KeyRange, items: &[Item]) 
     let keys: BTreeSet<String> = by_key.keys().chain(mapped.keys()).cloned().collect();
     let keys = keys.into_iter().filter(|key| !key.contains(CANARY)).map(|key| {
         let (listed, rows) = (by_key.remove(&key).unwrap_or_default(), mapped.remove(&key).unwrap_or_default());
-        of_key(end, here, key, listed, rows)
+        target_items_of_key(end, here, key, listed, rows)
     });
     let keys: Vec<_> = keys.collect();
     let there: Vec<Vec<Item>> = futures::stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
@@ -96,7 +96,7 @@ pub async fn page(end: &End, here: &Here<'_>, range: &KeyRange, items: &[Item]) 
 
 /// Returns the comparison items for the target's versions of one key. They come from the version ID map, or from
 /// inspecting the target if the map and the listing disagree. `listed` is ordered newest first.
-async fn of_key(
+async fn target_items_of_key(
     end: &End,
     here: &Here<'_>,
     key: String,
@@ -112,7 +112,7 @@ async fn of_key(
     };
     let (other, mut rows): (Vec<Mapped>, Vec<Mapped>) = rows.into_iter().partition(differs);
     if !other.is_empty() {
-        let mut known = Known::under(end, here.claim.clone(), here.store.clone(), here.bucket, &key).await?;
+        let mut known = Known::load_with_claim(end, here.claim.clone(), here.store.clone(), here.bucket, &key).await?;
         for row in other {
             known.remove(row.version_id).await?;
         }
@@ -121,7 +121,7 @@ async fn of_key(
     let mapped: BTreeSet<&str> = rows.iter().map(|row| row.remote_id.as_str()).collect();
     if remote != mapped {
         let claim = here.claim.clone();
-        let mut known = Known::under(end, claim, here.store.clone(), here.bucket, &key).await?;
+        let mut known = Known::load_with_claim(end, claim, here.store.clone(), here.bucket, &key).await?;
         let before = rows.iter().map(|row| row.version_id).collect();
         known.learn(&listed, &before).await?;
         rows = known.rows().cloned().collect();

@@ -58,7 +58,7 @@ pub(crate) async fn discard(end: &End, route: &Route, version: &Version, remote_
     let _key = end.keys.lock(&version.key).await;
     let mut known = Known::load(end, route, &version.key).await?;
     if known.of(version.id).is_some_and(|row| row.remote_id == remote_id) {
-        known.allow()?;
+        known.check_lease()?;
         end.target.purge(version, remote_id).await.map_err(Failed::from)?;
         known.remove(version.id).await?;
     }

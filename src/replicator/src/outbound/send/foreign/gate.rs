@@ -181,7 +181,7 @@ impl<E> Gate<E> {
         let opened = tokio::time::timeout(time_limit, open).await;
         let target =
             opened.map_err(|_| Error::Unreachable(format!("no response within {}s", time_limit.as_secs())))??;
-        self.fits(target.has_lock()).await?;
+        self.check_object_lock(target.has_lock()).await?;
         target.sweep(&settings.prefix, canary.now_millis).await;
         let end = End::new(target, settings.link.clone(), self.journal.clone(), self.clock.clone());
         Ok((settings, Arc::new(end)))
@@ -193,7 +193,7 @@ impl<E> Gate<E> {
     }
 
     /// Fails if the rule replicates retention and legal holds, and the local bucket has Object Lock but the target does not.
-    async fn fits(&self, has_lock_there: bool) -> Result<(), Error> {
+    async fn check_object_lock(&self, has_lock_there: bool) -> Result<(), Error> {
         let rule = self.view.borrow().rule.clone();
         if !rule.replicate.object_lock || has_lock_there {
             return Ok(());
@@ -228,7 +228,7 @@ impl<E> Gate<E> {
             if sweeps_at.take_if(|at| *at <= Instant::now()).is_some() {
                 end.target.sweep(&opened.prefix, self.clock.now_millis()).await;
             }
-            match end.take_found() {
+            match end.take_target_error() {
                 Some(Error::Denied(_)) if tried_at.elapsed() >= DENIED_EVERY => {
                     tried_at = Instant::now();
                     if let Err(unfit @ Error::Unfit { .. }) = end.target.try_again(&self.canary(opened)).await {
@@ -249,7 +249,7 @@ impl<E> Gate<E> {
             let checked = checked.unwrap_or_else(|_| Err(Error::Unreachable("the health check timed out".into())));
             match checked {
                 Ok(has_lock) if has_lock == end.target.has_lock() => {
-                    if let Err(e @ Error::Unfit { .. }) = self.fits(has_lock).await {
+                    if let Err(e @ Error::Unfit { .. }) = self.check_object_lock(has_lock).await {
                         return Some(e);
                     }
                     failures = 0;

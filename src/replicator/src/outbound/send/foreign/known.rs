@@ -35,7 +35,7 @@ pub struct Known<'a> {
 impl<'a> Known<'a> {
     /// Loads a key's entries from the journal's map of local to target version IDs.
     pub(crate) async fn load(end: &'a End, route: &Route, key: &str) -> Result<Known<'a>, Failed> {
-        Known::under(end, route.claim.clone(), route.local_store(), &route.bucket, key).await
+        Known::load_with_claim(end, route.claim.clone(), route.local_store(), &route.bucket, key).await
     }
 
     /// Creates the key's state from only its newest version at the target, which is enough to send the next version.
@@ -58,7 +58,7 @@ impl<'a> Known<'a> {
         self.rows.values().max_by_key(|row| row.born).filter(|_| self.has_looked && self.strays.is_empty())
     }
 
-    pub(crate) async fn under(
+    pub(crate) async fn load_with_claim(
         end: &'a End,
         claim: Arc<LinkClaim>,
         store: Arc<dyn Store>,
@@ -88,7 +88,7 @@ impl<'a> Known<'a> {
         self.claim.epoch
     }
     /// Checks that this process still holds the link's lease. Nothing may be sent without it.
-    pub(crate) fn allow(&self) -> Result<(), Failed> {
+    pub(crate) fn check_lease(&self) -> Result<(), Failed> {
         if self.claim.is_held() { Ok(()) } else { Err(Failed::NotOwned) }
     }
 
@@ -105,7 +105,7 @@ impl<'a> Known<'a> {
 
     /// Lists the key's versions at the target, unless that was already done, and updates the journal's map of local to target
     /// version IDs. Versions that no longer exist at the target are removed from the map, and replicas found there are added.
-    pub(crate) async fn look(&mut self) -> Result<(), Failed> {
+    pub(crate) async fn refresh_from_target(&mut self) -> Result<(), Failed> {
         if self.has_looked {
             return Ok(());
         }
@@ -116,15 +116,15 @@ impl<'a> Known<'a> {
         Ok(())
     }
 
-    /// Works like [`Known::look`], but needs no request of its own for a key that is new to the target.
-    pub(crate) async fn look_unless_unused(&mut self, prefix: &str) -> Result<(), Failed> {
+    /// Works like [`Known::refresh_from_target`], but needs no request of its own for a key that is new to the target.
+    pub(crate) async fn refresh_unless_unused(&mut self, prefix: &str) -> Result<(), Failed> {
         if self.rows.is_empty() && !self.has_looked {
             let end = self.end;
             let lowest = end.keys.lowest_of_at_least(super::unused_keys::BUSY_KEYS);
             let list = |after: String| async move { keys_after(&end.target, prefix, &after).await };
             self.has_looked = end.unused.contains(self.epoch(), prefix, &self.key, lowest, list).await;
         }
-        self.look().await
+        self.refresh_from_target().await
     }
 
     /// Returns a version's ID at the target if the version exists there but is missing from the target's listings. Deletes
@@ -152,7 +152,8 @@ impl<'a> Known<'a> {
         let (markers, objects): (Vec<_>, Vec<_>) = self.unknown(listed).into_iter().partition(|s| s.is_marker);
         for object in objects {
             let Some(head) = self.end.target.head(&self.key, &object.remote_id).await? else { continue };
-            let identity = if head.identity.is_some() { head.identity } else { self.by_id(object).await? };
+            let identity =
+                if head.identity.is_some() { head.identity } else { self.identify_by_version_id(object).await? };
             let Some(identity) = identity else { continue };
             if self.is_stray(object, identity.version_id).await? {
                 self.strays.push((identity.version_id, object.remote_id.clone()));
@@ -172,7 +173,7 @@ impl<'a> Known<'a> {
 
     /// Identifies the local version of a target object that lacks isthmus's metadata, by its version ID. That works if
     /// the target has kept the local ID, or the version was restored from the target.
-    async fn by_id(&self, object: &RemoteVersion) -> Result<Option<Identity>, Failed> {
+    async fn identify_by_version_id(&self, object: &RemoteVersion) -> Result<Option<Identity>, Failed> {
         let id = version_id_of(&self.key, &object.remote_id);
         if id.is_null() || self.end.target.is_mirror() {
             return Ok(None);
@@ -193,11 +194,11 @@ impl<'a> Known<'a> {
     }
 
     /// Deletes the duplicate copies of a version at the target, except the one with the version ID `but`.
-    pub(crate) async fn sweep(&mut self, version: &Version, but: &str) -> Result<(), Failed> {
+    pub(crate) async fn delete_duplicates(&mut self, version: &Version, but: &str) -> Result<(), Failed> {
         let (of_it, others) = std::mem::take(&mut self.strays).into_iter().partition(|(id, _)| *id == version.id);
         self.strays = others;
         for (_, remote_id) in of_it.into_iter().filter(|(_, remote_id)| remote_id != but) {
-            self.allow()?;
+            self.check_lease()?;
             if version.is_live() {
                 self.end.remove_duplicate(version, &remote_id).await?;
             } else {

@@ -75,7 +75,7 @@ pub(super) async fn push(end: &End, route: &Route, settings: &Settings, change: 
     for id in outdated {
         known.remove(id).await?;
     }
-    known.allow()?;
+    known.check_lease()?;
     match (held, source) {
         (Some(held), Some(_)) if is_delete(version) => end.target.purge(version, &held.remote_id).await?,
         (Some(held), Some(source)) if position == Some(Ordering::Equal) && !end.target.differs(&held, version) => {
@@ -94,7 +94,7 @@ pub(super) async fn push(end: &End, route: &Route, settings: &Settings, change: 
             match send::version(end, route, settings, &mut known, version).boxed().await {
                 // Azure overwrites neither an archived blob nor one whose retention has ended, but deletes both.
                 Err(Failed::S3(error)) if protection(&error).is_some() => {
-                    known.allow()?;
+                    known.check_lease()?;
                     end.target.purge(version, &held.remote_id).await?;
                     send::version(end, route, settings, &mut known, version).boxed().await?;
                 }

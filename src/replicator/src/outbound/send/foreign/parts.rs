@@ -33,7 +33,7 @@ impl PartSender<'_> {
     }
 
     async fn send(&self, part: &Part, body: &mut BodyReader) -> Result<(String, u64), Failed> {
-        self.known.allow()?;
+        self.known.check_lease()?;
         Ok((self.end.target.send_part(self.version, self.upload_id, part, body).await?, part.size_bytes))
     }
 

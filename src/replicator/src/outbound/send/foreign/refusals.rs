@@ -32,7 +32,7 @@ impl End {
             return Failure::Refused(Why::new(Reason::Rejected, advice(protection, self.target.is_mirror(), error)));
         }
         if matches!(error, Error::Denied(_)) {
-            self.suspect(error);
+            self.request_health_check(error);
             return Failure::Denied(why(Reason::Rejected, error));
         }
 
@@ -41,7 +41,7 @@ impl End {
         match probed {
             Ok(()) => Failure::Refused(why(Reason::Rejected, error)),
             Err(of_target) => {
-                self.suspect(&of_target);
+                self.request_health_check(&of_target);
                 Failure::Retryable(why(Reason::Unavailable, error))
             }
         }

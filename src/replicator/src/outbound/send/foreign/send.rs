@@ -28,7 +28,7 @@ pub(crate) async fn version(
     let Some(version) = route.prepared(settings, version).await? else { return Ok(()) };
     let version = &*version;
     let birth = version.birth.as_ref().expect("only versions with a creation record are sent");
-    known.allow()?;
+    known.check_lease()?;
     if birth.encryption.is_some() && !birth.is_sealed_by_store() {
         let why = "objects encrypted with a customer-provided key (SSE-C) cannot be sent to an external S3 target; exclude this object from the rule";
         return Err(s3::Error::Refused(why.into()).into());
@@ -70,7 +70,7 @@ pub(crate) async fn version(
     let state = if needs_update { 0 } else { state(settings, version) };
     let row = Mapped { key, version_id: version.id, remote_id, born, state };
     known.set(row.clone()).await?;
-    known.sweep(version, &row.remote_id).await?;
+    known.delete_duplicates(version, &row.remote_id).await?;
     if needs_update {
         update(end, settings, known, version, version).await?;
     }
@@ -142,7 +142,7 @@ async fn parts(
     } else {
         sender.in_order(&birth.parts, body).await?
     };
-    known.allow()?;
+    known.check_lease()?;
     let remote_id = end.target.end_upload(version, &upload_id, &sent).await?;
     end.journal.set_upload(&end.link, known.epoch(), (&version.key, version.id), None).await?;
     Ok(remote_id)
@@ -157,7 +157,7 @@ async fn upload_of(end: &End, version: &Version) -> Result<Option<String>, Faile
 /// Aborts the incomplete multipart upload of a version that has been deleted.
 pub(crate) async fn forget_upload(end: &End, known: &Known<'_>, version: &Version) -> Result<(), Failed> {
     if let Some(id) = upload_of(end, version).await? {
-        known.allow()?;
+        known.check_lease()?;
         end.target.abort_upload(&version.key, &id).await?;
         end.journal.set_upload(&end.link, known.epoch(), (&version.key, version.id), None).await?;
     }
@@ -166,13 +166,13 @@ pub(crate) async fn forget_upload(end: &End, known: &Known<'_>, version: &Versio
 
 /// Aborts multipart uploads from before the last restart whose version is already at the target or was deleted here. Other
 /// uploads resume when their version is sent. Only uploads recorded in the journal are considered.
-pub(crate) async fn reap(end: &End, route: &Route) -> Result<(), Failed> {
+pub(crate) async fn abort_stale_uploads(end: &End, route: &Route) -> Result<(), Failed> {
     for Upload { key, version_id, upload_id } in end.journal.uploads(&end.link).await? {
         let version = route.store.stat(&route.bucket, &key, version_id).await?;
         let known = Known::load(end, route, &key).await?;
         let is_wanted = known.of(version_id).is_none() && version.is_some_and(|v| v.is_live());
         if !is_wanted {
-            known.allow()?;
+            known.check_lease()?;
             end.target.abort_upload(&key, &upload_id).await?;
             end.journal.set_upload(&end.link, route.claim.epoch, (&key, version_id), None).await?;
         }

@@ -102,7 +102,7 @@ impl Importer {
 
 /// Reports a missing source bucket as unavailable, because the link takes [`Error::NoSuchBucket`] to mean that the
 /// local bucket is gone.
-fn of_source(error: Error) -> Error {
+fn map_source_error(error: Error) -> Error {
     match error {
         Error::NoSuchBucket(name) => Error::Unavailable(format!("bucket {name} does not exist at the source")),
         error => error,
@@ -121,7 +121,7 @@ impl Source for Importer {
         let mut bucket_id = self.bucket_id.subscribe();
         let external = self.remote.open().await?;
         let mut batch = tokio::select! {
-            batch = external.changes(&self.source_bucket, cursor, limit) => batch.map_err(of_source)?,
+            batch = external.changes(&self.source_bucket, cursor, limit) => batch.map_err(map_source_error)?,
             _ = bucket_id.changed() => return Err(Error::NoSuchBucket(self.bucket.clone())),
         };
         // The mass-delete brake would count the tombstones of overwritten objects as deletes.
@@ -132,7 +132,7 @@ impl Source for Importer {
         Ok(batch)
     }
     async fn head(&self, _: &str) -> Result<Cursor, Error> {
-        self.remote.open().await?.head(&self.source_bucket).await.map_err(of_source)
+        self.remote.open().await?.head(&self.source_bucket).await.map_err(map_source_error)
     }
     async fn backlog(&self, _: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
         self.remote.open().await?.backlog(&self.source_bucket, cursor, interest).await
@@ -151,7 +151,7 @@ impl Source for Importer {
     }
     async fn register(&self, _: &str, _: &str, _: bool) -> Result<Option<Cursor>, Error> {
         self.check_migration().await?;
-        self.remote.open().await?.register(&self.source_bucket, &self.rule_uid, false).await.map_err(of_source)
+        self.remote.open().await?.register(&self.source_bucket, &self.rule_uid, false).await.map_err(map_source_error)
     }
     async fn commit(&self, _: &str, _: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
         self.remote.open().await?.commit(&self.source_bucket, &self.rule_uid, cursor, floor).await

@@ -3,7 +3,7 @@
 //! flight.
 use super::{Pushed, Route, push_error, push_result};
 use crate::outbound::send::copy_order::Turn;
-use crate::outbound::send::open_reads::holding;
+use crate::outbound::send::open_reads::with_permit;
 use crate::outbound::send::order::Passage;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::{StreamExt, stream};
@@ -122,12 +122,12 @@ impl ChunkedPush<'_> {
         if let Some(range) = self.layout.range(number).filter(|range| turn.may_refer(range.clone())) {
             let outgoing = Outgoing { portion, ..self.route.outgoing(slim.clone(), relayed) };
             let unplaced = Passage { placement: None, ..self.passage };
-            match self.route.refer(self.connection, outgoing, range.end - range.start, unplaced).await {
+            match self.route.send_without_data(self.connection, outgoing, range.end - range.start, unplaced).await {
                 Some(answered) => return answered.map_err(push_error),
                 None => turn.release_sources(),
             }
         }
-        let body = Some(self.route.limits.pace(holding(body, (of_link, of_peer))));
+        let body = Some(self.route.limits.pace(with_permit(body, (of_link, of_peer))));
         let outgoing = Outgoing { body, portion, ..self.route.outgoing(slim, relayed) };
         Transport::of(self.connection).push_with(outgoing, self.passage.priority).await.map_err(push_error)
     }

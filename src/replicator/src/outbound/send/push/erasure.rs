@@ -1,6 +1,6 @@
 //! Keeps an erased object hidden at a peer that gets the removal of its delete marker, but not the deletion of its data.
 //! `link/hiding.rs` makes the decisions.
-use super::{Pushed, Route, own_store_error, push_error};
+use super::{Pushed, Route, local_store_error, push_error};
 use crate::outbound::send::order::Passage;
 use futures::{FutureExt, StreamExt, stream};
 use isthmus_backend::{self as store, FeedBatch};
@@ -103,7 +103,7 @@ impl Route {
         settings: &Settings,
         key: &str,
     ) -> Result<Option<(Hiding, Vec<Version>)>, Pushed> {
-        let history = self.history(key).await.map_err(|e| Pushed::Failed(Failure::Retryable(own_store_error(&e))))?;
+        let history = self.history(key).await.map_err(|e| Pushed::Failed(Failure::Retryable(local_store_error(&e))))?;
         let (hiding, mut objects) = if let Some(erasure) = history.erasure() {
             (erasure.substitute, erasure.objects)
         } else if let Some(received) = history.current().and_then(Hiding::of).filter(|it| !it.is_expiry()) {

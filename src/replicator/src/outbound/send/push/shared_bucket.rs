@@ -48,7 +48,7 @@ impl Route {
         let mut pause = FIRST_PAUSE;
         loop {
             let outgoing = self.outgoing(version.clone(), settings.forward_all);
-            if let Some(answered) = self.refer(connection, outgoing, 0, passage).await {
+            if let Some(answered) = self.send_without_data(connection, outgoing, 0, passage).await {
                 return Some(answered.map_or_else(push_error, push_result));
             }
             let delays_own = passage.slot().is_some_and(|it| it.batch_start < self.limits.order.own_end.load(Relaxed));
