@@ -2,7 +2,6 @@
 //!
 //! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
 //! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
-use super::answer::Suspended;
 use super::cause::ConditionCause;
 use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
@@ -273,6 +272,7 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::answer::Suspended;
     use crate::compat::verdict;
     use crate::fixture as redundancy;
     use crate::{ConditionReport, DriveReport, PeerReport, ProblemReport, RefillReport};

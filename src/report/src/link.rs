@@ -438,7 +438,7 @@ mod tests {
     fn a_standby_link_takes_only_a_measurement_of_the_current_generation() {
         let others = [LinkReport { state: "standby".into(), ..drained() }];
         for (generation, backlog) in [(1, Some(0)), (2, None)] {
-            let mut link = LinkReport { state: "standby".into(), ..LinkReport::default() }.for_generation(generation);
+            let mut link = for_generation(LinkReport { state: "standby".into(), ..LinkReport::default() }, generation);
             link.complete_from(&others);
             assert_eq!((link.backlog_versions, crate::Code::LagUnknown.affects(&link)), (backlog, backlog.is_none()));
         }

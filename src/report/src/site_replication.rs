@@ -157,7 +157,7 @@ impl MemberReport {
     /// Whether buckets, settings and accounts were alike at the last exchange. The links report on the objects.
     pub fn is_in_sync(&self) -> bool {
         let has_accounts = !self.agreed().accounts || self.accounts_lag_seconds == Some(0.0);
-        self.conditions().is_empty()
+        member_conditions(self).is_empty()
             && self.pending.is_empty()
             && self.settings_lag_seconds == Some(0.0)
             && has_accounts
