@@ -42,7 +42,7 @@ pub trait ApiClient: Send + Sync {
 }
 
 /// Whether the store has refused `operation` because it is too old to know it.
-pub fn lacks(operation: &str, error: &Error) -> bool {
+pub fn is_unknown_operation(operation: &str, error: &Error) -> bool {
     matches!(error, Error::Invalid(why) if why.contains(&format!("{operation} {UNKNOWN_OPERATION}")))
 }
 
@@ -170,7 +170,7 @@ macro_rules! operations {
                 let asking = wire!(ask $encoding $form, client, $delivery, ($($argument)*));
                 match asking.await {
                     Ok(reply) => Ok(reply),
-                    $(Err(error) if lacks(wire!(name $encoding $form), &error) => $if_unknown,)?
+                    $(Err(error) if is_unknown_operation(wire!(name $encoding $form), &error) => $if_unknown,)?
                     Err(error) => Err(error),
                 }
             }

@@ -67,7 +67,7 @@ async fn an_earlier_store_yields_the_declared_result() {
     assert!(store.passes().await.unwrap().is_empty());
     assert!(store.completeness(None).await.unwrap().is_none());
     assert!(store.migrations().await.unwrap().is_empty());
-    assert!(lacks("Consumers", &store.consumers().await.unwrap_err()));
+    assert!(is_unknown_operation("Consumers", &store.consumers().await.unwrap_err()));
 
     let expected = ["Locations", "Passes"].map(|name| (name.to_owned(), "null".to_owned()));
     assert_eq!(*store.requests.lock().unwrap(), expected);
