@@ -176,7 +176,7 @@ impl View<'_> {
         let suspended = doc.is_some_and(|s| s.suspend);
         all.push(ready(&all, suspended, "Ready"));
         all.push(self.certificates());
-        let (redundant, tolerated_drive_failures) = redundancy(site_safety(&self.report));
+        let (redundant, tolerated_drive_failures) = redundancy(site_safety(self.report));
         let findings = state.findings();
         all.extend([redundant, drives_online(self.report, &findings), healthy(&findings)]);
         all.extend(buckets_scanned(self.report));
