@@ -5,7 +5,7 @@
 //!
 //! While any request is late, the watchdog probes all drives once a second. Testing every link that often would cost the primary
 //! 4 Mbit/s for each other node, so a link that has passed is trusted for a while. A link over which this node moves hardly any
-//! data is not tested at all, as when the other nodes transfer the bodies.
+//! data is trusted for longer, as when the other nodes transfer the bodies.
 use super::connection::{Connection, UntilReply};
 use super::message::{Request, ShardOp};
 use bytes::Bytes;
@@ -24,6 +24,8 @@ const TICK: Duration = Duration::from_millis(25);
 const TICK_BYTES_MIN: u64 = 50_000;
 /// For how long a link that has passed a test is not tested again.
 const TRUSTED_FOR: Duration = Duration::from_secs(10);
+/// The same for a link without shard traffic. It is still tested, because a slow primary only hands over if most links are slow.
+const IDLE_TRUSTED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct SpeedTest {
@@ -61,9 +63,9 @@ impl SpeedTest {
             drop(self.passed_at.lock().await);
             return None;
         };
-        let is_trusted = passed_at.is_some_and(|at| at.elapsed() < TRUSTED_FOR);
         let is_in_use = self.demanded_bytes.load(Ordering::Relaxed) >= TEST_BYTES as u64;
-        if is_trusted || !is_in_use {
+        let trusted_for = if is_in_use { TRUSTED_FOR } else { IDLE_TRUSTED_FOR };
+        if passed_at.is_some_and(|at| at.elapsed() < trusted_for) {
             return None;
         }
 
@@ -104,14 +106,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_link_is_only_tested_once_it_was_asked_to_carry_as_much_as_a_test() {
+    async fn a_link_that_carries_less_than_a_test_is_trusted_for_longer() {
         let test = SpeedTest::default();
-        for _ in 0..2 {
-            test.note_demand(TEST_BYTES - 1);
-            assert_eq!(test.time(async {}).await, None);
-            test.note_demand(1);
-            assert_eq!(test.time(async {}).await, Some(false));
-            advance(TRUSTED_FOR).await;
-        }
+        assert_eq!(test.time(async {}).await, Some(false));
+
+        advance(TRUSTED_FOR).await;
+        test.note_demand(TEST_BYTES - 1);
+        assert_eq!(test.time(async {}).await, None);
+        test.note_demand(1);
+        assert_eq!(test.time(async {}).await, Some(false));
+
+        advance(IDLE_TRUSTED_FOR).await;
+        assert_eq!(test.time(async {}).await, Some(false));
     }
 }
