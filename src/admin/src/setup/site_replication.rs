@@ -286,7 +286,10 @@ impl SiteReplication<'_> {
                 None => recovery_window::days(&group.spec.recovery_window).max(site_days),
             };
             group.spec.recovery_window = days.map(|days| format!("{days}d"));
-            let has_windows = |peer: &SitePeer| self.local.require(Capability::Recovery, |it| *it == peer.name).is_ok();
+            let reports = (self.local.report)().peers;
+            let has_windows = |peer: &SitePeer| {
+                !reports.iter().any(|it| it.peer == peer.name && Capability::Recovery.is_missing_at(it))
+            };
             let is_new = |peer: &SitePeer| members.iter().all(|member| member.peer != peer.name) && has_windows(peer);
             let options = |it: &SitePeer| group.options_for_peer(it.direction, is_new(it), own.external.is_some());
             let options = group.spec.peers.iter().map(|it| (it.name.clone(), options(it))).collect();
