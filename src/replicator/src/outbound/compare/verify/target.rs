@@ -54,6 +54,7 @@ impl Comparison {
         let Some(remote_id) = replica::locate(end, route, &version).await? else { return Ok(None) };
         // An external store's record has no metadata until the object has been read.
         let version = match self.store.prepare(&self.bucket, &version).await {
+            Ok(Some(prepared)) if !is_same_write(&prepared, &version) => return Ok(None),
             Ok(prepared) => prepared.unwrap_or(version),
             Err(isthmus_backend::Error::NoSuchVersion) => return Ok(None),
             Err(error) => return Ok(Some((0, unreadable_here(&error)))),
@@ -86,9 +87,8 @@ impl Comparison {
     }
 
     async fn is_unchanged(&self, version: &Version) -> Result<bool, Error> {
-        let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
         let now = self.store.stat(&self.bucket, &version.key, version.id).await?;
-        Ok(now.is_some_and(|now| now.is_live() && order(&now) == order(version)))
+        Ok(now.is_some_and(|now| is_same_write(&now, version)))
     }
 
     /// Replaces a replica of which `part` differs, if this comparison repairs.
@@ -109,6 +109,12 @@ impl Comparison {
             Err(error) => differs(&format!("it was deleted there, but not resent: {error}")),
         }
     }
+}
+
+/// Whether `now` is still the live write that `earlier` was. A null version can be overwritten under the same ID.
+fn is_same_write(now: &Version, earlier: &Version) -> bool {
+    let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
+    now.is_live() && order(now) == order(earlier)
 }
 
 fn unreadable_here(error: &isthmus_backend::Error) -> Verdict {
