@@ -2,7 +2,7 @@
 name: isthmus
 
 x-site: &site
-  image: isthmus:0.3.0
+  image: isthmus:0.4.0
   pull_policy: never    # load or build it first
   environment:
     ISTHMUS_ACCESS_KEY: admin
