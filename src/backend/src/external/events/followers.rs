@@ -42,6 +42,8 @@ pub(super) enum Subscription {
     Working,
     /// The subscription is unconfirmed until the bucket's next event arrives.
     Unproven,
+    /// The subscription has just been removed. Its last events may still be in the queue, so they confirm nothing.
+    Withdrawn,
     /// The bucket sends only some of its events, so no event can confirm the subscription.
     Partial,
     /// The bucket sends no events. The text has the remedy.
@@ -71,7 +73,7 @@ impl Follower {
         if status.error.is_none() {
             match &*self.subscription.lock() {
                 Subscription::Working => {}
-                Subscription::Unproven | Subscription::Partial => status.source = None,
+                Subscription::Unproven | Subscription::Withdrawn | Subscription::Partial => status.source = None,
                 Subscription::Missing(remedy) => status.error = Some(remedy.clone()),
             }
         }
@@ -84,6 +86,11 @@ impl Follower {
 
     pub fn is_unproven(&self) -> bool {
         *self.subscription.lock() == Subscription::Unproven
+    }
+
+    /// Whether it is not known yet if the bucket sends its events.
+    pub fn is_in_doubt(&self) -> bool {
+        matches!(*self.subscription.lock(), Subscription::Unproven | Subscription::Withdrawn)
     }
 
     pub fn set_subscription(&self, subscription: Subscription) {

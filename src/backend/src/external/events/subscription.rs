@@ -87,7 +87,9 @@ impl Reading {
             Route::Absent => follower.set_subscription(Subscription::Missing(destination.remedy())),
             Route::Partial => follower.set_subscription(Subscription::Partial),
             // The earlier events came by a route that is gone, so they say nothing about the entries that remain.
-            Route::Unknown if self.previous == Some(Route::Direct) => follower.set_subscription(Subscription::Unproven),
+            Route::Unknown if self.previous == Some(Route::Direct) => {
+                follower.set_subscription(Subscription::Withdrawn)
+            }
             Route::Unknown => follower.await_event(),
             Route::Direct if self.is_new => follower.await_event(),
             // The scan that follows the start of the feed covers the time before.
@@ -103,7 +105,7 @@ async fn scan_until_proven(follower: &Follower, pause: Duration, every: Duration
     let end = Instant::now() + pause;
     while Instant::now() < end {
         sleep_until(end.min(Instant::now() + every)).await;
-        if follower.is_unproven() {
+        if follower.is_in_doubt() {
             follower.hints.rescan();
         }
     }
@@ -152,6 +154,7 @@ impl Events {
 #[cfg(test)]
 mod tests {
     use super::super::followers::Followers;
+    use super::super::record::HintKind;
     use super::super::{Hint, Hints};
     use super::*;
     use std::sync::Arc;
@@ -171,14 +174,18 @@ mod tests {
         let read = |previous, route| {
             Reading { route, previous, was_just_subscribed: false, is_new: false }.apply(follower, &queue);
         };
+        let event = || Hint { key: "cat.jpg".into(), store_id: None, kind: HintKind::Created };
 
         read(None, Route::Direct);
-        assert!(!follower.is_unproven());
+        assert!(!follower.is_in_doubt());
         read(Some(Route::Direct), Route::Unknown);
-        assert!(follower.is_unproven());
+        follower.deliver(event());
+        assert!(follower.is_in_doubt(), "the event may have been sent before the change");
 
-        follower.confirm_subscription();
         read(Some(Route::Unknown), Route::Unknown);
-        assert!(!follower.is_unproven());
+        assert!(follower.is_in_doubt());
+        follower.deliver(event());
+        read(Some(Route::Unknown), Route::Unknown);
+        assert!(!follower.is_in_doubt());
     }
 }
