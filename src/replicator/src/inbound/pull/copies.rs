@@ -30,7 +30,19 @@ const BUCKETS_AT_ONCE: usize = 4;
 fn restore_journal_keys(rule: &Rule) -> [String; 2] {
     // A rule that selects by tags has copied only some of the keys, so its copy cannot stand for another one.
     let part = if rule.filter.tags.is_empty() { String::new() } else { format!("-of-{}", rule.name) };
+    journal_keys(rule, &part)
+}
+
+fn journal_keys(rule: &Rule, part: &str) -> [String; 2] {
     ["restoring-copy", "restored-copy"].map(|mark| format!("{mark}{part}/{}/{}", rule.bucket, rule.filter.prefix))
+}
+
+/// Returns when a restore of a rule's keys last began, and last completed. A restore from a copy of all keys also brings
+/// back those that the rule selects by their tags.
+fn restore_times(rule: &Rule, time_of: impl Fn(&str) -> u64) -> [u64; 2] {
+    let [begun, complete] = restore_journal_keys(rule);
+    let [_, all_complete] = journal_keys(rule, "");
+    [time_of(&begun), time_of(&complete).max(time_of(&all_complete))]
 }
 
 impl Site {
@@ -56,7 +68,7 @@ impl Site {
         if set.foreign.is_empty() {
             return BTreeSet::new();
         }
-        let times = |rule: &Rule| restore_journal_keys(rule).map(|mark| self.comparer.refill.fetched_after(&mark));
+        let times = |rule: &Rule| restore_times(rule, |mark| self.comparer.refill.fetched_after(mark));
         let selected = pull::copies(&set, &self.name).filter(|(rule, _)| selects(rule, times(rule)));
         selected.map(|(_, copy)| copy.peer.clone()).collect()
     }
@@ -261,5 +273,12 @@ mod tests {
         assert_eq!(restore_journal_keys(&whole("azure")), restore_journal_keys(&whole("google")));
         assert_ne!(restore_journal_keys(&tagged("azure")), restore_journal_keys(&whole("google")));
         assert_ne!(restore_journal_keys(&tagged("azure")), restore_journal_keys(&tagged("google")));
+
+        let complete_after = |restored: Rule, asked: Rule| {
+            let marks = restore_journal_keys(&restored);
+            restore_times(&asked, |mark| if marks.iter().any(|it| it == mark) { 7 } else { 0 })[1]
+        };
+        assert_eq!(complete_after(whole("google"), tagged("azure")), 7);
+        assert_eq!(complete_after(tagged("azure"), whole("google")), 0);
     }
 }
