@@ -36,7 +36,7 @@ pub struct Snapshot {
 pub struct AcceptedSpec {
     /// The generation, which increases with each change of the spec.
     pub generation: u64,
-    /// The resource and its location as JSON (`StoredDocument` in `rule/judge.rs`).
+    /// The resource and its location as JSON (`StoredDocument` in `judge.rs`).
     pub spec: String,
 }
 
