@@ -100,7 +100,7 @@ impl Events {
     /// Whether a bucket's feed works, and only an event can show that the bucket sends to it.
     pub(super) fn awaits_proof(&self, bucket: &str) -> bool {
         let followers = self.followers.of(bucket);
-        followers.first().is_some_and(|it| it.has_feed() && it.is_in_doubt() && it.status().error.is_none())
+        followers.first().is_some_and(|it| it.has_feed() && it.is_unproven() && it.status().error.is_none())
     }
 
     /// Returns the factor for the timers of each bucket.
