@@ -30,22 +30,27 @@ pub(super) fn mesh(report: &SiteReport) -> String {
         let at = (middle.0 + 160.0 * angle.cos(), middle.1 + 70.0 * angle.sin());
         let links = || report.links.iter().filter(|l| l.peer == peer.peer && !is_standby(l));
         let lag = links().max_by(|a, b| a.by_lag(b)).map_or("no link".into(), verdict::lag);
-        let (tone, lag) = if peer.is_up {
-            (worst_state(links()).map_or(Tone::Idle, State::tone), lag)
+        let (tone, texts) = if peer.is_up {
+            (worst_state(links()).map_or(Tone::Idle, State::tone), vec![lag])
         } else {
-            (Tone::Bad, format!("{}, {lag}", State::Unreachable))
+            (Tone::Bad, vec![State::Unreachable.to_string(), lag])
         };
         let class = class(tone);
 
-        let half = ((at.0 + middle.0) / 2.0, (at.1 + middle.1) / 2.0 - 6.0);
-        let name = escaped(&peer.peer);
         let _ = write!(
             lines,
-            "<line class=\"{class}\" x1=\"{:.0}\" y1=\"{:.0}\" x2=\"{:.0}\" y2=\"{:.0}\"/><text class=\"lag\" x=\"{:.0}\" y=\"{:.0}\">{lag}</text>",
-            middle.0, middle.1, at.0, at.1, half.0, half.1
+            "<line class=\"{class}\" x1=\"{:.0}\" y1=\"{:.0}\" x2=\"{:.0}\" y2=\"{:.0}\"/>",
+            middle.0, middle.1, at.0, at.1
         );
+        // Two texts are too wide for the space between the circles, so the second stands below the line.
+        let half = ((at.0 + middle.0) / 2.0, (at.1 + middle.1) / 2.0);
+        for (text, offset) in texts.iter().zip([-6.0, 16.0]) {
+            let _ = write!(lines, "<text class=\"lag\" x=\"{:.0}\" y=\"{:.0}\">{text}</text>", half.0, half.1 + offset);
+        }
+
+        let name = escaped(&peer.peer);
         node(&mut nodes, at, class, &name);
-        labels.push(format!("{name} {lag}"));
+        labels.push(format!("{name} {}", texts.join(", ")));
     }
     node(&mut nodes, middle, "own", &escaped(&report.site));
     format!(
