@@ -3,7 +3,10 @@
 //! The live records of the segment are appended to the log again, version by version ([`Effect::Restate`]), and then
 //! the segment is deleted. The committer rewrites a few versions between its batches, so client requests are only
 //! delayed briefly.
+mod entries;
 mod salvage;
+
+pub use entries::RestatedVersion;
 
 use super::commit::{CommitBatch, Committer};
 use super::index::{Staged, rows};
@@ -14,60 +17,18 @@ use super::log::segment::LogEntry;
 use super::planted::{self, Planted};
 use super::reclaim::ReclaimMessage;
 use super::{Error, Lsn, Space, log};
-use bytes::Bytes;
-use std::collections::BTreeMap;
+use entries::{EntrySummary, Overwrite, versions_of};
 use std::sync::atomic::Ordering;
-use storage_model::quorum::participant::{Effect, VersionState};
-use storage_model::record::BucketId;
+use storage_model::quorum::participant::Effect;
 use storage_model::record::description::ErasedKeys;
-use storage_model::version::{Ballot, VersionId};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
-use uuid::Uuid;
 
 /// How many bytes of a segment one step of compaction rewrites.
 const STEP_BYTES: u64 = 512 << 10;
 /// How many bytes of old segments are compacted for each byte of log entries that garbage-collect a version. Such
 /// entries then take about an eighth of the log at most.
 const COPIED_PER_FORGOTTEN_BYTE: u64 = 8;
-
-/// A version with entries in the log segment that is being compacted. Its state is rewritten at the end of the log.
-pub struct RestatedVersion {
-    pub(super) bucket: BucketId,
-    pub(super) key: String,
-    pub(super) id: VersionId,
-    /// `None` if the version is only logged again to remove its description, before the segment is compacted.
-    entries: Option<Entries>,
-}
-
-impl RestatedVersion {
-    pub(super) fn without_description((bucket, key, id): (BucketId, String, VersionId)) -> Self {
-        RestatedVersion { bucket, key, id, entries: None }
-    }
-}
-
-/// A summary of one version's entries in the segment that is being compacted.
-#[derive(Default)]
-struct Entries {
-    shards: Vec<(Uuid, Bytes)>,
-    /// Whether one of the entries says that the version was garbage-collected.
-    was_forgotten: bool,
-    /// The highest ballot among the write attempts that the entries refer to.
-    highest: Option<Ballot>,
-    last: Lsn,
-}
-
-impl Entries {
-    /// Whether a later write of a null version has superseded these entries. Its ack also supersedes them when the
-    /// index is rebuilt (rule 17). Rewriting them would keep one entry for every overwrite.
-    fn are_overwritten(&self, state: &VersionState) -> bool {
-        let [(newest, is_flagged)] = &state.records[..] else { return false };
-        // Only a version that is dated by its ballot is newer than all attempts below it.
-        let hides_all = newest.version.birth.as_ref().is_some_and(|birth| birth.order.hlc >= newest.ballot);
-        let is_later = self.highest < Some(newest.ballot) && state.place > Some(self.last);
-        state.id.is_null() && state.aborts.is_empty() && (*is_flagged || newest.acked) && hides_all && is_later
-    }
-}
 
 /// The compaction of one log segment, run in steps. Other operations may run between steps, and it can be abandoned
 /// after any step.
@@ -225,7 +186,7 @@ impl LocalDrive {
     async fn read_part(&self, mut reader: SegmentReader) -> Result<Step, Error> {
         let incarnation = self.id();
         let read = self.files().blocking(move |files| {
-            let found = reader.read(&*files.disk, incarnation, STEP_BYTES);
+            let found = reader.read_as(&*files.disk, incarnation, STEP_BYTES, EntrySummary::of_short_record);
             found.map(|found| (reader, versions_of(found)))
         });
         let (reader, mut versions) = read.await.map_err(|e| self.corrupt(&e))?;
@@ -250,30 +211,6 @@ impl LocalDrive {
     }
 }
 
-/// Returns each version that these log entries refer to, once, with all inline shards of its entries.
-fn versions_of(found: Vec<ReplayedRecord>) -> Vec<RestatedVersion> {
-    let mut versions: BTreeMap<(BucketId, String, VersionId), Entries> = BTreeMap::new();
-    for ReplayedRecord { lsn, entry: LogEntry { bucket, key, effect }, .. } in found {
-        let entries = versions.entry((bucket, key, effect.version())).or_default();
-        let (highest, shards) = match effect {
-            Effect::Put { record, shards } => (Some(record.ballot), shards),
-            Effect::Abort { ballot, .. } | Effect::Ack { ballot, .. } => (Some(ballot), Vec::new()),
-            // A merged change affects every write attempt of the version.
-            Effect::Join { .. } => (Some(Ballot::from_bits(u64::MAX)), Vec::new()),
-            Effect::Restate { state, shards } => {
-                entries.was_forgotten |= state.is_empty();
-                (state.records.iter().map(|(record, _)| record.ballot).chain(state.aborts).max(), shards)
-            }
-        };
-        entries.shards.extend(shards);
-        (entries.highest, entries.last) = (entries.highest.max(highest), lsn);
-    }
-    versions
-        .into_iter()
-        .map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries: Some(entries) })
-        .collect()
-}
-
 impl Committer {
     pub(super) fn restate(&mut self, segment: u64, versions: Vec<RestatedVersion>) -> Result<(), Error> {
         self.state.check_online()?;
@@ -296,18 +233,25 @@ impl Committer {
         // Earlier segments may still have entries of a garbage-collected version, which an index rebuild must not take
         // for its state.
         let is_oldest = self.log.usage().is_oldest(segment);
-        let wanted: Vec<_> = versions.iter().map(|version| (version.bucket, &*version.key, version.id)).collect();
-        let states = self.index.versions(&wanted).map_err(|e| self.damaged(&e))?;
+        let prefixes: Vec<_> = versions.iter().map(|version| rows::key_prefix(version.bucket, &version.key)).collect();
+        let heads = self.index.heads(&prefixes).map_err(|e| self.damaged(&e))?;
         let shards = versions.iter().flat_map(|version| &version.entries).flat_map(|it| &it.shards);
         let blobs: Vec<_> = shards.map(|(id, _)| *id).collect();
         // The other shards were moved or freed before.
         let live = self.index.shards_in(segment, &blobs).map_err(|e| self.damaged(&e))?;
-        for (RestatedVersion { bucket, key, entries, .. }, state) in versions.into_iter().zip(states) {
-            let Some(mut entries) = entries else { continue };
+
+        for ((version, prefix), head) in versions.into_iter().zip(&prefixes).zip(heads) {
+            let RestatedVersion { bucket, key, id, entries: Some(mut entries) } = version else { continue };
             entries.shards.retain(|(blob, _)| live.contains(blob));
+            // Most entries in a segment of overwrites end here, without a record being decoded.
+            if id.is_null() && entries.are_superseded_by(head.as_deref().and_then(Overwrite::in_head)) {
+                continue;
+            }
+
+            let state = self.index.load_version_from_head(prefix, head, &key, id).map_err(|e| self.damaged(&e))?;
             // If this segment does not record the version's garbage collection, a later one does.
-            let is_forgotten = state.is_empty() && (is_oldest || !entries.was_forgotten);
-            if entries.shards.is_empty() && (is_forgotten || entries.are_overwritten(&state)) {
+            let is_forgotten = entries.shards.is_empty() && state.is_empty() && (is_oldest || !entries.was_forgotten);
+            if is_forgotten || entries.are_superseded_by(Overwrite::in_state(&state)) {
                 continue;
             }
             let entry = LogEntry { bucket, key, effect: Effect::Restate { state, shards: entries.shards } };

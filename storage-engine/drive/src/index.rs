@@ -427,14 +427,9 @@ impl Index {
         self.load_version_from_head(&prefix, self.table.get(&prefix)?, key, id)
     }
 
-    /// Loads the full states of several versions in one pass over the index.
-    pub(crate) fn versions(&self, wanted: &[(BucketId, &str, VersionId)]) -> Result<Vec<VersionState>, Error> {
-        let prefixes: Vec<_> = wanted.iter().map(|(bucket, key, _)| rows::key_prefix(*bucket, key)).collect();
-        let heads = prefixes.iter().zip(self.table.get_many(&prefixes)?);
-        heads
-            .zip(wanted)
-            .map(|((prefix, head), (_, key, id))| self.load_version_from_head(prefix, head, key, *id))
-            .collect()
+    /// Returns the encoded head entries of several keys, in one pass over the index.
+    pub(crate) fn heads(&self, prefixes: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Error> {
+        self.table.get_many(prefixes)
     }
 
     /// Returns those of the blobs whose shards are located in this log segment, in one pass over the index.
@@ -467,7 +462,7 @@ impl Index {
     }
 
     /// Loads the state of one version from its key's head entry or, for a key with many versions, from its own rows.
-    fn load_version_from_head(
+    pub(crate) fn load_version_from_head(
         &self,
         prefix: &[u8],
         head: Option<Vec<u8>>,

@@ -10,6 +10,7 @@ mod short;
 mod tests;
 
 pub use recent::{Decoded, Recent};
+pub use short::RecordSummary;
 
 use crate::version::{Ballot, Encryption, Hlc, Version, VersionId};
 use crate::wire::{self, Borrowed, Fields};

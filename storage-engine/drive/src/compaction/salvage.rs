@@ -30,7 +30,7 @@ impl LocalDrive {
         let _turn = self.wait_for_copy_turn(segment).await;
         while let Some(end) = found.first().map(|first| first.offset + STEP_BYTES) {
             let count = found.partition_point(|record| record.offset < end);
-            let versions = versions_of(found.drain(..count).collect());
+            let versions = versions_of(found.drain(..count).map(Into::into));
             self.reclaim(|answer| ReclaimMessage::Restate(segment, versions, answer)).await?;
         }
         // A shard also fails its checksums if the record has a damaged blob ID. It has then been left behind.

@@ -10,7 +10,7 @@ use crate::log::segment::LogEntry;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_model::quorum::participant::{Effect, KeyView, RestOfKey, VersionState};
-use storage_model::record::{Decoded, EncodedRecord, Recent, Record};
+use storage_model::record::{Decoded, EncodedRecord, Recent, Record, RecordSummary};
 use storage_model::version::{Ballot, Hlc, VersionId};
 
 /// The maximum number of write attempts, including aborted ones, in a key's main index row (its head entry). A key with
@@ -372,6 +372,24 @@ pub fn without_feed(value: &[u8]) -> Option<&[u8]> {
 /// Decodes a key's state from a head entry that [`without_feed`] has stripped of its change feed positions.
 pub fn read_view(mut value: &[u8]) -> Option<KeyView> {
     Some(read_attempts(&mut value, |bytes, acked| Decoded::new(bytes, acked).ok())?.view)
+}
+
+/// If a key has nothing but one write attempt in the short form, returns its summary and its change feed position.
+pub(crate) fn summarize_only_attempt(head: &[u8]) -> Option<(RecordSummary<'_>, Lsn)> {
+    let rest = &mut head.strip_prefix(&[WHOLE])?;
+    if count(rest)? != 1 {
+        return None;
+    }
+    let (is_flagged, bytes) = read_attempt(rest)?;
+    let mut summary = RecordSummary::read(bytes)?;
+    summary.acked |= is_flagged;
+
+    let (aborts, places) = (count(rest)?, count(rest)?);
+    if (aborts, places) != (0, 1) {
+        return None;
+    }
+    let (id, place) = read_id_and_number(rest)?;
+    (id == summary.id && rest.is_empty()).then_some((summary, place))
 }
 
 /// Decodes the record of a key that has exactly one write attempt.

@@ -157,6 +157,17 @@ impl SegmentReader {
     /// # Errors
     /// [`Error::Fault`]: a record is damaged.
     pub fn read(&mut self, disk: &dyn Disk, incarnation: Uuid, bytes: u64) -> Result<Vec<ReplayedRecord>, Error> {
+        self.read_as(disk, incarnation, bytes, |_, _| None)
+    }
+
+    /// Like [`Self::read`], but only decodes the records for which `shortcut` has no result.
+    pub(crate) fn read_as<T: From<ReplayedRecord>>(
+        &mut self,
+        disk: &dyn Disk,
+        incarnation: Uuid,
+        bytes: u64,
+        shortcut: fn(RecordHeader, &Bytes) -> Option<T>,
+    ) -> Result<Vec<T>, Error> {
         // The read-ahead is small, because the next call opens a window of its own.
         let mut window = LogWindow { ahead: bytes as usize / 4, ..LogWindow::open(disk, self.segment, incarnation)? };
         let (mut found, begun) = (Vec::new(), self.offset);
@@ -165,7 +176,10 @@ impl SegmentReader {
             let Some((header, payload)) = window.record(self.offset, lsn)? else {
                 return Err(fault(self.segment, self.offset, lsn));
             };
-            found.push(decode_record(self.segment, self.offset, header, &payload)?);
+            found.push(match shortcut(header, &payload) {
+                Some(record) => record,
+                None => decode_record(self.segment, self.offset, header, &payload)?.into(),
+            });
             self.offset += (HEADER + header.length) as u64;
             self.records.start += 1;
         }

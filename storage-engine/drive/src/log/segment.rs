@@ -234,14 +234,34 @@ fn has_short_kind(record: &EncodedRecord, shards: &[(Uuid, Bytes)]) -> bool {
         && shards.iter().all(|(id, shard)| *id == record.blobs[0].id && !shard.is_empty())
 }
 
+/// The sections of a payload that has one short-form record.
+pub(crate) struct ShortPayload<'a> {
+    /// The position in the change feed and the `acked` flag, if compaction wrote the entry.
+    restated: Option<(Lsn, bool)>,
+    pub record: &'a [u8],
+    /// Empty if the entry has no shard.
+    pub shard: &'a [u8],
+}
+
+impl<'a> ShortPayload<'a> {
+    /// Returns `None` if the payload is of another kind, or is malformed.
+    pub(crate) fn read(kind: u8, payload: &'a [u8]) -> Option<Self> {
+        let mut rest = Plain(payload);
+        let restated = match kind {
+            SHORT_PUT => None,
+            SHORT_RESTATE => Some((rest.number()?, rest.number()? != 0)),
+            _ => return None,
+        };
+        Some(ShortPayload { restated, record: rest.sized()?, shard: rest.0 })
+    }
+}
+
 fn take_short(kind: u8, payload: &Bytes) -> Option<(LogEntry, ShardPlaces)> {
-    let mut rest = Plain(payload);
-    let restated = if kind == SHORT_RESTATE { Some((rest.number()?, rest.number()? != 0)) } else { None };
-    let record = EncodedRecord::from_bytes(rest.sized()?).ok()?;
-    let blob = Some(record.blobs.first()?.id).filter(|_| !rest.0.is_empty());
-    let placed =
-        ShardPlaces { shards: Vec::from_iter(blob.map(|id| (id, payload.len() - rest.0.len(), rest.0.len()))) };
-    let shards = Vec::from_iter(blob.map(|id| (id, payload.slice_ref(rest.0))));
+    let ShortPayload { restated, record, shard } = ShortPayload::read(kind, payload)?;
+    let record = EncodedRecord::from_bytes(record).ok()?;
+    let blob = Some(record.blobs.first()?.id).filter(|_| !shard.is_empty());
+    let placed = ShardPlaces { shards: Vec::from_iter(blob.map(|id| (id, payload.len() - shard.len(), shard.len()))) };
+    let shards = Vec::from_iter(blob.map(|id| (id, payload.slice_ref(shard))));
     let (bucket, key, id) = (record.bucket, record.key().to_owned(), record.id());
     let effect = match restated {
         None => Effect::Put { record, shards },

@@ -5,7 +5,7 @@
 //! data. The short form has no field tags and stores no value twice. It is only used on the drives and is never
 //! extended: any other record uses tagged fields. `storage-engine/README.md` documents the layout.
 use super::{Blob, BucketId, Record};
-use crate::version::{Birth, Hlc, MadeBy, Order, Origin, Part, Version, VersionId, VersionKind};
+use crate::version::{Ballot, Birth, Hlc, MadeBy, Order, Origin, Part, Version, VersionId, VersionKind};
 use crate::wire::Fields;
 use crate::wire::plain::{Plain, put_number, put_sized};
 use std::collections::BTreeMap;
@@ -138,7 +138,6 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
     let rest = &mut Plain(bytes.strip_prefix(&[TAG])?);
     let flags = rest.number().filter(|flags| flags & !FLAGS == 0)?;
     let has = |flag| flags & flag != 0;
-    let hlc = |rest: &mut Plain<'_>| Some(Hlc::from_bits(u64::from_le_bytes(rest.array()?)));
     let (bucket, origin) = (BucketId(Uuid::from_bytes(rest.array()?)), Origin::new(rest.text()?));
     let (k, m, missing, key) = (rest.narrow()?, rest.narrow()?, rest.narrow()?, rest.text()?);
     let id = if has(HAS_ID) { VersionId::from_bytes(rest.array()?) } else { VersionId::NULL };
@@ -175,6 +174,49 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
     })
 }
 
+/// The fields that identify the write attempt of a short-form record. Reading them allocates nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordSummary<'a> {
+    pub bucket: BucketId,
+    pub key: &'a str,
+    pub id: VersionId,
+    /// The timestamp of the version.
+    pub created: Hlc,
+    pub ballot: Ballot,
+    pub acked: bool,
+    /// The ID of the record's only blob.
+    pub blob: Uuid,
+}
+
+impl<'a> RecordSummary<'a> {
+    /// Returns `None` if the bytes do not begin like a short-form record.
+    pub fn read(bytes: &'a [u8]) -> Option<Self> {
+        let rest = &mut Plain(bytes.strip_prefix(&[TAG])?);
+        let flags = rest.number().filter(|flags| flags & !FLAGS == 0)?;
+        let has = |flag| flags & flag != 0;
+
+        let (bucket, _origin) = (BucketId(Uuid::from_bytes(rest.array()?)), rest.sized()?);
+        let (_k, _m, _missing, key) = (rest.number()?, rest.number()?, rest.number()?, rest.text()?);
+        let id = if has(HAS_ID) { VersionId::from_bytes(rest.array()?) } else { VersionId::NULL };
+        let (created, _size, _md5, _crc) = (hlc(rest)?, rest.number()?, rest.take(16)?, rest.take(8)?);
+        let (blob, _first, _pending) = (Uuid::from_bytes(rest.array()?), rest.number()?, rest.number()?);
+
+        if has(HAS_MAPS) {
+            let (_checksums, _headers, _metadata) = (skip_map(rest)?, skip_map(rest)?, skip_map(rest)?);
+        }
+        if has(HAS_BASE) {
+            let (_hlc, _origin, _id) = (hlc(rest)?, rest.sized()?, rest.sized()?);
+        }
+        let ballot = if has(HAS_BALLOT) { hlc(rest)? } else { created };
+        Some(RecordSummary { bucket, key, id, created, ballot, acked: has(ACKED), blob })
+    }
+}
+
+fn hlc(rest: &mut Plain<'_>) -> Option<Hlc> {
+    Some(Hlc::from_bits(u64::from_le_bytes(rest.array()?)))
+}
+
 /// The bytes of an ETag that is an MD5 in lower-case hexadecimal.
 fn parse_md5_etag(etag: &str) -> Option<[u8; 16]> {
     let is_md5 = etag.len() == 32 && etag.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
@@ -198,4 +240,8 @@ fn map(rest: &mut Plain<'_>) -> Option<BTreeMap<String, String>> {
         map.insert(rest.text()?.to_owned(), rest.text()?.to_owned());
     }
     Some(map)
+}
+
+fn skip_map(rest: &mut Plain<'_>) -> Option<()> {
+    (0..rest.number()?).try_for_each(|_| rest.sized().and_then(|_name| rest.sized()).map(drop))
 }

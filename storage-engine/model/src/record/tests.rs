@@ -199,12 +199,19 @@ fn a_record_is_short_exactly_if_nothing_of_it_is_lost() {
         UNSAID[chosen % UNSAID.len()](&mut other);
         for (record, is_short) in [(record, true), (other, false)] {
             let coded = EncodedRecord::from(record.clone());
+            assert_eq!(RecordSummary::read(coded.bytes()), is_short.then(|| summary_of(&record)));
             assert_eq!((coded.has_short_form(), Record::from_bytes(coded.bytes())), (is_short, Ok(record)));
         }
     }
     let bytes = EncodedRecord::from(usual()).bytes().clone();
     assert!((0..bytes.len()).all(|cut| Record::from_bytes(&bytes[..cut]).is_err()));
     assert!(Record::from_bytes(&[&bytes[..], &[0]].concat()).is_err());
+}
+
+fn summary_of(record: &Record) -> RecordSummary<'_> {
+    let Record { bucket, ballot, acked, .. } = *record;
+    let created = record.version.birth.as_ref().unwrap().order.hlc;
+    RecordSummary { bucket, key: record.key(), id: record.id(), created, ballot, acked, blob: record.blobs[0].id }
 }
 
 /// Files of the first format, and the same with fields of a later format at the top (`-newer`) and at every level
