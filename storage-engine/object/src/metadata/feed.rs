@@ -8,6 +8,7 @@ mod end;
 pub(crate) mod floors;
 mod follow;
 pub mod ordered;
+mod recent;
 pub(crate) mod unsent;
 
 use super::bucket::Buckets;
@@ -26,6 +27,7 @@ pub struct Feed {
     turn: AtomicUsize,
     /// Counts the new consumers and the floors that moved back. Either outdates a snapshot of the floors.
     rewinds: AtomicUsize,
+    recent_consumers: recent::RecentConsumers,
     /// The cache of replication destinations and consumer progress.
     deliveries: DeliveryCache,
     activity: activity::Served,
@@ -34,7 +36,7 @@ pub struct Feed {
 
 impl Feed {
     pub(crate) fn new(sets: Arc<Sets>, system: Arc<SystemObjects>, buckets: Arc<Buckets>) -> Self {
-        let (turn, rewinds, deliveries, activity, unsent) = Default::default();
-        Feed { sets, system, buckets, turn, rewinds, deliveries, activity, unsent }
+        let (turn, rewinds, recent_consumers, deliveries, activity, unsent) = Default::default();
+        Feed { sets, system, buckets, turn, rewinds, recent_consumers, deliveries, activity, unsent }
     }
 }

@@ -59,7 +59,7 @@ impl VersionWriter {
         let traced = trace::commit(version.id, traceparent.as_deref());
         // A purge must not fail because the floors of consumers are unknown: its version may then look older than it is,
         // never younger.
-        let floors = self.feed.floors(bucket).await.ok();
+        let floors = self.feed.recent_floors(bucket).await.ok();
         let passed =
             |set: &ErasureSet| floors.map_or_else(|| vec![0; set.drives.len()], |it| it.passed(set, bucket, held));
         let joined = self.sets.join(bucket, version, passed, traceparent).await;

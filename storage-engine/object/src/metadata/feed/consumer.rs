@@ -288,6 +288,7 @@ impl Feed {
             let seen = held.map(|d| d.order);
             let written = self.system.swap_document(&key, seen.as_ref(), after.as_ref().map(to_content).as_ref()).await;
             // A failed write may have taken effect too.
+            self.recent_consumers.clear();
             if after.as_ref().is_some_and(|after| before.is_none_or(|before| after.may_be_behind(&before))) {
                 self.rewinds.fetch_add(1, Ordering::SeqCst);
             }

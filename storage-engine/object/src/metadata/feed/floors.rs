@@ -1,5 +1,6 @@
 //! [`Floors`]: how far the consumers of a bucket have durably processed its change feed, and which versions they have.
 use super::Feed;
+use super::consumer::Consumer;
 use super::unsent::notes::Places;
 use crate::Error;
 use crate::set::ErasureSet;
@@ -26,16 +27,26 @@ impl Feed {
     /// Reads the floors of a bucket's consumers. One that this store does not know counts as nothing read.
     pub(crate) async fn floors(&self, bucket: BucketId) -> Result<Floors, Error> {
         let rewinds = self.rewinds.load(Ordering::SeqCst);
-        let consumers = self.consumers(bucket).await?;
+        Ok(self.floors_of(&self.consumers(bucket).await?, rewinds))
+    }
+
+    /// Like [`Self::floors`], but from a cache. Client requests use it. The removal of tombstones must not.
+    pub(crate) async fn recent_floors(&self, bucket: BucketId) -> Result<Floors, Error> {
+        let rewinds = self.rewinds.load(Ordering::SeqCst);
+        let read = async { Box::pin(self.consumers(bucket)).await };
+        Ok(self.floors_of(&self.recent_consumers.get(bucket, read).await?, rewinds))
+    }
+
+    fn floors_of(&self, consumers: &[Consumer], rewinds: usize) -> Floors {
         let view = self.sets.view();
-        let floors = consumers.into_iter().map(|consumer| {
+        let floors = consumers.iter().map(|consumer| {
             let floor = StoreCursor::parse(consumer.floor.as_ref()).unwrap_or_default();
             let resume = |set: &ErasureSet| {
                 Position::resume(floor.sets.get(&set.id)?, set.logs().set_logs(&set.logs().readable())).ok()
             };
-            (consumer.name, view.with_data().filter_map(|set| Some((set.id, resume(set)?))).collect())
+            (consumer.name.clone(), view.with_data().filter_map(|set| Some((set.id, resume(set)?))).collect())
         });
-        Ok(Floors { consumers: floors.collect(), rewinds })
+        Floors { consumers: floors.collect(), rewinds }
     }
 
     /// Returns a consumer that may lack the current state of this version, or `None` if all have it. Reads the floors

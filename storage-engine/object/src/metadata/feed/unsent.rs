@@ -110,7 +110,7 @@ impl Feed {
             entries.extend(set.logs().entries_of(bucket, &held.version).await?);
         }
         let places: LogPlaces = entries.iter().map(|(drive, logged)| (*drive, logged.lsn)).collect();
-        let floors = self.floors(bucket).await?;
+        let floors = self.recent_floors(bucket).await?;
         let is_sent = consumers.iter().all(|name| has_passed(&floors.places_of(name), &places));
         // A drive that got the state by a repair has a later reading.
         let first = entries.into_iter().map(|(_, logged)| logged.record).min_by_key(|record| reading::of(record));
