@@ -13,24 +13,29 @@ fn request(bucket: &str, key: &str) -> Erase {
     Erase { bucket: bucket.into(), key: key.into(), through_millis: u64::MAX, ..Erase::default() }
 }
 
+/// Runs one step. It waits for the drives that are behind, so the healer must run as it does in a store.
+async fn step(rig: &Rig, request: Erase) -> Erased {
+    let is_done = std::cell::Cell::new(false);
+    let step = async {
+        let done = ask!(rig, Erase(request));
+        is_done.set(true);
+        done
+    };
+    let heal = async {
+        while !is_done.get() {
+            // The pause comes first, so that healing does not change the timing of a short step.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            Box::pin(rig.heal_once()).await;
+        }
+    };
+    tokio::join!(step, heal).0
+}
+
 /// Runs all steps, and adds up their results.
 async fn run(rig: &Rig, mut request: Erase) -> Erased {
     let mut total = Erased::default();
     loop {
-        // A step waits for the drives that are behind, so the healer must run as it does in a store.
-        let is_done = std::cell::Cell::new(false);
-        let step = async {
-            let done = ask!(rig, Erase(request.clone()));
-            is_done.set(true);
-            done
-        };
-        let heal = async {
-            while !is_done.get() {
-                Box::pin(rig.heal_once()).await;
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        let (done, ()) = tokio::join!(step, heal);
+        let done = step(rig, request.clone()).await;
         total.versions += done.versions;
         total.remnants += done.remnants;
         total.later += done.later;
@@ -61,6 +66,29 @@ fn live_and_kept_data_leaves_the_files_and_logs_and_other_keys_stay() {
             rig.heal().await;
             assert_eq!((rig.history(bucket, 9).await.len(), rig.kept(bucket).await), (2, vec![7]));
         }
+    });
+}
+
+/// At a peer, the erasure races with the permanent delete that the first site's erasure replicates.
+#[test]
+fn a_concurrent_permanent_delete_leaves_no_kept_data() {
+    block_on(async {
+        let rig = Rig::with_windows(1).await;
+        for round in 0..80 {
+            let (key, delay) = (format!("key{round}"), round % 3);
+            let version = rig.put(VERSIONED, &key, INLINE).await;
+            let purge = async {
+                for _ in 0..delay {
+                    tokio::task::yield_now().await;
+                }
+                rig.purge(VERSIONED, &version).await;
+            };
+            let after_uploads = step(&rig, request(VERSIONED, &key)).await.next;
+            let versions = Erase { step: after_uploads, ..request(VERSIONED, &key) };
+            let (erased, ()) = tokio::join!(step(&rig, versions), purge);
+            assert_eq!(erased.remaining, [""; 0], "round {round}");
+        }
+        assert_eq!(rig.kept(VERSIONED).await, [0; 0]);
     });
 }
 

@@ -155,12 +155,14 @@ impl VersionEraser<'_> {
 
     /// Frees the kept records of a key.
     async fn erase_kept(&self, key: &str, erased: &mut ErasedKey) -> Result<(), Error> {
+        // A concurrent delete that has seen the live version may still create or renew its kept record.
+        let _turn = self.writer.buckets.shadows.keys.take(key).await;
         for record in &self.writer.sets.read_key(BucketId::shadow_of(&self.request.bucket), key).await? {
             if self.spares(&record.version) {
                 continue;
             }
             if record.version.is_live() && !self.request.dry_run {
-                Box::pin(self.writer.free_kept(record)).await?;
+                Box::pin(self.writer.purge_kept(record)).await?;
             }
 
             // An earlier erasure has removed this record's description.

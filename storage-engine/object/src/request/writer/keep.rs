@@ -273,7 +273,12 @@ impl VersionWriter {
         if !is_unchanged {
             return Ok(());
         }
-        self.change_kept(seen, |id, stamp| Version { purges: stamp.into(), ..Version::blank(seen.key(), id) }).await
+        self.purge_kept(seen).await
+    }
+
+    /// Frees a kept record. The caller has held the key's lock since it read the record.
+    pub(crate) async fn purge_kept(&self, held: &Record) -> Result<(), Error> {
+        self.change_kept(held, |id, stamp| Version { purges: stamp.into(), ..Version::blank(held.key(), id) }).await
     }
 
     /// Merges a change into a kept record. `change` gets the record's ID, and a stamp that is later than all of its own.
