@@ -245,6 +245,25 @@ fn no_cut_shows_a_change_before_an_earlier_one() {
 }
 
 #[test]
+fn a_delete_keeps_the_data_only_until_the_consumer_has_committed_it() {
+    block_on(async {
+        let world = World::new(1, 1).await;
+        let rig = &world.rig;
+        let is_kept_after_delete = async |version: &Version| {
+            rig.delete(VERSIONED, &version.key, Some(version.id)).await.unwrap();
+            let bucket = format!("{VERSIONED}{WITH_KEPT}");
+            Box::pin(rig.objects.version_range(&bucket, &version.key, version.id, 0..1)).await.is_ok()
+        };
+        let [unsent, sent] = [rig.put(VERSIONED, "unsent", 1).await, rig.put(VERSIONED, "sent", 5).await];
+
+        // The first delete caches the consumer's position, and the commit must replace that.
+        assert!(is_kept_after_delete(&unsent).await);
+        assert_eq!(world.finish(100).await, None);
+        assert!(!is_kept_after_delete(&sent).await);
+    });
+}
+
+#[test]
 fn the_plain_feed_fails_the_same_check() {
     block_on(async {
         let world = World { is_unordered: true, ..World::new(0, 2).await };
