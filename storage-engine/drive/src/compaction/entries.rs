@@ -121,3 +121,51 @@ pub(super) fn versions_of(found: impl IntoIterator<Item = EntrySummary>) -> Vec<
         .map(|((bucket, key, id), entries)| RestatedVersion { bucket, key, id, entries: Some(entries) })
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::index::key::{IndexedKey, RecordBytes};
+    use storage_model::record::{Blob, Record};
+    use storage_model::version::{Birth, Order, Origin, Part, Version, VersionKind};
+
+    /// Returns a record as a plain PUT writes it.
+    fn put(id: VersionId, created: Hlc, ballot: Ballot) -> Record {
+        let order = Order { hlc: created, origin: Origin::new("fra"), version_id: id };
+        let etag = "0123456789abcdef0123456789abcdef".to_owned();
+        let (checksums, unknown) = Default::default();
+        let parts = vec![Part { number: 1, size_bytes: 0, etag: etag.clone(), checksums, seal: None, unknown }];
+        let birth = Birth { etag, parts, ..Birth::blank(order, VersionKind::Object) };
+
+        let (stripe_bytes, unknown) = (1 << 20, Default::default());
+        let blob = Blob { id: Uuid::nil(), size_bytes: 0, k: 1, m: 0, first: 0, stripe_bytes, seal: None, unknown };
+        let version = Version { birth: Some(birth), ..Version::blank("key", id) };
+        Record { blobs: vec![blob], ..Record::new(BucketId::SYSTEM, version, ballot) }
+    }
+
+    #[test]
+    fn the_head_entry_and_the_decoded_state_show_the_same_overwrite() {
+        let [early, late] = [4, 5].map(Hlc::from_millis);
+        for case in 0..1 << 6 {
+            let [is_null, is_recent, is_acked, is_flagged, has_place, is_alone] =
+                std::array::from_fn(|bit| case >> bit & 1 == 0);
+            let id = if is_null { VersionId::NULL } else { VersionId::from_bytes([7; 16]) };
+            let record = Record { acked: is_acked, ..put(id, if is_recent { late } else { early }, late) };
+            let state = VersionState {
+                id,
+                records: vec![(record.clone().into(), is_flagged)],
+                aborts: if is_alone { vec![] } else { vec![early] },
+                place: has_place.then_some(9),
+            };
+
+            let hides_all = is_null && is_recent && (is_acked || is_flagged) && has_place && is_alone;
+            let expected = hides_all.then_some((late, 9));
+            let encoded = vec![RecordBytes { id, ballot: late, bytes: record.to_bytes().into() }];
+            let head =
+                key::write_head(&IndexedKey { is_spread: false, encoded, ..IndexedKey::gather(vec![state.clone()]) });
+            for found in [Overwrite::in_state(&state), Overwrite::in_head(&head)] {
+                assert_eq!(found.map(|it| (it.ballot, it.place)), expected, "case {case:06b}");
+            }
+        }
+    }
+}
