@@ -76,6 +76,15 @@ fn the_verdict_the_mesh_and_the_worst_link_come_first() {
 }
 
 #[test]
+fn an_unreachable_peer_has_one_label_above_its_line_and_one_below() {
+    let mut report = site(1);
+    report.peers[0].is_up = false;
+    let picture = picture::mesh(&report);
+    assert!(picture.contains(r#"x1="200" y1="35" x2="360" y2="35""#), "{picture}");
+    assert!(picture.contains(r#"x="280" y="29">unreachable<"#) && picture.contains(r#"x="280" y="51">"#), "{picture}");
+}
+
+#[test]
 fn drives_clocks_and_certificates_are_shown_as_far_as_they_are_known() {
     let mut report = site(1);
     let text = shown(&report, &History::default());
