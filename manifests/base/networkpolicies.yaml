@@ -23,7 +23,7 @@ spec:
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}, {port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
 ---
 # The store has no egress: tiers, Vault, notification and audit targets, and token issuers need their own policy. S3 is open to
-# namespaces with the label, and the private API only to the replicator.
+# namespaces with the label and to commands in the replicator's pod, and the private API only to the replicator.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: store}
@@ -34,7 +34,7 @@ spec:
     - from: [{namespaceSelector: {matchLabels: {replication.isthmus.dev/s3-client: "true"}}}]
       ports: [{port: 9000}]
     - from: [{podSelector: {matchLabels: {app.kubernetes.io/component: replicator}}}]
-      ports: [{port: 9001}]
+      ports: [{port: 9001}, {port: 9000}]
     - from: [{podSelector: {matchLabels: {app.kubernetes.io/component: store}}}]
       ports: [{port: 9002}]
     - from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]

@@ -1,3 +1,9 @@
+# Commands in the replicator's pod sign their S3 requests with this access key. Its secret key is in Secret isthmus-users.
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: isthmus-s3-login}
+data: {endpoint: "https://isthmus-s3.isthmus.svc:9000", access_key: admin}
+---
 # The site's controller and data path. One replica, because the journal is a local file; component `ha` runs two.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -62,6 +68,7 @@ spec:
             - {name: join, mountPath: /refs/secrets/isthmus-join, readOnly: true}
             # The replicator copies the other Secrets that resources refer to here. The volume is in memory.
             - {name: run, mountPath: /refs/secrets, subPath: secrets}
+            - {name: s3-login, mountPath: /run/isthmus/s3-login, readOnly: true}
       volumes:
         - {name: config, configMap: {name: replicator-config}}
         - {name: tls, secret: {secretName: isthmus-tls, defaultMode: 0440}}
@@ -72,6 +79,13 @@ spec:
         - {name: peers, emptyDir: {sizeLimit: 8Mi}}
         # The token with which this site joins another one.
         - {name: join, secret: {secretName: isthmus-join, defaultMode: 0440, optional: true}}
+        - name: s3-login
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap: {name: isthmus-s3-login}
+              - secret: {name: isthmus-users, optional: true, items: [{key: admin, path: secret_key}]}
+              - secret: {name: isthmus-s3-tls, optional: true, items: [{key: ca.crt, path: ca.crt}]}
   # The API server adds apiVersion and kind. Without them here, Argo CD reports a permanent difference.
   volumeClaimTemplates:
     - apiVersion: v1

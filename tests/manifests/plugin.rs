@@ -45,7 +45,7 @@ fn every_command_reaches_the_pod_unchanged_and_returns_its_exit_code() {
     let mut queue = vec![(Vec::new(), &cli)];
     while let Some((path, command)) = queue.pop() {
         queue.extend(command.get_subcommands().map(|sub| ([&path[..], &[sub.get_name()]].concat(), sub)));
-        if !command.has_subcommands() {
+        if !command.has_subcommands() && path != ["object", "download"] {
             let args = [&path[..], &["photos/a b*", "", "--", "-n"]].concat();
             let outcome = run("pod-0 True \n", &args);
             let is_for_nodes = matches!(path[..], ["storage" | "store", "nodes" | "move-primary" | "recover"]);
@@ -83,6 +83,13 @@ fn standard_input_reaches_the_commands_that_read_it() {
     for line in ["store user import - --from fra", "store user add app --secret-key-file=-", "check /dev/stdin"] {
         assert!(plugin(line).stdout.ends_with("|the input"), "{line}");
     }
+}
+
+#[test]
+fn a_download_into_the_pod_is_refused() {
+    let Outcome { code, stdout, stderr } = plugin("object download photos/cat.jpg .");
+    assert_eq!((code, stdout.as_str()), (Some(64), ""));
+    assert!(stderr.contains("would stay in the pod"), "{stderr}");
 }
 
 #[test]

@@ -52,9 +52,9 @@ class Site:
         self.directory.mkdir(parents=True, exist_ok=True)
         (self.directory / "options.json").write_text(json.dumps(asdict(self.options)))
 
-    def isthmus(self, *arguments: str, check: bool = True) -> str:
+    def isthmus(self, *arguments: str, check: bool = True, stdin: str = "") -> str:
         plugin = ("kubectl", "isthmus", "--context", self.kube.context, "-n", self.kube.name)
-        return run(*plugin, *arguments, check=check)
+        return run(*plugin, *arguments, check=check, stdin=stdin)
 
     @cached_property
     def admin(self) -> Credentials:

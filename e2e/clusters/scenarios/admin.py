@@ -87,12 +87,36 @@ def check_rules(site: Site, peer: Site) -> None:
         expect(resource["managed_by"] == manager and "spec:" in resource["yaml"], f"unexpected resource: {resource}")
 
 
+def new_key(printed: str) -> Credentials:
+    key = json.loads(printed)
+    return Credentials(key["access_key"], key["secret_key"])
+
+
+def check_signed_commands(site: Site) -> None:
+    """These commands sign S3 requests, so the replicator's pod needs a key and a route to the S3 port."""
+    bucket = f"signed-{secrets.token_hex(4)}"
+    site.isthmus("bucket", "add", bucket)
+    site.isthmus("replicate", bucket, "--recovery-window", "1d")
+    site.isthmus("object", "upload", "/dev/stdin", f"{bucket}/note", stdin="hello")
+    expect("5B" in site.isthmus("object", "list", bucket), "the upload from standard input has another size")
+
+    leaked = new_key(site.isthmus("key", "add", "--bucket", bucket, "-o", "json"))
+    view = new_key(site.isthmus("key", "add", "--bucket", bucket, "--at", "0s", "-o", "json"))
+    for key in (leaked, view):
+        expect(site.bucket(key, bucket).get_status("note") == 200, "a new key cannot read")
+    site.isthmus("key", "revoke", leaked.access_key)
+    expect(site.bucket(leaked, bucket).get_status("note") == 403, "the revoked key can still read")
+    site.isthmus("replicate", bucket, "--recovery-window", "auto")
+
+
 def admin_api(mesh: Mesh) -> None:
-    """Use `mc admin` and the CLI with `--endpoint`, and create and remove rules."""
+    """Use `mc admin`, the CLI with `--endpoint` and the plugin's S3 commands, and create and remove rules."""
     site, peer = mesh.sites[:2]
     check_accounts(mesh, site)
     check_status(site, peer, "service/isthmus-s3")
     check_rules(site, peer)
+    for each in (site, peer):
+        check_signed_commands(each)
 
 
 def nodes_console(mesh: Mesh) -> None:

@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable, Iterator
 
 from harness import installer
-from harness.admin import Workstation
 from harness.expect import TIMEOUT_SECONDS, expect, wait
 from harness.faults import partitioned
 from harness.kube import condition
@@ -125,8 +124,7 @@ def monitoring(mesh: Mesh) -> None:
     site.wait_healthy()
     wait("the store answers", lambda: mesh.write(site, REBUILT_BYTES))
     site.kube.patch(rule_to(peer), {"recoveryPointObjective": "10s"})
-    admin = Workstation(site, site.admin)
-    limit_recoverable_data(admin.isthmus)
+    limit_recoverable_data(site.isthmus)
     with PrometheusPod(site.cluster) as prometheus:
         wait_scraped(site, prometheus)
         with mesh.load():
@@ -147,8 +145,8 @@ def monitoring(mesh: Mesh) -> None:
         wait("the lag alert clears", lambda: not prometheus.query(LAG_ALERT))
         check_dashboards(prometheus, mesh.report, of_nodes=False)
     site.kube.patch(rule_to(peer), {"recoveryPointObjective": None})
-    admin.isthmus("replicate", LIMITED_BUCKET, "--recovery-window", "auto")
-    admin.isthmus("bucket", "remove", LIMITED_BUCKET)
+    site.isthmus("replicate", LIMITED_BUCKET, "--recovery-window", "auto")
+    site.isthmus("bucket", "remove", LIMITED_BUCKET)
     del site.options.helm_values["store"]
     installer.apply(site)
 

@@ -29,7 +29,7 @@ spec:
     {{- end }}
     {{- end }}
     - from: [{podSelector: {{ $replicator }}}]
-      ports: [{port: 9001}]
+      ports: [{port: 9001}, {port: 9000}]
     - from: [{podSelector: {{ $store }}}]
       ports: [{port: 9002}]
     - from: [{{ include "isthmus.namespace" $policy.monitoringNamespace }}]

@@ -13,6 +13,15 @@ kind: ConfigMap
 metadata:
   {{- include "isthmus.metadata" (list . "isthmus-peers") | nindent 2 }}
   annotations: {{ include "isthmus.keep" . }}
+---
+# Commands in the replicator's pod sign their S3 requests with this access key.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "isthmus.metadata" (list . "isthmus-s3-login") | nindent 2 }}
+data:
+  endpoint: "{{ ternary "https" "http" .Values.s3.tls.enabled }}://isthmus-s3.{{ .Release.Namespace }}.svc:9000"
+  access_key: admin
 {{- with .Values.join.token }}
 ---
 apiVersion: v1
@@ -86,6 +95,7 @@ spec:
             - {name: join, mountPath: /refs/secrets/isthmus-join, readOnly: true}
             # The replicator copies the other Secrets that resources refer to here. The volume is in memory.
             - {name: run, mountPath: /refs/secrets, subPath: secrets}
+            - {name: s3-login, mountPath: /run/isthmus/s3-login, readOnly: true}
             {{- include "isthmus.items" .Values.replicator.extraVolumeMounts | indent 12 }}
       volumes:
         - {name: config, configMap: {name: isthmus-replicator-config}}
@@ -96,6 +106,19 @@ spec:
         - {name: peers, emptyDir: {sizeLimit: 8Mi}}
         - name: join
           secret: {secretName: {{ .Values.join.existingSecret | default "isthmus-join" | quote }}, defaultMode: 288, optional: true}
+        - name: s3-login
+          projected:
+            defaultMode: 288
+            sources:
+              - configMap: {name: isthmus-s3-login}
+              - secret:
+                  name: {{ .Values.admin.existingSecret | default "isthmus-users" | quote }}
+                  optional: true
+                  items: [{key: {{ quote .Values.admin.existingSecretKey }}, path: secret_key}]
+              - secret:
+                  name: {{ .Values.s3.tls.existingSecret | default "isthmus-s3-tls" | quote }}
+                  optional: true
+                  items: [{key: ca.crt, path: ca.crt}]
         {{- if $ha.cloudNativePG.enabled }}
         - name: journal
           projected:

@@ -2,6 +2,7 @@
 use super::RequestArgs;
 use crate::serve::site::lines::Access;
 use crate::shared::client::{api, call};
+use crate::shared::config_file::ConfigFile;
 use crate::shared::output::{self, or_dash};
 use crate::shared::remote::Remote;
 use crate::shared::socket::Error;
@@ -37,7 +38,10 @@ pub(super) async fn run(Args { ca, request: RequestArgs { socket: site, output: 
     output::data_or(format, &report, || {
         let rows = all.into_iter().map(|(name, it)| vec![name, or_dash(it.url), or_dash(it.console_url)]);
         say!("{}", output::table(&["SITE", "S3", "CONSOLE"], rows.collect()));
-        let Some(login) = Remote::of_site(&site).ok().filter(|_| !target::is_remote(&site)).map(|it| it.profile) else {
+
+        // The secret key is shown only beside the store's configuration. A pod's output often ends up in logs.
+        let has_configuration = ConfigFile::beside(&site).is_ok_and(|file| file.is_some());
+        let Some(login) = Remote::of_site(&site).ok().filter(|_| has_configuration).map(|it| it.profile) else {
             say!("\nLog in with your access key and its secret key.");
             return;
         };

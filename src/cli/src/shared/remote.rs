@@ -1,9 +1,8 @@
 //! The client of the admin API. It presents responses as the admin socket gives them, so commands behave alike on both.
 use super::client::{api, connect_error};
-use super::config_file::ConfigFile;
 use super::profiles::Profile;
 use super::socket::Error;
-use super::target;
+use super::{local_login, target};
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -13,7 +12,7 @@ use isthmus_admin::api::PREFIX;
 use isthmus_backend::s3;
 use isthmus_support::https::signing::{Keys, REGION};
 use isthmus_support::https::transport::Transport;
-use rustls::CertificateError::UnknownIssuer;
+use rustls::CertificateError::{NotValidForNameContext, UnknownIssuer};
 use rustls::InvalidMessage;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -21,7 +20,6 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use storage_s3::admin::relay::REPLY_BYTES_MAX;
-use storage_services::config::Settings;
 
 /// A client for one site. Clones share their connections.
 #[derive(Clone)]
@@ -72,14 +70,14 @@ impl Remote {
         Ok(Remote { profile, transport })
     }
 
-    /// Returns the client for a site's S3 endpoint. For a local site, it signs as an administrator in the site's configuration.
+    /// Returns the client for a site's S3 endpoint. For a local site, it signs as one of the site's administrators.
     pub fn of_site(site: &Path) -> Result<Remote, Error> {
         if let Some(remote) = target::remote(site).map_err(Error::refused)? {
             return Ok(remote);
         }
         // Another process may have the port of a site that is stopped.
         UnixStream::connect(site).map_err(|error| Error::Unknown(connect_error(site, error)))?;
-        let profile = ConfigFile::beside(site)?.and_then(|file| local_profile(&file.settings)).context(
+        let profile = local_login::beside(site)?.context(
             "this command needs the site's S3 endpoint and an administrator's keys, which no local configuration has; use \
              --site with a profile or a URL",
         );
@@ -142,6 +140,9 @@ impl Remote {
                     return anyhow!("{endpoint} does not use TLS; try {}", endpoint.replacen("https", "http", 1));
                 }
                 Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => "; name the site's CA with --endpoint-ca",
+                Some(rustls::Error::InvalidCertificate(NotValidForNameContext { .. })) => {
+                    "; use --site with a profile or a URL that has one of these names"
+                }
                 _ if is_not_http(&error) => return anyhow!("{endpoint} {NOT_HTTP}"),
                 _ => "",
             };
@@ -189,17 +190,4 @@ impl Remote {
             _ => (status, message.into()),
         })
     }
-}
-
-fn local_profile(store: &Settings) -> Option<Profile> {
-    let administrators =
-        store.users.iter().filter(|user| !user.disabled && user.policies.is_none() && user.groups.is_empty());
-    let key = administrators.flat_map(|user| &user.keys).find(|key| key.expires_millis.is_none())?;
-    let secret_key = isthmus_support::document::file::read(&key.secret_key_file).ok()?.trim().into();
-    let scheme = if store.s3_tls_dir.is_some() { "https" } else { "http" };
-    (store.s3_listen.port() != 0).then(|| Profile {
-        endpoint: format!("{scheme}://{}", isthmus_config::address::near(store.s3_listen)),
-        keys: Keys { access_key: key.access_key.clone(), secret_key, session_token: None },
-        ca_file: store.s3_tls_dir.as_ref().map(|dir| dir.join("ca.crt")).filter(|ca| ca.is_file()),
-    })
 }
