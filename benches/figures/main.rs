@@ -166,7 +166,7 @@ async fn run(args: &Args) -> anyhow::Result<ExitCode> {
         rows.extend(bursts(args, &dir.path().join("burst")).await?);
     }
     if args.wants(Figure::Replication) {
-        let sites = sites::start(args, &dir.path().join("two"), &["a", "b"]).await?;
+        let sites = sites::start_with_window(args, &dir.path().join("two"), &["a", "b"]).await?;
         rows.extend(replication::measure(&sites[0], &sites[1], args.span(60)).await?);
         sites::stop(sites).await?;
     }
@@ -223,10 +223,10 @@ async fn stores(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
-    let mut sites = sites::start(args, &dir.join("ours"), &["solo"]).await?;
+    let mut sites = sites::start_with_window(args, &dir.join("ours"), &["solo"]).await?;
     let mut servers = vec![sites[0].server.clone()];
     for (number, (name, args)) in args.other_builds().enumerate() {
-        sites.extend(sites::start(&args, &dir.join(number.to_string()), &["solo"]).await?);
+        sites.extend(sites::start_with_window(&args, &dir.join(number.to_string()), &["solo"]).await?);
         servers.push(Server { name, ..sites[1 + number].server.clone() });
     }
     let others = others::Others::start(&dir.join("others"), args.ceph.as_deref()).await?;
@@ -254,10 +254,10 @@ async fn stores(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
 
 /// Bursts from one site to another, by a rule, by other builds and by rclone; and the lag between quiet sites.
 async fn bursts(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
-    let (sites, mut rows) = (sites::start(args, dir, &["a", "b"]).await?, Vec::new());
+    let (sites, mut rows) = (sites::start_with_window(args, dir, &["a", "b"]).await?, Vec::new());
     let mut of_builds = Vec::new();
     for (number, (name, args)) in args.other_builds().enumerate() {
-        of_builds.push((name, sites::start(&args, &dir.join(number.to_string()), &["a", "b"]).await?));
+        of_builds.push((name, sites::start_with_window(&args, &dir.join(number.to_string()), &["a", "b"]).await?));
     }
     for (objects, goal) in [((store::SMALL, 20_000), "≥ 2,000/s, 0.8 ms"), ((1 << 20, 1_000), "≥ 200 MB/s, 300 MB")]
     {

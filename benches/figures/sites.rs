@@ -25,6 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 enum Topology {
     /// The first site replicates to the second.
     OneWay,
+    /// The same with a recovery window at each site, and therefore in commit order.
+    OneWayWithWindow,
     /// Every site replicates to every other. Permanent deletes replicate too, and the mass-delete brake never engages.
     Mesh,
     /// The same with a recovery window, and therefore in commit order.
@@ -48,7 +50,30 @@ pub async fn start(args: &Args, dir: &Path, names: &[&str]) -> anyhow::Result<Ve
     start_with(args, dir, names, "").await
 }
 
-/// The same with one more line in the section `store` of each configuration.
+/// The same with the README's recovery window, which a single site gets too.
+pub async fn start_with_window(args: &Args, dir: &Path, names: &[&str]) -> anyhow::Result<Vec<Site>> {
+    let sites = launch(args, dir, names, "", Topology::OneWayWithWindow).await?;
+    for name in names {
+        until_window_applies(&args.program, &dir.join(name)).await?;
+    }
+    Ok(sites)
+}
+
+async fn until_window_applies(program: &Path, site: &Path) -> anyhow::Result<()> {
+    let started = Instant::now();
+    loop {
+        let history = Command::new(program).args(["bucket", "restore", BUCKET, "--site"]).arg(site).output().await?;
+        if history.status.success() && history.stdout.starts_with(b"HISTORY") {
+            return Ok(());
+        }
+        if started.elapsed() > TIMEOUT {
+            bail!("the bucket has no recovery window: {history:?}");
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Like [`start`], with one more line in the section `store` of each configuration.
 pub async fn start_with(args: &Args, dir: &Path, names: &[&str], line: &str) -> anyhow::Result<Vec<Site>> {
     launch(args, dir, names, line, Topology::OneWay).await
 }
@@ -213,8 +238,16 @@ fn write_files(
              listener: {{advertisedEndpoint: \"https://{peer}\", tlsSecretRef: {{name: own-tls}}}}\n"
         ),
     )?;
+    if topology == Topology::OneWayWithWindow {
+        let spec = format!("{{siteRef: {{name: {name}}}, recoveryWindow: 30d}}");
+        write(
+            rules.join("window.yaml"),
+            format!("{API}\nkind: SiteReplication\nmetadata: {{name: window}}\nspec: {spec}\n"),
+        )?;
+    }
+
     let others = || sites.iter().filter(|s| s.server.name != *name);
-    let is_mesh = topology != Topology::OneWay;
+    let is_mesh = matches!(topology, Topology::Mesh | Topology::MeshWithWindow);
     let deletes = if is_mesh { ", versionDeletes: Enabled" } else { "" };
     for other in others() {
         let (site, at) = (&other.server.name, other.peer);

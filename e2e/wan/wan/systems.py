@@ -22,6 +22,7 @@ from .objects import Objects
 
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 TAGS = b"<Tagging><TagSet><Tag><Key>owner</Key><Value>ann</Value></Tag></TagSet></Tagging>"
+WINDOW = ("--recovery-window", "30d")
 # The harness has a /run of its own.
 DISK = Path("/run/disk")
 
@@ -148,8 +149,8 @@ class Peers(System):
         self.command(self.source, "replicate", BUCKET, "--with", "destination", *options)
 
 
-class Isthmus(Peers):
-    """A suspended link between two sites is resumed."""
+class Unordered(Peers):
+    """A suspended link between two sites is resumed. Its bucket has no recovery window."""
 
     def prepare(self, count: int) -> None:
         self.join()
@@ -161,7 +162,7 @@ class Isthmus(Peers):
         self.command(self.source, "resume", "--peer", "destination")
 
 
-class Ordered(Isthmus):
+class Ordered(Unordered):
     """The same, with a rule that has CommitOrder."""
 
     def replicate(self, *options: str) -> None:
@@ -181,6 +182,13 @@ class Ordered(Isthmus):
         return count
 
 
+class Isthmus(Ordered):
+    """The same, with the README's recovery window."""
+
+    def replicate(self, *options: str) -> None:
+        super().replicate(*WINDOW, *options)
+
+
 class Backfill(Peers):
     """A new rule replicates the existing objects to another site."""
 
@@ -189,7 +197,7 @@ class Backfill(Peers):
         self.objects.write(self.source, count)
 
     def start(self) -> None:
-        self.replicate("--no-wait")
+        self.replicate("--no-wait", *WINDOW)
 
 
 class Resync(Peers):
@@ -448,6 +456,7 @@ class RclonePull(Import):
 
 OURS: dict[str, type[System]] = {
     "isthmus": Isthmus,
+    "unordered": Unordered,
     "ordered": Ordered,
     "backfill": Backfill,
     "resync": Resync,
