@@ -130,6 +130,31 @@ async fn a_bundled_site_returns_a_bucket_at_minio_to_an_earlier_time() {
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
+async fn a_bundled_site_brings_back_a_bucket_that_was_deleted_at_minio() {
+    let minio = Minio::start().await.expect("MinIO is installed");
+    let pair = Pair::start(&minio.endpoint, "").await;
+    let Pair { fra, ams } = &pair;
+    // A store that loses its only bucket counts as wiped.
+    fra.create_bucket("other").await;
+    fra.create_bucket("photos").await;
+    share(&pair, ["--version-deletes", "--recovery-window 7d"]).await;
+    let id = put(&fra.s3, "photos", "cat", "good").await;
+    ams.until_reads("photos", "cat", Some("good")).await;
+
+    let time = SystemClock.now_millis();
+    fra.until("the next second", async || SystemClock.now_millis() > time + 1000).await;
+    purge(&fra.s3, "photos", "cat", &id).await;
+    ams.until_reads("photos", "cat", None).await;
+    fra.s3.delete_bucket().bucket("photos").send().await.unwrap();
+    ams.until_bucket("photos", false).await;
+
+    let time = jiff::Timestamp::from_millisecond(time.cast_signed()).unwrap();
+    assert!(ams.run(&format!("bucket restore photos --to {time} --yes"), 0).await.contains("RESTORED"));
+    assert_eq!(get(&fra.s3, "photos", "cat").await.as_deref(), Some("good"));
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_store_that_has_lost_its_disks_gets_its_buckets_and_objects_back() {
     let mut minio = Minio::start().await.expect("MinIO is installed");
     let pair = Pair::start(&minio.endpoint, "").await;

@@ -181,7 +181,11 @@ impl Run {
     /// Returns a doubt for each member that had newer versions at the restored time, or whose history cannot be read.
     async fn versions_only_at_members(&self) -> Vec<String> {
         let bucket = &self.report.request.bucket;
-        let senders = self.site.members.select(|it, _| it.grant(bucket, None).map(|_| it.peer.clone()));
+        let senders = self.site.members.select(|member, known| {
+            // An external store keeps nothing of what was deleted, so there is no history to compare.
+            let is_external = known.contact.there.is_some_and(|there| there.is_external);
+            member.grant(bucket, None).filter(|_| !is_external).map(|_| member.peer.clone())
+        });
 
         let mut doubts = Vec::new();
         for peer in &senders {
