@@ -6,6 +6,7 @@ pub mod check_policy;
 pub(super) mod keys;
 mod print;
 mod revoke;
+mod rotate;
 mod view_key;
 
 use super::RequestArgs;
@@ -26,7 +27,7 @@ use std::{fs, io};
 use storage_core::clock::{Clock, SystemClock};
 use storage_services::account::AccountRequest::{
     AddGroup, AddKey, AddPolicy, AddUser, Attach, Detach, DisableKey, DisableUser, Export, Inherit, List, RemoveGroup,
-    RemoveKey, RemovePolicy, RemoveUser, Replace, RotateKey,
+    RemoveKey, RemovePolicy, RemoveUser, Replace,
 };
 use storage_services::account::{
     AccountAnswer, AccountList, AccountRequest, GivenKey, Holder, ListedUser, ManagedAccounts, Secret,
@@ -333,15 +334,7 @@ pub async fn key(verb: &KeyVerb) -> u8 {
         KeyVerb::Disable(of) => change_one(of, disable(of, true), "disabled").await,
         KeyVerb::Enable(of) => change_one(of, disable(of, false), "enabled").await,
         KeyVerb::Remove(of) => change_one(of, RemoveKey { access_key: of.name.clone() }, "removed").await,
-        KeyVerb::Rotate { user, overlap, key, request } => {
-            let change = key.given().and_then(|key| {
-                let overlap_millis = duration_millis(overlap)
-                    .ok_or_else(|| anyhow!("invalid duration {overlap:?}: expected a form such as 7d, 24h or 30m"))?;
-                Ok(RotateKey { user: user.clone(), key, overlap_millis })
-            });
-            apply_and_print(request, change, &format!("new key for {user} created; the others expire in {overlap}"))
-                .await
-        }
+        KeyVerb::Rotate { user, overlap, key, request } => or_report!(rotate::run(request, user, overlap, key).await),
     }
 }
 

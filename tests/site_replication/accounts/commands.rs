@@ -53,6 +53,15 @@ async fn a_key_and_an_expiry_for_one_bucket_hold_at_both_sites() {
     until_reads(&all, &["full", "second"], false).await;
     assert_contains(&fra.run("key show second", 0).await, &["expired", "nightly"]);
 
+    // A rotation spares a key with its own policy, and says so.
+    fra.run("user add gallery --policy readwrite", 0).await;
+    fra.run(&format!("{add} --access-key limited gallery --bucket data"), 0).await;
+    let remedy = "key remove limited";
+    assert_contains(&fra.run("key rotate gallery --overlap 0s", 0).await, &["in 0s, except limited\n", remedy]);
+    until_reads(&all, &["limited"], true).await;
+    fra.run(remedy, 0).await;
+    until_reads(&all, &["limited"], false).await;
+
     let days = async || {
         let rules =
             ams.s3.get_bucket_lifecycle_configuration().bucket("data").send().await.ok().and_then(|it| it.rules);
