@@ -111,9 +111,7 @@ pub async fn invite(args: &InviteArgs) -> u8 {
         all::print_resource_notes(&args.request, &outcome);
         say!("Run this at {site}:\n\nisthmus peer join {token} --all{}", all::options_for(&outcome, site));
     } else {
-        say!(
-            "INVITED  {head} Before release 0.2, leave out the word `peer`. Run this at {site}:\n\nisthmus peer join {token}"
-        );
+        say!("INVITED  {head} Run this at {site}:\n\nisthmus peer join {token}");
     }
     exit::OK
 }
