@@ -335,7 +335,8 @@ impl BucketTask {
         let mut writers =
             peers.map(|it| format!("Peer {}", it.name)).chain(rules.map(|it| format!("rule {}", it.name)));
         writers.next().map_or(Ok(()), |writer| {
-            Err(Problem::new("BucketInUse", format!("{writer} may write to the bucket; remove that until the cutover")))
+            let remedy = "remove that until the cutover, or migrate to a new site if this one has a copy of the bucket";
+            Err(Problem::new("BucketInUse", format!("{writer} may write to the bucket; {remedy}")))
         })
     }
 
