@@ -153,14 +153,14 @@ mod tests {
             let record = Record { acked: is_acked, ..put(id, if is_recent { late } else { early }, late) };
             let state = VersionState {
                 id,
-                records: vec![(record.clone().into(), is_flagged)],
+                records: vec![(record.into(), is_flagged)],
                 aborts: if is_alone { vec![] } else { vec![early] },
                 place: has_place.then_some(9),
             };
 
             let hides_all = is_null && is_recent && (is_acked || is_flagged) && has_place && is_alone;
             let expected = hides_all.then_some((late, 9));
-            let encoded = vec![RecordBytes { id, ballot: late, bytes: record.to_bytes().into() }];
+            let encoded = vec![RecordBytes { id, ballot: late, bytes: state.records[0].0.bytes().clone() }];
             let head =
                 key::write_head(&IndexedKey { is_spread: false, encoded, ..IndexedKey::gather(vec![state.clone()]) });
             for found in [Overwrite::in_state(&state), Overwrite::in_head(&head)] {
