@@ -106,6 +106,16 @@ spec:
         - {name: peers, emptyDir: {sizeLimit: 8Mi}}
         - name: join
           secret: {secretName: {{ .Values.join.existingSecret | default "isthmus-join" | quote }}, defaultMode: 288, optional: true}
+        {{- if $ha.cloudNativePG.enabled }}
+        - name: journal
+          projected:
+            defaultMode: 288
+            sources:
+              - secret: {name: isthmus-journal-db-app, items: [{key: uri, path: uri}]}
+              - secret: {name: isthmus-journal-db-ca, items: [{key: ca.crt, path: ca.crt}]}
+        {{- else if $ha.enabled }}
+        - {name: journal, secret: {secretName: {{ quote $ha.existingSecret }}, defaultMode: 288}}
+        {{- end }}
         - name: s3-login
           projected:
             defaultMode: 288
@@ -119,14 +129,4 @@ spec:
                   name: {{ .Values.s3.tls.existingSecret | default "isthmus-s3-tls" | quote }}
                   optional: true
                   items: [{key: ca.crt, path: ca.crt}]
-        {{- if $ha.cloudNativePG.enabled }}
-        - name: journal
-          projected:
-            defaultMode: 288
-            sources:
-              - secret: {name: isthmus-journal-db-app, items: [{key: uri, path: uri}]}
-              - secret: {name: isthmus-journal-db-ca, items: [{key: ca.crt, path: ca.crt}]}
-        {{- else if $ha.enabled }}
-        - {name: journal, secret: {secretName: {{ quote $ha.existingSecret }}, defaultMode: 288}}
-        {{- end }}
         {{- include "isthmus.items" .Values.replicator.extraVolumes | indent 8 }}

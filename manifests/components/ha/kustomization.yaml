@@ -18,7 +18,7 @@ patches:
       # If the pods that a rollout replaces were counted, their successors could end up on one node.
       - {op: add, path: /spec/template/spec/topologySpreadConstraints/0/matchLabelKeys, value: [pod-template-hash]}
       - {op: replace, path: /spec/template/spec/containers/0/volumeMounts/5, value: {name: journal, mountPath: /etc/isthmus-journal, readOnly: true}}
-      - {op: add, path: /spec/template/spec/volumes/-, value: {name: journal, secret: {secretName: isthmus-journal, defaultMode: 288}}}
+      - {op: add, path: /spec/template/spec/volumes/7, value: {name: journal, secret: {secretName: isthmus-journal, defaultMode: 288}}}
   # With several replicators, peers must reach only those that are Ready.
   - target: {kind: Service, name: isthmus-peers}
     patch: |

@@ -7,7 +7,7 @@ patches:
   - target: {kind: Deployment, name: isthmus-replicator}
     patch: |
       - op: replace
-        path: /spec/template/spec/volumes/8
+        path: /spec/template/spec/volumes/7
         value:
           name: journal
           projected:
