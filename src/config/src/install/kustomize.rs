@@ -255,6 +255,10 @@ fn apply(json: &mut Json, operation: &Operation) -> anyhow::Result<()> {
         }
         ("remove", Json::Object(map)) => drop(map.remove(&key).ok_or_else(nothing)?),
         ("add", Json::Array(list)) if key == "-" => list.push(value.clone()),
+        ("add", Json::Array(list)) => {
+            let at = key.parse::<usize>().ok().filter(|at| *at <= list.len()).ok_or_else(nothing)?;
+            list.insert(at, value.clone());
+        }
         ("replace", Json::Array(list)) => {
             *key.parse().ok().and_then(|at: usize| list.get_mut(at)).ok_or_else(nothing)? = value.clone();
         }
