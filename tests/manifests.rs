@@ -293,7 +293,7 @@ fn every_overlay_builds() {
     for site in ["a", "b", "c"] {
         let built = build(&root().join(format!("manifests/overlays/site-{site}")));
         let of = |kind: &str| built.iter().filter(|d| d["kind"] == kind).count();
-        assert_eq!((of("StatefulSet"), of("Site"), of("Peer"), of("ConfigMap")), (2, 1, 2, 3), "site {site}");
+        assert_eq!((of("StatefulSet"), of("Site"), of("Peer"), of("ConfigMap")), (2, 1, 2, 4), "site {site}");
     }
     // With every component: two replicators that share a database, and none on a volume.
     let whole = tempfile::tempdir().expect("make a directory");

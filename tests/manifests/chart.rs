@@ -138,7 +138,7 @@ fn rendering_generates_no_keys_and_the_hook_creates_those_that_pods_mount() {
     assert!(on_secrets().flat_map(|rule| texts(&rule["verbs"])).eq(["create", "get"]));
     let created: Vec<&Json> = on_secrets().flat_map(|rule| list(&rule["resourceNames"])).collect();
     for volume in objects.iter().flat_map(|object| list(&object["spec"]["template"]["spec"]["volumes"])) {
-        let projected = list(&volume["projected"]["sources"]).map(|source| &source["secret"]["name"]);
+        let projected = list(&volume["projected"]["sources"]).filter_map(|source| source["secret"].get("name"));
         for name in projected.chain(volume["secret"].get("secretName")) {
             assert!(created.contains(&name) || volume["secret"]["optional"] == true, "nothing creates {name}");
         }

@@ -13,6 +13,7 @@ kind: ConfigMap
 metadata:
   {{- include "isthmus.metadata" (list . "isthmus-peers") | nindent 2 }}
   annotations: {{ include "isthmus.keep" . }}
+{{- if not .Values.externalStore }}
 ---
 # Commands in the replicator's pod sign their S3 requests with this access key.
 apiVersion: v1
@@ -22,6 +23,7 @@ metadata:
 data:
   endpoint: "{{ ternary "https" "http" .Values.s3.tls.enabled }}://isthmus-s3.{{ .Release.Namespace }}.svc:9000"
   access_key: admin
+{{- end }}
 {{- with .Values.join.token }}
 ---
 apiVersion: v1
@@ -95,7 +97,9 @@ spec:
             - {name: join, mountPath: /refs/secrets/isthmus-join, readOnly: true}
             # The replicator copies the other Secrets that resources refer to here. The volume is in memory.
             - {name: run, mountPath: /refs/secrets, subPath: secrets}
+            {{- if not .Values.externalStore }}
             - {name: s3-login, mountPath: /run/isthmus/s3-login, readOnly: true}
+            {{- end }}
             {{- include "isthmus.items" .Values.replicator.extraVolumeMounts | indent 12 }}
       volumes:
         - {name: config, configMap: {name: isthmus-replicator-config}}
@@ -116,6 +120,7 @@ spec:
         {{- else if $ha.enabled }}
         - {name: journal, secret: {secretName: {{ quote $ha.existingSecret }}, defaultMode: 288}}
         {{- end }}
+        {{- if not .Values.externalStore }}
         - name: s3-login
           projected:
             defaultMode: 288
@@ -125,8 +130,11 @@ spec:
                   name: {{ .Values.admin.existingSecret | default "isthmus-users" | quote }}
                   optional: true
                   items: [{key: {{ quote .Values.admin.existingSecretKey }}, path: secret_key}]
+              {{- if .Values.s3.tls.enabled }}
               - secret:
                   name: {{ .Values.s3.tls.existingSecret | default "isthmus-s3-tls" | quote }}
                   optional: true
                   items: [{key: ca.crt, path: ca.crt}]
+              {{- end }}
+        {{- end }}
         {{- include "isthmus.items" .Values.replicator.extraVolumes | indent 8 }}
