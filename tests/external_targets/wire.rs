@@ -440,6 +440,8 @@ async fn at_minio(dir: &std::path::Path) -> (Arc<StandIn>, Site) {
     let fra = Site::with_buckets(dir, "fra", "{name: orders, versioning: true}");
     fra.peer("far", &endpoint, "Auto");
     fra.rule(Rule { name: "to-far", bucket: "orders", peer: "far", target: "archive", more: "" });
+    // Background verification would repair what a test damages, before its command finds it.
+    fra.edit("site.yaml", "rules_dir:", "proof_pause_seconds: 3600\nrules_dir:");
     fra.start().await;
     put(&fra.access().client().await, "orders", "before", "bytes").await;
     fra.drained("to-far").await;
