@@ -166,6 +166,9 @@ pub struct RestoreReport {
     pub objections: Vec<String>,
     /// Why the result may differ from the state at that time.
     pub doubts: Vec<String>,
+    /// What no site can check, and the verdict therefore leaves out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unchecked: Vec<String>,
     /// One message for each setting that changed after that time.
     pub changed_settings: Vec<String>,
     /// The peers whose earlier writes may not have arrived. The keys are checked again once they have.
@@ -246,8 +249,8 @@ impl RestoreReport {
     /// Returns one line for each thing that needs attention.
     pub fn warnings(&self) -> Vec<String> {
         let counts = if self.written_at.is_some() { &self.done } else { &self.plan };
-        let mut lines =
-            [self.error.as_slice(), &self.objections, &self.doubts, &self.changed_settings, &self.behind].concat();
+        let RestoreReport { error, objections, doubts, unchecked, changed_settings, behind, .. } = self;
+        let mut lines = [error.as_slice(), objections, doubts, unchecked, changed_settings, behind].concat();
         lines.extend(
             self.unheard.iter().filter(|_| !self.needs_action).map(|peer| {
                 format!("earlier writes of {peer} may not have arrived yet; to see why, run: isthmus status")

@@ -149,7 +149,8 @@ async fn a_bundled_site_brings_back_a_bucket_that_was_deleted_at_minio() {
     ams.until_bucket("photos", false).await;
 
     let time = jiff::Timestamp::from_millisecond(time.cast_signed()).unwrap();
-    assert!(ams.run(&format!("bucket restore photos --to {time} --yes"), 0).await.contains("RESTORED"));
+    let text = ams.run(&format!("bucket restore photos --to {time} --yes"), 0).await;
+    assert!(text.contains("RESTORED") && text.contains("WARNING  fra is on an external store"), "{text}");
     assert_eq!(get(&fra.s3, "photos", "cat").await.as_deref(), Some("good"));
 }
 

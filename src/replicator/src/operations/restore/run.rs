@@ -47,6 +47,14 @@ struct Stall {
     since: Instant,
 }
 
+/// Says what cannot be checked at a peer whose store has no recovery window.
+fn without_history(peer: &str) -> String {
+    format!(
+        "{peer} is on an external store, which has no recovery window, so it is unknown whether all of its writes arrived \
+         before the bucket was deleted"
+    )
+}
+
 impl Run {
     /// Runs the restore from its saved state to its end, and saves each state on the way.
     pub async fn finish(mut self) {
@@ -171,24 +179,34 @@ impl Run {
         // The links of a bucket end with it, so the last writes of a member may never have arrived.
         let was_deleted_here = request.from.is_none() && incarnation.is_some_and(|it| it.deleted_millis.is_some());
         if was_deleted_here && *state == RestoreState::Restoring {
-            doubts.extend(self.versions_only_at_members().await);
+            let (external, bundled) = self.senders();
+            doubts.extend(self.versions_only_at(&bundled).await);
+            self.report.unchecked = external.iter().map(|peer| without_history(peer)).collect();
         }
 
         self.report.doubts = doubts;
         Ok(complete_since)
     }
 
-    /// Returns a doubt for each member that had newer versions at the restored time, or whose history cannot be read.
-    async fn versions_only_at_members(&self) -> Vec<String> {
+    /// Returns the members that may write to the bucket: those on external stores, and those on the bundled store.
+    fn senders(&self) -> (Vec<String>, Vec<String>) {
         let bucket = &self.report.request.bucket;
         let senders = self.site.members.select(|member, known| {
-            // An external store keeps nothing of what was deleted, so there is no history to compare.
             let is_external = known.contact.there.is_some_and(|there| there.is_external);
-            member.grant(bucket, None).filter(|_| !is_external).map(|_| member.peer.clone())
+            member.grant(bucket, None).map(|_| (member.peer.clone(), is_external))
         });
 
+        let (mut external, mut bundled) = (Vec::new(), Vec::new());
+        for (peer, is_external) in senders {
+            if is_external { external.push(peer) } else { bundled.push(peer) }
+        }
+        (external, bundled)
+    }
+
+    /// Returns a doubt for each peer that had newer versions at the restored time, or whose history cannot be read.
+    async fn versions_only_at(&self, peers: &[String]) -> Vec<String> {
         let mut doubts = Vec::new();
-        for peer in &senders {
+        for peer in peers {
             match self.site.lacks_versions_of(peer, &self.report).await {
                 Ok(false) => {}
                 Ok(true) => {
