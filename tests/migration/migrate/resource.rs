@@ -70,6 +70,25 @@ async fn a_cluster_without_the_crd_or_its_permissions_keeps_working() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn a_replicated_bucket_is_not_migrated_and_leaves_nothing_to_roll_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let old_site = Site::with_buckets(dir.path(), "old", "{name: orders, versioning: true}");
+    let fleet = Fleet::write(&["fra", "ams"], 1).await;
+    let fra = &fleet.sites[0];
+    tokio::join!(old_site.start(), fra.start());
+    let from = old_site.access();
+    let run = async |args: &[&str]| servers::isthmus(&fra.dir, &from, args).await.1;
+
+    let text = run(&["migrate", "plan", "--from", &from.url]).await;
+    assert!(text.contains("the site was not checked"), "{text}");
+    let text = run(&["migrate", "start", "--no-accounts", "--from", &from.url]).await;
+    assert!(text.contains("may write to the bucket") && !text.contains("ONLY AT THIS SITE"), "{text}");
+    let text = run(&["migrate", "rollback"]).await;
+    assert!(text.contains("ROLLED BACK") && !text.contains("ONLY AT THIS SITE"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_writes_of_a_peer_wait_for_the_cutover() {
     let dir = tempfile::tempdir().unwrap();
     let old_site = Site::with_buckets(dir.path(), "old", "{name: orders, versioning: true}");

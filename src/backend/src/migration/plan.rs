@@ -124,6 +124,9 @@ pub async fn plan(rest: &Rest, buckets: &[String], export: Option<&[u8]>) -> Res
     let message = "writes were not tested; the access key needs permission for all that applications do, because their \
         requests are forwarded with it";
     plan.findings.push(Finding::note("WritesUntested", SUBJECT, message));
+    let message =
+        "the site was not checked; it refuses a bucket that already has objects there, or that a peer may write to";
+    plan.findings.push(Finding::note("SiteUnchecked", "new site", message));
     plan.findings.sort();
     plan.findings.dedup();
     Ok(plan)

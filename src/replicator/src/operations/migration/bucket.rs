@@ -328,13 +328,7 @@ impl BucketTask {
 
     /// Checks that nothing else replicates into the bucket, because the copy removes what the old store lacks.
     fn check_writers(&self) -> Result<(), Problem> {
-        let bucket = &self.id.bucket;
-        let set = &self.migrations.rules.borrow().rules;
-        let peers = set.peers.values().filter(|peer| peer.inbound.iter().any(|grant| grant.bucket == *bucket));
-        let rules = set.rules.values().filter(|rule| rule.bucket == *bucket && rule.is_import());
-        let mut writers =
-            peers.map(|it| format!("Peer {}", it.name)).chain(rules.map(|it| format!("rule {}", it.name)));
-        writers.next().map_or(Ok(()), |writer| {
+        other_writer(&self.migrations.rules.borrow(), &self.id.bucket).map_or(Ok(()), |writer| {
             let remedy = "remove that until the cutover, or migrate to a new site if this one has a copy of the bucket";
             Err(Problem::new("BucketInUse", format!("{writer} may write to the bucket; {remedy}")))
         })
@@ -407,4 +401,12 @@ pub(super) fn link_name(doc: &MigrationDoc, bucket: &str) -> LinkName {
 
 fn doc_of<'a>(snapshot: &'a Snapshot, id: &BucketId) -> Option<&'a MigrationDoc> {
     snapshot.rules.migrations.get(&id.migration).filter(|doc| id.is_in(doc))
+}
+
+/// Names a peer or a rule that may replicate into a bucket, if there is one.
+pub(super) fn other_writer(snapshot: &Snapshot, bucket: &str) -> Option<String> {
+    let set = &snapshot.rules;
+    let peers = set.peers.values().filter(|peer| peer.inbound.iter().any(|grant| grant.bucket == bucket));
+    let rules = set.rules.values().filter(|rule| rule.bucket == bucket && rule.is_import());
+    peers.map(|it| format!("Peer {}", it.name)).chain(rules.map(|it| format!("rule {}", it.name))).next()
 }

@@ -1,6 +1,6 @@
 //! Reports what must be known before the old store, or after a rollback this site, is switched off.
 use super::Migrations;
-use super::bucket::link_name;
+use super::bucket::{link_name, other_writer};
 use super::old_store::OldStore;
 use isthmus_backend as store;
 use isthmus_report::cause::MigrationCause;
@@ -61,7 +61,12 @@ pub(super) async fn of(migrations: &Migrations, old: &OldStore, doc: &MigrationD
     add(true, MigrationCause::ContentsUnchecked.word(), contents);
     let forwarded = state.records.iter().filter(|record| record.phase != MigrationPhase::Completed);
     let forwarded: BTreeSet<&String> = forwarded.map(|record| &record.bucket).collect();
-    let is_new = |bucket: &String| doc.buckets.contains_key(bucket) || !inventory.local_before.contains(bucket);
+    // The migration of a replicated bucket never starts, so the bucket stays what it was before.
+    let snapshot = migrations.rules.borrow().clone();
+    let has_started = |bucket: &String| state.records.iter().any(|record| record.bucket == *bucket);
+    let is_refused = |bucket: &String| !has_started(bucket) && other_writer(&snapshot, bucket).is_some();
+    let is_migrated = |bucket: &String| doc.buckets.contains_key(bucket) && !is_refused(bucket);
+    let is_new = |bucket: &String| is_migrated(bucket) || !inventory.local_before.contains(bucket);
     let at_old_store = state.at_old_store(doc);
     let from = doc.from.endpoint.clone();
     let not_migrated = at_old_store.iter().filter(|bucket| !doc.buckets.contains_key(*bucket)).cloned().collect();
