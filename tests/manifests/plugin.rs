@@ -90,6 +90,7 @@ fn a_download_into_the_pod_is_refused() {
     let Outcome { code, stdout, stderr } = plugin("object download photos/cat.jpg .");
     assert_eq!((code, stdout.as_str()), (Some(64), ""));
     assert!(stderr.contains("would stay in the pod"), "{stderr}");
+    assert!(plugin("object download --help").stdout.ends_with("|object|download|--help|"));
 }
 
 #[test]
