@@ -152,6 +152,12 @@ def start_copy(source: Path, names: list[str], target: Path, clock: Clock) -> li
         site.s3.key = fixture_sites.ADMIN = (user, (site.dir / "secret-key").read_text().strip())
         site.start()
     until("the sites to take clients", lambda: resume(sites))
+
+    # A site whose peer has several nodes runs without it, and must accept writes.
+    if names == ["ams"] and sites[0].run("failover status", check=False).startswith("STANDBY"):
+        sites[0].succeeds("failover force --lost fra")
+        # Each step of the clock would count as a pause, after which the role must be confirmed.
+        sites[0].succeeds("failover allow --no-confirm-start")
     return sites
 
 
