@@ -26,6 +26,7 @@ const ELSEWHERE: &[&str] = &[
     "rule_synchronous_available",
     "rule_synchronous_degraded",
     "failover_role",
+    "failover_writable",
     "failover_member_up",
     "failover_received_until_timestamp_seconds",
     "failover_term",
