@@ -78,6 +78,7 @@ async fn a_replicated_store_moves_to_a_new_pool_under_load_despite_a_kill() {
     let has_moved = async || pools(fra).await[0].drain.as_ref().is_some_and(|drain| drain.waiting_for.is_some());
     until("the drain waits for the link", fra, has_moved).await;
     reports::assert_wait_is_shown_only_to_inspectors(fra).await;
+    says(&pool(fra, "drain 1 --wait", 1).await, "the link of orders to ams is suspended; run: isthmus peer resume ams");
     fra.kill().await;
     fra.start().await;
     assert_eq!(pools(fra).await[0].state, PoolState::Draining);

@@ -35,7 +35,10 @@ pub(super) async fn assert_wait_is_shown_only_to_inspectors(site: &Site) {
         })
         .await;
     }
-    let mut waiting = command("store pool drain 1 --wait").stderr(Stdio::piped()).spawn().unwrap();
+
+    // The reason is hidden from this user, so the command keeps waiting.
+    let mut waiting = command("store pool drain 1 --wait");
+    let mut waiting = waiting.args(["--endpoint", &site.endpoint]).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(waiting.stderr.take().unwrap()).lines();
     let shown = async { while !lines.next_line().await.unwrap().unwrap().contains("waiting: ") {} };
     tokio::time::timeout(DEADLINE, shown).await.expect("the progress is printed without a terminal");
