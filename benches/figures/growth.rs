@@ -20,7 +20,7 @@ const BUCKETS: u64 = 10_000;
 pub async fn objects(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
     let (mut rows, mut sites, mut stores) = (Vec::new(), Vec::new(), Vec::new());
     for (dir, count) in [(dir.join("large"), args.objects), (dir.join("small"), 10_000)] {
-        let site = sites::start(args, &dir, &["solo"]).await?.remove(0);
+        let site = sites::start_with_window(args, &dir, &["solo"]).await?.remove(0);
         let room = space(&dir)?.0;
         eprintln!("Writing {count} objects.");
         fill(&site.server, BYTES, 0..count).await?;
@@ -53,7 +53,7 @@ fn read_files(dir: &Path) {
 
 /// Measures with 1,000 connections, and over 10,000 buckets.
 pub async fn crowd(args: &Args, dir: &Path) -> anyhow::Result<Vec<Row>> {
-    let sites = sites::start(args, dir, &["solo"]).await?;
+    let sites = sites::start_with_window(args, dir, &["solo"]).await?;
     let (server, mut rows, mut objects) = (&sites[0].server, Vec::new(), Objects::new());
     for (name, workload) in [("PUT 4 KiB, 1,000 connections", PUT), ("GET 4 KiB, 1,000 connections", GET)] {
         let workload = Workload { name, goal: "", connections: 1_000, ..workload };

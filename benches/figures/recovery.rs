@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Kills a site with so many objects, and measures the time from its start to the first object read.
 pub async fn restart(args: &Args, dir: &Path) -> anyhow::Result<Row> {
-    let site = sites::start(args, dir, &["solo"]).await?.remove(0);
+    let site = sites::start_with_window(args, dir, &["solo"]).await?.remove(0);
     eprintln!("Measuring a start after kill -9: writing {} objects.", args.objects);
     fill(&site.server, BYTES, 0..args.objects).await?;
     let (site, row) = after_kill(args, dir, site, (BYTES, args.objects)).await?;
@@ -53,7 +53,7 @@ async fn read(site: &Site, bytes: usize, number: u64) -> anyhow::Result<()> {
 
 /// Empties the drives of site A after B has everything, and measures how long A takes to have it again.
 pub async fn refill(args: &Args, dir: &Path) -> anyhow::Result<Row> {
-    let mut sites = sites::start(args, dir, &["a", "b"]).await?;
+    let mut sites = sites::start_with_window(args, dir, &["a", "b"]).await?;
     eprintln!("Measuring a site on new drives: writing {} versions.", args.objects);
     fill(&sites[0].server, BYTES, 0..args.objects).await?;
     until_equal(&sites[0]).await?;

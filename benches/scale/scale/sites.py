@@ -116,7 +116,7 @@ class Isthmus(Site):
     def share_everything(self) -> None:
         peers = [{"name": peer.name} for peer in self.peers]
         spec = {"siteRef": {"name": self.name}, "peers": peers, "settings": "Enabled", "accounts": "Enabled"}
-        self._apply("all", [resource("SiteReplication", "all", **spec)])
+        self._apply("all", [resource("SiteReplication", "all", recoveryWindow="30d", **spec)])
 
     def _apply(self, name: str, resources: Iterable[Document]) -> None:
         draft = self.first.data / "draft"

@@ -210,7 +210,7 @@ class Resync(Peers):
         writer, reader = self.writer_and_reader()
         self.network.route(bypass=True)
         self.join()
-        self.replicate()
+        self.replicate(*WINDOW)
         self.objects.write(writer, count)
         wait("both sites have the objects", lambda: self.objects.poll(reader) == count, interval=0.5)
         wait("the link is idle", lambda: metric(writer, "link_backlog_versions") == [0], interval=0.5)
@@ -239,7 +239,7 @@ class WholeSite(Backfill):
 
     def start(self) -> None:
         for host, peer in (self.network.hosts, self.network.hosts[::-1]):
-            self.command(host, "replicate", "--all", "--with", peer.name, "--no-wait")
+            self.command(host, "replicate", "--all", "--with", peer.name, *WINDOW, "--no-wait")
         wait("the bucket is shared", partial(request, self.destination, "GET", f"/{BUCKET}?versioning="), 60, 0.1)
 
     def verify(self) -> int:
