@@ -82,7 +82,7 @@ async fn a_replicated_store_moves_to_a_new_pool_under_load_despite_a_kill() {
     fra.kill().await;
     fra.start().await;
     assert_eq!(pools(fra).await[0].state, PoolState::Draining);
-    isthmus(&fra.dir, "resume --peer ams", 0).await;
+    isthmus(&fra.dir, "peer resume ams", 0).await;
     retire_first_pool(fra).await;
     more_writes().await;
     for load in loads {
