@@ -2,6 +2,7 @@
 //! real TLS.
 mod handover;
 mod ordered;
+mod starting;
 
 use crate::wait::until;
 use async_trait::async_trait;

@@ -61,8 +61,7 @@ pub async fn refill(args: &Args, dir: &Path) -> anyhow::Result<Row> {
     std::fs::remove_dir_all(dir.join("a/drives")).context("empty the drives")?;
     let started = Instant::now();
     let a = sites::again(&args.program, dir, sites.remove(0), &["--new-store"]).await?;
-    // The loss is shown from the start on, because the journal knows of it.
-    while scrape(&a).await?.sum("isthmus_site_degraded", "DataLost").is_some() {
+    while lacks_versions(&a).await? {
         ensure!(started.elapsed() < TIMEOUT, "A does not have everything back");
         tokio::time::sleep(SAMPLE).await;
     }
@@ -75,4 +74,10 @@ pub async fn refill(args: &Args, dir: &Path) -> anyhow::Result<Row> {
     sites::stop(sites).await?;
     let name = format!("a site on new drives has {} versions back", args.objects);
     Ok(Row::new(&name, "< 180 s", format!("{took:.0} s"), took).memory(memory))
+}
+
+/// Whether the site is resyncing, or has yet to notice that it must.
+async fn lacks_versions(site: &Site) -> anyhow::Result<bool> {
+    let metrics = scrape(site).await?;
+    Ok(["Starting", "DataLost"].iter().any(|reason| metrics.sum("isthmus_site_degraded", reason).is_some()))
 }

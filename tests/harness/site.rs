@@ -141,10 +141,11 @@ impl Site {
         self.processes.iter().filter(|process| !process.is_running()).for_each(Process::spawn);
     }
 
-    /// Waits until the admin socket and the S3 endpoint answer.
+    /// Waits until the admin socket and the S3 endpoint answer, and the site has started.
     pub async fn ready(&self) {
         self.eventually(async || {
-            self.status().await?;
+            let reasons = self.status().await?.reasons();
+            ensure!(reasons.iter().all(|reason| reason.word != "Starting"), "the site is starting");
             // A single process binds all its listeners before it reports its status.
             if self.processes.len() > 1 {
                 http::send(local(self.admin_port), "GET /livez", "").await?;

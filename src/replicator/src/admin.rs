@@ -125,6 +125,7 @@ async fn health(State(replicator): State<Arc<Replicator>>, Query(query): Query<H
 
 async fn readyz(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
     match replicator.local_store().trouble() {
+        _ if replicator.is_starting() => (StatusCode::SERVICE_UNAVAILABLE, "starting\n".to_owned()),
         _ if !replicator.is_ready() => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n".to_owned()),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         None => (StatusCode::OK, "ready\n".to_owned()),
@@ -139,6 +140,8 @@ async fn metrics(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse
 
 /// How long a status request waits for the state of links that other replicators own. The CLI waits 10 s in total.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much of that time it waits for a process that is starting.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The query parameters of a status request.
 #[derive(Debug, Deserialize)]
@@ -155,7 +158,12 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
     let mut others = Vec::new();
     if query.fresh {
         let store = replicator.health.refresh_store(&**replicator.local_store());
-        others = tokio::join!(timeout(OTHERS_TIMEOUT, replicator.others()), store).0.unwrap_or_default();
+        let links = async {
+            // A start that takes longer is a finding.
+            let _ = timeout(START_TIMEOUT, replicator.until_started()).await;
+            replicator.others().await
+        };
+        others = tokio::join!(timeout(OTHERS_TIMEOUT, links), store).0.unwrap_or_default();
     }
     let mut snapshot = if query.measure { replicator.measured_snapshot().await } else { replicator.snapshot() };
     if query.fresh {

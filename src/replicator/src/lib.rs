@@ -29,6 +29,7 @@ pub mod state;
 use admin::commands::Commands;
 use admin::explain::Explainer;
 use drill::{DrillRunner, DrillSite};
+use futures::FutureExt;
 use inbound::completeness::CompletenessCheck;
 use inbound::lost_data::LostDataFetcher;
 use inbound::read::ReadSources;
@@ -114,7 +115,7 @@ pub struct Replicator {
     replan: Arc<Notify>,
     /// Where the buckets are replicated to; `None` until the rules are known.
     destinations: watch::Sender<Option<Destinations>>,
-    ready: AtomicBool,
+    ready: watch::Sender<bool>,
     connections: Arc<Connections>,
     #[doc(hidden)]
     pub channel: Arc<SiteChannel>,
@@ -230,7 +231,9 @@ impl Replicator {
         let holdings = with_clones!(Holdings { site, rules, store, grants, members, channel });
         let protection =
             Arc::new(Protection::new(holdings, links.clone(), health.clone(), clock.clone(), tasks.clone()));
-        let reads = Arc::new(with_clones!(ReadSources { site, links, connections, drills, grants, refill }));
+        let has_all_rules = Arc::<AtomicBool>::default();
+        let reads =
+            Arc::new(with_clones!(ReadSources { site, links, connections, drills, grants, refill, has_all_rules }));
         let coordination = Arc::new(Coordination::new(&status, refill.clone(), elsewhere.clone()));
         let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone(), received.clone()));
         outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
@@ -307,7 +310,7 @@ impl Replicator {
             tasks,
             replan,
             destinations: watch::Sender::default(),
-            ready: AtomicBool::new(false),
+            ready: watch::Sender::new(false),
             members,
             endpoints,
             channel,
@@ -426,7 +429,7 @@ impl Replicator {
             let has_all_suspensions = self.suspensions.is_complete();
             self.suspensions.current().lay_over(&mut set);
             self.drills.lay_over(&mut set, &self.site);
-            let applied = self.ready.load(Ordering::Relaxed).then(|| self.links.applied());
+            let applied = self.is_ready().then(|| self.links.applied());
             let saving = Box::pin(state::handovers::save(&*shared.journal, applied.as_deref(), &set, &self.site));
             let warning = "Cannot pass backlogs between rules in the journal; changed rules wait until that succeeds.";
             let Some(successors) = planner.try_pass(warning, saving).await else {
@@ -452,12 +455,13 @@ impl Replicator {
                 self.connections.apply(&set, &limits, &self.dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
                 self.links.may_start.send_replace(has_all_suspensions);
+                self.reads.has_all_rules.fetch_or(!is_loading, Ordering::SeqCst);
                 documents.keep(&*self.shared.journal, &accepted).await
             };
             let warning = "Cannot save the accepted resources in the journal; will retry.";
             let is_saved = planner.try_pass(warning, apply).await.is_some();
             drop(accepted);
-            self.ready.store(true, Ordering::Relaxed);
+            self.ready.send_replace(true);
             tokio::select! {
                 () = stop.cancelled() => {}
                 changed = rules.changed() => if changed.is_err() { break },
@@ -465,8 +469,8 @@ impl Replicator {
                 () = tokio::time::sleep(SAVE_RETRY), if !is_saved => {}
             }
         }
-        self.ready.store(false, Ordering::Relaxed);
         self.tasks.stopping.cancel();
+        self.ready.send_replace(false);
         self.links.drain().await;
         self.connections.stop();
         drained.cancel();
@@ -504,7 +508,18 @@ impl Replicator {
 
     /// Whether the first rule set has been applied and the process is not shutting down.
     pub fn is_ready(&self) -> bool {
-        self.ready.load(Ordering::Relaxed)
+        *self.ready.borrow()
+    }
+
+    /// Whether the check for data loss or the first rule set is still pending. Until then, a report can lack problems.
+    fn is_starting(&self) -> bool {
+        !self.is_ready() && !self.tasks.stopping.is_cancelled()
+    }
+
+    /// Waits while the process is starting.
+    async fn until_started(&self) {
+        let mut ready = self.ready.subscribe();
+        self.tasks.stopping.run_until_cancelled(ready.wait_for(|is_ready| *is_ready).map(drop)).await;
     }
 
     /// Returns the full status report of this site.
@@ -530,6 +545,7 @@ impl Replicator {
         let consistency = self.status.consistency(&links);
         let passes = [self.health.passes.get().unwrap_or_default(), self.links.turns.passes.list()].concat();
         let conditions = [
+            Vec::from_iter(self.is_starting().then(|| state::health::starting(&self.site))),
             self.health.crashes(&self.site),
             self.health.overdue(&self.site, &passes, now),
             replication_conditions(&self.members.report()),

@@ -54,6 +54,7 @@ impl SiteSnapshot {
                 Code::DriveOffline if self.are_offline_drives_on_lost_nodes() => {}
                 Code::LagUnknown | Code::MemberNotReady if lacks_store => {}
                 Code::Late if lacks_store || self.report.links.iter().filter(|it| it.is_late()).all(has_cause) => {}
+                Code::Starting if lacks_store || has(&[Code::JournalUnavailable]) => {}
                 Code::PeerDown => {
                     // The problem of a failover group names its lost active site, and has the more urgent remedy.
                     let others = unreachable.iter().filter(|peer| !self.is_lost_active_site(peer));

@@ -69,6 +69,7 @@ codes! {
     PassOverdue: "background passes that cannot keep up", "isthmus status --workers";
     MigrationProblem: "migrations with a problem", "isthmus migrate status";
     DocumentRejected: "rejected resources", "isthmus status";
+    Starting: "sites that are still starting", "isthmus status";
 }
 
 impl Code {

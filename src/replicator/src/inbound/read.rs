@@ -16,6 +16,7 @@ use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
 use neighbour::ReadProxy;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// Decides which peers a read can be proxied to.
 pub(crate) struct ReadSources {
@@ -26,6 +27,8 @@ pub(crate) struct ReadSources {
     pub drills: Arc<Drills>,
     pub grants: Arc<Grants>,
     pub refill: Arc<Refill>,
+    /// Whether the applied rule set includes the derived rules. Before that, it is unknown which peers may hold a key.
+    pub has_all_rules: Arc<AtomicBool>,
 }
 
 impl ReadSources {

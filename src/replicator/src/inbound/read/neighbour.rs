@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use isthmus_peer::client::{Connection, Transport};
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_model::version::VersionId;
@@ -26,7 +27,8 @@ pub(crate) struct ReadProxy {
     pub connection: Arc<Connection>,
 }
 
-/// Proxies reads to peers for the store in this process, once [`Neighbours::serve`] has been called.
+/// Proxies reads to peers for the store in this process, once [`Neighbours::serve`] has been called. Until then, a
+/// missing version is unavailable, because the store may have lost it.
 #[derive(Default)]
 pub struct Neighbours {
     sources: watch::Sender<Option<Weak<ReadSources>>>,
@@ -45,6 +47,11 @@ impl Neighbours {
         let _ = self.sources.subscribe().wait_for(Option::is_some).await;
     }
 
+    /// Whether the local store has yet to be checked for data loss.
+    fn is_unchecked(&self) -> bool {
+        self.sources.borrow().is_none()
+    }
+
     fn sources(&self) -> Option<Arc<ReadSources>> {
         self.sources.borrow().as_ref()?.upgrade()
     }
@@ -60,7 +67,11 @@ impl Neighbour for Neighbours {
     async fn find(&self, bucket: &str, key: &str, version: Option<VersionId>) -> Result<Option<RemoteVersion>, Error> {
         // The first readers of a process may come before its replicator.
         let _ = timeout(PEER_TIMEOUT, self.attached()).await;
+        if self.is_unchecked() {
+            return Err(Error::Incomplete);
+        }
         let Some(sources) = self.sources() else { return Ok(None) };
+        let has_unknown_holders = sources.is_incomplete() && !sources.has_all_rules.load(Ordering::SeqCst);
         let mut unasked = if sources.is_incomplete() { sources.holders(bucket, key) } else { BTreeSet::new() };
         for ReadProxy { site, bucket, connection } in sources.proxies(bucket, key) {
             let read = ReadRequest::new(&bucket, key, version);
@@ -82,11 +93,11 @@ impl Neighbour for Neighbours {
                 _ => {}
             }
         }
-        if unasked.is_empty() { Ok(None) } else { Err(Error::Incomplete) }
+        if unasked.is_empty() && !has_unknown_holders { Ok(None) } else { Err(Error::Incomplete) }
     }
 
     fn is_incomplete(&self) -> bool {
-        self.sources().is_some_and(|sources| sources.is_incomplete())
+        self.is_unchecked() || self.sources().is_some_and(|sources| sources.is_incomplete())
     }
 }
 

@@ -1,0 +1,77 @@
+//! A site that is starting does not know yet whether it has lost data, or which peers hold a copy.
+use super::{LOGS, World, replicator};
+use crate::wait::until;
+use isthmus_replicator::inbound::read::neighbour::Neighbours;
+use isthmus_replicator::outbound::refill::DeclaredLoss;
+use isthmus_replicator::sharing::site_sync::SiteSync;
+use isthmus_replicator::{Replicator, declare_loss};
+use std::sync::Arc;
+use storage_engine::object::{Error, Objects};
+use test_support::pair::{document, objects_with};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// No written rule or grant names this bucket.
+const UNNAMED: &str = "media";
+
+/// Runs a replicator until the result is dropped.
+async fn run(replicator: &Arc<Replicator>, neighbours: &Neighbours) -> DropGuard {
+    let stop = CancellationToken::new();
+    let (running, told) = (replicator.clone(), stop.clone());
+    tokio::spawn(async move { running.run(told).await });
+    neighbours.serve(replicator.clone()).await;
+    until("the replicator is ready", async || replicator.is_ready()).await;
+    stop.drop_guard()
+}
+
+fn neighbours_of(store: &Objects) -> Arc<Neighbours> {
+    let neighbours = Arc::new(Neighbours::default());
+    store.set_neighbour(neighbours.clone());
+    neighbours
+}
+
+async fn read_absent_key(store: &Objects, bucket: &str) -> Error {
+    store.open_anywhere(bucket, "absent", None).await.map(drop).expect_err("nobody has written the key")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn before_its_check_for_data_loss_a_site_is_not_healthy_and_calls_no_key_missing() {
+    let world = World::new().await;
+    let rules = world.folder.read("fra");
+    let replicator = replicator(&world.folder, "fra", &world.fra, Arc::default(), rules.subscribe()).await;
+    let neighbours = neighbours_of(&world.fra);
+    let is_starting = || replicator.report().reasons().iter().any(|reason| reason.word == "Starting");
+
+    assert!(is_starting(), "{:?}", replicator.report().reasons());
+    assert!(world.fra.is_incomplete());
+    assert!(matches!(read_absent_key(&world.fra, LOGS).await, Error::Incomplete));
+
+    let _running = run(&replicator, &neighbours).await;
+    assert!(!is_starting());
+    assert!(!world.fra.is_incomplete());
+    assert!(matches!(read_absent_key(&world.fra, LOGS).await, Error::NoSuchKey));
+}
+
+/// Returns what a read gets at a site that has lost data, and has yet to list its shared buckets.
+async fn read_after_loss(world: &World) -> Error {
+    let store = objects_with("fra", &[UNNAMED]).await;
+    let (written, published) = (world.folder.read("fra"), world.folder.read("fra"));
+    let replicator = replicator(&world.folder, "fra", &store, Arc::default(), published.subscribe()).await;
+    let _idle = SiteSync::new("fra".into(), written.subscribe(), published, replicator.members.clone());
+    replicator.store_ended_at(store.end());
+    declare_loss(&replicator, DeclaredLoss::Drives);
+
+    let _running = run(&replicator, &neighbours_of(&store)).await;
+    read_absent_key(&store, UNNAMED).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_loss_no_key_is_missing_until_the_shared_buckets_are_known() {
+    let world = World::new().await;
+    let unshared = read_after_loss(&world).await;
+    assert!(matches!(unshared, Error::NoSuchKey), "no peer can hold the key: {unshared}");
+
+    let spec = "  siteRef: {name: fra}\n  peers: [{name: ams}]";
+    world.folder.write("fra", "all.yaml", &document("SiteReplication", "all", spec));
+    let shared = read_after_loss(&world).await;
+    assert!(matches!(shared, Error::Incomplete), "ams may hold the key: {shared}");
+}
