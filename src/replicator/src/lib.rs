@@ -29,7 +29,6 @@ pub mod state;
 use admin::commands::Commands;
 use admin::explain::Explainer;
 use drill::{DrillRunner, DrillSite};
-use futures::FutureExt;
 use inbound::completeness::CompletenessCheck;
 use inbound::lost_data::LostDataFetcher;
 use inbound::read::ReadSources;
@@ -519,7 +518,8 @@ impl Replicator {
     /// Waits while the process is starting.
     async fn until_started(&self) {
         let mut ready = self.ready.subscribe();
-        self.tasks.stopping.run_until_cancelled(ready.wait_for(|is_ready| *is_ready).map(drop)).await;
+        // A process that stops also sends a change.
+        while self.is_starting() && ready.changed().await.is_ok() {}
     }
 
     /// Returns the full status report of this site.
