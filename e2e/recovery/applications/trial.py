@@ -26,6 +26,7 @@ ARRIVAL_SECONDS = 1
 
 
 class Stage(Enum):
+    BACKLOG = "before the kill"
     KILL = "after the kill"
     RETURN = "after the return"
     VIEW = "in a view"
@@ -57,8 +58,9 @@ class Application:
         self._before_backlog = self._s3[LOST].objects(self.bucket)
 
     def write_backlog(self) -> None:
-        for number in BACKLOG:
-            self._workload.commit(self._s3[LOST], number, self._data[number])
+        with self._judging(Stage.BACKLOG, LOST):
+            for number in BACKLOG:
+                self._workload.commit(self._s3[LOST], number, self._data[number])
         self._after_backlog = self._s3[LOST].objects(self.bucket)
 
     def check_survivors(self) -> None:
