@@ -8,6 +8,7 @@ use isthmus_replicator::{Replicator, declare_loss};
 use std::sync::Arc;
 use storage_engine::object::{Error, Objects};
 use test_support::pair::{document, objects_with};
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// No written rule or grant names this bucket.
@@ -54,9 +55,10 @@ async fn before_its_check_for_data_loss_a_site_is_not_healthy_and_calls_no_key_m
 /// Returns what a read gets at a site that has lost data, and has yet to list its shared buckets.
 async fn read_after_loss(world: &World) -> Error {
     let store = objects_with("fra", &[UNNAMED]).await;
-    let (written, published) = (world.folder.read("fra"), world.folder.read("fra"));
-    let replicator = replicator(&world.folder, "fra", &store, Arc::default(), published.subscribe()).await;
-    let _idle = SiteSync::new("fra".into(), written.subscribe(), published, replicator.members.clone());
+    let rules = world.folder.read("fra");
+    let replicator = replicator(&world.folder, "fra", &store, Arc::default(), rules.subscribe()).await;
+    let (published, written) = watch::channel(rules.borrow().clone().into());
+    let _never_run = SiteSync::new("fra".into(), written, published, replicator.members.clone());
     replicator.store_ended_at(store.end());
     declare_loss(&replicator, DeclaredLoss::Drives);
 
