@@ -28,6 +28,7 @@ pub mod verbs {
 use super::Replicator;
 use crate::inbound::verifications::Scope;
 use crate::monitoring::transport;
+use crate::state::readiness::Phase;
 use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
@@ -124,11 +125,11 @@ async fn health(State(replicator): State<Arc<Replicator>>, Query(query): Query<H
 }
 
 async fn readyz(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
-    match replicator.local_store().trouble() {
-        _ if replicator.is_starting() => (StatusCode::SERVICE_UNAVAILABLE, "starting\n".to_owned()),
-        _ if !replicator.is_ready() => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n".to_owned()),
-        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
-        None => (StatusCode::OK, "ready\n".to_owned()),
+    match (replicator.readiness.phase(), replicator.local_store().trouble()) {
+        (Phase::Starting, _) => (StatusCode::SERVICE_UNAVAILABLE, "starting\n".to_owned()),
+        (Phase::Stopping, _) => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n".to_owned()),
+        (Phase::Ready, Some(why)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+        (Phase::Ready, None) => (StatusCode::OK, "ready\n".to_owned()),
     }
 }
 
@@ -160,7 +161,7 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
         let store = replicator.health.refresh_store(&**replicator.local_store());
         let links = async {
             // A start that takes longer is a finding.
-            let _ = timeout(START_TIMEOUT, replicator.until_started()).await;
+            let _ = timeout(START_TIMEOUT, replicator.readiness.until_started()).await;
             replicator.others().await
         };
         others = tokio::join!(timeout(OTHERS_TIMEOUT, links), store).0.unwrap_or_default();

@@ -64,8 +64,10 @@ use outbound::resources::SiteResources;
 use sharing::endpoints::Endpoints;
 use sharing::members::Members;
 use state::accepted_documents::AcceptedDocuments;
+use state::destinations;
 use state::grants::Grants;
 use state::health::Health;
+use state::readiness::{Phase, Readiness};
 use state::suspensions::SuspensionStore;
 use state::tasks::Tasks;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -114,7 +116,7 @@ pub struct Replicator {
     replan: Arc<Notify>,
     /// Where the buckets are replicated to; `None` until the rules are known.
     destinations: watch::Sender<Option<Destinations>>,
-    ready: watch::Sender<bool>,
+    readiness: Readiness,
     connections: Arc<Connections>,
     #[doc(hidden)]
     pub channel: Arc<SiteChannel>,
@@ -309,7 +311,7 @@ impl Replicator {
             tasks,
             replan,
             destinations: watch::Sender::default(),
-            ready: watch::Sender::new(false),
+            readiness: Readiness::default(),
             members,
             endpoints,
             channel,
@@ -380,8 +382,7 @@ impl Replicator {
             self.replicate(stop),
             stopping.run_until_cancelled(self.job_runner.run()),
             stopping.run_until_cancelled(self.restores.run(|| self.is_ready() && !self.members.is_loading())),
-            stopping
-                .run_until_cancelled(state::destinations::publish(&*self.shared.store, self.destinations.subscribe())),
+            stopping.run_until_cancelled(destinations::publish(&*self.shared.store, self.destinations.subscribe())),
             stopping.run_until_cancelled(self.coordination.run()),
             stopping.run_until_cancelled(self.failover.run()),
             stopping.run_until_cancelled(self.failover.follow_outages(&self.refill.outages, &*self.fetcher)),
@@ -438,15 +439,13 @@ impl Replicator {
             drop(applied);
             self.destinations.send_modify(|all| {
                 match all {
-                    Some(all) => state::destinations::update(all, &self.links.applied(), &set, &self.site),
+                    Some(all) => destinations::update(all, &self.links.applied(), &set, &self.site),
                     // The store keeps its list until the derived rules are known.
                     None if is_loading => {}
-                    None => {
-                        state::destinations::update(all.get_or_insert_default(), &Default::default(), &set, &self.site)
-                    }
+                    None => destinations::update(all.get_or_insert_default(), &Default::default(), &set, &self.site),
                 }
                 if let Some(all) = all {
-                    state::destinations::set_placeholders(all, &unmet);
+                    destinations::set_placeholders(all, &unmet);
                 }
             });
             self.coordination.apply(&set, unmet);
@@ -460,7 +459,7 @@ impl Replicator {
             let warning = "Cannot save the accepted resources in the journal; will retry.";
             let is_saved = planner.try_pass(warning, apply).await.is_some();
             drop(accepted);
-            self.ready.send_replace(true);
+            self.readiness.enter(Phase::Ready);
             tokio::select! {
                 () = stop.cancelled() => {}
                 changed = rules.changed() => if changed.is_err() { break },
@@ -468,8 +467,8 @@ impl Replicator {
                 () = tokio::time::sleep(SAVE_RETRY), if !is_saved => {}
             }
         }
+        self.readiness.enter(Phase::Stopping);
         self.tasks.stopping.cancel();
-        self.ready.send_replace(false);
         self.links.drain().await;
         self.connections.stop();
         drained.cancel();
@@ -507,19 +506,7 @@ impl Replicator {
 
     /// Whether the first rule set has been applied and the process is not shutting down.
     pub fn is_ready(&self) -> bool {
-        *self.ready.borrow()
-    }
-
-    /// Whether the check for data loss or the first rule set is still pending. Until then, a report can lack problems.
-    fn is_starting(&self) -> bool {
-        !self.is_ready() && !self.tasks.stopping.is_cancelled()
-    }
-
-    /// Waits while the process is starting.
-    async fn until_started(&self) {
-        let mut ready = self.ready.subscribe();
-        // A process that stops also sends a change.
-        while self.is_starting() && ready.changed().await.is_ok() {}
+        self.readiness.phase() == Phase::Ready
     }
 
     /// Returns the full status report of this site.
@@ -530,6 +517,8 @@ impl Replicator {
     /// Returns the state of this site, from memory.
     #[doc(hidden)]
     pub fn snapshot(&self) -> SiteSnapshot {
+        // This comes first, so that nothing that was read during the start passes for complete.
+        let starting = self.readiness.condition(&self.site);
         let now = self.shared.clock.now_millis();
         let mut peers: Vec<_> = self.connections.all().iter().map(|peer| peer.report(now)).collect();
         peers.extend(self.links.external_targets());
@@ -545,7 +534,7 @@ impl Replicator {
         let consistency = self.status.consistency(&links);
         let passes = [self.health.passes.get().unwrap_or_default(), self.links.turns.passes.list()].concat();
         let conditions = [
-            Vec::from_iter(self.is_starting().then(|| state::health::starting(&self.site))),
+            Vec::from_iter(starting),
             self.health.crashes(&self.site),
             self.health.overdue(&self.site, &passes, now),
             replication_conditions(&self.members.report()),

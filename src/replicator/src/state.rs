@@ -6,6 +6,7 @@ pub(crate) mod handovers;
 pub mod health;
 pub(crate) mod observations;
 pub(crate) mod outages;
+pub(crate) mod readiness;
 pub(crate) mod refused;
 pub(crate) mod signals;
 pub mod store_users;

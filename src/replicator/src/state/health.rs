@@ -91,12 +91,6 @@ pub(crate) struct Health {
     watched_since: LastSeen<Instant>,
 }
 
-/// Returns the condition of the Site named `site` while its replicator starts.
-pub(crate) fn starting(site: &str) -> Condition {
-    let message = "this site is starting; it has yet to check its store for data loss, and to start its links";
-    Condition::new(&format!("Site/{site}"), Code::Starting, message.into())
-}
-
 impl Health {
     /// Returns the result of the latest check of the store, unless it is too old.
     pub(crate) fn store(&self) -> StoreState {
