@@ -125,8 +125,9 @@ class Run(unittest.TestCase):
         summary = self.ci("--all")
         self.assertNotIn("LEFT OUT", summary)
         self.assertIn("Ran 3 of 3 slow tests, with 3 selected ones.", summary)
-        self.assertEqual(self.calls("run.sh"), ["target/debug/isthmus 1 2 3 4 5 7 13 15 17 19 --jobs 6"])
-        self.assertEqual(self.calls("outages.sh"), ["target/debug/isthmus 1 2 3 4 5 6 7 8 9 10 11 12 13 --jobs 6"])
+        jobs = f"--jobs {len(os.sched_getaffinity(0))}"
+        self.assertEqual(self.calls("run.sh"), [f"target/debug/isthmus 1 2 3 4 5 7 13 15 17 19 {jobs}"])
+        self.assertEqual(self.calls("outages.sh"), [f"target/debug/isthmus 1 2 3 4 5 6 7 8 9 10 11 12 13 {jobs}"])
 
     def test_a_step_that_fails_in_the_background_fails_the_run(self) -> None:
         self.assertRegex(self.ci(code=1, FAILING="fixtures"), r"fixtures +FAILED")
