@@ -12,6 +12,7 @@ use std::path::Path;
 
 mod first_hour;
 mod later_starts;
+mod lost_data;
 mod namesakes;
 mod nodes;
 mod patterns;

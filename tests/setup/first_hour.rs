@@ -6,14 +6,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-async fn start(root: &Path, name: &str, options: &str) -> Site {
+pub(super) async fn start(root: &Path, name: &str, options: &str) -> Site {
     fs::create_dir_all(root.join(name)).unwrap();
     let line = format!("site --name {name} --listen 127.0.0.1:0 {options}");
     Site::serve(&root.join(name), &Vec::from_iter(line.split_whitespace())).await
 }
 
 /// Joins `fra` and `ams` as the README does, and waits until both have the object `photos/cat`.
-async fn join(root: &Path) {
+pub(super) async fn join(root: &Path) {
     let invitation = said(root, "peer invite ams --all --recovery-window 30d -s fra", 0);
     said(root, last_command(&invitation), 0);
     fs::write(root.join("cat"), "meow").unwrap();

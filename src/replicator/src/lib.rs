@@ -70,7 +70,7 @@ use state::health::Health;
 use state::readiness::{Phase, Readiness};
 use state::suspensions::SuspensionStore;
 use state::tasks::Tasks;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::identity::Identity;
@@ -232,9 +232,7 @@ impl Replicator {
         let holdings = with_clones!(Holdings { site, rules, store, grants, members, channel });
         let protection =
             Arc::new(Protection::new(holdings, links.clone(), health.clone(), clock.clone(), tasks.clone()));
-        let has_all_rules = Arc::<AtomicBool>::default();
-        let reads =
-            Arc::new(with_clones!(ReadSources { site, links, connections, drills, grants, refill, has_all_rules }));
+        let reads = Arc::new(with_clones!(ReadSources { site, links, connections, drills, grants, refill, members }));
         let coordination = Arc::new(Coordination::new(&status, refill.clone(), elsewhere.clone()));
         let groups = Arc::new(operations::failover::Groups::new(&status, refill.clone(), received.clone()));
         outages.is_loading.store(groups.is_needed(), Ordering::SeqCst);
@@ -453,7 +451,6 @@ impl Replicator {
                 self.connections.apply(&set, &limits, &self.dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
                 self.links.may_start.send_replace(has_all_suspensions);
-                self.reads.has_all_rules.fetch_or(!is_loading, Ordering::SeqCst);
                 documents.keep(&*self.shared.journal, &accepted).await
             };
             let warning = "Cannot save the accepted resources in the journal; will retry.";

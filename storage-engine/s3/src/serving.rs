@@ -164,7 +164,12 @@ pub(crate) fn check_listing(objects: &Objects, bucket: &str) -> S3Result<()> {
 }
 
 /// Returns the error that replaces a 404 with this code, if the site knows that it may be untrue.
-pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, code: &str) -> Option<S3Error> {
+pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, names_key: bool, code: &str) -> Option<S3Error> {
+    // A request for the bucket itself keeps its 404, because the resync may wait for someone to create that bucket.
+    if code == "NoSuchBucket" && names_key && objects.is_incomplete() {
+        return Some(crate::error::from_object(Error::Incomplete, false));
+    }
+
     let is_doubtful = match code {
         "NoSuchBucket" => may_lack(objects, bucket),
         // During a resync, the peers have already been asked for the key.

@@ -9,14 +9,14 @@ pub mod remote_store;
 use crate::outbound::connections::Connections;
 use crate::outbound::drill_registry::Drills;
 use crate::outbound::links::Links;
-use crate::outbound::refill::Refill;
+use crate::outbound::refill::{DeclaredLoss, Refill};
+use crate::sharing::members::Members;
 use crate::state::grants::Grants;
 use isthmus_rule::plan::LinkName;
 use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
 use neighbour::ReadProxy;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// Decides which peers a read can be proxied to.
 pub(crate) struct ReadSources {
@@ -27,8 +27,7 @@ pub(crate) struct ReadSources {
     pub drills: Arc<Drills>,
     pub grants: Arc<Grants>,
     pub refill: Arc<Refill>,
-    /// Whether the applied rule set includes the derived rules. Before that, it is unknown which peers may hold a key.
-    pub has_all_rules: Arc<AtomicBool>,
+    pub members: Arc<Members>,
 }
 
 impl ReadSources {
@@ -55,9 +54,14 @@ impl ReadSources {
         self.refill.open_loss().is_some()
     }
 
-    /// The siteIDs of the peers that may hold a key of this site: a rule sends it there, or they may write it here.
-    fn holders(&self, bucket: &str, key: &str) -> BTreeSet<String> {
+    /// The siteIDs of the peers that may hold a key of this site: a rule sends it there, they may write it here, or they may
+    /// share its bucket. Returns `None` while the site does not know its peers.
+    fn holders(&self, bucket: &str, key: &str) -> Option<BTreeSet<String>> {
         let applied = self.links.applied();
+        if applied.sites.is_empty() || self.has_yet_to_join(&applied) {
+            return None;
+        }
+
         let index = self.grants.index_of(&applied);
         let rules = index.subset(&applied, bucket);
         let may_hold = |peer: &&PeerDoc| {
@@ -65,7 +69,16 @@ impl ReadSources {
             links.any(|(rule, _)| key.starts_with(&rule.filter.prefix))
                 || index.grant(peer, bucket).is_some_and(|grant| key.starts_with(&grant.prefix))
         };
-        applied.peers.values().filter(may_hold).map(|peer| peer.site_id.clone()).collect()
+        let by_rule = applied.peers.values().filter(may_hold).map(|peer| peer.site_id.clone());
+        Some(by_rule.chain(self.members.that_may_share(bucket)).collect())
+    }
+
+    /// Whether this site replaces a destroyed one, and replicates with no other yet.
+    fn has_yet_to_join(&self, applied: &RuleSet) -> bool {
+        let has_member = !self.members.select(|_, _| Some(())).is_empty();
+        let has_grant = applied.peers.values().any(|peer| !peer.inbound.is_empty());
+        let replicates = has_member || has_grant || applied.links_of(&self.site).next().is_some();
+        self.refill.declared_loss() == Some(DeclaredLoss::Site) && !replicates
     }
 
     /// The buckets of which versions may be read from peers, or may be missing after a loss of data. The list can

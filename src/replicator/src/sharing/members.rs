@@ -244,6 +244,19 @@ impl Members {
         })
     }
 
+    /// Returns the siteIDs of the members that share a bucket, or may turn out to. A store that has lost its data has lost
+    /// its list of the shared buckets too, and the derived rules follow the new list only after a delay.
+    pub(crate) fn that_may_share(&self, bucket: &str) -> Vec<String> {
+        let session = self.store.session();
+        self.select(|member, known| {
+            let status = known.buckets.as_ref().and_then(|all| all.buckets.get(bucket));
+            let is_shared = status.is_some_and(|status| status.binding.is_some());
+            let is_heard = session.is_some() && known.heard_in == session;
+            let is_eligible = member.buckets.contains(bucket) || !member.classes.is_empty();
+            (is_shared || is_eligible && !is_heard).then(|| member.site_id.clone())
+        })
+    }
+
     /// Records the result of an exchange of accounts. `Ok` has the milliseconds for which the member has lacked a change.
     pub fn note_accounts(&self, peer: &str, result: anyhow::Result<Option<u64>>) {
         let now = self.clock.now_millis();

@@ -268,7 +268,9 @@ impl RequestGate {
             return Some(s3_error!(AccessDenied, "Access Denied"));
         }
         let document = response.body().bytes()?;
-        serving::doubt_absence(&self.objects, &bucket_of(path), error_code(std::str::from_utf8(&document).ok()?))
+        let code = error_code(std::str::from_utf8(&document).ok()?);
+        let names_key = path.trim_start_matches('/').split_once('/').is_some_and(|(_, key)| !key.is_empty());
+        serving::doubt_absence(&self.objects, &bucket_of(path), names_key, code)
     }
 
     async fn answer_admin(&self, parts: Parts, body: Body, labels: &RequestLabels) -> Result<HttpResponse, HttpError> {

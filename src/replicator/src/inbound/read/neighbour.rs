@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use isthmus_peer::client::{Connection, Transport};
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_model::version::VersionId;
@@ -71,8 +70,9 @@ impl Neighbour for Neighbours {
             return Err(Error::Incomplete);
         }
         let Some(sources) = self.sources() else { return Ok(None) };
-        let has_unknown_holders = sources.is_incomplete() && !sources.has_all_rules.load(Ordering::SeqCst);
-        let mut unasked = if sources.is_incomplete() { sources.holders(bucket, key) } else { BTreeSet::new() };
+        let holders = if sources.is_incomplete() { sources.holders(bucket, key) } else { Some(BTreeSet::new()) };
+        let has_unknown_holders = holders.is_none();
+        let mut unasked = holders.unwrap_or_default();
         for ReadProxy { site, bucket, connection } in sources.proxies(bucket, key) {
             let read = ReadRequest::new(&bucket, key, version);
             match timeout(PEER_TIMEOUT, connection.read(read.clone())).await {
