@@ -6,7 +6,11 @@ use crate::harness::pair::last_command;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use std::fs;
+use std::time::Duration;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+const READ_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Returns the status of a GET, or `None` if the site does not answer.
 async fn status_of_get(s3: &Client, bucket: &str, key: &str) -> Option<u16> {
@@ -17,15 +21,16 @@ async fn status_of_get(s3: &Client, bucket: &str, key: &str) -> Option<u16> {
 }
 
 /// Reads the key `cat` without a pause, and returns the first status that a client would not retry.
-fn first_final_status(site: &Site, bucket: &'static str) -> JoinHandle<u16> {
+pub(super) fn first_final_status(site: &Site, bucket: &'static str) -> JoinHandle<u16> {
     let s3 = site.s3.clone();
-    tokio::spawn(async move {
+    let read = async move {
         loop {
             if let Some(status) = status_of_get(&s3, bucket, "cat").await.filter(|status| *status != 503) {
                 return status;
             }
         }
-    })
+    };
+    tokio::spawn(async { timeout(READ_WAIT_MAX, read).await.expect("the site gives a final answer") })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,6 +76,8 @@ async fn the_replacement_of_a_destroyed_site_calls_no_key_missing_before_or_whil
 
     let fra = start(root, "fra", "--new-store --bucket photos").await;
     fra.ready().await;
+    // A service manager repeats the same command.
+    fra.restart().await;
     for bucket in ["photos", "unknown"] {
         assert_eq!(status_of_get(&fra.s3, bucket, "cat").await, Some(503), "{bucket}");
     }

@@ -1,5 +1,6 @@
 //! Tests the setup of a site on four nodes with the commands that the first node prints.
 mod drives;
+mod lost_data;
 mod pools;
 mod takeover;
 

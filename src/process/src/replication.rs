@@ -162,6 +162,12 @@ impl Replication {
         Ok(refill::knows_store(&states))
     }
 
+    /// Whether the journal records a resync that has not ended.
+    pub(super) async fn was_resyncing(&self) -> Result<bool, Failed> {
+        let states = self.journal.verb_states().await.context("cannot read the journal").map_err(Internal)?;
+        Ok(refill::has_open_loss(&states))
+    }
+
     /// Loads the client certificate and the trusted CAs for connecting to a store in another process.
     ///
     /// # Errors

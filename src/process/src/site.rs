@@ -69,10 +69,10 @@ async fn serve(
     let knows_store = replication.knows_store().await?;
     settings.store.had_store = !new_store && !may_resync && (is_backup || knows_store);
     // Otherwise the empty site would ask a load balancer for clients until a peer has revealed the loss.
-    let loss = (new_store && !knows_store).then(|| {
-        let is_new_site = !is_backup && replication.snapshot().rules.peers.is_empty();
-        if is_new_site { DeclaredLoss::Site } else { DeclaredLoss::Drives }
-    });
+    let is_new_site = !is_backup && replication.snapshot().rules.peers.is_empty();
+    let has_yet_to_join = is_new_site && replication.was_resyncing().await?;
+    let kind_of_loss = if is_new_site { DeclaredLoss::Site } else { DeclaredLoss::Drives };
+    let loss = (new_store && (!knows_store || has_yet_to_join)).then_some(kind_of_loss);
     storage_drive::index::home::place_in(settings.index_dir.clone());
     let open = Box::pin(StoreNode::open(&settings.store, clock.clone(), origin));
     let node = super::opening::with_probes(admin_listen, open).await;

@@ -21,6 +21,7 @@ use anyhow::Context;
 use host::Host;
 use isthmus_config as config;
 use isthmus_journal::sqlite::SqliteJournal;
+use isthmus_report::Kind;
 use isthmus_support::shutdown;
 use serde_json::{Value as Json, json};
 use std::net::TcpListener;
@@ -57,12 +58,12 @@ pub async fn run(
     }
 }
 
-/// Whether a manifest may have a FailoverGroup. Validating thousands of rules would delay the node's start.
-fn mentions_failover_group(rules_dir: &Path) -> bool {
+/// Whether a manifest may have a resource of this kind. Validating thousands of rules would delay the node's start.
+fn mentions(rules_dir: &Path, kind: Kind) -> bool {
     let files = std::fs::read_dir(rules_dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut texts =
         files.filter(|path| isthmus_rule::watch_directory::is_manifest(path)).flat_map(std::fs::read_to_string);
-    texts.any(|text| text.contains(isthmus_report::Kind::FailoverGroup.word()))
+    texts.any(|text| text.contains(kind.word()))
 }
 
 async fn serve(
@@ -84,9 +85,10 @@ async fn serve(
     };
     let private_files = PrivateFiles::prepare(None, Some(&settings));
     let stop_node = CancellationToken::new();
-    // Empty drives do not say whether the site is a standby.
-    let options =
-        OpenOptions { wait_for_replicator: mentions_failover_group(&settings.rules_dir), ..OpenOptions::default() };
+    // Empty drives do not say whether the site is a standby, or which keys its peers hold.
+    let may_resync = new_store && mentions(&settings.rules_dir, Kind::Peer);
+    let wait_for_replicator = may_resync || mentions(&settings.rules_dir, Kind::FailoverGroup);
+    let options = OpenOptions { wait_for_replicator, ..OpenOptions::default() };
     let (bound, handle, node) =
         Box::pin(node::start(file, store, cluster, new_store, options, &mut reserved, stop_node.clone())).await?;
     let (to_replicator, from_nodes) = mpsc::channel(1);

@@ -122,6 +122,13 @@ pub fn knows_store(states: &[(String, String)]) -> bool {
     states.iter().any(|(subject, _)| subject.strip_prefix(ROOT) == Some("own"))
 }
 
+/// Whether `states` record a loss of data at this site whose resync has not ended.
+#[doc(hidden)]
+pub fn has_open_loss(states: &[(String, String)]) -> bool {
+    let own = states.iter().find(|(subject, _)| subject.strip_prefix(ROOT) == Some("own"));
+    own.and_then(|(_, text)| MarkRow::parse(text)).is_some_and(|own| own.is_refilled)
+}
+
 impl Refill {
     /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
     pub(crate) fn of(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
