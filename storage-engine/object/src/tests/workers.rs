@@ -43,12 +43,10 @@ async fn a_rebuild_that_fails_logs_a_warning_and_is_the_last_error_of_its_worker
     assert_eq!((heal.state, heal.last_success_at), (Failing, None));
     assert_eq!((tombstones.state, tombstones.last_success_at), (Waiting, None));
     let error = heal.last_error.unwrap().message;
-    // Each failure may name either of the pulled drives.
-    let error = error.replace("drive 2", "drive 1");
+    // Only the first failure is logged, and each may describe the pulled drives differently.
+    let cause = "too few drives answered to read the change feed";
+    assert!(error.contains(cause), "{error}");
     let warnings = log.lines_with("Cannot finish the drive rebuild yet");
-    assert!(
-        matches!(&warnings[..], [line] if line.contains("WARN") && line.replace("drive 2", "drive 1").contains(&error)),
-        "{error}: {warnings:?}"
-    );
+    assert!(matches!(&warnings[..], [line] if line.contains("WARN") && line.contains(cause)), "{warnings:?}");
     assert_eq!(named("heal").unwrap().state, Stopped, "its future was dropped");
 }
