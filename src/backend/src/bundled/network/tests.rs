@@ -15,6 +15,7 @@ use storage_model::version::Origin;
 use storage_node::StoreNode;
 use storage_object::{NewObject, Objects, Versioning};
 use storage_services::config::Settings;
+use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 
 const TRUST: &str = "test.example";
@@ -23,6 +24,8 @@ const TRUST: &str = "test.example";
 pub struct Served {
     certificates: tempfile::TempDir,
     drives: Vec<Arc<dyn Drive>>,
+    /// Bound but not listening. It keeps other tests from getting the port while the store is down.
+    port: TcpSocket,
     pub addr: SocketAddr,
     pub objects: Objects,
     pub node_metrics: Arc<storage_core::metrics::Metrics>,
@@ -40,30 +43,33 @@ impl Served {
         let certificates = tempfile::tempdir().unwrap();
         let hosts: &[&str] = &["localhost", "127.0.0.1"];
         certificate::make(certificates.path(), TRUST, &[("here", hosts), ("there", hosts)]).unwrap();
-        let served = Self::over(certificates, drives, ([127, 0, 0, 1], 0).into()).await;
+        let port = TcpSocket::new_v4().unwrap();
+        port.set_reuseaddr(true).unwrap();
+        port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let served = Self::over(certificates, drives, port).await;
         served.objects.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
         served
     }
 
-    async fn over(certificates: tempfile::TempDir, drives: Vec<Arc<dyn Drive>>, listen: SocketAddr) -> Served {
+    async fn over(certificates: tempfile::TempDir, drives: Vec<Arc<dyn Drive>>, port: TcpSocket) -> Served {
         let settings = Settings::new(Vec::new(), ([127, 0, 0, 1], 0).into());
         let (clock, origin) = (Arc::new(SystemClock), Origin::new("here"));
         let mut node = StoreNode::over(drives.clone(), 2, &settings, BTreeMap::new(), clock, origin);
         let files = IdentityFiles::in_folder(&certificates.path().join("here/store"));
         let clients = vec![certificate::spiffe_id(TRUST, "here")];
-        node.serve_api(&serve::ApiSettings { listen, files, clients }).await.unwrap();
+        node.serve_api(&serve::ApiSettings { listen: port.local_addr().unwrap(), files, clients }).await.unwrap();
         node.bind().await.unwrap();
         let (addr, objects, node_metrics) = (node.api_addr().unwrap(), node.objects(), node.metrics());
         let stop = CancellationToken::new();
         let running = tokio::spawn(node.run(stop.clone()));
-        Served { certificates, drives, addr, objects, node_metrics, stop, running, tasks: TaskTracker::new() }
+        Served { certificates, drives, port, addr, objects, node_metrics, stop, running, tasks: TaskTracker::new() }
     }
 
     /// Stops as a killed process would; returns what is needed to start it again on the same port and drives.
-    async fn die(self) -> (tempfile::TempDir, Vec<Arc<dyn Drive>>, SocketAddr) {
+    async fn die(self) -> (tempfile::TempDir, Vec<Arc<dyn Drive>>, TcpSocket) {
         self.running.abort();
         let _ = self.running.await;
-        (self.certificates, self.drives, self.addr)
+        (self.certificates, self.drives, self.port)
     }
 
     /// Returns the store's address, and the certificate in `folder`.
@@ -114,12 +120,12 @@ async fn an_open_tail_goes_on_where_it_was_when_the_store_comes_back() {
         tokio::spawn(async move { store.changes(BUCKET, Some(&cursor), 10).await })
     };
     let tasks = served.tasks.clone();
-    let (certificates, drives, addr) = served.die().await;
+    let (certificates, drives, port) = served.die().await;
     trouble(&store).await;
     assert!(
         matches!(store.backlog(BUCKET, None, &Interest::default()).await, Err(Error::Unavailable(why)) if why.contains("127.0.0.1"))
     );
-    let served = Served::over(certificates, drives, addr).await;
+    let served = Served::over(certificates, drives, port).await;
     let second = put(&served, "second").await;
     let mut batch = within(tail).await.unwrap().unwrap();
     // If a drive was behind when the store died, the first version may come once more, but none is left out.
@@ -193,8 +199,8 @@ async fn renewing_a_connection_fails_if_the_store_has_restarted_meanwhile() {
     let dial = |replaced| line::dial(replaced, &target, &identity, &tasks);
     let (first, _) = dial(None).await.unwrap();
     let (second, _) = dial(Some(first)).await.unwrap();
-    let (certificates, drives, addr) = served.die().await;
-    let _restarted = Served::over(certificates, drives, addr).await;
+    let (certificates, drives, port) = served.die().await;
+    let _restarted = Served::over(certificates, drives, port).await;
     assert!(dial(Some(second)).await.is_err());
     assert!(dial(None).await.is_ok());
 }
