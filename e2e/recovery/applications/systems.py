@@ -2,7 +2,6 @@
 
 import itertools
 import os
-import socket
 import subprocess
 from abc import ABC, abstractmethod
 from contextlib import ExitStack, suppress
@@ -12,7 +11,7 @@ from pathlib import Path
 from harness.expect import TIMEOUT_SECONDS, Failure, expect, wait
 from harness.process import run
 from recovery import group, roles, views
-from recovery.network import Network
+from recovery.network import Network, reserve_port
 from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
 from recovery.sites import Site
 
@@ -114,11 +113,7 @@ class Minio(System):
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         aliases = []
         for name in names:
-            # The bound socket reserves the port while the server is down.
-            holder = self._stack.enter_context(socket.socket())
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind(("127.0.0.1", 0))
-            self.s3[name] = S3(holder.getsockname()[1])
+            self.s3[name] = S3(reserve_port(self._stack))
             self._serve(name)
             address = self.network.proxy((LOST, name), self.s3[name].port)
             aliases.append(f"MC_HOST_{name}=http://{ACCESS_KEY}:{SECRET_KEY}@{address}")

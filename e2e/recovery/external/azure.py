@@ -23,6 +23,7 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
 from harness.expect import Failure, expect, wait
+from recovery.network import reserve_port
 
 from . import servers
 from .front import Front, Request, Response, error
@@ -58,7 +59,7 @@ class AzureFront(Front):
         self.refused_methods = {"GET", "HEAD", "PUT", "DELETE"}
         self._random = random.Random(seed)
 
-        port = servers.reserve_port(stack)
+        port = reserve_port(stack)
         environment = ("env", "-C", directory, f"AZURITE_ACCOUNTS={self.account}:{self.key}")
         options = ("--disableTelemetry", "--inMemoryPersistence", "--silent", "--blobHost", "127.0.0.1")
         servers.spawn(stack, directory / "azurite.log", *environment, "node", AZURITE, *options, f"--blobPort={port}")

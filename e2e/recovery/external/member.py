@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from harness.expect import log
+from recovery.network import reserve_port
 from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
 from recovery.sites import Site
 
@@ -26,7 +27,7 @@ class Replicator(Site):
         if options:
             self.start("--listen", "127.0.0.1:0", "--address", "127.0.0.1", *options)
             self._end()
-        self.peer_port, self.health_port = (servers.reserve_port(self._stack) for _ in range(2))
+        self.peer_port, self.health_port = (reserve_port(self._stack) for _ in range(2))
         for key, port in (("peer_listen", self.peer_port), ("admin_listen", self.health_port)):
             self._edit("replicator.yaml", f"{key}: .*", f'{key}: "127.0.0.1:{port}"')
         if options:

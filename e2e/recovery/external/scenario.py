@@ -13,6 +13,7 @@ from harness.s3 import translated_errors
 from recovery import checks, clients, contents, group, own, roles, undo
 from recovery.clients import KEYS, PHOTOS, PLACES
 from recovery.model import Version
+from recovery.network import reserve_port
 from recovery.s3 import S3, etag
 from recovery.sites import Site
 from recovery.stream import repeating
@@ -321,7 +322,7 @@ class Scenario:
         file = self.world.directory / "haproxy.cfg"
         file.write_text(shipped.replace('server site1 "${ISTHMUS_SITE_1}"', lines))
         with ExitStack() as stack:
-            port = servers.reserve_port(stack)
+            port = reserve_port(stack)
             addresses = (f"ISTHMUS_LISTEN=127.0.0.1:{port}", f"ISTHMUS_SITE_2=127.0.0.1:{self.ams.s3.port}")
             servers.spawn(stack, file.with_suffix(".log"), "env", *addresses, "haproxy", "-db", "-f", file)
             front = S3(port)

@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-import socket
 import subprocess
 import tempfile
 from collections import Counter
@@ -13,15 +12,8 @@ from urllib.request import urlopen
 
 from harness.expect import wait
 from harness.process import run
+from recovery.network import reserve_port
 from recovery.s3 import ACCESS_KEY, S3, SECRET_KEY
-
-
-def reserve_port(stack: ExitStack) -> int:
-    """A bound socket keeps other tests from choosing the port, but lets a server listen on it."""
-    holder = stack.enter_context(socket.socket())
-    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    holder.bind(("127.0.0.1", 0))
-    return int(holder.getsockname()[1])
 
 
 def spawn(stack: ExitStack, log: Path, *command: str | Path) -> int:

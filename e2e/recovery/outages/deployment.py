@@ -2,7 +2,6 @@
 
 import itertools
 import re
-import socket
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random
@@ -10,7 +9,7 @@ from random import Random
 from harness.expect import expect, log, wait
 from recovery import group
 from recovery.balancer import haproxy
-from recovery.network import Network
+from recovery.network import Network, reserve_port
 from recovery.roles import asks_for_clients, switch
 from recovery.s3 import S3
 from recovery.sites import Site
@@ -26,12 +25,8 @@ class Clone(Site):
 
     def _create(self, *options: str) -> None:
         file = self._directory / "site.yaml"
-        with ExitStack() as listeners:
-
-            def free_address(_: re.Match[str]) -> str:
-                return f"127.0.0.1:{listeners.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}"
-
-            file.write_text(re.sub(r"127\.0\.0\.1:\d+", free_address, file.read_text()))
+        moved = re.sub(r"127\.0\.0\.1:\d+", lambda _: f"127.0.0.1:{reserve_port(self._stack)}", file.read_text())
+        file.write_text(moved)
         self.start()
 
 

@@ -1,10 +1,11 @@
 """Carries the connections between sites through loopback proxies, which can be cut or slowed down."""
 
 import asyncio
+import socket
 import ssl
 import threading
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import TypeVar
 
@@ -15,6 +16,14 @@ T = TypeVar("T")
 Route = tuple[str, str]
 # Connections take turns on a slow line with this much data each.
 CHUNK_BYTES = 32 << 10
+
+
+def reserve_port(stack: ExitStack) -> int:
+    """A bound socket keeps other tests from choosing the port, but lets a server listen on it."""
+    holder = stack.enter_context(socket.socket())
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    return int(holder.getsockname()[1])
 
 
 class Network:

@@ -116,9 +116,11 @@ class Client:
 
 @contextlib.contextmanager
 def running(configure: Callable[[Path, str], list[str]]) -> Iterator[Client]:
-    with socket.create_server(("127.0.0.1", 0)) as reserved:
+    with socket.socket() as reserved, tempfile.TemporaryDirectory() as directory:
+        # The bound socket keeps other tests from choosing the port, but lets the proxy listen on it.
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{reserved.getsockname()[1]}"
-    with tempfile.TemporaryDirectory() as directory:
         environment = {"HOME": directory, "PATH": f"{os.environ['PATH']}:/usr/sbin"}
         with subprocess.Popen(configure(Path(directory), address), cwd=directory, env=environment) as proxy:
             try:
