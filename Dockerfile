@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
 # One image for every role: the binary, the libraries it is linked to, and the public CAs. No shell, not root.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # The build context has no .git, so pass --build-arg ISTHMUS_COMMIT=$(git rev-parse --short=8 HEAD).

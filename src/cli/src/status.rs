@@ -305,7 +305,7 @@ mod tests {
             bucket: bucket.into(),
             versions,
             bytes: versions << 20,
-            oldest_pending: Some(0).filter(|_| versions > 0),
+            oldest_pending: (versions > 0).then_some(0),
             ..ConsumerReport::default()
         };
         let unneeded_consumers = vec![consumer("logs", 5), consumer("logs", 0), consumer("media", 2)];

@@ -136,10 +136,10 @@ impl History {
             self.removed_markers().filter(|(marker, _)| marker.is_by_lifecycle()).find_map(|(marker, birth)| {
                 let substitute = Hiding::substitute(&birth.order, Hiding::of(marker).is_some());
                 match Hiding::of(marker) {
-                    Some(expiry) if expiry.is_expiry() => Some(expiry).filter(|_| !has_object),
+                    Some(expiry) if expiry.is_expiry() => (!has_object).then_some(expiry),
                     // An object below an expired substitute has arrived late, so this site needs another one itself.
                     Some(_) => self.find(substitute.marker(&marker.key).id).is_none().then_some(substitute),
-                    None => Some(substitute).filter(|_| !has_object),
+                    None => (!has_object).then_some(substitute),
                 }
             });
         let all = [expired, self.erasure().map(|it| it.substitute), self.current().and_then(Hiding::of)];

@@ -345,7 +345,7 @@ impl Window {
     /// Accounts for received bytes. Returns `false` if the sender exceeded its credit.
     pub fn arrived(&self, cost: usize) -> bool {
         let spend = |open: u64| open.checked_sub(cost as u64);
-        self.open.fetch_update(Ordering::AcqRel, Ordering::Acquire, spend).is_ok()
+        self.open.try_update(Ordering::AcqRel, Ordering::Acquire, spend).is_ok()
     }
 
     /// Records that received bytes were consumed. Returns the flow-control credit to send back once an eighth of the

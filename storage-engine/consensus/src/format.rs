@@ -195,7 +195,7 @@ impl From<LogId> for types::LogId {
 
 impl From<&types::Membership> for Membership {
     fn from(membership: &types::Membership) -> Self {
-        Self { voters: membership.get_joint_config().clone(), learners: membership.learner_ids().collect() }
+        Self { voters: membership.get_joint_config().clone(), learners: membership.non_write_voter_ids().collect() }
     }
 }
 
@@ -250,13 +250,15 @@ impl From<Snapshot> for types::Snapshot {
 impl From<VoteRequest<Types>> for Candidacy {
     fn from(request: VoteRequest<Types>) -> Self {
         let last = request.last_log_id.map(Into::into);
-        Self { vote: request.vote.into(), last, transfer: request.leadership_transfer }
+        Self { vote: request.vote.into(), last, transfer: request.leadership_transfer_from.is_some() }
     }
 }
 
-impl From<Candidacy> for VoteRequest<Types> {
-    fn from(Candidacy { vote, last, transfer }: Candidacy) -> Self {
-        Self { vote: vote.into(), last_log_id: last.map(Into::into), leadership_transfer: transfer }
+impl Candidacy {
+    /// The message does not name the leader that asked for a transfer, so the receiver's `own` vote stands for it.
+    pub(crate) fn into_request(self, own: types::Vote) -> VoteRequest<Types> {
+        let leadership_transfer_from = self.transfer.then_some(own);
+        VoteRequest { vote: self.vote.into(), last_log_id: self.last.map(Into::into), leadership_transfer_from }
     }
 }
 

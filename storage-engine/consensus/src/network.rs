@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
@@ -97,13 +97,14 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<Types>> {
-        let can_conflict = request.prev_log_id.is_some();
+    ) -> RpcResult<AppendResult<Types>> {
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let kind = if self.is_for_heartbeats { Request::Heartbeat } else { Request::Append };
         match self.call(kind(request.into())).await? {
-            Reply::Accepted => Ok(AppendEntriesResponse::Success),
-            Reply::Conflict if can_conflict => Ok(AppendEntriesResponse::Conflict),
-            Reply::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(vote.into())),
+            Reply::Accepted => Ok(Ok(last)),
+            Reply::Conflict if let Some(log_id) = previous => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            Reply::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
             reply => Err(self.unusable(&reply).into()),
         }
     }

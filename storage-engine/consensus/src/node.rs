@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, InitializeError, RaftError};
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::{EmptyNode, Instant as _, Raft, ReadPolicy};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -211,8 +211,12 @@ impl Node {
     async fn reply(&self, request: Request) -> Result<Reply, RaftError<Types>> {
         Ok(match request {
             Request::PreVote(candidacy) | Request::Vote(candidacy) if !self.may_vote(&candidacy) => Reply::Refused,
-            Request::PreVote(candidacy) => vote_reply(self.raft.pre_vote(candidacy.into()).await?),
-            Request::Vote(candidacy) => vote_reply(self.raft.vote(candidacy.into()).await?),
+            Request::PreVote(candidacy) => {
+                vote_reply(self.raft.pre_vote(candidacy.into_request(self.own_vote().await?)).await?)
+            }
+            Request::Vote(candidacy) => {
+                vote_reply(self.raft.vote(candidacy.into_request(self.own_vote().await?)).await?)
+            }
             Request::Append(append) => self.note_contact(self.append(append).await?),
             Request::Heartbeat(append) => self.note_contact(self.heartbeat(append).await?),
             Request::Snapshot { vote, snapshot } => {
@@ -238,11 +242,9 @@ impl Node {
 
     async fn append(&self, append: Append) -> Result<Reply, RaftError<Types>> {
         Ok(match self.raft.append_entries(append.into()).await? {
-            AppendEntriesResponse::Success => Reply::Accepted,
-            AppendEntriesResponse::Conflict => Reply::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Reply::HigherVote(vote.into()),
-            // Only a network layer that splits requests produces this response.
-            AppendEntriesResponse::PartialSuccess(_) => Reply::Refused,
+            Ok(_) => Reply::Accepted,
+            Err(AppendError::Conflict { .. }) => Reply::Conflict,
+            Err(AppendError::HigherVote(vote)) => Reply::HigherVote(vote.into()),
         })
     }
 
@@ -254,7 +256,11 @@ impl Node {
         if let Ok(reply) = timeout(HEARTBEAT_SAVE_WAIT, tokio::task::unconstrained(self.append(heartbeat))).await {
             return reply;
         }
-        Ok(leader_reply(leader, self.raft.with_raft_state(|state| *state.vote_ref()).await?))
+        Ok(leader_reply(leader, self.own_vote().await?))
+    }
+
+    async fn own_vote(&self) -> Result<Vote, Fatal<Types>> {
+        self.raft.with_raft_state(|state| *state.vote_ref()).await
     }
 
     fn note_contact(&self, reply: Reply) -> Reply {

@@ -9,8 +9,8 @@ type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
-pub(crate) type Entry = openraft::Entry<LeaderId, EntryPayload<Value, u64, EmptyNode>>;
+pub(crate) type Entry = openraft::Entry<LeaderId, EntryPayload<Value, Membership>>;
 pub(crate) type Membership = openraft::Membership<u64, EmptyNode>;
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, u64, EmptyNode>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, EmptyNode>;
-pub(crate) type Snapshot = openraft::Snapshot<LeaderId, u64, EmptyNode, Option<Value>>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, Option<Value>>;

@@ -20,6 +20,7 @@ use super::bucket::provision::Provisioner;
 use super::security::access::Authorizer;
 use super::security::auth::Secrets;
 use super::server::budget::{self, Need};
+use super::server::codec;
 use super::server::standby;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -31,7 +32,7 @@ use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Response, Uri};
 use relay::Relay;
 use s3s::route::S3Route;
-use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::service::S3Service;
 use s3s::validation::NameValidation;
 use s3s::{Body, HttpResponse, S3Request, S3Response, S3Result, s3_error};
 use std::sync::{Arc, OnceLock};
@@ -131,7 +132,7 @@ pub struct AdminGate {
 impl AdminGate {
     pub(super) fn new(authorizer: Authorizer, provisioner: Arc<Provisioner>) -> AdminGate {
         let (service, relay) = (provisioner.handler.admin_service.clone(), provisioner.handler.relay.clone());
-        let mut builder = S3ServiceBuilder::new(provisioner.handler.clone());
+        let mut builder = codec::builder(provisioner.handler.clone());
         builder.set_auth(Secrets::new(Some(authorizer.accounts.clone()), authorizer.objects.clone()));
         builder.set_validation(AnyName);
         builder.set_route(AdminRoute { service: service.clone(), authorizer, provisioner, relay: relay.clone() });
@@ -162,7 +163,7 @@ impl S3Route for AdminRoute {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let caller = Caller::of(&request, self.authorizer.clone())?;
+        let caller = Caller::of(&request, self.authorizer.clone()).map_err(codec::returned)?;
         let service = self.service.get().ok_or_else(|| s3_error!(NotImplemented, "This store has no admin API."))?;
         let body = AdminBody::new(request.input, &request.headers);
         let stream = caller.stream.clone();

@@ -1,6 +1,5 @@
 //! S3 bucket operations: create, delete, head, list and versioning. Each bucket configuration has a submodule.
 pub(super) mod cors;
-mod create_tags;
 pub(super) mod form;
 pub(super) mod inventory;
 pub(super) mod lifecycle;
@@ -23,10 +22,11 @@ use super::request::document::xml_body;
 use super::request::{supported, text};
 use super::security::access::sender;
 use super::security::audit::delete_author;
+use crate::object::tag;
 use s3s::dto::{
     Bucket, BucketLocationConstraint, BucketVersioningStatus, CreateBucketInput, CreateBucketOutput, DeleteBucketInput,
     GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput, GetBucketVersioningOutput,
-    HeadBucketInput, HeadBucketOutput, ListBucketsInput, ListBucketsOutput, PutBucketVersioningInput,
+    HeadBucketInput, HeadBucketOutput, ListBucketsInput, ListBucketsOutput, PutBucketVersioningInput, Tagging,
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 use storage_core::access::Ownership;
@@ -41,6 +41,7 @@ pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) 
     let S3Request { input, mut headers, extensions, .. } = request;
     // The body had not been read when the request was authorized.
     supported::elements::check("CreateBucket", &xml_body(&extensions))?;
+    let tag_set = input.create_bucket_configuration.as_ref().and_then(|given| given.tags.clone()).unwrap_or_default();
     let wanted = input.create_bucket_configuration.and_then(|c| c.location_constraint);
     let is_elsewhere = wanted.is_some_and(|it| !["", NO_REGION, &handler.region].contains(&it.as_str()));
     if is_elsewhere && !compatibility::is_on(&handler.objects).await? {
@@ -57,7 +58,7 @@ pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) 
     let sender = sender(&extensions)?;
     let owner = sender.name().unwrap_or(&handler.first_user);
     let is_locked = input.object_lock_enabled_for_bucket == Some(true);
-    let tags = create_tags::of(&extensions)?;
+    let tags = tag::from_document(Tagging { tag_set }, tag::BUCKET_TAGS_MAX)?;
     if !tags.is_empty() {
         sender.may_with_new_bucket("s3:PutBucketTagging", &input.bucket)?;
     }
@@ -85,7 +86,7 @@ pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) 
         Err(error) => return Err(handler.fail(error)),
     }
     let location = Some(format!("/{}", input.bucket));
-    Ok(CreateBucketOutput { location })
+    Ok(CreateBucketOutput { location, bucket_arn: None })
 }
 
 pub async fn delete(handler: &S3Handler, request: S3Request<DeleteBucketInput>) -> S3Result<()> {
@@ -132,13 +133,15 @@ pub async fn list(
     all.sort_by(|a, b| a.name.cmp(&b.name));
     let continuation_token = if all.len() > limit { Some(all[limit - 1].name.clone()) } else { None };
     let shown = all.into_iter().take(limit).map(|b| Bucket {
+        bucket_arn: None,
         bucket_region: Some(handler.region.to_string()),
         creation_date: Some(timestamp(b.created_millis)),
         name: Some(b.name),
     });
     let buckets = Some(shown.collect());
     let owner = Some(owner(sender.name().unwrap_or(&handler.first_user)));
-    Ok(S3Response::new(ListBucketsOutput { buckets, continuation_token, owner, prefix: input.prefix }))
+    let prefix = input.prefix.as_deref().map(text::printable);
+    Ok(S3Response::new(ListBucketsOutput { buckets, continuation_token, owner, prefix }))
 }
 
 pub async fn location(

@@ -7,6 +7,7 @@ use super::request::body::{incoming, object_data, outgoing};
 use super::request::{checksum, dropped};
 use super::security::auth;
 use super::server::budget::Account;
+use super::server::codec;
 use super::server::host::Domains;
 use super::server::pace::{PACE_LIMIT, paced_body};
 use bytes::Bytes;
@@ -17,7 +18,6 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Uri};
 use s3s::auth::SimpleAuth;
 use s3s::route::S3Route;
-use s3s::service::S3ServiceBuilder;
 use s3s::{Body, S3, S3Request, S3Response, S3Result};
 use std::io;
 use storage_object::direct::{ReadOrder, WriteOrder, WrittenBody};
@@ -56,7 +56,7 @@ pub fn upload<'a>(
         auth::note_session_token(&mut head);
         dropped::put_back(&mut head, true);
         let (verified, mut receive) = mpsc::channel(1);
-        let mut service = S3ServiceBuilder::new(NoOperations);
+        let mut service = codec::builder(NoOperations);
         service.set_host(Domains::new(domains));
         service.set_auth(
             secret.map_or_else(SimpleAuth::new, |secret| SimpleAuth::from_single(auth::access_key(&head), secret)),

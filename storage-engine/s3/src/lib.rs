@@ -49,11 +49,11 @@ pub use server::rates::RateLimiter;
 pub use storage_core::percent::decode_query as query_decode;
 
 use bucket::{cors, inventory, lifecycle, notification, policy, public, replication, request_metrics};
+use futures::TryFutureExt;
 use handler::S3Handler;
 use minio::compatibility::{self, LikeMinio};
 use object::{acl, encryption, html_form, list, lock, multipart, read, restore, tag, write};
-use request::{detour, document};
-use s3s::config::{S3Config, StaticConfigProvider};
+use request::detour;
 use s3s::dto::*; // s3s's types are named after the operations they belong to
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3, S3Request, S3Response, S3Result};
@@ -61,7 +61,7 @@ use security::access::Authorizer;
 use security::rules::KnownRules;
 use security::{auth, failures, sts};
 use server::host::Domains;
-use server::proxy;
+use server::{codec, proxy};
 use std::sync::Arc;
 use storage_object::{ObjectServices, Objects};
 use storage_services::account::Accounts;
@@ -177,13 +177,8 @@ pub fn limited_gate(
 
 /// An s3s service for the operations, without authentication and authorization.
 fn builder(handler: S3Handler, domains: &Domains) -> S3ServiceBuilder {
-    let mut builder = S3ServiceBuilder::new(handler);
+    let mut builder = codec::builder(handler);
     builder.set_host(domains.clone());
-    let mut limits = S3Config::default();
-    limits.xml_max_body_size = document::DOCUMENT_BYTES_MAX;
-    // Forms are served by `html_form`. s3s would hold their files in memory.
-    (limits.post_object_max_file_size, limits.form_max_fields_size) = (0, 0);
-    builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     builder
 }
 
@@ -215,7 +210,7 @@ macro_rules! operations {
                 Self: 'future,
             {
                 fn run(handler: &S3Handler, mut request: S3Request<$input>) -> ResponseFuture<'_, $output> {
-                    Box::pin(async move {
+                    let operation = async move {
                         if request.extensions.get::<LikeMinio>().is_some() {
                             Box::pin(compatibility::adjust(&handler.objects, &request.headers, &mut request.input)).await?;
                         }
@@ -226,7 +221,8 @@ macro_rules! operations {
                             }
                         }
                         $file::$function(handler, request $(.$part)?).await $(.map($respond))?
-                    })
+                    };
+                    Box::pin(operation.map_err(codec::returned))
                 }
                 run(self, request)
             })*

@@ -1,5 +1,6 @@
 //! The HTTP side of the S3 API: connections, limits, addressing and the entry point of each request.
 pub(super) mod budget;
+pub(super) mod codec;
 pub(super) mod download;
 pub(super) mod drill_client;
 pub(super) mod gate;

@@ -37,6 +37,31 @@ async fn failed_logins_are_counted_by_reason_and_what_a_user_may_not_do_is_none(
 }
 
 #[tokio::test]
+async fn failed_logins_with_head_are_counted_and_throttled_alike() {
+    let store = Store::with_limits(Limits { failed_logins_per_minute_max: 1, ..Limits::default() }).await;
+    let head = || Call::new("HEAD", "/box/k");
+    let (mut wrong, mut early) = (head(), head());
+    wrong.access_key = "nobody".into();
+    early.at -= 16 * 60;
+    store.send(&head().unsigned(store.addr)).await.expect(403);
+    store.send(&early.clone().presign(store.addr, 60)).await.expect(403);
+    store.call(early).await.expect(403);
+    store.call(wrong.clone()).await.expect(403);
+    store.call(wrong).await.expect(503);
+    let failed = store.metrics.snapshot().logins_failed;
+    assert_eq!(failed, BTreeMap::from([("clock", 1), ("denied", 2), ("signature", 1), ("too_often", 1)]));
+}
+
+#[tokio::test]
+async fn a_wrong_signature_is_explained_with_all_its_causes() {
+    let store = Store::with_bucket().await;
+    let mut wrong = Call::new("GET", "/box/k");
+    wrong.access_key = "nobody".into();
+    let messages = store.call(wrong).await.expect(403).all("Message");
+    assert!(matches!(&messages[..], [one] if one.contains("valid only at another site")), "{messages:?}");
+}
+
+#[tokio::test]
 async fn anonymous_old_double_skewed_and_foreign_requests_are_refused() {
     let store = Store::with_bucket().await;
     let get = || Call::new("GET", "/box/k");

@@ -74,4 +74,72 @@ async fn checksums_that_cannot_be_verified_are_refused() {
     let store = Store::with_bucket().await;
     let put = Call::new("PUT", "/box/k").header("x-amz-checksum-sha512", "AAAA").body(b"x");
     store.call(put).await.error(501, "NotImplemented");
+
+    let id = store.call(Call::new("POST", "/box/k").query("uploads", "")).await.one("UploadId");
+    let part = store.call(Call::new("PUT", "/box/k").query("partNumber", "1").query("uploadId", &id).body(b"x")).await;
+    let part =
+        format!("<PartNumber>1</PartNumber><ETag>{}</ETag><ChecksumSHA512>AAAA</ChecksumSHA512>", part.header("etag"));
+    let parts = format!("<CompleteMultipartUpload><Part>{part}</Part></CompleteMultipartUpload>");
+    store
+        .call(Call::new("POST", "/box/k").query("uploadId", &id).body(parts.as_bytes()))
+        .await
+        .error(400, "MalformedXML");
+}
+
+#[tokio::test]
+async fn a_key_with_a_control_character_is_uploaded_in_parts_and_deleted_in_a_batch() {
+    let store = Store::with_bucket().await;
+    let (path, shown) = ("/box/a\u{1}b", "a\u{fffd}b");
+    let created = store.call(Call::new("POST", path).query("uploads", "")).await.expect(200);
+    assert_eq!(created.one("Key"), shown);
+    let of_upload = |method| Call::new(method, path).query("uploadId", &created.one("UploadId"));
+    let part = store.call(of_upload("PUT").query("partNumber", "1").body(b"x")).await.expect(200);
+    assert_eq!(store.call(of_upload("GET")).await.expect(200).one("Key"), shown);
+    assert_eq!(store.call(Call::new("GET", "/box").query("uploads", "")).await.expect(200).one("Key"), shown);
+
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.header("etag"));
+    let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+    assert_eq!(store.call(of_upload("POST").body(parts.as_bytes())).await.expect(200).one("Key"), shown);
+    assert_eq!(store.get(path).await.expect(200).text(), "x");
+
+    let keys =
+        "<Delete><Object><Key>a\u{1}b</Key></Object><Object><Key>c</Key><VersionId>\u{1}</VersionId></Object></Delete>";
+    let deleted = store.call(Call::new("POST", "/box").query("delete", "").body(keys.as_bytes())).await.expect(200);
+    assert_eq!(deleted.all("Key"), [shown, "c"]);
+    store.get(path).await.error(404, "NoSuchKey");
+}
+
+#[tokio::test]
+async fn control_characters_in_queries_and_settings_cause_no_server_error() {
+    let store = Store::with_bucket().await;
+    for path in ["/", "/box"] {
+        let listed = store.call(Call::new("GET", path).query("prefix", "\u{1}")).await.expect(200);
+        assert_eq!(listed.one("Prefix"), "\u{fffd}");
+    }
+    store.call(Call::new("GET", "/box").query("max-keys", "\u{1}")).await.error(400, "InvalidArgument");
+
+    let filter = "<Filter><Prefix>\u{1}</Prefix></Filter>";
+    let expiry = format!("<Rule>{filter}<Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>");
+    let origin =
+        "<CORSRule><ID>\u{1}</ID><AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</AllowedOrigin></CORSRule>";
+    for (setting, document) in [
+        ("lifecycle", format!("<LifecycleConfiguration>{expiry}</LifecycleConfiguration>")),
+        ("cors", format!("<CORSConfiguration>{origin}</CORSConfiguration>")),
+        ("metrics", format!("<MetricsConfiguration><Id>m</Id>{filter}</MetricsConfiguration>")),
+        ("tagging", "<Tagging><TagSet><Tag><Key>k</Key><Value>a\u{b}b</Value></Tag></TagSet></Tagging>".to_owned()),
+    ] {
+        let call = |method| Call::new(method, "/box").query(setting, "").query("id", "m");
+        let stored = store.call(call("PUT").body(document.as_bytes())).await;
+        assert!(stored.status < 300, "{setting}: {}", stored.text());
+        assert!(store.call(call("GET")).await.expect(200).text().contains('\u{fffd}'), "{setting}");
+    }
+}
+
+#[tokio::test]
+async fn a_rewritten_upload_may_be_large_and_may_name_another_operation() {
+    let store = Store::with_bucket().await;
+    let body = vec![7; 3 << 20];
+    let put = Call::new("PUT", "/box/k").query("x-id", "CopyObject").header("if-modified-since", "0").body(&body);
+    store.call(put).await.expect(200);
+    assert!(store.get("/box/k").await.expect(200).body == body);
 }

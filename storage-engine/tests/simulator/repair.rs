@@ -210,7 +210,7 @@ async fn is_rebuilt_while_it_changes() -> bool {
     // The healer copies the system objects first, which takes long enough for the version to change.
     store.bays[0].slow_down(Duration::from_millis(30));
     let tag = async {
-        for round in 0.. {
+        for round in 0..u32::MAX {
             objects.set_tags(BUCKET, "k", Some(id), [("round".to_owned(), round.to_string())].into()).await.unwrap();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

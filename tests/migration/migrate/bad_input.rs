@@ -81,7 +81,7 @@ async fn a_cutover_is_refused_for_direct_writes_or_differences_and_waits_for_an_
     let (old, new) = (&stores.old.clone(), &stores.new.clone());
     stores.migrate("start", 0, "SYNCED").await;
     let write_directly = async {
-        for number in 0u64.. {
+        for number in 0..u64::MAX {
             write(old, "plain", "forgotten-job", &number.to_string()).await;
             tokio::time::sleep(Duration::from_millis(200)).await;
         }

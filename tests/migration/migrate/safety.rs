@@ -30,7 +30,7 @@ async fn clients_that_share_a_key_delete_or_upload_at_the_old_store_prevent_the_
     stores.migrate("start", 0, "SYNCED").await;
     old.create_multipart_upload().bucket("uploads").key("large").send().await.unwrap();
     let clients = async {
-        for number in 0u64.. {
+        for number in 0..u64::MAX {
             write(old, "shared", "state", &format!("direct {number}")).await;
             remove(old, "deletes", &format!("data/{number}")).await;
             tokio::time::sleep(Duration::from_millis(300)).await;

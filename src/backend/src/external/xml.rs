@@ -55,9 +55,7 @@ impl Element {
 }
 
 fn read(bytes: &[u8]) -> Option<Element> {
-    let named = |tag: &BytesStart<'_>| {
-        Some(Element { name: str::from_utf8(tag.local_name().into_inner()).ok()?.into(), ..Element::default() })
-    };
+    let named = |tag: &BytesStart<'_>| Element { name: tag.local_name().into_inner().into(), ..Element::default() };
     let mut reader = quick_xml::Reader::from_str(str::from_utf8(bytes).ok()?);
     reader.config_mut().expand_empty_elements = true;
     let mut parents = Vec::new();
@@ -65,17 +63,17 @@ fn read(bytes: &[u8]) -> Option<Element> {
     let mut count = 0;
     while parents.len() <= DEPTH_MAX && count <= ELEMENTS_MAX {
         match reader.read_event().ok()? {
-            Event::Start(tag) => parents.push(std::mem::replace(&mut current, named(&tag)?)),
+            Event::Start(tag) => parents.push(std::mem::replace(&mut current, named(&tag))),
             Event::End(_) => {
                 let child = std::mem::replace(&mut current, parents.pop()?);
                 current.children.push(child);
                 count += 1;
             }
-            Event::Text(text) => current.text.push_str(&text.decode().ok()?),
-            Event::CData(text) => current.text.push_str(&text.decode().ok()?),
+            Event::Text(text) => current.text.push_str(&text),
+            Event::CData(text) => current.text.push_str(&text),
             Event::GeneralRef(name) => match name.resolve_char_ref().ok()? {
                 Some(character) => current.text.push(character),
-                None => current.text.push_str(quick_xml::escape::resolve_xml_entity(&name.decode().ok()?)?),
+                None => current.text.push_str(quick_xml::escape::resolve_xml_entity(&name)?),
             },
             Event::Eof => return current.children.pop().filter(|_| parents.is_empty() && current.children.is_empty()),
             _ => {}

@@ -82,7 +82,7 @@ fn checkpoint(at: u64) -> Checkpoint {
     let existing =
         ExistingPass { cursor: cursor(b"\x00"), until, except: Some(scope("old/")), compares: at.is_multiple_of(2) };
     let since = Some(Since { at, scope: scope("new/"), remade: at.is_multiple_of(3).then_some(at) });
-    let reach = Some(Reach { covered: Some(scope("")), since, existing: Some(existing) }).filter(|_| at != 1);
+    let reach = (at != 1).then(|| Reach { covered: Some(scope("")), since, existing: Some(existing) });
     let brake = Some(BrakeState { engaged_at: Some(at), released_through: at / 2, release: 3 });
     Checkpoint { cursor: cursor(b"\xff\x00cursor"), floor: None, committed_through: at, reach, brake }
 }

@@ -38,7 +38,7 @@ impl Client {
         let writing = async move {
             let mut ticks = interval(every);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            for number in 0usize.. {
+            for number in 0..usize::MAX {
                 ticks.tick().await;
                 let Ok(turn) = turns.clone().try_acquire_owned() else {
                     ledger.lock().count(|c| c.skipped += 1);

@@ -83,7 +83,7 @@ impl Proxy {
             uri,
             authorization: user.map(basic),
             name: format!("{variable}={}", redact_url(value)),
-            matcher: Matcher::builder().all(address).no(exceptions).build(),
+            matcher: Matcher::builder().all(address).no(exceptions).build_lossy(),
         })
     }
 }

@@ -114,7 +114,7 @@ impl Front {
     fn unavailable(&self, why: &str) -> Result<HttpResponse, HttpError> {
         self.readers.standby.objects().metrics().request("none", 503, None, None);
         let error = s3_error!(ServiceUnavailable, "Please try again: {why}.");
-        let mut response = error.to_http_response().map_err(|error| HttpError::new(Box::new(error)))?;
+        let mut response = error.to_http_response().map_err(|error| HttpError::from_std_error(Box::new(error)))?;
         // The body may not have been read, and a new connection may reach a better node.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         Ok(response)

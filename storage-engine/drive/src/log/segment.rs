@@ -259,7 +259,7 @@ impl<'a> ShortPayload<'a> {
 fn take_short(kind: u8, payload: &Bytes) -> Option<(LogEntry, ShardPlaces)> {
     let ShortPayload { restated, record, shard } = ShortPayload::read(kind, payload)?;
     let record = EncodedRecord::from_bytes(record).ok()?;
-    let blob = Some(record.blobs.first()?.id).filter(|_| !shard.is_empty());
+    let blob = (!shard.is_empty()).then_some(record.blobs.first()?.id);
     let placed = ShardPlaces { shards: Vec::from_iter(blob.map(|id| (id, payload.len() - shard.len(), shard.len()))) };
     let shards = Vec::from_iter(blob.map(|id| (id, payload.slice_ref(shard))));
     let (bucket, key, id) = (record.bucket, record.key().to_owned(), record.id());

@@ -167,7 +167,7 @@ async fn write_without_event(
         make: &|_, _, _| version.clone(),
         data,
         test: seen.id().is_null().then_some(&unchanged as Test<'_>),
-        traceparent: Some(MOVED.to_owned()).filter(|_| version.is_stub() || !planted::has(Planted::MovesRaiseEvents)),
+        traceparent: (version.is_stub() || !planted::has(Planted::MovesRaiseEvents)).then(|| MOVED.to_owned()),
     };
     set.write_beside(&draft, elsewhere).await.map(drop)
 }

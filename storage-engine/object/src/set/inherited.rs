@@ -142,11 +142,11 @@ impl<'s> Adopter<'s> {
         // The attempt may replace an acknowledged null version, so it should be as safe as that one before it is committed.
         let mut decided = self.set.without_shards(record, &resolver);
         let mut data = BlobSet { shards: vec![Vec::new(); self.set.quorum.n], ..BlobSet::default() };
-        for slot in 0..self.set.quorum.n {
+        for (slot, held) in data.shards.iter_mut().enumerate() {
             if read & u64::from(decided.missing) & (1 << slot) != 0
                 && let Some(shards) = self.set.shard_repair().rebuild_inline(&decided, slot).await
             {
-                data.shards[slot] = shards;
+                *held = shards;
             }
         }
         let rebuilt = (0..self.set.quorum.n).filter(|slot| !data.shards[*slot].is_empty());

@@ -2,7 +2,7 @@
 //!
 //! Source: Amazon S3 API Reference, PutBucketCors; User Guide, "Elements of a CORS configuration".
 use crate::handler::S3Handler;
-use crate::request::text::{from_xml, to_xml};
+use crate::request::text::{from_xml, printable, to_xml};
 use s3s::dto::{CORSConfiguration, DeleteBucketCorsInput, GetBucketCorsInput, GetBucketCorsOutput, PutBucketCorsInput};
 use s3s::{S3Result, s3_error};
 use storage_object::DocumentKind;
@@ -15,7 +15,7 @@ pub const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
 pub async fn get(handler: &S3Handler, input: GetBucketCorsInput) -> S3Result<GetBucketCorsOutput> {
     let held = handler.document(&input.bucket, DocumentKind::Cors).await?;
     let none = || s3_error!(NoSuchCORSConfiguration, "The CORS configuration does not exist.");
-    let held: CORSConfiguration = from_xml(&held.ok_or_else(none)?)?;
+    let held: CORSConfiguration = from_xml(&printable(&held.ok_or_else(none)?))?;
     Ok(GetBucketCorsOutput { cors_rules: Some(held.cors_rules) })
 }
 

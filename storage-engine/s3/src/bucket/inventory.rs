@@ -10,6 +10,7 @@ pub use writer::InventoryWriter;
 
 use super::named;
 use crate::handler::S3Handler;
+use crate::request::text::printable_document;
 use crate::security::access::sender;
 use author::Author;
 use s3s::{S3Request, S3Result, dto, s3_error};
@@ -68,7 +69,7 @@ pub async fn get(
 ) -> S3Result<dto::GetBucketInventoryConfigurationOutput> {
     let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
     Ok(dto::GetBucketInventoryConfigurationOutput {
-        inventory_configuration: Some(to_s3_configuration(input.id, held)),
+        inventory_configuration: Some(printable_document(to_s3_configuration(input.id, held))?),
     })
 }
 
@@ -77,7 +78,7 @@ pub async fn list(
     input: dto::ListBucketInventoryConfigurationsInput,
 ) -> S3Result<dto::ListBucketInventoryConfigurationsOutput> {
     let all = named::all(handler, &input.bucket, KIND).await?;
-    Ok(dto::ListBucketInventoryConfigurationsOutput {
+    printable_document(dto::ListBucketInventoryConfigurationsOutput {
         inventory_configuration_list: Some(all.into_iter().map(|(id, held)| to_s3_configuration(id, held)).collect()),
         is_truncated: Some(false),
         ..Default::default()

@@ -31,7 +31,7 @@ pub async fn get(
     let none = || s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist.");
     let stored = held.map_err(|e| handler.unread(e))?.ok_or_else(none)?;
     let xml = stored.text.ok_or_else(none)?;
-    let held: BucketLifecycleConfiguration = from_xml(&xml)?;
+    let held: BucketLifecycleConfiguration = from_xml(&text::printable(&xml))?;
     let minimum = TransitionMinimum::read(&xml).map_err(|why| handler.fail(Error::Corrupt(why)))?;
     let mut response = S3Response::new(GetBucketLifecycleConfigurationOutput {
         rules: Some(held.rules),

@@ -3,6 +3,7 @@
 //! Source: Amazon S3 API Reference, PutBucketNotificationConfiguration; User Guide, "Configuring event notifications using
 //! object key name filtering".
 use crate::handler::S3Handler;
+use crate::request::text::printable_document;
 use s3s::dto::{
     FilterRule, FilterRuleName, GetBucketNotificationConfigurationInput, GetBucketNotificationConfigurationOutput,
     LambdaFunctionConfiguration, NotificationConfiguration, NotificationConfigurationFilter,
@@ -42,7 +43,7 @@ pub async fn get(
             }
         }
     }
-    Ok(output)
+    printable_document(output)
 }
 
 pub async fn set(handler: &S3Handler, input: PutBucketNotificationConfigurationInput) -> S3Result<()> {

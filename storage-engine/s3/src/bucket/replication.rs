@@ -7,6 +7,7 @@ pub mod wanted;
 pub use change::{clear, set};
 
 use crate::handler::S3Handler;
+use crate::request::text::printable_document;
 use hyper::header::USER_AGENT;
 use s3s::{S3Request, S3Result, dto, s3_error};
 use storage_object::{Destination, ObjectFilter, OpenedVersion};
@@ -42,7 +43,7 @@ pub async fn get(
         }
     }
     configuration.rules.extend(others.into_iter().map(|destination| to_s3_rule(destination, is_minio_client)));
-    Ok(dto::GetBucketReplicationOutput { replication_configuration: Some(configuration) })
+    Ok(dto::GetBucketReplicationOutput { replication_configuration: Some(printable_document(configuration)?) })
 }
 
 /// Returns the ARN by which MinIO's clients match a rule with its target. Unlike S3's, it tells peers apart.

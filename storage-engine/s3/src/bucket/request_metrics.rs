@@ -4,6 +4,7 @@
 //! Source: Amazon S3 API Reference, `PutBucketMetricsConfiguration`.
 use super::named;
 use crate::handler::S3Handler;
+use crate::request::text::printable_document;
 use crate::security::rules::BucketRules;
 use hyper::body::Body as _;
 use hyper::http::request::Parts;
@@ -87,7 +88,9 @@ pub async fn get(
     input: dto::GetBucketMetricsConfigurationInput,
 ) -> S3Result<dto::GetBucketMetricsConfigurationOutput> {
     let held = named::one(handler, &input.bucket, KIND, &input.id).await?;
-    Ok(dto::GetBucketMetricsConfigurationOutput { metrics_configuration: Some(to_s3_configuration(input.id, held)) })
+    Ok(dto::GetBucketMetricsConfigurationOutput {
+        metrics_configuration: Some(printable_document(to_s3_configuration(input.id, held))?),
+    })
 }
 
 pub async fn list(
@@ -95,7 +98,7 @@ pub async fn list(
     input: dto::ListBucketMetricsConfigurationsInput,
 ) -> S3Result<dto::ListBucketMetricsConfigurationsOutput> {
     let all = named::all(handler, &input.bucket, KIND).await?;
-    Ok(dto::ListBucketMetricsConfigurationsOutput {
+    printable_document(dto::ListBucketMetricsConfigurationsOutput {
         metrics_configuration_list: Some(all.into_iter().map(|(id, held)| to_s3_configuration(id, held)).collect()),
         is_truncated: Some(false),
         ..Default::default()

@@ -65,7 +65,7 @@ pub async fn forward(upstream: &Upstream, call: &Call<'_>, request: OldRequest) 
             delete.objects.iter().zip(reasons).map(|(named, reason)| audit_result(named, reason, &deleted, &errors));
         _ = labels.results.set(results.collect());
     }
-    let deleted = Some(deleted).filter(|_| delete.quiet != Some(true));
+    let deleted = (delete.quiet != Some(true)).then_some(deleted);
     let document = to_xml(&DeleteObjectsOutput { deleted, errors: Some(errors), ..Default::default() })?;
     Ok(Reply { document, ..Reply::default() })
 }

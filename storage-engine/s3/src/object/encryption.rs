@@ -212,6 +212,7 @@ pub async fn get(handler: &S3Handler, input: GetBucketEncryptionInput) -> S3Resu
         s3_error!(NotImplemented, "The default encryption of this bucket was set by a newer version of isthmus.")
     })?;
     let rule = ServerSideEncryptionRule {
+        blocked_encryption_types: None,
         apply_server_side_encryption_by_default: Some(ServerSideEncryptionByDefault {
             kms_master_key_id: shown_key(Some(&held.encryption)),
             sse_algorithm: algorithm,

@@ -17,6 +17,7 @@ use crate::request::checksum::UPLOAD_BYTES_MAX;
 use crate::request::withheld::{UnsizedBody, WrongSize, data_of};
 use crate::security::access::{Connection, Signed};
 use crate::security::auth::{RequestLabels, Secrets, SessionToken, check_headers};
+use crate::server::codec;
 use crate::server::host;
 use bytes::BytesMut;
 use fields::FormFields;
@@ -29,7 +30,7 @@ use policy::FormPolicy;
 use response::FormResponse;
 use s3s::auth::S3Auth;
 use s3s::service::S3Service;
-use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::{Body, HttpResponse, S3Result, s3_error};
 use signature::FormSignature;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -108,7 +109,7 @@ impl FormHandler {
             parts.extensions.insert(SessionToken(token.to_owned()));
         }
         let stored = self.inner.call(Request::from_parts(parts, Body::empty())).await;
-        response.after(stored.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))?)
+        response.after(stored.map_err(|_| codec::unwritable())?)
     }
 
     /// Verifies the signature of a form. Returns `None` for an anonymous form.

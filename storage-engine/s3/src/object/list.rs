@@ -7,7 +7,7 @@ pub use rows::ListRows;
 use crate::bucket::listen;
 use crate::handler::{S3Handler, version_id};
 use crate::minio::listing::Details;
-use crate::request::text::is_beyond_xml;
+use crate::request::text::{is_beyond_xml, printable};
 use crate::security::access::sender;
 use crate::security::rules::BucketRules;
 use crate::server::budget::{self, Need};
@@ -60,7 +60,7 @@ impl Names {
         self.0.then(|| EncodingType::from_static(EncodingType::URL))
     }
     pub fn write(&self, name: &str) -> String {
-        if self.0 { percent::encode_path(name) } else { name.to_owned() }
+        if self.0 { percent::encode_path(name) } else { printable(name) }
     }
     pub fn option(&self, name: Option<&str>) -> Option<String> {
         name.filter(|n| !n.is_empty()).map(|n| self.write(n))
@@ -157,7 +157,7 @@ pub async fn objects_v2(
     let names = names.encoded_if_needed(&page);
     let rows = page.entries.len() + page.common_prefixes.len();
     let owners = Owners { handler, rules: sender(&request.extensions)?.rules()? };
-    let with_owner = Some(&owners).filter(|_| input.fetch_owner == Some(true));
+    let with_owner = (input.fetch_owner == Some(true)).then_some(&owners);
     let details = Details::of(&request.uri, &request.extensions, &input.bucket, false);
     Ok(ListRows::of_objects(&page, &names, with_owner, details.as_ref()).within(ListObjectsV2Output {
         name: Some(input.bucket),

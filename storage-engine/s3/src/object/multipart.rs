@@ -8,8 +8,10 @@ use crate::bucket::lifecycle;
 use crate::handler::{S3Handler, owner, timestamp, traced};
 use crate::remote_upload::RemoteUpload;
 use crate::request::checksum::{self, named_checksums, show_checksums};
+use crate::request::text::printable;
 use crate::security::access::{sender, write_options};
 use crate::server::budget::{self, Need};
+use crate::server::codec;
 use crate::server::host;
 use hyper::http::Extensions;
 use s3s::dto::{
@@ -63,7 +65,7 @@ pub async fn create(
     let upload = upload.await.map_err(|e| handler.fail(e))?;
     let mut output = CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
-        key: Some(input.key),
+        key: Some(printable(&input.key)),
         server_side_encryption: encryption::shown(upload.encryption.as_ref()),
         ssekms_key_id: encryption::shown_key(upload.encryption.as_ref()),
         upload_id: Some(upload.id),
@@ -260,7 +262,7 @@ pub async fn complete(
         e_tag: Some(ETag::Strong(birth.etag.clone())),
         location: Some(host::url(extensions.get(), &headers, uri.path())),
         bucket: Some(input.bucket),
-        key: Some(input.key),
+        key: Some(printable(&input.key)),
         checksum_type: checksum::kind(&birth.checksums),
         ..Default::default()
     };
@@ -269,7 +271,7 @@ pub async fn complete(
         None => document,
         // As in S3, the headers go out now, and whitespace follows until the result or an error is known.
         Some(arrival) => CompleteMultipartUploadOutput {
-            future: Some(Box::pin(async move { arrival.await.map(|()| document) })),
+            future: Some(Box::pin(async move { arrival.await.map(|()| document).map_err(codec::returned) })),
             ..Default::default()
         },
     };
@@ -294,6 +296,16 @@ fn type_matches(stated: Option<&ChecksumType>, held: Option<&UploadChecksum>) ->
 fn part_ref(part: CompletedPart) -> S3Result<PartRef> {
     let number =
         part_number(part.part_number.ok_or_else(|| s3_error!(MalformedXML, "Each part must have a PartNumber."))?)?;
+    let unsupported = [
+        &part.checksum_md5,
+        &part.checksum_sha512,
+        &part.checksum_xxhash3,
+        &part.checksum_xxhash64,
+        &part.checksum_xxhash128,
+    ];
+    if unsupported.into_iter().any(Option::is_some) {
+        return Err(s3_error!(MalformedXML, "The checksum of part {number} cannot be verified here; use CRC64NVME."));
+    }
     let checksums = named_checksums!(part);
     let etag = part.e_tag.ok_or_else(|| s3_error!(MalformedXML, "Each part must have an ETag."))?;
     Ok(PartRef { number, etag: etag.into_value(), checksums })
@@ -344,7 +356,7 @@ pub async fn parts(handler: &S3Handler, request: S3Request<ListPartsInput>) -> S
         checksum_type: upload.checksum.as_ref().map(checksum_type),
         initiator: Some(initiator(by)),
         is_truncated: Some(shown.len() < held.len()),
-        key: Some(input.key),
+        key: Some(printable(&input.key)),
         max_parts: Some(most),
         next_part_number_marker: shown.last().map(|p| p.number.into()),
         owner: Some(owner(&handler.owner_of_upload(&rules, &upload))),
@@ -436,7 +448,7 @@ pub async fn uploads(handler: &S3Handler, input: ListMultipartUploadsInput) -> S
         next_upload_id_marker: last.map(|(_, id)| id),
         prefix: Some(names.write(&prefix)),
         request_charged: None,
-        upload_id_marker: Some(input.upload_id_marker.unwrap_or_default()),
+        upload_id_marker: Some(printable(&input.upload_id_marker.unwrap_or_default())),
         uploads: Some(shown.iter().filter_map(|(_, u)| u.as_ref()).map(upload).collect()),
     })
 }

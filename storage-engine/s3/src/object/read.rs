@@ -1,5 +1,5 @@
 //! GET, HEAD and GetObjectAttributes: conditions, ranges, parts and the headers of a version.
-use super::{encryption, lock, restore, storage_class, tag};
+use super::{encryption, lock, restore, storage_class};
 use crate::bucket::{lifecycle, replication};
 use crate::error::{custom, header, with_headers};
 use crate::handler::{S3Handler, timestamp, version_id};
@@ -8,7 +8,7 @@ use crate::request::body::outgoing;
 use crate::request::checksum::{self, show_checksums};
 use crate::request::lenient;
 use crate::security::access::{Sender, sender};
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::HeaderValue;
 use hyper::http::Extensions;
 use hyper::{HeaderMap, StatusCode};
 use s3s::dto::{
@@ -164,10 +164,11 @@ macro_rules! describe {
         $out.content_encoding = one("content-encoding");
         $out.content_language = one("content-language");
         $out.content_type = one("content-type").or_else(|| Some(CONTENT_TYPE_DEFAULT.into()));
-        $out.expires = one("expires").and_then(|t| Timestamp::parse(TimestampFormat::HttpDate, &t).ok());
+        $out.expires = one("expires").filter(|text| HeaderValue::try_from(text).is_ok());
         $out.content_length = i64::try_from($span.bytes.end - $span.bytes.start).ok();
         $out.content_range = $span.content_range.clone();
         $out.parts_count = $span.parts;
+        $out.tag_count = i32::try_from(tag_count(&$opened)).ok().filter(|count| *count > 0);
         $out.e_tag = Some(ETag::Strong($birth.etag.clone()));
         $out.last_modified = Some(timestamp($birth.order.hlc.millis()));
         $out.metadata = (!$birth.metadata.is_empty()).then(|| $birth.metadata.clone().into_iter().collect());
@@ -213,11 +214,9 @@ pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3R
         output.expiration = expiration(handler, &input.bucket, &opened).await;
         output.replication_status = replication::status(handler, &input.bucket, &opened).await;
     }
-    output.tag_count = Some(tag_count(&opened)).filter(|n| *n > 0).and_then(|n| i32::try_from(n).ok());
     output.body = Some(outgoing(&opened, span.bytes).await?);
     let mut headers = provenance_headers(sender, &opened);
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
-    headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
 }
 
@@ -250,11 +249,9 @@ pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S
     output.content_encoding = input.response_content_encoding.or(output.content_encoding);
     output.content_language = input.response_content_language.or(output.content_language);
     output.content_type = input.response_content_type.or(output.content_type);
-    output.expires = input.response_expires.or(output.expires);
-    let mut headers = tag::count_header(tag_count(&opened));
-    headers.extend(provenance_headers(sender, &opened));
+    output.expires = input.response_expires.as_ref().map(as_http_date).transpose()?.or(output.expires);
+    let mut headers = provenance_headers(sender, &opened);
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
-    headers.extend(expires(birth).filter(|_| output.expires.is_none()));
     Ok(S3Response::with_headers(output, headers))
 }
 
@@ -343,11 +340,6 @@ fn provenance_headers(sender: &Sender, opened: &OpenedVersion) -> HeaderMap {
     place.into_iter().map(|place| (header("x-isthmus-read-from"), place)).collect()
 }
 
-/// Returns the `Expires` header as the client wrote it, for values that are not dates.
-fn expires(birth: &Birth) -> Option<(HeaderName, HeaderValue)> {
-    Some((header("expires"), HeaderValue::try_from(birth.headers.get("expires")?).ok()?))
-}
-
 /// Returns the creation record of an opened version. Every version that can be opened has one.
 pub fn birth(opened: &OpenedVersion) -> S3Result<&Birth> {
     opened.version().birth.as_ref().ok_or_else(|| s3_error!(NoSuchKey, "The specified key does not exist."))
@@ -389,8 +381,12 @@ fn check_preconditions(conditions: &ReadConditions, opened: &OpenedVersion, birt
 }
 
 pub fn http_date(millis: u64) -> S3Result<String> {
+    as_http_date(&timestamp(millis))
+}
+
+fn as_http_date(time: &Timestamp) -> S3Result<String> {
     let mut out = Vec::new();
-    timestamp(millis).format(TimestampFormat::HttpDate, &mut out).map_err(S3Error::internal_error)?;
+    time.format(TimestampFormat::HttpDate, &mut out).map_err(S3Error::internal_error)?;
     String::from_utf8(out).map_err(S3Error::internal_error)
 }
 

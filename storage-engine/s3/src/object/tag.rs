@@ -1,8 +1,8 @@
 //! The tagging operations for buckets and object versions, and the limits on tags.
-use crate::error::{custom, header};
+use crate::error::custom;
 use crate::handler::{S3Handler, traced, version_id};
 use crate::request::text;
-use hyper::{HeaderMap, StatusCode};
+use hyper::StatusCode;
 use s3s::dto::{
     DeleteBucketTaggingInput, DeleteObjectTaggingInput, DeleteObjectTaggingOutput, GetBucketTaggingInput,
     GetBucketTaggingOutput, GetObjectTaggingInput, GetObjectTaggingOutput, PutBucketTaggingInput,
@@ -77,7 +77,9 @@ fn validate_client_tags(set: BTreeMap<String, String>) -> S3Result<BTreeMap<Stri
 }
 
 fn to_document(set: BTreeMap<String, String>) -> TagSet {
-    set.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect()
+    set.into_iter()
+        .map(|(key, value)| Tag { key: Some(text::printable(&key)), value: Some(text::printable(&value)) })
+        .collect()
 }
 
 pub async fn bucket(handler: &S3Handler, input: GetBucketTaggingInput) -> S3Result<GetBucketTaggingOutput> {
@@ -143,12 +145,6 @@ async fn set(
     let touched = traced.follow(touching, |touched| Some(*touched)).await;
     let touched = touched.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok((!touched.is_null() || id.is_some()).then(|| touched.to_string()))
-}
-
-/// The header `x-amz-tagging-count`, which S3 sends if there are tags.
-pub fn count_header(tags: usize) -> HeaderMap {
-    let count = (tags > 0).then(|| (header("x-amz-tagging-count"), tags.into()));
-    count.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::handler::{KEY_BYTES_MAX, S3Handler, timestamp, traced, version_id};
 use crate::request::body::{incoming, object_data};
 use crate::request::checksum::{self, show_checksums};
 use crate::request::detour::Trailers;
-use crate::request::lenient;
+use crate::request::text::printable;
 use crate::request::withheld::UnsizedBody;
 use crate::security::access::sender;
 use crate::security::audit::{KeyResult, delete_author};
@@ -44,7 +44,7 @@ macro_rules! content_headers {
             ("content-encoding", $crate::object::write::stored_encoding($input.content_encoding.clone())),
             ("content-language", $input.content_language.clone()),
             ("content-type", $input.content_type.clone()),
-            ("expires", $crate::object::write::expires(&$headers)),
+            ("expires", $input.expires.clone()),
         ];
         fields
             .into_iter()
@@ -162,7 +162,7 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
     put.protection = lock::asked!(input)?;
     put.encryption = encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), own_key.as_ref())?;
     put.expect.customer_key = own_key.as_ref().map(|given| given.key.clone());
-    put.conditions = header_conditions(&headers)?;
+    put.conditions = conditions(input.if_match.clone(), input.if_none_match.clone());
     put.expect.size_bytes = Some(from.size_bytes);
     put.expect.checksums = match &input.checksum_algorithm {
         Some(asked) => BTreeMap::from([(checksum::algorithm(asked)?, None)]),
@@ -280,8 +280,9 @@ pub async fn delete_many(handler: &S3Handler, request: S3Request<DeleteObjectsIn
 /// Describes why DeleteObjects did not delete one of its objects.
 pub fn not_deleted(named: &ObjectIdentifier, error: &s3s::S3Error) -> s3s::dto::Error {
     let code = Some(error.code().as_str().to_owned());
-    let message = error.message().map(str::to_owned);
-    s3s::dto::Error { code, key: Some(named.key.clone()), message, version_id: named.version_id.clone() }
+    let message = error.message().map(printable);
+    let version_id = named.version_id.as_deref().map(printable);
+    s3s::dto::Error { code, key: Some(printable(&named.key)), message, version_id }
 }
 
 async fn delete_named(
@@ -315,7 +316,7 @@ async fn delete_named(
     Ok(DeletedObject {
         delete_marker: deleted.delete_marker.then_some(true),
         delete_marker_version_id: deleted.version_id.filter(|_| deleted.delete_marker).map(|id| id.to_string()),
-        key: Some(named.key.clone()),
+        key: Some(printable(&named.key)),
         version_id: id.map(|id| id.to_string()),
     })
 }
@@ -328,12 +329,6 @@ pub fn stored_encoding(value: Option<String>) -> Option<String> {
     }
     let kept: Vec<&str> = value.split(',').map(str::trim).filter(|c| !c.is_empty() && *c != "aws-chunked").collect();
     (!kept.is_empty()).then(|| kept.join(","))
-}
-
-/// `Expires` as the client wrote it: a date or any other text.
-pub fn expires(headers: &HeaderMap) -> Option<String> {
-    let value = headers.get(lenient::EXPIRES).or_else(|| headers.get("expires"))?.to_str().ok()?;
-    (!value.is_empty()).then(|| value.to_owned())
 }
 
 /// Returns the user metadata with lower-case names. Fails if it exceeds the size limit.

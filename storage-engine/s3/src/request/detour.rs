@@ -16,11 +16,12 @@ use crate::bucket::listen;
 use crate::minio::compatibility::Renamed;
 use crate::security::access::{Authorizer, Signed};
 use crate::security::auth::is_of_signature;
+use crate::server::codec;
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Request, Uri};
 use s3s::route::S3Route;
 use s3s::service::S3Service;
-use s3s::{Body, HttpError, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, TrailingHeaders};
+use s3s::{Body, HttpRequest, S3Request, S3Response, S3Result, TrailingHeaders};
 use storage_core::percent;
 
 /// The trailers of an aws-chunked body. They are stored in the request's extensions, because `s3s` would otherwise lose them
@@ -54,7 +55,8 @@ impl S3Route for Detour {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let answered = self.inner.call(self.normalize(request).await?).await.map_err(internal_error)?;
+        let request = self.normalize(request).await.map_err(codec::returned)?;
+        let answered = self.inner.call(request).await.map_err(|_| codec::returned(codec::unwritable()))?;
         let (parts, body) = answered.into_parts();
         let mut response = S3Response::new(body);
         (response.status, response.headers, response.extensions) =
@@ -97,10 +99,6 @@ fn without_signature(uri: &Uri) -> Uri {
     };
     let query: Vec<&str> = uri.query().unwrap_or_default().split('&').filter(is_other).collect();
     format!("{}?{}", uri.path(), query.join("&")).parse().unwrap_or_else(|_| uri.clone())
-}
-
-fn internal_error(error: HttpError) -> S3Error {
-    S3Error::with_source(S3ErrorCode::InternalError, error.into())
 }
 
 /// Removes the signature from the headers. The body is still verified while it is read.

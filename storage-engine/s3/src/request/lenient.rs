@@ -9,8 +9,6 @@ use hyper::{HeaderMap, Method};
 use jiff::fmt::strtime;
 use s3s::dto::{ETagCondition, Range, Timestamp, TimestampFormat};
 
-/// The internal header that carries an `Expires` value that is not a date.
-pub const EXPIRES: &str = "x-isthmus-expires";
 /// The internal header that carries an `If-Match` condition with several ETags.
 pub const IF_MATCH: &str = "x-isthmus-if-match";
 pub const IF_NONE_MATCH: &str = "x-isthmus-if-none-match";
@@ -64,7 +62,7 @@ fn changes(method: &Method, headers: &HeaderMap) -> impl Iterator<Item = (&'stat
     // A write with a list of entity tags is refused: S3 has no such condition.
     let of_method: &[&str] = match *method {
         Method::GET | Method::HEAD => &["range", "if-match", "if-none-match"],
-        _ => &["expires"],
+        _ => &[],
     };
     let names = of_method.iter().copied().chain(DATES);
     let change = |name| {
@@ -93,7 +91,6 @@ fn change(name: &str, text: &str) -> Change {
     let is_date = || Timestamp::parse(TimestampFormat::HttpDate, text).is_ok();
     match name {
         "range" if Range::parse(text).is_err() => Change::Remove,
-        "expires" if !text.is_empty() && !is_date() => Change::Move(EXPIRES),
         "if-match" if is_list(text) => Change::Move(IF_MATCH),
         "if-none-match" if is_list(text) => Change::Move(IF_NONE_MATCH),
         _ if DATES.contains(&name) && !is_date() => date(text).map_or(Change::Remove, Change::Write),
@@ -128,8 +125,6 @@ mod tests {
             ("range", "bytes=0-1,4-5", Change::Remove),
             ("range", "bytes=5-2", Change::Remove),
             ("range", "items=0-1", Change::Remove),
-            ("expires", "Fri, 01 Sep 2023 01:01:01 GMT", Change::Leave),
-            ("expires", "0", Change::Move(EXPIRES)),
             ("if-none-match", "\"a\"", Change::Leave),
             ("if-none-match", "*", Change::Leave),
             ("if-none-match", "\"a\", W/\"b\"", Change::Move(IF_NONE_MATCH)),

@@ -70,8 +70,18 @@ pub fn is_beyond_xml(c: char) -> bool {
 /// Makes an XML document safe for all parsers. Unescaped, a CR would be read as LF, and other control characters would
 /// make the whole document unparsable.
 pub fn as_xml_can_hold(document: &str) -> String {
-    let kept = document.replace('\r', "&#13;");
-    kept.replace(is_beyond_xml, "\u{fffd}")
+    printable(&document.replace('\r', "&#13;"))
+}
+
+/// Replaces the characters that XML cannot represent. `s3s` would answer with an error instead of a document that has one.
+pub fn printable(text: &str) -> String {
+    text.replace(is_beyond_xml, "\u{fffd}")
+}
+
+/// Applies [`printable`] to every text in a configuration.
+pub fn printable_document<T: Serialize + for<'xml> Deserialize<'xml>>(document: T) -> S3Result<T> {
+    let xml = to_xml(&document)?;
+    if xml.contains(is_beyond_xml) { from_xml(&printable(&xml)) } else { Ok(document) }
 }
 
 /// Parses stored XML. A failure is a server error, because the current client did not supply the text.

@@ -26,6 +26,7 @@ use crate::request::document::xml_body;
 use crate::request::supported;
 use crate::request::text::{has_parameter, query_pairs};
 use crate::server::budget::Account;
+use crate::server::codec;
 use crate::server::rates::{REFUSAL_DELAY, RateLimiter};
 use facts::{facts, tag_fact};
 use hyper::header::HeaderValue;
@@ -305,6 +306,12 @@ fn permit_with_new<'a>(request: &AccessRequest<'a>, terms: Terms<'a>, is_at_home
 #[async_trait::async_trait]
 impl S3Access for Authorizer {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
+        self.check_request(context).await.map_err(codec::returned)
+    }
+}
+
+impl Authorizer {
+    async fn check_request(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
         let signed = match self.is_second {
             true => context.extensions_mut().get::<Signed>().cloned(),
             false => context.credentials().map(|signer| Signed::of(&signer.access_key, context.uri())),

@@ -7,8 +7,8 @@ use crate::minio::unsupported;
 use crate::object::encryption;
 use crate::request::supported;
 use crate::request::text::query_pairs;
-use crate::server::drill_client;
 pub use crate::server::labels::RequestLabels;
+use crate::server::{codec, drill_client};
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
@@ -338,6 +338,7 @@ impl Secrets {
 #[async_trait::async_trait]
 impl S3Auth for Secrets {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+        codec::note_verification();
         let roster = self.accounts.as_ref().map(|accounts| accounts.now());
         let known = roster.as_ref().and_then(|roster| roster.secret(access_key, self.objects.now_millis()));
         let known =

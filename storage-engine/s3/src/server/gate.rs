@@ -6,7 +6,7 @@ use super::listener::LocalConnector;
 use super::pace::{PACE_LIMIT, paced_body};
 use super::proxy::TrustedProxies;
 use super::rates::RateLimiter;
-use super::{drill_client, preflight, standby};
+use super::{codec, drill_client, preflight, standby};
 use crate::admin::history::Answered;
 use crate::admin::{self, AdminGate, RESERVED_PREFIX};
 use crate::bucket::provision::Provisioner;
@@ -34,7 +34,7 @@ use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use s3s::service::S3Service;
-use s3s::{Body, HttpError, HttpResponse, S3Error, S3Result, s3_error};
+use s3s::{Body, HttpError, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_error};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -156,10 +156,10 @@ impl RequestGate {
                 let body = copy_while_read(&mut parts, &path, body);
                 if is_guarded {
                     let intent = standby::Intent::of(&parts, &path);
-                    let call = Box::pin(self.codec.call(Request::from_parts(parts, body)));
+                    let call = Box::pin(codec::call(&self.codec, Request::from_parts(parts, body)));
                     Box::pin(standby::guarded(&self.objects, &bucket_of(&path), intent, &operation, call)).await?
                 } else {
-                    self.codec.call(Request::from_parts(parts, body)).await?
+                    codec::call(&self.codec, Request::from_parts(parts, body)).await?
                 }
             }
             Err(error) => refused(error)?,
@@ -275,7 +275,7 @@ impl RequestGate {
 
     async fn answer_admin(&self, parts: Parts, body: Body, labels: &RequestLabels) -> Result<HttpResponse, HttpError> {
         let changes = labels.changes.get_or_init(Default::default).clone();
-        let response = changes.collect(self.admin.verifier.call(admin::request(parts, body))).await;
+        let response = changes.collect(codec::call(&self.admin.verifier, admin::request(parts, body))).await;
         // A route takes a body that got no memory for an invalid one, which the client would not send again.
         if Account::current().is_some_and(|account| account.was_refused()) {
             refused(NoMemory.into())
@@ -363,7 +363,7 @@ pub fn serve_drills_of(gate: &RequestGate, objects: &Objects) {
 }
 
 pub(super) fn refused(error: S3Error) -> Result<HttpResponse, HttpError> {
-    error.to_http_response().map_err(|e| HttpError::new(Box::new(e)))
+    codec::returned(error).to_http_response().map_err(|e| HttpError::from_std_error(Box::new(e)))
 }
 
 /// Returns the error for a client with too many failed logins.
@@ -443,11 +443,6 @@ fn correct_response(operation: &str, region: &str, response: &mut HttpResponse) 
     {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
-    if operation == "GetObjectAttributes" && response.status() == StatusCode::OK {
-        // S3 shows the ETag of GetObjectAttributes without quotes.
-        let bare = |document: &str| document.replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>");
-        rewrite(response, bare);
-    }
 }
 
 /// Whether XML can contain these bytes unescaped. The loop has no early exit, so that the compiler can vectorize it.
@@ -455,11 +450,11 @@ fn is_plain(document: &[u8]) -> bool {
     document.iter().fold(true, |plain, byte| plain & ((*byte >= b' ') | (*byte == b'\n') | (*byte == b'\t')))
 }
 
-/// Adds the request ID to an error response, and a message if `s3s` gave only a code. A client that signed for another region
-/// learns the right one.
+/// Adds the request ID to an error response, and a better message than the default of `s3s`. A client that signed for another
+/// region learns the right one.
 fn complete_error_document(document: &str, region: &str, id: &str) -> String {
-    let message = match error_code(document) {
-        _ if document.contains("<Message>") => None,
+    let code = error_code(document);
+    let advice = match code {
         // The causes share one answer, so that nobody can find out which keys exist.
         "SignatureDoesNotMatch" => Some(
             "The signature does not match. The secret key is wrong, the request was altered, or the access key is not valid \
@@ -469,10 +464,18 @@ fn complete_error_document(document: &str, region: &str, id: &str) -> String {
         "InvalidURI" => Some("The path or query cannot be decoded."),
         "MalformedXML" => Some("The XML is not well-formed or does not match the schema of this operation."),
         "MissingContentLength" => Some("Content-Length is missing."),
-        _ => Some("The request is not valid."),
+        _ => None,
     };
-    let message = message.map(|m| format!("<Message>{m}</Message>")).unwrap_or_default();
-    let region = match error_code(document) {
+    let default = || Some(quick_xml::escape::escape(S3ErrorCode::from_bytes(code.as_bytes())?.default_message()?));
+    let document = match advice.zip(default()) {
+        Some((advice, default)) => document.replace(&format!(">{default}</"), &format!(">{advice}</")),
+        None => document.to_owned(),
+    };
+    let message = match document.contains("<Message>") {
+        true => String::new(),
+        false => format!("<Message>{}</Message>", advice.unwrap_or("The request is not valid.")),
+    };
+    let region = match code {
         "AuthorizationHeaderMalformed" | "AuthorizationQueryParametersError" => format!("<Region>{region}</Region>"),
         _ => String::new(),
     };

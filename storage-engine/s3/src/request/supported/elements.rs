@@ -65,7 +65,6 @@ fn children_of_root(operation: &str) -> Option<&'static [&'static str]> {
 /// 501, naming the first unknown element; 400 if that is in a lifecycle rule.
 pub fn check(operation: &str, xml: &[u8]) -> S3Result<()> {
     let Some(children) = children_of_root(operation) else { return Ok(()) };
-    let is_in = |names: &[&str], name: &[u8]| names.iter().any(|known| known.as_bytes() == name);
     let mut reader = Reader::from_reader(xml);
     reader.config_mut().expand_empty_elements = true;
 
@@ -76,8 +75,8 @@ pub fn check(operation: &str, xml: &[u8]) -> S3Result<()> {
                 let name = start.name().into_inner();
                 let is_known = match depth {
                     0 => true,
-                    1 => is_in(children, name),
-                    _ => is_in(NESTED, name),
+                    1 => children.contains(&name),
+                    _ => NESTED.contains(&name),
                 };
                 if is_known {
                     depth += 1;
@@ -103,7 +102,7 @@ fn is_switched_off(reader: &mut Reader<&[u8]>) -> bool {
         match reader.read_event() {
             Ok(Event::Start(_)) => open_elements += 1,
             Ok(Event::End(_)) => open_elements -= 1,
-            Ok(Event::Text(text)) if is_off(text.trim_ascii()) => {}
+            Ok(Event::Text(text)) if is_off(text.trim_ascii().as_bytes()) => {}
             Ok(Event::Comment(_)) => {}
             // `s3s` reports a document that is cut off.
             Ok(Event::Eof) | Err(_) => break,
@@ -113,10 +112,9 @@ fn is_switched_off(reader: &mut Reader<&[u8]>) -> bool {
     true
 }
 
-fn unknown(operation: &str, depth: usize, name: &[u8]) -> S3Error {
-    let name = String::from_utf8_lossy(name);
-    let advice = element_advice(&name);
-    let error = refusal("element", &name, advice.unwrap_or(OMIT));
+fn unknown(operation: &str, depth: usize, name: &str) -> S3Error {
+    let advice = element_advice(name);
+    let error = refusal("element", name, advice.unwrap_or(OMIT));
 
     // Lifecycle rules are often written by hand, so an unknown element in one is most likely a typing error.
     let is_in_lifecycle_rule = operation == "PutBucketLifecycleConfiguration" && depth > 1;

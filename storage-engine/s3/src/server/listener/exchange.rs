@@ -51,7 +51,8 @@ pub(super) async fn answer(
 }
 
 fn slow_down() -> Result<HttpResponse, HttpError> {
-    let mut response = S3Error::from(NoMemory).to_http_response().map_err(|error| HttpError::new(Box::new(error)))?;
+    let mut response =
+        S3Error::from(NoMemory).to_http_response().map_err(|error| HttpError::from_std_error(Box::new(error)))?;
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response)
 }

@@ -1,7 +1,7 @@
 //! [`ChunkSplitter`]: limits what s3s buffers of an aws-chunked body. Pure.
 //!
-//! s3s holds each chunk in memory until it is complete. Some SDKs send a whole object as one unsigned chunk, so unsigned
-//! chunks are split into smaller ones. A signed chunk cannot be split, so its size is reported for the memory budget.
+//! s3s holds a signed chunk in memory until it is complete, so its size is reported for the memory budget. Some SDKs send a
+//! whole object as one unsigned chunk, whose size s3s cannot read beyond 4 GiB, so unsigned chunks are split into smaller ones.
 //!
 //! Source: Amazon S3 API Reference, "Transferring Payload in Multiple Chunks".
 use bytes::{Bytes, BytesMut};
