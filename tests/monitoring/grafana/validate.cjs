@@ -4,11 +4,12 @@
 //
 // Each part of a dashboard becomes a typed constant, so the compiler reports unknown fields, missing fields and wrong
 // values. The schema has no types for units or for the options of transformations.
+const { spawnSync } = require("node:child_process");
 const fs = require("node:fs");
+const os = require("node:os");
 const path = require("node:path");
 
 const packages = path.resolve(process.argv[2]);
-const ts = require(`${packages}/typescript`);
 
 const schema = (file) => `import(${JSON.stringify(`${packages}/@grafana/schema/dist/types/raw/${file}/x/types.gen`)})`;
 const DASHBOARD = schema("dashboard");
@@ -39,26 +40,29 @@ function* parts({ panels, ...dashboard }) {
   }
 }
 
-// Each dashboard becomes a source file in memory, with one line for each part.
-const sources = new Map();
-for (const file of process.argv.slice(3)) {
+// Each dashboard becomes a source file, with one line for each part.
+using directory = fs.mkdtempDisposableSync(path.join(os.tmpdir(), "dashboards-"));
+const dashboards = process.argv.slice(3).map((file, number) => {
   const all = [...parts(JSON.parse(fs.readFileSync(file, "utf8")))];
   const lines = all.map(([, type, value], line) => `const part${line}: ${type} = ${JSON.stringify(value)};`);
-  sources.set(path.resolve(`${file}.ts`), { file, all, text: [...lines, ...PRELUDE].join("\n") });
-}
+  fs.writeFileSync(path.join(directory.path, `${number}.ts`), [...lines, ...PRELUDE].join("\n"));
+  return { file, all, source: `${number}.ts` };
+});
 
-const options = { strict: true, skipLibCheck: true, types: [], lib: ["lib.es2020.d.ts"] };
-const host = ts.createCompilerHost(options);
-host.readFile = (name) => sources.get(name)?.text ?? ts.sys.readFile(name);
-const program = ts.createProgram([...sources.keys()], options, host);
+const options = ["--noEmit", "--strict", "--skipLibCheck", "--lib", "esnext", "--pretty", "false"];
+const sources = dashboards.map(({ source }) => source);
+const compiler = spawnSync(`${packages}/.bin/tsc`, [...options, ...sources], { cwd: directory.path, encoding: "utf8" });
+if (compiler.error) throw compiler.error;
 
-for (const [name, { file, all }] of sources) {
-  const source = program.getSourceFile(name);
-  const problems = [...program.getSyntacticDiagnostics(source), ...program.getSemanticDiagnostics(source)];
-  console.log(`${problems.length ? "INVALID" : "VALID"} ${file}`);
-  for (const problem of problems) {
-    const [description] = all[source.getLineAndCharacterOfPosition(problem.start).line];
-    console.log(`  ${description}: ${ts.flattenDiagnosticMessageText(problem.messageText, "\n  ")}`);
-    process.exitCode = 1;
+// A problem continues on indented lines.
+const problems = [...compiler.stdout.matchAll(/^(?<source>\d+\.ts)\((?<line>\d+),\d+\): (?<message>.*(?:\n .*)*)/gm)];
+if (compiler.status !== 0 && problems.length === 0) throw new Error(compiler.stdout + compiler.stderr);
+
+for (const { file, all, source } of dashboards) {
+  const own = problems.map(({ groups }) => groups).filter((problem) => problem.source === source);
+  console.log(`${own.length ? "INVALID" : "VALID"} ${file}`);
+  for (const { line, message } of own) {
+    console.log(`  ${all[line - 1][0]}: ${message}`);
   }
 }
+process.exitCode = compiler.status;
