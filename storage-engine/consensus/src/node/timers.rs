@@ -37,6 +37,7 @@ pub(crate) fn raft_config() -> Config {
     let lease_millis = VOTER_LEASE.as_millis() as u64;
     Config {
         enable_tick: false,
+        enable_elect: false,
         // Without ticks, these three are the lease, the deadline of a vote request and the deadline of a heartbeat.
         // openraft requires each to be less than the one before.
         election_timeout_max: lease_millis,
