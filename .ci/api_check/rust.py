@@ -4,6 +4,7 @@ A type or trait is named by one of its public paths, never by the place of its d
 crate. One that appears in signatures but has no public path is named `?Name`.
 """
 
+import re
 from collections.abc import Collection, Iterator, Set
 from dataclasses import replace
 
@@ -124,6 +125,9 @@ class Description:
             trait = printer.path(item.inner["trait"])
             if item.inner["is_negative"] or trait.endswith(UNSTABLE_TRAITS) or "(private)" in name + trait:
                 return
+            if trait.endswith("StructuralPartialEq"):
+                # The releases were recorded with a compiler whose derive did not add this bound.
+                condition = re.sub(r", where \w+: std::cmp::PartialEq", "", condition)
             yield f"{name}: implements {trait}{condition}"
             name, members = f"<{name} as {trait}>", [each for each in members if each.kind == "assoc_type"]
         for member in members:

@@ -111,6 +111,8 @@ def document(source: Path, packages: Collection[str], build: Path | None = None)
         is_artifact = message["reason"] == "compiler-artifact" and not message["profile"]["test"]
         if is_artifact and {"lib", "rlib", "proc-macro"} & set(message["target"]["kind"]):
             builds.setdefault(message["package_id"], []).append(message)
+    # Cargo gives each library its own directory.
+    search_path = {library(each).parent for copies in builds.values() for each in copies}
     metadata = json.loads(subprocess.check_output(METADATA.split(), cwd=source))
     members = {each["id"]: each for each in metadata["packages"] if each["id"] in metadata["workspace_members"]}
     edges = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
@@ -119,15 +121,16 @@ def document(source: Path, packages: Collection[str], build: Path | None = None)
         used = {each["name"]: each["pkg"] for each in edges[key] if any(not use["kind"] for use in each["dep_kinds"])}
         pending += [each for each in used.values() if each in members and each not in pending]
         if builds[key][0]["target"]["kind"] != ["proc-macro"]:
-            yield cached_rustdoc(members[key], builds[key][0], {name: builds[each] for name, each in used.items()})
+            dependencies = {name: builds[each] for name, each in used.items()}
+            yield cached_rustdoc(members[key], builds[key][0], dependencies, search_path)
 
 
-def cached_rustdoc(package: Json, build: Json, dependencies: dict[str, list[Json]]) -> Json:
+def cached_rustdoc(package: Json, build: Json, dependencies: dict[str, list[Json]], search_path: set[Path]) -> Json:
     """Keep the last result in Cargo's directory. A crate's metadata changes with its sources and its dependencies."""
     key = hashlib.sha256(library(build).read_bytes() + Path(__file__).read_bytes()).hexdigest()
-    directory = library(build).parents[1] / "api-check" / str(package["name"])
+    directory = library(build).parents[1] / "api-check"
     if not (directory / key).exists():
-        result = run_rustdoc(package, build, dependencies)
+        result = run_rustdoc(package, build, dependencies, search_path)
         # Most of the output repeats blanket impls for every type.
         items = result["index"].items()
         result["index"] = {key: item for key, item in items if not item["inner"].get("impl", {}).get("blanket_impl")}
@@ -138,13 +141,13 @@ def cached_rustdoc(package: Json, build: Json, dependencies: dict[str, list[Json
     return json.loads((directory / key).read_text())
 
 
-def run_rustdoc(package: Json, build: Json, dependencies: dict[str, list[Json]]) -> Json:
+def run_rustdoc(package: Json, build: Json, dependencies: dict[str, list[Json]], search_path: set[Path]) -> Json:
     target = build["target"]
     print(f"Reading the API of {package['name']}.", file=sys.stderr, flush=True)
     environment = os.environ | {f"CARGO_PKG_{key.upper()}": package[key] or "" for key in PACKAGE_KEYS}
     environment |= {"CARGO_MANIFEST_DIR": str(Path(package["manifest_path"]).parent), "RUSTC_BOOTSTRAP": "1"}
     command = [*RUSTDOC.split(), target["src_path"], "--crate-name", target["name"], "--edition", target["edition"]]
-    command += ["--crate-type=lib", f"-Ldependency={library(build).parent}"]
+    command += ["--crate-type=lib", *(f"-Ldependency={directory}" for directory in search_path)]
     command += [f'--cfg=feature="{feature}"' for feature in build["features"]]
     # A dependency that macros use too is built twice, and only the compiled crate knows which copy is its own.
     linked = subprocess.check_output(["rustc", "-Zls=root", library(build)], env=environment, text=True)
