@@ -36,10 +36,10 @@ const PATHS: [(&str, usize); 6] = [
 
 /// Functions that timers start. None may call another, because Callgrind would then count the inner one again.
 const PERIODIC: [&str; 4] = [
-    "storage_node::StoreNode::serve::{{closure}}",
-    "storage_object::background::watchdog::Watchdog::run::{{closure}}",
-    "storage_drive::superblock::Superblock::check_is_in_place",
-    "storage_drive::superblock::Superblock::store",
+    "<storage_node::StoreNode>::serve::{closure#0}",
+    "<storage_object::background::watchdog::Watchdog>::run::{closure#0}",
+    "<storage_drive::superblock::Superblock>::check_is_in_place",
+    "<storage_drive::superblock::Superblock>::store",
 ];
 /// A stall makes the store hedge its reads, which only adds instructions. The lowest count of this many runs applies.
 const RUNS_MAX: usize = 3;
