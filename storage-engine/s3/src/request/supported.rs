@@ -1,8 +1,8 @@
 //! Refuses a request that asks for something that this store does not know. Pure.
 //!
-//! `s3s` skips whatever it does not know. It runs `PUT /bucket/key?renameObject` as PutObject, which empties the object, and
-//! it drops a new kind of lock without an error. The modules here list what the store supports, so an operation or an option
-//! that is added to S3 later is refused without a change to them.
+//! `s3s` skips whatever it does not know. It runs a PUT with an unknown subresource as PutObject, which empties the object,
+//! and it drops a new kind of lock without an error. The modules here list what the store supports, so an operation or an
+//! option that is added to S3 later is refused without a change to them.
 //!
 //! The authorizer calls [`check`] with the operation that `s3s` has chosen. Every S3 request passes it before it runs or is
 //! forwarded to the old store of a migration. The names of headers are checked earlier, with the form of the request.
@@ -17,6 +17,9 @@ use s3s::{S3Error, S3Result, s3_error};
 
 /// The most characters of a client's name for something that an error repeats.
 const NAME_CHARS_MAX: usize = 128;
+/// Parts of the names of operations without a handler whose refusal names the query parameter. `s3s` would first complain about
+/// their arguments.
+const REFUSED_BY_PARAMETER: [&str; 5] = ["Abac", "Annotation", "MetadataConfiguration", "RenameObject", "Update"];
 /// The advice for an option that has no equivalent here.
 pub const OMIT: &str = "send the request without it";
 
@@ -30,9 +33,10 @@ pub fn check(context: &mut S3AccessContext<'_>, is_signed_in_header: bool) -> S3
     let has_key = context.s3_path().get_object_key().is_some();
     let request = parameters::Routed { operation, method: context.method(), has_key, is_signed_in_header };
 
-    // `s3s` itself refuses the operations that it knows and that have no handler.
+    // `s3s` itself refuses most operations that it knows and that have no handler.
     let checked = request.check(context.uri());
-    if checked.is_err() && crate::catalogue::operation_names().any(|name| name == operation) {
+    let has_handler = || crate::catalogue::operation_names().any(|name| name == operation);
+    if checked.is_err() && (has_handler() || REFUSED_BY_PARAMETER.iter().any(|part| operation.contains(part))) {
         return checked;
     }
     headers::check_for_operation(operation, context.headers())?;
