@@ -34,7 +34,7 @@ pub fn with_headers(mut error: S3Error, headers: impl IntoIterator<Item = (Heade
     let mut map = HeaderMap::new();
     map.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     for (name, value) in headers {
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             map.insert(name, value);
         }
     }

@@ -6,6 +6,7 @@ pub(super) mod document;
 pub(super) mod dropped;
 pub(super) mod lenient;
 pub(super) mod options;
+mod overrides;
 pub(super) mod supported;
 #[cfg(test)]
 mod tests;

@@ -136,6 +136,22 @@ async fn control_characters_in_queries_and_settings_cause_no_server_error() {
 }
 
 #[tokio::test]
+async fn content_headers_in_utf_8_are_returned_as_stored_or_as_the_query_asks() {
+    let store = Store::with_bucket().await;
+    let (stored, asked) = ("inline; filename=Müller.pdf", "attachment; filename=\"résumé 1.pdf\"");
+    store.call(Call::new("PUT", "/box/k").header("content-disposition", stored).body(b"x")).await.expect(200);
+    for method in ["GET", "HEAD"] {
+        let read = |path| Call::new(method, path).query("response-content-type", "text/x");
+        assert_eq!(store.call(read("/box/k")).await.expect(200).header("content-disposition"), stored);
+
+        let link = |path| read(path).query("response-content-disposition", asked).presign(store.addr, 60);
+        let got = store.send(&link("/box/k")).await.expect(200);
+        assert_eq!((got.header("content-disposition"), got.header("content-type")), (asked, "text/x"));
+        assert!(!store.send(&link("/box/absent")).await.expect(404).headers.contains_key("content-disposition"));
+    }
+}
+
+#[tokio::test]
 async fn a_rewritten_upload_may_be_large_and_may_name_another_operation() {
     let store = Store::with_bucket().await;
     let body = vec![7; 3 << 20];

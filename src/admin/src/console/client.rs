@@ -173,7 +173,7 @@ impl Client<'_> {
         let build = || {
             let mut request = Request::builder().method(&method).uri(format!("http://{STORE_HOST}{path}"));
             for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
-                request = request.header(*name, *value);
+                request = request.header(*name, value.as_bytes());
             }
             if let Some(body) = body.filter(|_| !method.is_safe()) {
                 request = request.header("content-length", body.len());

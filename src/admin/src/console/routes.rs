@@ -119,7 +119,7 @@ fn respond(visit: &mut Visit<'_>, reply: Result<Reply>) -> Response {
             }
             // The script follows the address itself, so that the page is loaded only once.
             let status = if visit.is_scripted() { StatusCode::NO_CONTENT } else { StatusCode::SEE_OTHER };
-            (status, [(LOCATION, to)]).into_response()
+            (status, [(LOCATION, to.into_bytes())]).into_response()
         }
         Err(error) if visit.is_scripted() => render(visit, error.status(), "result.html", json!({ "error": error })),
         Err(error) if visit.head.uri.path().starts_with("/login") => {

@@ -143,7 +143,7 @@ mod tests {
     }
 
     fn request(cookie: &str) -> HeaderMap {
-        HeaderMap::from_iter([(COOKIE, format!("other=é; {cookie}").parse().unwrap())])
+        HeaderMap::from_iter([(COOKIE, format!("other=é; {cookie}").into_bytes().try_into().unwrap())])
     }
 
     #[test]

@@ -223,7 +223,9 @@ async fn exchange(
     let request = hyper::Request::post(format!("https://store{PATH_PREFIX}{operation}")).body(body);
     let mut request = request.expect("an operation name is a valid URL path");
     let offered = OfferedEntry::current();
-    if let Some(Ok(entry)) = offered.as_ref().map(|it| HeaderValue::try_from(serde_json::json!(it.entry).to_string())) {
+    if let Some(Ok(entry)) =
+        offered.as_ref().map(|it| HeaderValue::try_from(serde_json::json!(it.entry).to_string().into_bytes()))
+    {
         request.headers_mut().insert(AUDIT_HEADER, entry);
     }
     let response = sender.send_request(request).await.map_err(|err| broken(&err))?;

@@ -276,7 +276,7 @@ impl Request {
     fn signed(self, credentials: Credentials) -> anyhow::Result<hyper::Request<SdkBody>> {
         let headers = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let request = hyper::Request::builder().method(&self.method).uri(&self.url);
-        let request = headers.clone().fold(request, |request, (name, value)| request.header(name, value));
+        let request = headers.clone().fold(request, |request, (name, value)| request.header(name, value.as_bytes()));
         if let Some(account) = &self.rest.0.azure {
             return account.authorize(request, self.body);
         }
@@ -289,7 +289,8 @@ impl Request {
         let signable = SignableRequest::new(self.method.as_str(), self.url.as_str(), headers, body)?;
         let region = &self.rest.0.endpoint.region;
         let signature = signature(signable, SigningSettings::default(), credentials, region, self.service)?;
-        let request = signature.headers().fold(request, |request, (name, value)| request.header(name, value));
+        let request =
+            signature.headers().fold(request, |request, (name, value)| request.header(name, value.as_bytes()));
         Ok(request.body(self.body)?)
     }
 }

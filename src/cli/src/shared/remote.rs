@@ -130,7 +130,7 @@ impl Remote {
     ) -> anyhow::Result<Response<Incoming>> {
         let endpoint = &self.profile.endpoint;
         let request = Request::builder().method(method).uri(format!("{endpoint}{path}"));
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
         let mut request = request.body(Full::new(body.clone()))?;
         self.profile.keys.sign(&mut request, Some(&body))?;
         self.transport.send(request).await.map_err(|error| {

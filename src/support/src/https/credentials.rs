@@ -23,7 +23,7 @@ pub fn of_token(token: &str) -> Result<HeaderValue, InvalidHeaderValue> {
 }
 
 fn sensitive(value: &str) -> Result<HeaderValue, InvalidHeaderValue> {
-    let mut value = HeaderValue::from_str(value)?;
+    let mut value = HeaderValue::from_bytes(value.as_bytes())?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -34,7 +34,7 @@ impl Keys {
         let signable =
             SignableRequest::new(request.method().as_str(), request.uri().to_string(), headers.into_iter(), body)?;
         for (name, value) in self.signature(signable, SigningSettings::default())?.headers() {
-            request.headers_mut().insert(HeaderName::try_from(name)?, value.parse()?);
+            request.headers_mut().insert(HeaderName::try_from(name)?, value.as_bytes().try_into()?);
         }
         Ok(())
     }

@@ -177,7 +177,7 @@ pub async fn plain_metadata(
         return Ok(HeaderMap::new());
     }
     let header = |(name, value): (&String, &String)| {
-        Some((HeaderName::try_from(format!("{METADATA}{name}")).ok()?, HeaderValue::try_from(value).ok()?))
+        Some((HeaderName::try_from(format!("{METADATA}{name}")).ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
     };
     Ok(metadata.iter().filter_map(header).collect())
 }

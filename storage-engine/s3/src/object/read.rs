@@ -153,18 +153,36 @@ fn unsatisfiable(size: u64) -> S3Error {
     with_headers(error, [(header("content-range"), format!("bytes */{size}"))])
 }
 
+/// The content headers of a GET or HEAD, each with the value that the query asks for.
+macro_rules! overrides {
+    ($input:expr) => {
+        [
+            ("cache-control", $input.response_cache_control),
+            ("content-disposition", $input.response_content_disposition),
+            ("content-encoding", $input.response_content_encoding),
+            ("content-language", $input.response_content_language),
+            ("content-type", $input.response_content_type),
+            ("expires", $input.response_expires.as_ref().map(as_http_date).transpose()?),
+        ]
+    };
+}
+
+/// Returns the content headers of a response. They bypass the output of `s3s`, which cannot hold UTF-8.
+fn content_headers(birth: &Birth, overrides: [(&'static str, Option<String>); 6]) -> HeaderMap {
+    let mut headers = HeaderMap::from_iter([(header("content-type"), HeaderValue::from_static(CONTENT_TYPE_DEFAULT))]);
+    for (name, asked) in &overrides {
+        let text = asked.as_ref().or_else(|| birth.headers.get(*name));
+        if let Some(Ok(value)) = text.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
+            headers.insert(header(name), value);
+        }
+    }
+    headers
+}
+
 /// Fills the fields that GET and HEAD have in common.
 macro_rules! describe {
     ($out:expr, $opened:expr, $birth:expr, $span:expr, $checksums:expr) => {{
-        let headers = &$birth.headers;
-        let one = |name: &str| headers.get(name).cloned();
         $out.accept_ranges = Some("bytes".into());
-        $out.cache_control = one("cache-control");
-        $out.content_disposition = one("content-disposition");
-        $out.content_encoding = one("content-encoding");
-        $out.content_language = one("content-language");
-        $out.content_type = one("content-type").or_else(|| Some(CONTENT_TYPE_DEFAULT.into()));
-        $out.expires = one("expires").filter(|text| HeaderValue::try_from(text).is_ok());
         $out.content_length = i64::try_from($span.bytes.end - $span.bytes.start).ok();
         $out.content_range = $span.content_range.clone();
         $out.parts_count = $span.parts;
@@ -215,7 +233,8 @@ pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3R
         output.replication_status = replication::status(handler, &input.bucket, &opened).await;
     }
     output.body = Some(outgoing(&opened, span.bytes).await?);
-    let mut headers = provenance_headers(sender, &opened);
+    let mut headers = content_headers(birth, overrides!(input));
+    headers.extend(provenance_headers(sender, &opened));
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     Ok(S3Response::with_headers(output, headers))
 }
@@ -244,13 +263,8 @@ pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S
         output.expiration = expiration(handler, &input.bucket, &opened).await;
         output.replication_status = replication::status(handler, &input.bucket, &opened).await;
     }
-    output.cache_control = input.response_cache_control.or(output.cache_control);
-    output.content_disposition = input.response_content_disposition.or(output.content_disposition);
-    output.content_encoding = input.response_content_encoding.or(output.content_encoding);
-    output.content_language = input.response_content_language.or(output.content_language);
-    output.content_type = input.response_content_type.or(output.content_type);
-    output.expires = input.response_expires.as_ref().map(as_http_date).transpose()?.or(output.expires);
-    let mut headers = provenance_headers(sender, &opened);
+    let mut headers = content_headers(birth, overrides!(input));
+    headers.extend(provenance_headers(sender, &opened));
     headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
     Ok(S3Response::with_headers(output, headers))
 }

@@ -5,13 +5,14 @@
 //! - Options in the query become headers (`options.rs`).
 //! - XML bodies are read and verified (`document.rs`).
 //! - Headers that S3 tolerates are corrected (`lenient.rs`).
+//! - Response headers that the query asks for in UTF-8 are set here (`overrides.rs`).
 //! - Keys lose their leading slashes as at MinIO (`compatibility.rs`).
 //! - Requests to listen for events become listings (`listen.rs`).
 //!
 //! The rewritten request continues in the inner service, which verifies no signature. Only this route and form uploads
 //! (`html_form.rs`) can reach the inner service.
 use super::document::{carries_document, in_one_piece};
-use super::{lenient, options};
+use super::{lenient, options, overrides};
 use crate::bucket::listen;
 use crate::minio::compatibility::Renamed;
 use crate::security::access::{Authorizer, Signed};
@@ -46,6 +47,7 @@ impl S3Route for Detour {
             || extensions.get::<Renamed>().is_some()
             || options::are_in_query(uri)
             || lenient::is_needed(method, headers)
+            || overrides::are_needed(method, uri)
             || listen::is_call(method, uri)
     }
 
@@ -54,10 +56,18 @@ impl S3Route for Detour {
         Ok(())
     }
 
-    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+    async fn call(&self, mut request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        let overrides = overrides::take(&request.method, &mut request.uri);
         let request = self.normalize(request).await.map_err(codec::returned)?;
         let answered = self.inner.call(request).await.map_err(|_| codec::returned(codec::unwritable()))?;
-        let (parts, body) = answered.into_parts();
+        let (mut parts, body) = answered.into_parts();
+        // Only a successful read of an object has the placeholder.
+        for (name, value) in &overrides {
+            if let Some(placeholder) = parts.headers.get_mut(name).filter(|sent| *sent == overrides::PLACEHOLDER) {
+                *placeholder = value.clone();
+            }
+        }
+
         let mut response = S3Response::new(body);
         (response.status, response.headers, response.extensions) =
             (Some(parts.status), parts.headers, parts.extensions);

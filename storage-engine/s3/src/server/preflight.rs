@@ -141,7 +141,7 @@ fn allowed_headers(rule: &CORSRule, allowed: &str, asked: &CorsRequest<'_>) -> H
     ];
     // Values that cannot be headers are dropped; no accepted configuration contains any.
     let fitting = |(name, value): (&'static str, Option<String>)| {
-        Some((HeaderName::from_static(name), HeaderValue::try_from(value?).ok()?))
+        Some((HeaderName::from_static(name), HeaderValue::from_bytes(value?.as_bytes()).ok()?))
     };
     values.into_iter().filter_map(fitting).collect()
 }

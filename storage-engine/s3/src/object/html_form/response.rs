@@ -50,7 +50,9 @@ impl FormResponse {
             }
             None => self.location.clone(),
         };
-        stored.headers_mut().insert(LOCATION, HeaderValue::try_from(location).map_err(S3Error::internal_error)?);
+        stored
+            .headers_mut()
+            .insert(LOCATION, HeaderValue::try_from(location.into_bytes()).map_err(S3Error::internal_error)?);
         if self.status == StatusCode::CREATED {
             let created = PostResponse { location: &self.location, bucket: &self.bucket, key: &self.key, etag: &etag };
             *stored.body_mut() = Body::from(to_xml(&created)?);
