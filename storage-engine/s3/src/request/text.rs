@@ -59,7 +59,8 @@ pub fn to_xml<T: Serialize>(value: &T) -> S3Result<String> {
     let mut out = Vec::new();
     let mut serializer = Serializer::new(&mut out);
     serializer.decl().and_then(|()| value.serialize(&mut serializer)).map_err(S3Error::internal_error)?;
-    String::from_utf8(out).map_err(S3Error::internal_error)
+    // Sites compare digests of this text, and earlier releases do not escape a CR.
+    Ok(String::from_utf8(out).map_err(S3Error::internal_error)?.replace("&#13;", "\r"))
 }
 
 /// Whether XML 1.0 cannot represent this character.
@@ -106,6 +107,15 @@ mod tests {
     #[test]
     fn control_characters_do_not_break_a_document() {
         assert_eq!(as_xml_can_hold("<Key>a\r\n\t\u{1}é</Key>"), "<Key>a&#13;\n\t\u{fffd}é</Key>");
+    }
+
+    #[test]
+    fn stored_xml_keeps_a_carriage_return_as_released_versions_do() {
+        let tag = s3s::dto::Tag { key: Some("a\r".into()), value: Some("&#13;".into()) };
+        let tagging = s3s::dto::Tagging { tag_set: vec![tag] };
+        let xml = to_xml(&tagging).unwrap();
+        assert!(xml.contains("<Key>a\r</Key><Value>&amp;#13;</Value>"), "{xml:?}");
+        assert_eq!(from_xml::<s3s::dto::Tagging>(&xml).unwrap(), tagging);
     }
 
     #[test]
