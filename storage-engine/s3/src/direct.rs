@@ -54,6 +54,7 @@ pub fn upload<'a>(
     Box::pin(async move {
         let (mut head, body) = request.into_parts();
         auth::note_session_token(&mut head);
+        auth::sort_signed_headers(&mut head.headers);
         dropped::put_back(&mut head, true);
         let (verified, mut receive) = mpsc::channel(1);
         let mut service = codec::builder(NoOperations);

@@ -53,6 +53,23 @@ async fn failed_logins_with_head_are_counted_and_throttled_alike() {
 }
 
 #[tokio::test]
+async fn a_head_with_a_malformed_signature_is_not_blamed_on_the_clock() {
+    let store = Store::with_bucket().await;
+    let request = String::from_utf8(Call::new("HEAD", "/box/k").sign(store.addr)).unwrap();
+    store.send(request.replace("Signature=", "Signature=0").as_bytes()).await.expect(403);
+    assert_eq!(store.metrics.snapshot().logins_failed["signature"], 1);
+}
+
+#[tokio::test]
+async fn the_signed_headers_may_be_listed_in_any_order() {
+    let store = Store::with_bucket().await;
+    let request = String::from_utf8(Call::new("GET", "/box").sign(store.addr)).unwrap();
+    let unsorted = request.replace("host;x-amz-content-sha256", "x-amz-content-sha256;host");
+    assert_ne!(unsorted, request);
+    store.send(unsorted.as_bytes()).await.expect(200);
+}
+
+#[tokio::test]
 async fn a_wrong_signature_is_explained_with_all_its_causes() {
     let store = Store::with_bucket().await;
     let mut wrong = Call::new("GET", "/box/k");

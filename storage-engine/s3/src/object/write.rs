@@ -162,7 +162,7 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
     put.protection = lock::asked!(input)?;
     put.encryption = encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), own_key.as_ref())?;
     put.expect.customer_key = own_key.as_ref().map(|given| given.key.clone());
-    put.conditions = conditions(input.if_match.clone(), input.if_none_match.clone());
+    put.conditions = header_conditions(&headers)?;
     put.expect.size_bytes = Some(from.size_bytes);
     put.expect.checksums = match &input.checksum_algorithm {
         Some(asked) => BTreeMap::from([(checksum::algorithm(asked)?, None)]),
@@ -347,7 +347,7 @@ pub fn conditions(if_match: Option<ETagCondition>, if_none_match: Option<ETagCon
     object::Conditions { if_match: if_match.map(text), if_none_match: if_none_match.map(text), ..Default::default() }
 }
 
-/// Parses the conditions for the destination of a copy, which `s3s` does not read.
+/// Parses the conditions for the destination of a copy.
 pub fn header_conditions(headers: &HeaderMap) -> S3Result<object::Conditions> {
     let read = |name: &str| -> S3Result<Option<ETagCondition>> {
         let Some(value) = checksum::text(headers, name)? else { return Ok(None) };

@@ -269,6 +269,22 @@ pub fn note_session_token(parts: &mut Parts) {
     parts.extensions.insert(SessionToken(token));
 }
 
+/// Sorts the names of the signed headers in the Authorization header. Some clients list them in another order than they sign.
+pub fn sort_signed_headers(headers: &mut HeaderMap) {
+    let Some(value) = headers.get_mut("authorization") else { return };
+    let Some((before, rest)) = value.to_str().ok().and_then(|text| text.split_once("SignedHeaders=")) else { return };
+    let (names, after) = rest.split_at(rest.find([',', ' ']).unwrap_or(rest.len()));
+    if names.split(';').is_sorted() {
+        return;
+    }
+
+    let mut names: Vec<&str> = names.split(';').collect();
+    names.sort_unstable();
+    if let Ok(sorted) = HeaderValue::try_from(format!("{before}SignedHeaders={}{after}", names.join(";"))) {
+        *value = sorted;
+    }
+}
+
 /// Returns the user to whom an access key and its session token belong.
 ///
 /// # Errors

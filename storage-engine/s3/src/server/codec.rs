@@ -6,13 +6,14 @@
 use super::gate::refused;
 use crate::request::document::DOCUMENT_BYTES_MAX;
 use crate::request::text::printable;
-use hyper::header::AUTHORIZATION;
+use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Method, StatusCode};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, HttpError, HttpRequest, HttpResponse, S3, S3Error, S3ErrorCode, s3_error};
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::Duration;
 
 tokio::task_local! {
     static HEAD: RefCell<HeadProgress>;
@@ -55,13 +56,14 @@ pub async fn call(service: &S3Service, request: HttpRequest) -> Result<HttpRespo
         return service.call(request).await.or_else(|_| refused(unwritable()));
     }
 
+    let signed_at = request.headers().get("x-amz-date").cloned();
     let is_presigned = !request.headers().contains_key(AUTHORIZATION);
     let head = async { (service.call(request).await, HEAD.with(RefCell::take)) };
     let (response, progress) = Box::pin(HEAD.scope(RefCell::default(), head)).await;
     let Ok(mut response) = response else { return refused(unwritable()) };
     let has_lost_document = response.body().bytes().is_some_and(|document| document.is_empty());
     if response.status().as_u16() >= 400 && has_lost_document {
-        let code = progress.error_code(response.status(), is_presigned);
+        let code = progress.error_code(response.status(), is_presigned, signed_at.as_ref());
         *response.body_mut() = Body::from(format!("<Error><Code>{}</Code></Error>", code.as_str()));
     }
     Ok(response)
@@ -88,15 +90,24 @@ pub fn unwritable() -> S3Error {
 
 impl HeadProgress {
     /// Returns the code of the error with which the request has ended. Those of `s3s` itself are inferred from the status.
-    fn error_code(self, status: StatusCode, is_presigned: bool) -> S3ErrorCode {
+    fn error_code(self, status: StatusCode, is_presigned: bool, signed_at: Option<&HeaderValue>) -> S3ErrorCode {
         match (self, status) {
             (Self::Failed(code), _) => code,
-            (Self::Verifying, StatusCode::FORBIDDEN) => S3ErrorCode::SignatureDoesNotMatch,
             (Self::Received, StatusCode::FORBIDDEN) if is_presigned => S3ErrorCode::AccessDenied,
-            (Self::Received, StatusCode::FORBIDDEN) => S3ErrorCode::RequestTimeTooSkewed,
+            (Self::Received, StatusCode::FORBIDDEN) if signed_at.is_some_and(is_skewed) => {
+                S3ErrorCode::RequestTimeTooSkewed
+            }
+            (_, StatusCode::FORBIDDEN) => S3ErrorCode::SignatureDoesNotMatch,
             (_, StatusCode::NOT_IMPLEMENTED) => S3ErrorCode::NotImplemented,
             _ if status.is_server_error() => S3ErrorCode::InternalError,
             _ => S3ErrorCode::InvalidRequest,
         }
     }
+}
+
+/// Whether `s3s`, which reads the system clock, refuses this time of a signature.
+fn is_skewed(signed_at: &HeaderValue) -> bool {
+    let skew_max = Duration::from_secs(S3Config::default().presigned_url_max_skew_time_secs.into());
+    let time = signed_at.to_str().ok().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    time.is_some_and(|time| jiff::Timestamp::now().duration_since(time).unsigned_abs() > skew_max)
 }
