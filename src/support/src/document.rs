@@ -64,6 +64,7 @@ pub fn parse(text: &str) -> Result<Vec<Node>, Malformed> {
         });
     }
     let text = text::normalize_pasted_text(text);
+    let text = text::with_standard_tags(&text);
     let nodes_max = ALIASED_NODES_MAX + text.len() / 4;
     let budget = serde_saphyr::budget! { max_documents: nodes_max, max_nodes: nodes_max, max_events: 4 * nodes_max };
     let options = serde_saphyr::options! { budget: budget };

@@ -1,6 +1,10 @@
 //! Prepares YAML text for parsing, and rewords the parser's errors. It tolerates what editors and copying from a web
 //! page add: UTF-16, non-breaking spaces and Markdown code fences.
+use serde_saphyr::granit_parser::Parser;
 use std::borrow::Cow;
+
+/// The types that a tag may also name with one `!`, although the YAML standard requires two.
+const TYPES: [&str; 9] = ["binary", "bool", "float", "int", "map", "null", "seq", "str", "timestamp"];
 
 /// Decodes a file as UTF-8, or as UTF-16 if it has a byte order mark, as PowerShell writes it.
 ///
@@ -59,6 +63,25 @@ fn with_plain_spaces(line: &str) -> String {
     line.chars().map(plain).collect()
 }
 
+/// Rewrites tags such as `!binary`, which Ruby writes, as `!!binary`. The YAML library would ignore them, and the value would
+/// be read as another type. Errors of syntax are left to the library.
+pub(super) fn with_standard_tags(text: &str) -> Cow<'_, str> {
+    let names_type = |rest: &str| TYPES.iter().any(|name| rest.starts_with(name));
+    if !text.split('!').skip(1).any(names_type) {
+        return text.into();
+    }
+
+    let (mut rewritten, mut copied) = (String::new(), 0);
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        let is_short = event.tag().is_some_and(|tag| tag.original_handle() == "!" && TYPES.contains(&tag.suffix()));
+        if is_short && let Some(start) = span.tag_start().and_then(|marker| marker.byte_offset()) {
+            rewritten.extend([&text[copied..start], "!"]);
+            copied = start;
+        }
+    }
+    (rewritten + &text[copied..]).into()
+}
+
 /// Rewords an error of the YAML library, which is known only by its text, and returns it with the line that caused it.
 pub(super) fn explain(text: &str, line: u64, message: &str) -> (u64, String) {
     let has_tab = |line: &str| line[..line.len() - line.trim_start().len()].contains('\t');
@@ -107,6 +130,14 @@ mod tests {
     }
 
     #[test]
+    fn a_tag_sets_the_type_with_one_exclamation_mark_or_two() {
+        let text = "ü: !str 007\nb: &b !binary aMOp\nc: !seq\n  - !int '3' # !str\n  - !!str 4\n  - *b\nd: 'x !str y'\n---\ne: !str\n";
+        let read: Vec<_> = parse(text).unwrap().iter().map(crate::document::Node::to_json).collect();
+        let first = serde_json::json!({"ü": "007", "b": "hé", "c": [3, "4", "hé"], "d": "x !str y"});
+        assert_eq!(read, [first, serde_json::json!({"e": ""})]);
+    }
+
+    #[test]
     fn mistakes_are_said_for_people() {
         for (text, line, said) in [("a: 1\nb: 2\na: 3\n", 3, "duplicate key `a`"), ("a:\n\tb: 2\n", 2, "a tab")] {
             let wrong = parse(text).unwrap_err();
@@ -115,6 +146,11 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn tags_only_gain_an_exclamation_mark(text in r#"(!str|!int|!|é|a|: |- |[ ,&*?#|'"\[\]{}\r\n]|---\n){0,24}"#) {
+            prop_assert_eq!(with_standard_tags(&text).replace('!', ""), text.replace('!', ""));
+        }
+
         #[test]
         fn any_bytes_are_text_or_none(bytes in any::<Vec<u8>>(), text in any::<String>()) {
             let _ = decode(bytes).map(|text| parse(&text));
