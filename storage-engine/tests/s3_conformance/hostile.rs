@@ -128,6 +128,14 @@ async fn lengths_that_do_not_fit_the_body_are_found() {
 }
 
 #[tokio::test]
+async fn an_upload_beyond_the_limit_is_refused_with_advice() {
+    let store = Store::with_bucket().await;
+    let length = ((5_u64 << 30) + 1).to_string();
+    let refused = store.call(put().header("content-length", &length)).await.error(400, "EntityTooLarge");
+    assert!(refused.one("Message").contains("use a multipart upload"), "{}", refused.text());
+}
+
+#[tokio::test]
 async fn heads_that_cannot_be_are_refused() {
     let store = Store::with_bucket().await;
     let get = |path: &str| Call::new("GET", path);

@@ -122,7 +122,13 @@ async fn control_characters_in_queries_and_settings_cause_no_server_error() {
     let expiry = format!("<Rule>{filter}<Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>");
     let origin =
         "<CORSRule><ID>\u{1}</ID><AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</AllowedOrigin></CORSRule>";
+    let inventory = format!(
+        "<Id>m</Id><IsEnabled>false</IsEnabled>{filter}<Destination><S3BucketDestination><Format>CSV</Format>\
+         <Bucket>arn:aws:s3:::box</Bucket></S3BucketDestination></Destination>\
+         <Schedule><Frequency>Daily</Frequency></Schedule><IncludedObjectVersions>All</IncludedObjectVersions>"
+    );
     for (setting, document) in [
+        ("inventory", format!("<InventoryConfiguration>{inventory}</InventoryConfiguration>")),
         ("lifecycle", format!("<LifecycleConfiguration>{expiry}</LifecycleConfiguration>")),
         ("cors", format!("<CORSConfiguration>{origin}</CORSConfiguration>")),
         ("metrics", format!("<MetricsConfiguration><Id>m</Id>{filter}</MetricsConfiguration>")),
