@@ -18,8 +18,7 @@ use super::handler::{S3Handler, owner, timestamp};
 use super::minio::compatibility::{self, LikeMinio};
 use super::minio::unsupported::{DELETE_VERSIONS, FORCE_CREATE, FORCE_DELETE, is_set};
 use super::object::acl::NewBucketAccess;
-use super::request::document::xml_body;
-use super::request::{supported, text};
+use super::request::text;
 use super::security::access::sender;
 use super::security::audit::delete_author;
 use crate::object::tag;
@@ -39,8 +38,6 @@ const NO_REGION: &str = "aws-global";
 
 pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) -> S3Result<CreateBucketOutput> {
     let S3Request { input, mut headers, extensions, .. } = request;
-    // The body had not been read when the request was authorized.
-    supported::elements::check("CreateBucket", &xml_body(&extensions))?;
     let tag_set = input.create_bucket_configuration.as_ref().and_then(|given| given.tags.clone()).unwrap_or_default();
     let wanted = input.create_bucket_configuration.and_then(|c| c.location_constraint);
     let is_elsewhere = wanted.is_some_and(|it| !["", NO_REGION, &handler.region].contains(&it.as_str()));

@@ -418,11 +418,8 @@ class Elements(Case):
                     body = document((root, *parent, "OfNextYear"), "ON")
                     reply = S3.send(operation, Change(body=body), **arguments)
                     is_in_lifecycle_rule = bool(parent) and root == "LifecycleConfiguration"
-                    # s3s parses these elements of CreateBucket before the store sees them.
-                    parsed_first = [("Bucket",), ("Location",), ("Tags", "Tag")]
-                    is_parsed_first = operation == "CreateBucket" and parent in parsed_first
-                    self.assertEqual(reply.status, 400 if is_in_lifecycle_rule or is_parsed_first else 501, reply)
-                    self.assertTrue(is_parsed_first or "The element" in reply.message, reply)
+                    self.assertEqual(reply.status, 400 if is_in_lifecycle_rule else 501, reply)
+                    self.assertIn("The element", reply.message, reply)
 
     def test_the_reference_lists_the_elements_that_are_refused(self) -> None:
         rows = []

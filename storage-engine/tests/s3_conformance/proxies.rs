@@ -92,4 +92,8 @@ async fn an_xml_body_is_not_awaited_before_its_sender_is_authenticated() {
     store.send(&stalled("/box").unsigned(store.addr)).await.error(403, "AccessDenied");
     store.send(&stalled("/absent").unsigned(store.addr)).await.error(404, "NoSuchBucket");
     store.call(stalled("/box").by("nobody")).await.error(403, "SignatureDoesNotMatch");
+
+    let creation = Call::new("PUT", "/absent").header("content-length", "2000000");
+    store.send(&creation.clone().unsigned(store.addr)).await.error(403, "AccessDenied");
+    store.call(creation.by("nobody")).await.error(403, "SignatureDoesNotMatch");
 }

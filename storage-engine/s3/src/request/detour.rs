@@ -11,7 +11,7 @@
 //!
 //! The rewritten request continues in the inner service, which verifies no signature. Only this route and form uploads
 //! (`html_form.rs`) can reach the inner service.
-use super::document::{carries_document, in_one_piece};
+use super::document::{Document, in_one_piece};
 use super::{lenient, options, overrides};
 use crate::bucket::listen;
 use crate::minio::compatibility::Renamed;
@@ -22,17 +22,13 @@ use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Request, Uri};
 use s3s::route::S3Route;
 use s3s::service::S3Service;
-use s3s::{Body, HttpRequest, S3Request, S3Response, S3Result, TrailingHeaders};
+use s3s::{Body, HttpRequest, S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
 use storage_core::percent;
 
 /// The trailers of an aws-chunked body. They are stored in the request's extensions, because `s3s` would otherwise lose them
 /// when the request is rewritten.
 #[derive(Clone)]
 pub struct Trailers(pub TrailingHeaders);
-
-/// The bucket that a request names, percent-decoded. It is stored in the extensions of requests with an XML body.
-#[derive(Clone)]
-pub struct NamedBucket(pub String);
 
 /// The `s3s` route that normalizes an authenticated request and forwards it to the inner service, which runs the operation.
 pub struct Detour {
@@ -43,7 +39,7 @@ pub struct Detour {
 #[async_trait::async_trait]
 impl S3Route for Detour {
     fn is_match(&self, method: &Method, uri: &Uri, headers: &HeaderMap, extensions: &mut Extensions) -> bool {
-        carries_document(method, uri)
+        extensions.get::<Document>().is_some()
             || extensions.get::<Renamed>().is_some()
             || options::are_in_query(uri)
             || lenient::is_needed(method, headers)
@@ -91,12 +87,10 @@ impl Detour {
             request.uri = listen::as_list(&request.uri);
         }
         lenient::apply(&request.method, &mut request.headers);
-        if !carries_document(&request.method, &request.uri) {
-            return Ok(with_stream(request));
-        }
+        let Some(document) = request.extensions.remove::<Document>() else { return Ok(with_stream(request)) };
         if request.credentials.is_none() {
-            let bucket = request.extensions.get::<NamedBucket>().map_or("", |NamedBucket(bucket)| bucket);
-            self.authorizer.check_open_to_anonymous(bucket).await?;
+            let Document::ForBucket(bucket) = document else { return Err(s3_error!(AccessDenied, "Access Denied")) };
+            self.authorizer.check_open_to_anonymous(&bucket).await?;
         }
         in_one_piece(request).await
     }

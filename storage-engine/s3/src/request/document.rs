@@ -8,22 +8,16 @@ use super::text::{has_key, has_parameter, parameter_names};
 use super::withheld::UnsizedBody;
 use crate::error;
 use bytes::Bytes;
-use http_body_util::BodyExt;
-use hyper::body::{Body as _, Frame};
 use hyper::http::Extensions;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Uri, header};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, HttpRequest, S3Error, S3Request, S3Result, s3_error};
-use std::sync::Arc;
 use storage_core::listen::{ReadError, read_limited};
-use storage_drive::sync::Mutex;
 
 /// The maximum size of an XML request body, in bytes. It is enough for a DeleteObjects request with 1,000 keys of 1,024
 /// bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 2 << 20;
-/// The most bytes that are copied of the body of CreateBucket. The largest allowed tag set is smaller.
-const COPY_BYTES_MAX: usize = 256 << 10;
 
 /// The query parameters that mark a PUT whose body is XML or a JSON policy, and not object data.
 const DOCUMENTS: [&str; 16] = [
@@ -45,8 +39,26 @@ const DOCUMENTS: [&str; 16] = [
     "versioning",
 ];
 
-/// Whether the body of a request is XML (or a JSON policy) and not object data.
-pub fn carries_document(method: &Method, uri: &Uri) -> bool {
+/// Marks a request whose body is XML or a JSON policy, and not object data. It is stored in the request's extensions.
+#[derive(Clone)]
+pub enum Document {
+    /// The request is for this bucket or one of its objects. The name is percent-decoded.
+    ForBucket(String),
+    /// The request may be CreateBucket, whose body no query parameter marks.
+    ForNewBucket,
+}
+
+impl Document {
+    /// Returns the mark for a request, if it needs one. `path` begins with the bucket, whose name `bucket` returns.
+    pub fn of(parts: &Parts, path: &str, has_body: bool, bucket: impl FnOnce() -> String) -> Option<Self> {
+        if is_marked_by_query(&parts.method, &parts.uri) {
+            return Some(Self::ForBucket(bucket()));
+        }
+        (parts.method == Method::PUT && has_body && !has_key(path)).then_some(Self::ForNewBucket)
+    }
+}
+
+fn is_marked_by_query(method: &Method, uri: &Uri) -> bool {
     let names: &[&str] = match *method {
         Method::POST => &["delete", "restore", "uploadId"],
         Method::PUT => &DOCUMENTS,
@@ -81,40 +93,12 @@ pub fn is_chunked(headers: &HeaderMap) -> bool {
 
 /// The XML body of a request, in its extensions.
 #[derive(Clone)]
-enum XmlBody {
-    /// A body that [`in_one_piece`] has read completely.
-    Read(Bytes),
-    /// A body that `s3s` reads, and of which [`copy_while_read`] collects a copy.
-    Copied(Arc<Mutex<Vec<u8>>>),
-}
+struct XmlBody(Bytes);
 
 /// The XML body of a request, for policies that test its content and for elements that `s3s` skips. It is empty if the
-/// request has none. That of CreateBucket is complete only once the operation runs.
+/// request has none.
 pub fn xml_body(extensions: &Extensions) -> Bytes {
-    match extensions.get() {
-        Some(XmlBody::Read(body)) => body.clone(),
-        Some(XmlBody::Copied(copy)) => Bytes::copy_from_slice(&copy.lock()),
-        None => Bytes::new(),
-    }
-}
-
-/// Arranges for [`xml_body`] to return the body of a request that may be CreateBucket. No query parameter marks that body
-/// as XML, so `s3s` reads and verifies it instead of [`in_one_piece`]. `path` begins with the bucket.
-pub fn copy_while_read(parts: &mut Parts, path: &str, body: Body) -> Body {
-    if parts.method != Method::PUT
-        || has_key(path)
-        || body.is_end_stream()
-        || carries_document(&parts.method, &parts.uri)
-    {
-        return body;
-    }
-    let copy = Arc::<Mutex<Vec<u8>>>::default();
-    parts.extensions.insert(XmlBody::Copied(copy.clone()));
-    Body::http_body_unsync(body.inspect_frame(move |frame: &Frame<Bytes>| {
-        let mut copy = copy.lock();
-        let free_bytes = COPY_BYTES_MAX - copy.len();
-        copy.extend(frame.data_ref().into_iter().flat_map(|data| data.iter()).take(free_bytes));
-    }))
+    extensions.get().map(|XmlBody(body)| body.clone()).unwrap_or_default()
 }
 
 /// Reads and verifies the XML body of a request, and removes the signature.
@@ -145,7 +129,7 @@ pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
     }
     OF_THE_TRANSFER.iter().for_each(|name| drop(headers.remove(*name)));
     headers.insert(header::CONTENT_LENGTH, document.len().into());
-    extensions.insert(XmlBody::Read(document.clone()));
+    extensions.insert(XmlBody(document.clone()));
     let mut whole = Request::new(Body::from(document));
     (*whole.method_mut(), *whole.uri_mut(), *whole.headers_mut()) = (method, uri, headers);
     *whole.extensions_mut() = extensions;

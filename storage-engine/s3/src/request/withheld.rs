@@ -5,7 +5,7 @@
 //! SHA-256 of the real body.
 use super::body::classify;
 use super::checksum::UPLOAD_BYTES_MAX;
-use super::document::{carries_document, is_chunked};
+use super::document::{Document, is_chunked};
 use super::text::has_key;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyStream;
@@ -58,7 +58,7 @@ impl WrongSize {
 /// Returns the body to pass to `s3s`: either `body`, or an empty one. In the second case, `body` is stored in the request's
 /// extensions as an [`UnsizedBody`]. `path` begins with the bucket.
 pub fn withhold(parts: &mut Parts, path: &str, body: Body) -> Body {
-    let is_withheld = carries_document(&parts.method, &parts.uri) || is_unsized_upload(parts, path);
+    let is_withheld = parts.extensions.get::<Document>().is_some() || is_unsized_upload(parts, path);
     if !is_withheld || is_chunked(&parts.headers) {
         return body;
     }

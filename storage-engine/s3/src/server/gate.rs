@@ -16,8 +16,7 @@ use crate::minio::compatibility;
 use crate::minio::endpoints::{MINIO_PREFIX, MinioEndpoints};
 use crate::object::html_form::{FormHandler, is_form};
 use crate::object::list::ListRows;
-use crate::request::detour::NamedBucket;
-use crate::request::document::{carries_document, copy_while_read};
+use crate::request::document::Document;
 use crate::request::withheld::withhold;
 use crate::request::{dropped, text};
 use crate::security::access::{Connection, is_write};
@@ -150,11 +149,10 @@ impl RequestGate {
                 Box::pin(standby::guarded(&self.objects, &bucket_of(&path), intent, &operation, upload)).await?
             }
             Ok(()) => {
-                if carries_document(&parts.method, &parts.uri) {
-                    parts.extensions.insert(NamedBucket(bucket_of(&path)));
+                if let Some(document) = Document::of(&parts, &path, !body.is_end_stream(), || bucket_of(&path)) {
+                    parts.extensions.insert(document);
                 }
                 let body = withhold(&mut parts, &path, body);
-                let body = copy_while_read(&mut parts, &path, body);
                 if is_guarded {
                     let intent = standby::Intent::of(&parts, &path);
                     let call = Box::pin(codec::call(&self.codec, Request::from_parts(parts, body)));
