@@ -8,6 +8,9 @@ from pathlib import Path
 
 import mlflow
 
+# Without a tracking server, the run is recorded in a temporary directory. MLflow refuses that by default.
+os.environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")
+
 with tempfile.TemporaryDirectory() as directory:
     mlflow.set_tracking_uri(os.environ.get("MLFLOW_TRACKING_URI", f"{directory}/runs"))
     if len(sys.argv) > 1:
