@@ -12,7 +12,9 @@ use tokio::process::Command;
 #[ignore = "needs Vault"]
 async fn a_key_that_vault_refuses_affects_only_its_own_objects() {
     let program = installed("services/bin/vault");
-    let (fleet, [port]) = (Fleet::write(&["fra"], 1).await, free_ports());
+    // Vault also listens on the next port, for its cluster.
+    let [port, _] = std::iter::repeat_with(free_ports).find(|[port, next]| port + 1 == *next).unwrap();
+    let fleet = Fleet::write(&["fra"], 1).await;
     let (site, url) = (&fleet.sites[0], format!("http://127.0.0.1:{port}"));
     let command = |arguments: &str| {
         let mut command = Command::new(&program);
