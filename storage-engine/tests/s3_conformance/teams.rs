@@ -313,6 +313,9 @@ async fn urls_presigned_as_boto3_does_hold_for_their_words() {
     let get = || Call::new("GET", "/box/k");
     let expires = get().at + 60;
     store.send(&get().presign_old(store.addr, expires, "/box/k")).await.expect(200);
+    let link = String::from_utf8(get().presign_old(store.addr, expires, "/box/k")).unwrap();
+    assert!(link.contains("%3D"), "{link}");
+    store.send(link.replace('%', "%25").as_bytes()).await.expect(200);
     store.send(&get().presign_old(store.addr, expires, "/box/l")).await.error(403, "SignatureDoesNotMatch");
     store.send(&get().presign_old(store.addr, 1, "/box/k")).await.error(403, "AccessDenied");
     let beyond = get().presign_old(store.addr, expires + 700_000, "/box/k");

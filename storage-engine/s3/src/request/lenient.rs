@@ -4,7 +4,7 @@
 //! send.
 //!
 //! Source: RFC 9110, sections 5.6.7 (dates), 13.1 (conditions) and 14.2 (Range); Amazon S3 API Reference, GetObject.
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::{EXPIRES, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method};
 use jiff::fmt::strtime;
 use s3s::dto::{ETagCondition, Range, Timestamp, TimestampFormat};
@@ -73,7 +73,10 @@ fn changes(method: &Method, headers: &HeaderMap) -> impl Iterator<Item = (&'stat
     let is_utf8 = |value: &HeaderValue| str::from_utf8(value.as_bytes()).is_ok_and(|text| !text.is_ascii());
     let of_content = if method.is_safe() { &[][..] } else { &IN_UTF8 };
     let moved = of_content.iter().filter(move |(name, _)| headers.get(*name).is_some_and(is_utf8));
-    names.filter_map(change).chain(moved.map(|(name, to)| (*name, Change::Move(to))))
+    let moved = moved.map(|(name, to)| (*name, Change::Move(to)));
+    // Moving a header keeps only its first value.
+    let repeated = headers.get_all(EXPIRES).iter().nth(1).map(|_| ("expires", Change::Move("expires")));
+    names.filter_map(change).chain(moved).chain(repeated)
 }
 
 /// Returns the name under which the client has sent a header.

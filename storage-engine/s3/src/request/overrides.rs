@@ -38,8 +38,9 @@ pub fn take(method: &Method, uri: &mut Uri) -> HeaderMap {
 
 /// Returns the header that a parameter asks for, if its value is valid but not ASCII.
 fn in_utf8(pair: &str) -> Option<(&'static str, HeaderValue)> {
-    let (name, value) = pair.strip_prefix("response-")?.split_once('=')?;
-    let name = HEADERS.into_iter().find(|known| *known == name)?;
+    let (name, value) = pair.strip_prefix("response")?.split_once('=')?;
+    let name = percent::decode_query(name)?;
+    let name = HEADERS.into_iter().find(|known| name.strip_prefix('-') == Some(known))?;
     let value = percent::decode_query(value).filter(|value| !value.is_ascii())?;
     Some((name, HeaderValue::from_bytes(value.as_bytes()).ok()?))
 }

@@ -11,7 +11,7 @@ pub use crate::server::labels::RequestLabels;
 use crate::server::{codec, drill_client};
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Method};
+use hyper::{HeaderMap, Method, Uri};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeMap;
@@ -282,6 +282,20 @@ pub fn sort_signed_headers(headers: &mut HeaderMap) {
     names.sort_unstable();
     if let Ok(sorted) = HeaderValue::try_from(format!("{before}SignedHeaders={}{after}", names.join(";"))) {
         *value = sorted;
+    }
+}
+
+/// Decodes the signature of a Version 2 presigned URL once if it was percent-encoded twice, as happens to links that are passed on.
+pub fn decode_old_signature(uri: &mut Uri) {
+    let is_encoded_twice = |pair: &&str| pair.starts_with("Signature=") && pair.contains("%25");
+    let Some(query) = uri.query() else { return };
+    let Some(pair) = query.split('&').find(is_encoded_twice) else { return };
+
+    let decoded = query.replacen(pair, &pair.replace("%25", "%"), 1);
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = format!("{}?{decoded}", uri.path()).parse().ok();
+    if let Ok(decoded) = Uri::from_parts(parts) {
+        *uri = decoded;
     }
 }
 

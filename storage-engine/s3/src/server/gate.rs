@@ -93,6 +93,7 @@ impl RequestGate {
         parts.extensions.insert(from);
         auth::note_session_token(&mut parts);
         auth::sort_signed_headers(&mut parts.headers);
+        auth::decode_old_signature(&mut parts.uri);
         dropped::put_back(&mut parts, !body.is_end_stream());
         let is_sts = sts::is_call(&parts.method, &parts.uri, &parts.headers);
         let access_key = auth::access_key(&parts).to_owned();
