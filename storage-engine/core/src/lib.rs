@@ -24,6 +24,7 @@ pub mod team_buckets;
 pub mod trace;
 mod words;
 pub mod worker;
+pub mod xml;
 
 const LOG_TARGETS: crate::log::Targets = &[("", "storage_engine")];
 

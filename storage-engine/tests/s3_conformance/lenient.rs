@@ -1,5 +1,5 @@
 //! Tests of non-standard input that AWS S3 tolerates and this store therefore accepts: unusual dates, ranges and keys.
-use crate::client::{Call, Payload, Store, crc32};
+use crate::client::{Call, Payload, Store, crc32, md5};
 
 #[tokio::test]
 async fn expires_is_the_text_of_its_owner() {
@@ -153,6 +153,8 @@ async fn content_headers_in_utf_8_are_returned_as_stored_or_as_the_query_asks() 
         let link = |path| read(path).query("response-content-disposition", asked).presign(store.addr, 60);
         let got = store.send(&link("/box/k")).await.expect(200);
         assert_eq!((got.header("content-disposition"), got.header("content-type")), (asked, "text/x"));
+        let encoded = String::from_utf8(link("/box/k")).unwrap().replace("response-content-", "response%2Dcontent%2D");
+        assert_eq!(store.send(encoded.as_bytes()).await.expect(200).header("content-disposition"), asked);
         assert!(!store.send(&link("/box/absent")).await.expect(404).headers.contains_key("content-disposition"));
     }
 }
@@ -164,4 +166,54 @@ async fn a_rewritten_upload_may_be_large_and_may_name_another_operation() {
     let put = Call::new("PUT", "/box/k").query("x-id", "CopyObject").header("if-modified-since", "0").body(&body);
     store.call(put).await.expect(200);
     assert!(store.get("/box/k").await.expect(200).body == body);
+}
+
+#[tokio::test]
+async fn the_first_of_two_expiry_headers_is_stored() {
+    let store = Store::with_bucket().await;
+    let put = String::from_utf8(Call::new("PUT", "/box/k").body(b"x").sign(store.addr)).unwrap();
+    store.send(put.replacen("\r\n", "\r\nexpires: a\r\nexpires: b\r\n", 1).as_bytes()).await.expect(200);
+    assert_eq!(store.get("/box/k").await.expect(200).header("expires"), "a");
+}
+
+fn expiry_with(filter: &str) -> Call {
+    let rule = format!("<Filter>{filter}</Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration>");
+    let rules = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
+    Call::new("PUT", "/box").query("lifecycle", "").body(rules.as_bytes())
+}
+
+#[tokio::test]
+async fn a_rule_never_loses_its_prefix() {
+    let store = Store::with_bucket().await;
+    let refused = store.call(expiry_with("logs/")).await.error(400, "MalformedXML");
+    assert!(refused.one("Message").contains("Filter cannot contain text"), "{}", refused.text());
+
+    store.call(expiry_with("<Prefix><![CDATA[logs/]]></Prefix>")).await.expect(200);
+    for (path, expires) in [("/box/logs/a", true), ("/box/photos/a", false)] {
+        store.put(path, b"x").await;
+        assert_eq!(store.get(path).await.expect(200).headers.contains_key("x-amz-expiration"), expires, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_in_a_cdata_section_deletes_only_that_object() {
+    let store = Store::with_bucket().await;
+    for path in ["/box/dir/", "/box/dir/a&b"] {
+        store.put(path, b"").await;
+    }
+    let keys = b"<Delete><!-- f\xfcr Ann --><Object><Key>dir/<![CDATA[a&b]]></Key></Object></Delete>";
+    let delete = Call::new("POST", "/box").query("delete", "").header("content-md5", &md5(keys));
+    store.call(delete.body(keys)).await.expect(200);
+    assert_eq!(store.get("/box").await.all("Key"), ["dir/"]);
+}
+
+#[tokio::test]
+async fn a_policy_is_not_read_as_xml() {
+    let store = Store::with_bucket().await;
+    let resource = "arn:aws:s3:::box/<![CDATA[a]]>";
+    let statement = format!(r#"{{"Effect":"Deny","Principal":"*","Action":"s3:GetObject","Resource":"{resource}"}}"#);
+    let policy = format!(r#"{{"Version":"2012-10-17","Statement":[{statement}]}}"#);
+    let call = |method| Call::new(method, "/box").query("policy", "");
+    store.call(call("PUT").body(policy.as_bytes())).await.expect(204);
+    assert!(store.call(call("GET")).await.expect(200).text().contains(resource));
 }

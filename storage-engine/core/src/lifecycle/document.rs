@@ -1,5 +1,6 @@
 //! Parses lifecycle rules from the S3 XML in which they are set and stored.
 use super::{Covered, Expires, Lifecycle, LifecycleRule, Noncurrent, TransitionMinimum};
+use crate::xml;
 use anyhow::{anyhow, bail};
 use s3s::dto::{self, BucketLifecycleConfiguration, ExpirationStatus, TimestampFormat};
 use s3s::xml::{Deserialize, Deserializer};
@@ -20,8 +21,9 @@ impl Lifecycle {
     /// Parses a lifecycle configuration that a client is setting, and returns its enabled rules.
     ///
     /// # Errors
-    /// A message if the configuration is invalid, or if a filter names a tag key twice.
+    /// A message if the configuration is invalid, or if a filter contains text or names a tag key twice.
     pub fn parse_new(text: &str) -> Result<Lifecycle, String> {
+        xml::check_filters(text.as_bytes())?;
         deserialize(text).and_then(|document| check_unique_tags(&document)).map_err(|why| why.to_string())?;
         Lifecycle::parse(text)
     }
@@ -37,6 +39,7 @@ impl Lifecycle {
 }
 
 fn deserialize(text: &str) -> anyhow::Result<BucketLifecycleConfiguration> {
+    let text = xml::without_cdata(text);
     let mut deserializer = Deserializer::new(text.as_bytes());
     let document = BucketLifecycleConfiguration::deserialize(&mut deserializer);
     let document = document.and_then(|document| deserializer.expect_eof().map(|()| document));
@@ -113,4 +116,21 @@ fn millis(date: &dto::Timestamp) -> Option<u64> {
     let text = std::str::from_utf8(&text).ok()?;
     let seconds: u64 = text.split('.').next()?.parse().ok()?;
     seconds.checked_mul(1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_rule_keeps_its_prefix_or_is_refused() {
+        let prefix_of = |filter: &str| {
+            let rule =
+                format!("<Filter>{filter}</Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration>");
+            let rules = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
+            Lifecycle::parse_new(&rules).map(|lifecycle| lifecycle.rules[0].covers.prefix.clone())
+        };
+        assert_eq!(prefix_of("<Prefix><![CDATA[logs/]]></Prefix>").as_deref(), Ok("logs/"));
+        assert!(prefix_of("logs/").unwrap_err().contains("cannot contain text"));
+    }
 }

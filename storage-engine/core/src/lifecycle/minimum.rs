@@ -52,6 +52,7 @@ impl TransitionMinimum {
         if !xml.contains(Self::ELEMENT) {
             return Ok(None);
         }
+        let xml = crate::xml::without_cdata(xml);
         let mut name: Option<String> = None;
         let read = Deserializer::new(xml.as_bytes()).named_element(ROOT, |root| {
             root.for_each_element(|element, tag| {

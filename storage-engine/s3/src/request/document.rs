@@ -14,6 +14,7 @@ use hyper::{HeaderMap, Method, Request, Uri, header};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, HttpRequest, S3Error, S3Request, S3Result, s3_error};
 use storage_core::listen::{ReadError, read_limited};
+use storage_core::xml;
 
 /// The maximum size of an XML request body, in bytes. It is enough for a DeleteObjects request with 1,000 keys of 1,024
 /// bytes.
@@ -127,6 +128,14 @@ pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
     if states_digest_of_document(&uri) {
         checksum::verify(&headers, &document)?;
     }
+
+    // An application may add `policy=VALUE` to any request, so the content decides too.
+    let is_json = has_parameter(&uri, "policy") && document.trim_ascii_end().ends_with(b"}");
+    let document = if is_json { document } else { xml::readable(&document).map_or(document, Bytes::from) };
+    if document.len() > DOCUMENT_BYTES_MAX {
+        return Err(too_large());
+    }
+
     OF_THE_TRANSFER.iter().for_each(|name| drop(headers.remove(*name)));
     headers.insert(header::CONTENT_LENGTH, document.len().into());
     extensions.insert(XmlBody(document.clone()));

@@ -6,6 +6,7 @@ use s3s::{S3Error, S3Result};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use storage_core::percent;
+use storage_core::xml::without_cdata;
 
 /// Whether a path that begins with a bucket also names a key.
 pub fn has_key(path: &str) -> bool {
@@ -87,6 +88,7 @@ pub fn printable_document<T: Serialize + for<'xml> Deserialize<'xml>>(document: 
 
 /// Parses stored XML. A failure is a server error, because the current client did not supply the text.
 pub fn from_xml<T: for<'xml> Deserialize<'xml>>(text: &str) -> S3Result<T> {
+    let text = without_cdata(text);
     let mut deserializer = Deserializer::new(text.as_bytes());
     let value = T::deserialize(&mut deserializer).map_err(S3Error::internal_error)?;
     deserializer.expect_eof().map_err(S3Error::internal_error)?;

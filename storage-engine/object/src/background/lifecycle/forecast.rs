@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use storage_core::lifecycle::{Due, Fate, Lifecycle, bounds_history, midnight_after};
+use storage_core::xml;
 use storage_model::version::Version;
 
 /// How many of the keys that a rule affects are listed as examples.
@@ -108,7 +109,9 @@ impl Lifecycles {
         rules.iter().try_for_each(|rules| self.tiers.check_tiers(rules))?;
         let is_set = question.sets && rules.is_some();
         if is_set {
-            self.buckets.set_bucket_document(&question.bucket, DocumentKind::Lifecycle, question.rules.clone()).await?;
+            // Sites on earlier releases receive this text too, and would skip the sections.
+            let text = question.rules.as_deref().map(|text| xml::without_cdata(text).into_owned());
+            self.buckets.set_bucket_document(&question.bucket, DocumentKind::Lifecycle, text).await?;
         }
         let state = self.lifecycle_state(&question.bucket).await?;
         Ok(LifecycleAnswer {

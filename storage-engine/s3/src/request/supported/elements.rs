@@ -7,6 +7,7 @@ use crate::minio::unsupported::element_advice;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 use s3s::{S3Error, S3Result, s3_error};
+use storage_core::xml::check_filters;
 
 /// The elements that may appear below the children of a root element. `s3s` checks their places.
 #[rustfmt::skip]
@@ -62,9 +63,19 @@ fn children_of_root(operation: &str) -> Option<&'static [&'static str]> {
 /// Checks the XML body of an operation. Errors of syntax are left to `s3s`.
 ///
 /// # Errors
-/// 501, naming the first unknown element; 400 if that is in a lifecycle rule.
+/// 501, naming the first unknown element; 400 if that is in a lifecycle rule, or if a filter contains text.
 pub fn check(operation: &str, xml: &[u8]) -> S3Result<()> {
     let Some(children) = children_of_root(operation) else { return Ok(()) };
+    check_names(operation, children, xml)?;
+
+    let may_have_filters = operation.starts_with("PutBucket");
+    if may_have_filters {
+        check_filters(xml).map_err(|why| s3_error!(MalformedXML, "{why}"))?;
+    }
+    Ok(())
+}
+
+fn check_names(operation: &str, children: &[&str], xml: &[u8]) -> S3Result<()> {
     let mut reader = Reader::from_reader(xml);
     reader.config_mut().expand_empty_elements = true;
 

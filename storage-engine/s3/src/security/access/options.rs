@@ -46,7 +46,6 @@ pub fn in_headers(headers: &HeaderMap) -> WriteOptions {
 
 /// The options that `operation` will apply. `body` is its XML body, if it has one.
 pub fn of_request(operation: &str, headers: &HeaderMap, body: &[u8]) -> WriteOptions {
-    // s3s skips invalid UTF-8 in comments, so that must not hide the rest.
     let body = || String::from_utf8_lossy(body);
     // A body that cannot be parsed gives no options, and the operation refuses it.
     let in_body = match operation {
