@@ -101,13 +101,21 @@ def denies(policy: Response, request: Request) -> bool:
     """Whether a Deny statement refuses a write. The only condition that it knows is StringNotLike on aws:UserAgent."""
     if not policy.is_success or not (action := _action_of(request)):
         return False
+    keys = [it.text or "" for it in parse(request.body).iter("Key")] if "delete" in request.query else [request.key]
+    resources = [f"arn:aws:s3:::{request.bucket}/{key}" for key in keys]
     for statement in json.loads(policy.body)["Statement"]:
-        actions = statement["Action"] if isinstance(statement["Action"], list) else [statement["Action"]]
-        exempt = statement.get("Condition", {}).get("StringNotLike", {}).get("aws:UserAgent")
-        is_exempt = exempt is not None and fnmatchcase(request.headers.get("user-agent", ""), exempt)
-        if statement["Effect"] == "Deny" and not is_exempt and any(fnmatchcase(action, it) for it in actions):
+        is_covered = _matches(action, statement["Action"]) and any(
+            _matches(resource, statement["Resource"]) for resource in resources
+        )
+        exempt = statement.get("Condition", {}).get("StringNotLike", {}).get("aws:UserAgent", [])
+        is_exempt = _matches(request.headers.get("user-agent", ""), exempt)
+        if statement["Effect"] == "Deny" and is_covered and not is_exempt:
             return True
     return False
+
+
+def _matches(text: str, patterns: str | list[str]) -> bool:
+    return any(fnmatchcase(text, pattern) for pattern in ([patterns] if isinstance(patterns, str) else patterns))
 
 
 def _action_of(request: Request) -> str | None:

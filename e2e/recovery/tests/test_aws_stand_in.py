@@ -1,5 +1,6 @@
 """Checks that the stand-in for AWS is as strict as the black-box test needs it to be."""
 
+import json
 import unittest
 from random import Random
 
@@ -32,6 +33,17 @@ class StandIn(unittest.TestCase):
         rule = "<Rule><Transition><Days>30</Days></Transition><Expiration><Days>{}</Days></Expiration></Rule>"
         self.assertRaises(Refusal, settings.lifecycle, put(rule.format(30)))
         self.assertIn(b"<ID>", settings.lifecycle(put(rule.format(31))).body)
+
+    def test_a_statement_denies_only_the_keys_of_its_resource(self) -> None:
+        def denied(keys: str, method: str, target: str, body: bytes = b"") -> bool:
+            statement = {"Effect": "Deny", "Action": "s3:*", "Resource": f"arn:aws:s3:::bucket/{keys}"}
+            policy = Response(body=json.dumps({"Statement": [statement]}).encode())
+            return settings.denies(policy, Request(method, target, {}, body))
+
+        deletion = b"<Delete><Object><Key>a</Key></Object></Delete>"
+        for keys, expected in (("*", True), ("a", True), ("b", False)):
+            self.assertEqual(denied(keys, "PUT", "/bucket/a"), expected, keys)
+            self.assertEqual(denied(keys, "POST", "/bucket?delete", deletion), expected, keys)
 
     def test_two_destinations_cannot_have_the_same_event(self) -> None:
         queue = Queue("us-east-1", Random(1))
