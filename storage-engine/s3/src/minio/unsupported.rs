@@ -3,6 +3,8 @@
 //! `request/supported` refuses whatever is unknown, and takes its advice from here.
 use crate::request::supported::{OMIT, is_off, refusal};
 use hyper::HeaderMap;
+use quick_xml::Reader;
+use quick_xml::events::Event;
 use s3s::S3Result;
 
 pub const FORCE_CREATE: &str = "x-minio-force-create";
@@ -69,24 +71,24 @@ fn lifecycle_advice(name: &str) -> Option<&'static str> {
     })
 }
 
-/// Checks a lifecycle configuration that comes from another store or from an operator.
+/// Checks a lifecycle configuration that comes from another store or from an operator. Errors of syntax are left to `s3s`.
 ///
 /// # Errors
 /// 501, naming the element.
 pub fn check_lifecycle(xml: &str) -> S3Result<()> {
-    for name in start_tags(xml) {
-        if let Some(advice) = lifecycle_advice(name) {
-            return Err(refusal("lifecycle element", name, advice));
+    let mut reader = Reader::from_str(xml);
+    loop {
+        match reader.read_event() {
+            Ok(Event::Start(start) | Event::Empty(start)) => {
+                let name = start.name().into_inner();
+                if let Some(advice) = lifecycle_advice(name) {
+                    return Err(refusal("lifecycle element", name, advice));
+                }
+            }
+            Ok(Event::Eof) | Err(_) => return Ok(()),
+            Ok(_) => {}
         }
     }
-    Ok(())
-}
-
-/// Iterates over the names of an XML document's start tags.
-fn start_tags(xml: &str) -> impl Iterator<Item = &str> {
-    let outside_comments = xml.split("-->").filter_map(|part| part.split("<!--").next());
-    let tags = outside_comments.flat_map(|part| part.split('<').skip(1));
-    tags.filter_map(|tag| tag.split([' ', '\t', '\r', '\n', '/', '>']).next())
 }
 
 #[cfg(test)]
@@ -96,6 +98,7 @@ mod tests {
     #[test]
     fn only_an_element_is_taken_for_a_lifecycle_extension() {
         assert!(check_lifecycle("<Rule><ID>DelMarkerExpiration</ID><!-- <Compression/> --></Rule>").is_ok());
+        assert!(check_lifecycle("<ID><![CDATA[<Compression>]]></ID>").is_ok());
         assert!(check_lifecycle("<!----><Compression xmlns=\"\"/>").is_err());
     }
 }
