@@ -10,6 +10,13 @@ use std::borrow::Cow;
 const CDATA: (&str, &str) = ("<![CDATA[", "]]>");
 /// The markup within which a CDATA section does not begin: comments and processing instructions.
 const OPAQUE: [(&str, &str); 2] = [("<!--", "-->"), ("<?", "?>")];
+/// The elements that select everything if they are empty, each with the child in which their text most likely belongs.
+const WITHOUT_TEXT: [(&str, &str); 4] = [
+    ("Filter", "Prefix"),
+    ("And", "Prefix"),
+    ("NoncurrentVersionExpiration", "NoncurrentDays"),
+    ("NoncurrentVersionTransition", "NoncurrentDays"),
+];
 
 /// Replaces each CDATA section with escaped text. Errors of syntax are left to the parser.
 pub fn without_cdata(xml: &str) -> Cow<'_, str> {
@@ -53,17 +60,17 @@ fn rewrite(mut rest: &[u8]) -> Vec<u8> {
     rewritten
 }
 
-/// Checks that the filters of a configuration contain only elements. Errors of syntax are left to the parser.
+/// Checks that no element which limits a rule contains text directly. Errors of syntax are left to the parser.
 ///
 /// # Errors
 /// A message that names the element with text.
-pub fn check_filters(xml: &[u8]) -> Result<(), String> {
+pub fn check_misplaced_text(xml: &[u8]) -> Result<(), String> {
     let mut reader = Reader::from_reader(xml);
     let mut open = Vec::new();
     loop {
         let is_text = match reader.read_event() {
             Ok(Event::Start(start)) => {
-                open.push(["Filter", "And"].into_iter().find(|name| *name == start.name().into_inner()));
+                open.push(WITHOUT_TEXT.into_iter().find(|(name, _)| *name == start.name().into_inner()));
                 false
             }
             Ok(Event::End(_)) => {
@@ -78,8 +85,8 @@ pub fn check_filters(xml: &[u8]) -> Result<(), String> {
             Ok(Event::Eof) | Err(_) => return Ok(()),
             Ok(_) => false,
         };
-        if is_text && let Some(Some(name)) = open.last() {
-            return Err(format!("The element {name} cannot contain text. Put a prefix in an element such as Prefix."));
+        if is_text && let Some(Some((name, child))) = open.last() {
+            return Err(format!("The element {name} cannot contain text. Put it in an element such as {child}."));
         }
     }
 }
@@ -112,16 +119,19 @@ mod tests {
 
     #[test]
     fn a_filter_may_contain_elements_and_white_space() {
-        assert_eq!(check_filters(b"<Filter>&#13;\n <And><Prefix>a&amp;</Prefix> </And><!-- b --></Filter>"), Ok(()));
+        assert_eq!(
+            check_misplaced_text(b"<Filter>&#13;\n <And><Prefix>a&amp;</Prefix> </And><!-- b --></Filter>"),
+            Ok(())
+        );
         for content in ["a", "&amp;", "<![CDATA[a]]>", "<Prefix/>a", "<And><Tag></Tag>a</And>"] {
-            assert!(check_filters(format!("<Filter>{content}</Filter>").as_bytes()).is_err(), "{content}");
+            assert!(check_misplaced_text(format!("<Filter>{content}</Filter>").as_bytes()).is_err(), "{content}");
         }
     }
 
     #[test]
     fn fuzz_xml_guards() {
         storage_test_support::fuzz("xml-guards", &[SAMPLE, "<Filter><And>&#32;a</And></Filter>"], |bytes| {
-            (readable(bytes).is_some_and(|xml| text_of(&xml).is_some()), check_filters(bytes).is_ok())
+            (readable(bytes).is_some_and(|xml| text_of(&xml).is_some()), check_misplaced_text(bytes).is_ok())
         });
     }
 

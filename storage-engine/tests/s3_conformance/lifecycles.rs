@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_engine::node::StoreNode;
-use storage_engine::object::{Expirer, Objects};
+use storage_engine::object::{DocumentKind, Expirer, LifecycleQuestion, Objects};
 use storage_engine::version::Origin;
 use tokio::time::{sleep, timeout};
 
@@ -80,6 +80,44 @@ async fn an_object_tells_when_it_expires_and_does() {
     days.until(5, (1, 1)).await;
     days.until(6, (1, 0)).await;
     assert_eq!(days.call(Call::new("GET", "/box/data/a")).await.expect(200).body, b"stays");
+}
+
+#[tokio::test]
+async fn a_stored_rule_with_a_misplaced_prefix_expires_nothing_until_it_is_replaced() {
+    let days = Days::begin().await;
+    days.call(Call::new("PUT", "/box")).await.expect(200);
+    for path in ["/box/logs/a", "/box/photos/a"] {
+        days.store.put(path, b"x").await;
+    }
+    let rules = |filter: &str| {
+        let rule = format!("<Filter>{filter}</Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration>");
+        Some(format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>"))
+    };
+
+    // The admin API of earlier releases stored this as it was sent.
+    days.objects.set_bucket_document("box", DocumentKind::Lifecycle, rules("logs/")).await.unwrap();
+    for day in [0, 3, 3, 3] {
+        days.clock.0.store(day, Ordering::Relaxed);
+        days.look().await;
+    }
+    assert_eq!(days.store.get("/box").await.all("Key"), ["logs/a", "photos/a"]);
+    let mut question = LifecycleQuestion { bucket: "box".into(), ..Default::default() };
+    let error = days.objects.lifecycle(&question).await.unwrap_err().to_string();
+    assert!(error.contains("`isthmus bucket lifecycle box --rules FILE --apply`"), "{error}");
+    // A client that adds a rule must not write this one back with an empty filter.
+    let read = days.call(Call::new("GET", "/box").query("lifecycle", "")).await.error(500, "InternalError");
+    assert!(read.one("Message").contains("Filter cannot contain text"), "{}", read.text());
+
+    // The command previews the rules first. Sites on earlier releases would skip a CDATA section.
+    question.rules = rules("<Prefix><![CDATA[logs/]]></Prefix>");
+    for sets in [false, true] {
+        days.objects.lifecycle(&LifecycleQuestion { sets, ..question.clone() }).await.unwrap();
+    }
+    let stored = days.objects.bucket_document("box", DocumentKind::Lifecycle).await.unwrap();
+    assert_eq!(stored, rules("<Prefix>logs/</Prefix>"));
+    days.look().await;
+    days.until(4, (1, 0)).await;
+    assert_eq!(days.store.get("/box").await.all("Key"), ["photos/a"]);
 }
 
 #[tokio::test]

@@ -21,9 +21,8 @@ impl Lifecycle {
     /// Parses a lifecycle configuration that a client is setting, and returns its enabled rules.
     ///
     /// # Errors
-    /// A message if the configuration is invalid, or if a filter contains text or names a tag key twice.
+    /// A message if the configuration is invalid, or if a filter names a tag key twice.
     pub fn parse_new(text: &str) -> Result<Lifecycle, String> {
-        xml::check_filters(text.as_bytes())?;
         deserialize(text).and_then(|document| check_unique_tags(&document)).map_err(|why| why.to_string())?;
         Lifecycle::parse(text)
     }
@@ -39,6 +38,7 @@ impl Lifecycle {
 }
 
 fn deserialize(text: &str) -> anyhow::Result<BucketLifecycleConfiguration> {
+    xml::check_misplaced_text(text.as_bytes()).map_err(anyhow::Error::msg)?;
     let text = xml::without_cdata(text);
     let mut deserializer = Deserializer::new(text.as_bytes());
     let document = BucketLifecycleConfiguration::deserialize(&mut deserializer);
@@ -132,5 +132,12 @@ mod tests {
         };
         assert_eq!(prefix_of("<Prefix><![CDATA[logs/]]></Prefix>").as_deref(), Ok("logs/"));
         assert!(prefix_of("logs/").unwrap_err().contains("cannot contain text"));
+    }
+
+    #[test]
+    fn misplaced_days_do_not_count_as_zero() {
+        let rule = "<Filter/><Status>Enabled</Status><NoncurrentVersionExpiration>30</NoncurrentVersionExpiration>";
+        let rules = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
+        assert!(Lifecycle::parse(&rules).unwrap_err().contains("such as NoncurrentDays"));
     }
 }

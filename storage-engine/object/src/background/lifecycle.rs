@@ -116,7 +116,11 @@ impl SetRules {
         let stamp = stamp.max(window.map(|window| Stamp::new(window.set_at, Origin::lifecycle())));
         let Some(stamp) = stamp.filter(|_| text.is_some() || window.is_some()) else { return Ok(None) };
 
-        let mut rules = text.as_deref().map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
+        let invalid = |why| {
+            let remedy = format!("isthmus bucket lifecycle {} --rules FILE --apply", bucket.name);
+            Error::Corrupt(format!("no lifecycle rule applies until `{remedy}` replaces the invalid ones: {why}"))
+        };
+        let mut rules = text.as_deref().map(Lifecycle::parse).transpose().map_err(invalid)?.unwrap_or_default();
         // Rules from another site may name tiers that only that site has.
         rules.retain_classes(|class| tiers.has(class));
         Ok(Some(SetRules { rules: BucketRules::new(rules, window), stamp }))

@@ -34,7 +34,7 @@ pub(super) fn check(kind: DocumentKind, text: &str, source: Source<'_>) -> anyho
     let said =
         |e: S3Error| anyhow!("{}: {}", e.code().as_str(), e.message().unwrap_or("the bucket configuration is invalid"));
     // For a stored configuration that cannot be parsed, `s3s` reports an internal error.
-    let unread = |_| anyhow!("MalformedXML: the XML does not match its schema");
+    let unread = |error| anyhow!("MalformedXML: {}", message(error));
     let block = || from_xml::<PublicAccessBlockConfiguration>(text).map(drop);
     match (kind, source) {
         (DocumentKind::Tags, _) => tags(text).map_err(said)?,
@@ -113,6 +113,11 @@ mod tests {
             (DocumentKind::Cors, lifecycle("3"), "MalformedXML"),
             (DocumentKind::Lifecycle, lifecycle("0"), "InvalidArgument"),
             (DocumentKind::Lifecycle, "{}".into(), "MalformedXML"),
+            (
+                DocumentKind::Lifecycle,
+                lifecycle("3").replace("<Prefix>x</Prefix>", "x"),
+                "MalformedXML: The element Filter cannot contain text",
+            ),
             (DocumentKind::Policy, "{}".into(), "access settings"),
         ] {
             let refused = check_document(kind, &text).expect_err(&text);

@@ -4,7 +4,7 @@
 //! to the inner s3s service in one piece.
 use super::body::incoming;
 use super::checksum;
-use super::text::{has_key, has_parameter, parameter_names};
+use super::text::{bucket_of, has_key, has_parameter, parameter_names};
 use super::withheld::UnsizedBody;
 use crate::error;
 use bytes::Bytes;
@@ -50,10 +50,10 @@ pub enum Document {
 }
 
 impl Document {
-    /// Returns the mark for a request, if it needs one. `path` begins with the bucket, whose name `bucket` returns.
-    pub fn of(parts: &Parts, path: &str, has_body: bool, bucket: impl FnOnce() -> String) -> Option<Self> {
+    /// Returns the mark for a request, if it needs one. `path` begins with the bucket.
+    pub fn of(parts: &Parts, path: &str, has_body: bool) -> Option<Self> {
         if is_marked_by_query(&parts.method, &parts.uri) {
-            return Some(Self::ForBucket(bucket()));
+            return Some(Self::ForBucket(bucket_of(path)));
         }
         (parts.method == Method::PUT && has_body && !has_key(path)).then_some(Self::ForNewBucket)
     }

@@ -2,11 +2,17 @@
 use hyper::Uri;
 use jiff::Timestamp;
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
-use s3s::{S3Error, S3Result};
+use s3s::{S3Error, S3Result, s3_error};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use storage_core::percent;
-use storage_core::xml::without_cdata;
+use storage_core::xml::{check_misplaced_text, without_cdata};
+
+/// Returns the bucket name in a request path, or an empty string if it has none.
+pub fn bucket_of(path: &str) -> String {
+    let path = path.strip_prefix('/').unwrap_or(path);
+    percent::decode_path(path.split_once('/').map_or(path, |(bucket, _)| bucket)).unwrap_or_default()
+}
 
 /// Whether a path that begins with a bucket also names a key.
 pub fn has_key(path: &str) -> bool {
@@ -88,6 +94,8 @@ pub fn printable_document<T: Serialize + for<'xml> Deserialize<'xml>>(document: 
 
 /// Parses stored XML. A failure is a server error, because the current client did not supply the text.
 pub fn from_xml<T: for<'xml> Deserialize<'xml>>(text: &str) -> S3Result<T> {
+    // A rule that is read without its misplaced text, edited and written back would apply to everything.
+    check_misplaced_text(text.as_bytes()).map_err(|why| s3_error!(InternalError, "{why}"))?;
     let text = without_cdata(text);
     let mut deserializer = Deserializer::new(text.as_bytes());
     let value = T::deserialize(&mut deserializer).map_err(S3Error::internal_error)?;

@@ -17,6 +17,7 @@ use crate::minio::endpoints::{MINIO_PREFIX, MinioEndpoints};
 use crate::object::html_form::{FormHandler, is_form};
 use crate::object::list::ListRows;
 use crate::request::document::Document;
+use crate::request::text::bucket_of;
 use crate::request::withheld::withhold;
 use crate::request::{dropped, text};
 use crate::security::access::{Connection, is_write};
@@ -150,7 +151,7 @@ impl RequestGate {
                 Box::pin(standby::guarded(&self.objects, &bucket_of(&path), intent, &operation, upload)).await?
             }
             Ok(()) => {
-                if let Some(document) = Document::of(&parts, &path, !body.is_end_stream(), || bucket_of(&path)) {
+                if let Some(document) = Document::of(&parts, &path, !body.is_end_stream()) {
                     parts.extensions.insert(document);
                 }
                 let body = withhold(&mut parts, &path, body);
@@ -388,12 +389,6 @@ fn login_failure(response: &HttpResponse) -> Option<&'static str> {
 /// Returns the code in an S3 error document, or an empty string if it has none.
 fn error_code(document: &str) -> &str {
     document.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map_or("", |(code, _)| code)
-}
-
-/// Returns the bucket name in a request path, or an empty string if it has none.
-fn bucket_of(path: &str) -> String {
-    let path = path.strip_prefix('/').unwrap_or(path);
-    percent::decode_path(path.split_once('/').map_or(path, |(bucket, _)| bucket)).unwrap_or_default()
 }
 
 /// Validates the bucket name and the key. Unlike `s3s`, it says what is wrong with them.

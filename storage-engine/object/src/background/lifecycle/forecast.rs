@@ -113,7 +113,11 @@ impl Lifecycles {
             let text = question.rules.as_deref().map(|text| xml::without_cdata(text).into_owned());
             self.buckets.set_bucket_document(&question.bucket, DocumentKind::Lifecycle, text).await?;
         }
-        let state = self.lifecycle_state(&question.bucket).await?;
+        let state = match self.lifecycle_state(&question.bucket).await {
+            // Invalid rules are replaced after a preview of the new ones.
+            Err(Error::Corrupt(_)) if rules.is_some() && !is_set => LifecycleState::default(),
+            state => state?,
+        };
         Ok(LifecycleAnswer {
             state,
             is_set,

@@ -131,7 +131,8 @@ impl Case {
         let mut effective = self.effective(&sharing, bucket, shared_history_days);
 
         let text = local.stored.documents.get(&DocumentKind::Lifecycle).and_then(|it| it.document.text.as_deref());
-        let rules = text.map(Lifecycle::parse).transpose().map_err(Error::Corrupt)?.unwrap_or_default();
+        // The lifecycle worker reports rules that cannot be parsed. They must not hide the recovery window.
+        let rules = text.and_then(|text| Lifecycle::parse(text).ok()).unwrap_or_default();
         if let Some((days, id)) = history_bound(&rules) {
             effective.history_days = Some(days);
             effective.history_source = Source::LifecycleRule(id.into());

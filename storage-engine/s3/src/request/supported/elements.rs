@@ -7,7 +7,7 @@ use crate::minio::unsupported::element_advice;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 use s3s::{S3Error, S3Result, s3_error};
-use storage_core::xml::check_filters;
+use storage_core::xml::check_misplaced_text;
 
 /// The elements that may appear below the children of a root element. `s3s` checks their places.
 #[rustfmt::skip]
@@ -70,7 +70,7 @@ pub fn check(operation: &str, xml: &[u8]) -> S3Result<()> {
 
     let may_have_filters = operation.starts_with("PutBucket");
     if may_have_filters {
-        check_filters(xml).map_err(|why| s3_error!(MalformedXML, "{why}"))?;
+        check_misplaced_text(xml).map_err(|why| s3_error!(MalformedXML, "{why}"))?;
     }
     Ok(())
 }
