@@ -46,7 +46,8 @@ async fn a_form_is_answered_with_the_url_and_etag_of_its_object() {
 #[tokio::test]
 async fn fields_may_name_the_file_and_hold_any_text() {
     let store = Store::with_bucket().await;
-    let tagging = "<Tagging><TagSet><Tag><Key>file</Key><Value>${filename}</Value></Tag></TagSet></Tagging>";
+    let tagging =
+        "<Tagging><TagSet><Tag><Key>file</Key><Value><![CDATA[${filename}]]></Value></Tag></TagSet></Tagging>";
     let fields = [
         ("key", "k"),
         ("x-amz-meta-name", "${filename}"),

@@ -196,6 +196,23 @@ async fn a_rule_never_loses_its_prefix() {
 }
 
 #[tokio::test]
+async fn the_filter_of_another_setting_cannot_contain_text_either() {
+    let store = Store::with_bucket().await;
+    let metrics = b"<MetricsConfiguration><Id>logs</Id><Filter>logs/</Filter></MetricsConfiguration>";
+    let put = Call::new("PUT", "/box").query("id", "logs").query("metrics", "").body(metrics);
+    let refused = store.call(put).await.error(400, "MalformedXML");
+    assert!(refused.one("Message").contains("Filter cannot contain text"), "{}", refused.text());
+}
+
+#[tokio::test]
+async fn a_body_that_outgrows_the_limit_when_it_is_escaped_is_refused() {
+    let store = Store::with_bucket().await;
+    let prefix = format!("<Prefix><![CDATA[{}]]></Prefix>", "&".repeat(500_000));
+    let refused = store.call(expiry_with(&prefix)).await.error(400, "MaxMessageLengthExceeded");
+    assert!(refused.one("Message").contains("2 MiB"), "{}", refused.text());
+}
+
+#[tokio::test]
 async fn a_key_in_a_cdata_section_deletes_only_that_object() {
     let store = Store::with_bucket().await;
     for path in ["/box/dir/", "/box/dir/a&b"] {

@@ -1,5 +1,5 @@
 //! The S3 behaviour that Terraform's AWS provider relies on. `tests/integrations/services/opentofu.rs` runs the provider itself.
-use crate::client::{Call, Store};
+use crate::client::{Call, Store, md5};
 use crate::s3_conformance::tiers::{next_day, with_tier};
 use crate::tier::MOVE_ALL;
 use serde_json::json;
@@ -80,6 +80,7 @@ async fn a_bucket_gets_the_tags_that_it_is_created_with() {
     };
     store.call(create("team").by("ann")).await.error(403, "AccessDenied");
     store.call(create("aws:team")).await.error(400, "InvalidTag");
+    store.call(create("team").header("content-md5", &md5(b"other"))).await.error(400, "BadDigest");
     store.get("/tagged").await.error(404, "NoSuchBucket");
     store.call(create("team")).await.expect(200);
     // Creating an existing bucket succeeds in this region, and changes nothing.

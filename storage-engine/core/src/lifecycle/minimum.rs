@@ -87,3 +87,15 @@ impl TransitionMinimum {
 fn skip(element: &mut Deserializer, depth: usize) -> DeResult {
     element.for_each_element(|child, _| skip(child, depth.checked_sub(1).ok_or(DeError::InvalidContent)?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_value_may_be_a_cdata_section() {
+        let element = TransitionMinimum::ELEMENT;
+        let xml = format!("<{ROOT}><{element}><![CDATA[varies_by_storage_class]]></{element}></{ROOT}>");
+        assert_eq!(TransitionMinimum::read(&xml), Ok(Some(TransitionMinimum::VariesByStorageClass)));
+    }
+}
