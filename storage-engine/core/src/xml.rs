@@ -1,7 +1,7 @@
 //! Guards against what the XML parser of `s3s` skips without an error. Pure.
 //!
 //! It skips CDATA sections, and text where it expects elements. Either can empty the filter of a lifecycle rule, which then
-//! applies to the whole bucket.
+//! applies to the whole bucket. It also skips whatever follows the first digits of a number, so `1y` becomes one day.
 use quick_xml::Reader;
 use quick_xml::escape::partial_escape;
 use quick_xml::events::Event;
@@ -10,13 +10,23 @@ use std::borrow::Cow;
 const CDATA: (&str, &str) = ("<![CDATA[", "]]>");
 /// The markup within which a CDATA section does not begin: comments and processing instructions.
 const OPAQUE: [(&str, &str); 2] = [("<!--", "-->"), ("<?", "?>")];
-/// The elements that select everything if they are empty, each with the child in which their text most likely belongs.
-const WITHOUT_TEXT: [(&str, &str); 4] = [
-    ("Filter", "Prefix"),
+/// The elements that the parser accepts without children, each with the child in which their text most likely belongs.
+const WITHOUT_TEXT: [(&str, &str); 6] = [
+    ("AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
     ("And", "Prefix"),
+    ("Filter", "Prefix"),
     ("NoncurrentVersionExpiration", "NoncurrentDays"),
     ("NoncurrentVersionTransition", "NoncurrentDays"),
+    ("Tag", "Key"),
 ];
+/// The elements of settings that contain a number.
+#[rustfmt::skip]
+const NUMBERS: [&str; 11] = [
+    "Days", "DaysAfterInitiation", "MaxAgeSeconds", "Minutes", "NewerNoncurrentVersions", "NoncurrentDays",
+    "ObjectSizeGreaterThan", "ObjectSizeLessThan", "Priority", "Size", "Years",
+];
+/// How much of a value an error repeats.
+const QUOTED_CHARS_MAX: usize = 40;
 
 /// Replaces each CDATA section with escaped text. Errors of syntax are left to the parser.
 pub fn without_cdata(xml: &str) -> Cow<'_, str> {
@@ -60,33 +70,62 @@ fn rewrite(mut rest: &[u8]) -> Vec<u8> {
     rewritten
 }
 
-/// Checks that no element which limits a rule contains text directly. Errors of syntax are left to the parser.
+/// Checks that the parser would not skip text that limits a setting. Errors of syntax are left to the parser.
 ///
 /// # Errors
-/// A message that names the element with text.
-pub fn check_misplaced_text(xml: &[u8]) -> Result<(), String> {
+/// A message that names the element with the text.
+pub fn check_text(xml: &[u8]) -> Result<(), String> {
     let mut reader = Reader::from_reader(xml);
-    let mut open = Vec::new();
+    let mut open: Vec<Content> = Vec::new();
+    // The text since the last tag. Comments and references split it into several events.
+    let mut text = String::new();
     loop {
-        let is_text = match reader.read_event() {
-            Ok(Event::Start(start)) => {
-                open.push(WITHOUT_TEXT.into_iter().find(|(name, _)| *name == start.name().into_inner()));
-                false
+        let Ok(event) = reader.read_event() else { return Ok(()) };
+        let is_tag = matches!(event, Event::Start(_) | Event::Empty(_) | Event::End(_));
+        if is_tag {
+            open.last().map_or(Ok(()), |content| content.check(&text))?;
+            text.clear();
+        }
+
+        match event {
+            Event::Start(start) => open.push(Content::of(start.name().into_inner())),
+            Event::End(_) => _ = open.pop(),
+            Event::Text(part) => text.push_str(&part),
+            Event::CData(part) => text.push_str(&part),
+            // No named entity is a digit or white space.
+            Event::GeneralRef(reference) => text.push(reference.resolve_char_ref().ok().flatten().unwrap_or('&')),
+            Event::Eof => return Ok(()),
+            _ => {}
+        }
+    }
+}
+
+/// What an element may contain.
+enum Content {
+    Elements { name: &'static str, likely_child: &'static str },
+    Number { name: &'static str },
+    Anything,
+}
+
+impl Content {
+    fn of(element: &str) -> Self {
+        if let Some((name, likely_child)) = WITHOUT_TEXT.into_iter().find(|(name, _)| *name == element) {
+            return Self::Elements { name, likely_child };
+        }
+        NUMBERS.into_iter().find(|name| *name == element).map_or(Self::Anything, |name| Self::Number { name })
+    }
+
+    fn check(&self, text: &str) -> Result<(), String> {
+        match self {
+            Self::Elements { name, likely_child } if !text.trim().is_empty() => {
+                Err(format!("The element {name} cannot contain text. Put it in an element such as {likely_child}."))
             }
-            Ok(Event::End(_)) => {
-                open.pop();
-                false
+            // The parser accepts white space only after a number.
+            Self::Number { name } if text.trim_end().parse::<i64>().is_err() => {
+                let quoted: String = text.chars().take(QUOTED_CHARS_MAX).collect();
+                Err(format!("The element {name} must be a whole number without a unit or spaces, but is {quoted:?}."))
             }
-            Ok(Event::Text(text)) => !text.trim().is_empty(),
-            Ok(Event::CData(text)) => !text.trim().is_empty(),
-            Ok(Event::GeneralRef(reference)) => {
-                !matches!(reference.resolve_char_ref(), Ok(Some(c)) if c.is_whitespace())
-            }
-            Ok(Event::Eof) | Err(_) => return Ok(()),
-            Ok(_) => false,
-        };
-        if is_text && let Some(Some((name, child))) = open.last() {
-            return Err(format!("The element {name} cannot contain text. Put it in an element such as {child}."));
+            _ => Ok(()),
         }
     }
 }
@@ -119,20 +158,32 @@ mod tests {
 
     #[test]
     fn a_filter_may_contain_elements_and_white_space() {
-        assert_eq!(
-            check_misplaced_text(b"<Filter>&#13;\n <And><Prefix>a&amp;</Prefix> </And><!-- b --></Filter>"),
-            Ok(())
-        );
-        for content in ["a", "&amp;", "<![CDATA[a]]>", "<Prefix/>a", "<And><Tag></Tag>a</And>"] {
-            assert!(check_misplaced_text(format!("<Filter>{content}</Filter>").as_bytes()).is_err(), "{content}");
+        assert_eq!(check_text(b"<Filter>&#13;\n <And><Prefix>a&amp;</Prefix> </And><!-- b --></Filter>"), Ok(()));
+        for content in
+            ["a", "&amp;", "<![CDATA[a]]>", "<Prefix/>a", "a<Prefix/>", "<Tag>a</Tag>", "<And><Tag></Tag>a</And>"]
+        {
+            assert!(check_text(format!("<Filter>{content}</Filter>").as_bytes()).is_err(), "{content}");
+        }
+    }
+
+    #[test]
+    fn a_number_is_whole_or_refused() {
+        let check = |days: &str| check_text(format!("<Days>{days}</Days>").as_bytes());
+        for days in ["30", "-1", "30\n", "3<!-- c -->0", "&#51;0", "<![CDATA[30]]>"] {
+            assert_eq!(check(days), Ok(()), "{days}");
+        }
+        for days in ["1y", "3,650", "1.5", "1e3", "3 650", "6 months", "1<!-- c -->y", "1&amp;", " 7"] {
+            assert!(check(days).is_err_and(|why| why.contains("Days must be a whole number")), "{days}");
         }
     }
 
     #[test]
     fn fuzz_xml_guards() {
-        storage_test_support::fuzz("xml-guards", &[SAMPLE, "<Filter><And>&#32;a</And></Filter>"], |bytes| {
-            (readable(bytes).is_some_and(|xml| text_of(&xml).is_some()), check_misplaced_text(bytes).is_ok())
-        });
+        storage_test_support::fuzz(
+            "xml-guards",
+            &[SAMPLE, "<Filter><And>&#32;a</And></Filter>", "<Days>1&#48;</Days>"],
+            |bytes| (readable(bytes).is_some_and(|xml| text_of(&xml).is_some()), check_text(bytes).is_ok()),
+        );
     }
 
     proptest! {

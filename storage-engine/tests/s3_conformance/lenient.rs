@@ -205,6 +205,23 @@ async fn the_filter_of_another_setting_cannot_contain_text_either() {
 }
 
 #[tokio::test]
+async fn a_retention_with_a_unit_is_not_shortened() {
+    let store = Store::with_bucket().await;
+    store.call(Call::new("PUT", "/locked").header("x-amz-bucket-object-lock-enabled", "true")).await.expect(200);
+    let set = |days: &str| {
+        let rule =
+            format!("<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>{days}</Days></DefaultRetention></Rule>");
+        let xml = format!(
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+        );
+        Call::new("PUT", "/locked").query("object-lock", "").body(xml.as_bytes()).with_md5()
+    };
+    store.call(set("30")).await.expect(200);
+    store.call(set("7y")).await.error(400, "MalformedXML");
+    assert_eq!(store.call(Call::new("GET", "/locked").query("object-lock", "")).await.one("Days"), "30");
+}
+
+#[tokio::test]
 async fn a_body_that_outgrows_the_limit_when_it_is_escaped_is_refused() {
     let store = Store::with_bucket().await;
     let prefix = format!("<Prefix><![CDATA[{}]]></Prefix>", "&".repeat(500_000));

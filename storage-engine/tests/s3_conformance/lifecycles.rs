@@ -128,6 +128,7 @@ async fn rules_that_cannot_be_carried_out_are_refused() {
     let tag = "<Filter><Tag><Key>a</Key><Value>b</Value></Tag></Filter>";
     let abort =
         "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+    let expiry = "<Expiration><Days>1</Days></Expiration>";
     for (rest, status, code) in [
         (
             "<Prefix/><Transition><Days>3</Days><StorageClass>GLACIER</StorageClass></Transition>".into(),
@@ -135,6 +136,12 @@ async fn rules_that_cannot_be_carried_out_are_refused() {
             "InvalidArgument",
         ),
         ("<Prefix/><Expiration><Days>3</Days><Hours>1</Hours></Expiration>".into(), 400, "MalformedXML"),
+        ("<Prefix/><Expiration><Days>1y</Days></Expiration>".into(), 400, "MalformedXML"),
+        (format!("<Filter><ObjectSizeGreaterThan>1GiB</ObjectSizeGreaterThan></Filter>{expiry}"), 400, "MalformedXML"),
+        (format!("<Filter><Tag>temp</Tag></Filter>{expiry}"), 400, "MalformedXML"),
+        (format!("<Filter><Tag><Value>b</Value></Tag></Filter>{expiry}"), 400, "MalformedXML"),
+        (format!("<Filter><And><Prefix/><Tag><Key/></Tag></And></Filter>{expiry}"), 400, "MalformedXML"),
+        ("<Prefix/><AbortIncompleteMultipartUpload>3</AbortIncompleteMultipartUpload>".into(), 400, "MalformedXML"),
         (format!("{tag}{abort}"), 400, "InvalidRequest"),
         (
             format!("{tag}<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>"),
@@ -144,6 +151,8 @@ async fn rules_that_cannot_be_carried_out_are_refused() {
     ] {
         days.set(&rule(&rest)).await.error(status, code);
     }
+    let mistyped = days.set(&rule(&format!("<Filter><prefix>tmp/</prefix></Filter>{expiry}"))).await;
+    assert!(mistyped.error(400, "MalformedXML").one("Message").ends_with("write it as Prefix."));
     let kept = days.call(Call::new("GET", "/box").query("lifecycle", "")).await;
     kept.error(404, "NoSuchLifecycleConfiguration");
 }

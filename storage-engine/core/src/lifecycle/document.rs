@@ -38,7 +38,7 @@ impl Lifecycle {
 }
 
 fn deserialize(text: &str) -> anyhow::Result<BucketLifecycleConfiguration> {
-    xml::check_misplaced_text(text.as_bytes()).map_err(anyhow::Error::msg)?;
+    xml::check_text(text.as_bytes()).map_err(anyhow::Error::msg)?;
     let text = xml::without_cdata(text);
     let mut deserializer = Deserializer::new(text.as_bytes());
     let document = BucketLifecycleConfiguration::deserialize(&mut deserializer);

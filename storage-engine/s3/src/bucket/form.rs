@@ -3,6 +3,7 @@ use super::{cors, lifecycle, policy};
 use crate::handler::S3Handler;
 use crate::minio::unsupported;
 use crate::object::tag;
+use crate::request::supported::elements;
 use crate::request::text::{self, from_xml};
 use crate::security::rules::read_policy;
 use anyhow::{anyhow, bail, ensure};
@@ -41,7 +42,10 @@ pub(super) fn check(kind: DocumentKind, text: &str, source: Source<'_>) -> anyho
         (DocumentKind::Cors, _) => cors::check(&from_xml(text).map_err(unread)?).map_err(said)?,
         (DocumentKind::Lifecycle, _) => {
             unsupported::check_lifecycle(text).map_err(said)?;
-            let rules = from_xml(text).map_err(unread)?;
+            // Unlike the parser, the check of elements names the one that is wrong.
+            let explained =
+                |error| elements::check("PutBucketLifecycleConfiguration", text.as_bytes()).err().unwrap_or(error);
+            let rules = from_xml(text).map_err(explained).map_err(unread)?;
             lifecycle::check(&rules).map_err(said)?;
             if let Source::Operator(handler, _) = source {
                 lifecycle::check_new(handler, &rules).map_err(message)?;
@@ -118,6 +122,9 @@ mod tests {
                 lifecycle("3").replace("<Prefix>x</Prefix>", "x"),
                 "MalformedXML: The element Filter cannot contain text",
             ),
+            (DocumentKind::Lifecycle, lifecycle("1y"), "MalformedXML: The element Days must be a whole number"),
+            (DocumentKind::Lifecycle, lifecycle("3").replace("Prefix", "prefix"), "MalformedXML: The element prefix"),
+            (DocumentKind::Lifecycle, lifecycle("3").replace(">x<", ">x&y<"), "MalformedXML: The XML does not match"),
             (DocumentKind::Policy, "{}".into(), "access settings"),
         ] {
             let refused = check_document(kind, &text).expect_err(&text);

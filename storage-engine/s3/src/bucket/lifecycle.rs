@@ -117,6 +117,10 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
         (Some(_), None) => {}
         _ => return Err(malformed("A rule needs either a Filter or a Prefix. Combine several conditions with And.")),
     }
+    // MinIO ignores a tag without a key, so a peer there would apply the rule to every object.
+    if rule.filter.as_ref().is_some_and(has_tag_without_key) {
+        return Err(malformed("Each Tag in a Filter needs a Key."));
+    }
     let moves = check_transitions(rule)?;
     let of_versions = rule.noncurrent_version_expiration.as_ref();
     let of_uploads = rule.abort_incomplete_multipart_upload.as_ref();
@@ -149,6 +153,11 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     }
     let Some(abort) = of_uploads else { return Ok(()) };
     check_positive_days("DaysAfterInitiation' for AbortIncompleteMultipartUpload", abort.days_after_initiation)
+}
+
+fn has_tag_without_key(filter: &LifecycleRuleFilter) -> bool {
+    let combined = filter.and.iter().flat_map(|and| and.tags.iter().flatten());
+    filter.tag.iter().chain(combined).any(|tag| tag.key.as_ref().is_none_or(String::is_empty))
 }
 
 /// Validates the transitions of a lifecycle rule, and returns whether it has any.

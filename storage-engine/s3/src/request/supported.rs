@@ -6,7 +6,7 @@
 //!
 //! The authorizer calls [`check`] with the operation that `s3s` has chosen. Every S3 request passes it before it runs or is
 //! forwarded to the old store of a migration. The names of headers are checked earlier, with the form of the request.
-mod elements;
+pub mod elements;
 pub mod headers;
 mod parameters;
 

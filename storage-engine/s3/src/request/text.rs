@@ -6,7 +6,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use storage_core::percent;
-use storage_core::xml::{check_misplaced_text, without_cdata};
+use storage_core::xml::{check_text, without_cdata};
 
 /// Returns the bucket name in a request path, or an empty string if it has none.
 pub fn bucket_of(path: &str) -> String {
@@ -94,13 +94,12 @@ pub fn printable_document<T: Serialize + for<'xml> Deserialize<'xml>>(document: 
 
 /// Parses stored XML. A failure is a server error, because the current client did not supply the text.
 pub fn from_xml<T: for<'xml> Deserialize<'xml>>(text: &str) -> S3Result<T> {
-    // A rule that is read without its misplaced text, edited and written back would apply to everything.
-    check_misplaced_text(text.as_bytes()).map_err(|why| s3_error!(InternalError, "{why}"))?;
+    // A rule that is read without some of its text, edited and written back would apply to everything.
+    check_text(text.as_bytes()).map_err(|why| s3_error!(InternalError, "{why}"))?;
     let text = without_cdata(text);
     let mut deserializer = Deserializer::new(text.as_bytes());
-    let value = T::deserialize(&mut deserializer).map_err(S3Error::internal_error)?;
-    deserializer.expect_eof().map_err(S3Error::internal_error)?;
-    Ok(value)
+    let value = T::deserialize(&mut deserializer).and_then(|value| deserializer.expect_eof().map(|()| value));
+    value.map_err(|error| s3_error!(InternalError, "The XML does not match its schema: {error}."))
 }
 
 /// Encodes a tag set as a query string, the format that [`tags`] parses.

@@ -7,7 +7,7 @@ use crate::minio::unsupported::element_advice;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 use s3s::{S3Error, S3Result, s3_error};
-use storage_core::xml::check_misplaced_text;
+use storage_core::xml::check_text;
 
 /// The elements that may appear below the children of a root element. `s3s` checks their places.
 #[rustfmt::skip]
@@ -63,16 +63,11 @@ fn children_of_root(operation: &str) -> Option<&'static [&'static str]> {
 /// Checks the XML body of an operation. Errors of syntax are left to `s3s`.
 ///
 /// # Errors
-/// 501, naming the first unknown element; 400 if that is in a lifecycle rule, or if a filter contains text.
+/// 501, naming the first unknown element; 400 if that is in a lifecycle rule, or if `s3s` would skip text.
 pub fn check(operation: &str, xml: &[u8]) -> S3Result<()> {
     let Some(children) = children_of_root(operation) else { return Ok(()) };
     check_names(operation, children, xml)?;
-
-    let may_have_filters = operation.starts_with("PutBucket");
-    if may_have_filters {
-        check_misplaced_text(xml).map_err(|why| s3_error!(MalformedXML, "{why}"))?;
-    }
-    Ok(())
+    check_text(xml).map_err(|why| s3_error!(MalformedXML, "{why}"))
 }
 
 fn check_names(operation: &str, children: &[&str], xml: &[u8]) -> S3Result<()> {
@@ -124,15 +119,19 @@ fn is_switched_off(reader: &mut Reader<&[u8]>) -> bool {
 }
 
 fn unknown(operation: &str, depth: usize, name: &str) -> S3Error {
-    let advice = element_advice(name);
-    let error = refusal("element", name, advice.unwrap_or(OMIT));
-
-    // Lifecycle rules are often written by hand, so an unknown element in one is most likely a typing error.
-    let is_in_lifecycle_rule = operation == "PutBucketLifecycleConfiguration" && depth > 1;
-    if is_in_lifecycle_rule && advice.is_none() {
-        return s3_error!(MalformedXML, "{}", error.message().unwrap_or_default());
+    if let Some(advice) = element_advice(name) {
+        return refusal("element", name, advice);
     }
-    error
+    let is_in_lifecycle_rule = operation == "PutBucketLifecycleConfiguration" && depth > 1;
+    if !is_in_lifecycle_rule {
+        return refusal("element", name, OMIT);
+    }
+
+    // Lifecycle rules are often written by hand, so this is most likely a typing error. Without the element, the rule might
+    // expire more objects.
+    let meant = NESTED.iter().find(|known| known.eq_ignore_ascii_case(name));
+    let advice = meant.map_or("check its spelling".into(), |known| format!("write it as {known}"));
+    s3_error!(MalformedXML, "{}", refusal("element", name, &advice).message().unwrap_or_default())
 }
 
 #[cfg(test)]
