@@ -20,6 +20,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
+use storage_object::DocumentKind;
+use storage_s3::check_document;
 use storage_services::event::receiver_of_consumer;
 use tokio::time::sleep;
 
@@ -106,8 +108,12 @@ impl Consumers {
     /// Reports which versions a bucket's lifecycle rules apply to, and which replication rules and peers are delaying them.
     ///
     /// # Errors
-    /// The store does not answer, or there is no such bucket.
+    /// The store does not answer, there is no such bucket, or the S3 API would refuse the proposed rules.
     pub async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, AdminError> {
+        if let Some(rules) = &question.rules {
+            check_document(DocumentKind::Lifecycle, rules).map_err(AdminError::Invalid)?;
+        }
+
         let mut answer = self.shared.store.lifecycle(question).await.map_err(|e| match e {
             store::Error::NoSuchBucket(_) | store::Error::Invalid(_) => AdminError::from(e),
             e => AdminError::Unavailable(e.to_string()),
