@@ -25,7 +25,7 @@ pub struct Args {
     /// `{"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}}]}`.
     #[arg(long, value_name = "FILE")]
     pub(crate) rules: Option<PathBuf>,
-    /// Apply the rules from --rules, unless they would expire every object at once.
+    /// Replace all of the bucket's rules with those from --rules, unless they would expire every object at once.
     #[arg(long, requires = "rules")]
     pub(crate) apply: bool,
     /// Apply the rules even if they would expire every object.
