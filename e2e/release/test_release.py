@@ -205,6 +205,13 @@ class Pulling(unittest.TestCase):
             self.assertIn("tokio", [component["name"] for component in json.loads(bill.read_text())["components"]])
             self.assertIn(bill.name, (files / "SHA256SUMS").read_text())
 
+    def test_a_binary_without_symbols_is_reported(self) -> None:
+        variables = {"STAND_IN_VERSION": PRERELEASE, "STAND_IN_MACHINE": MACHINES[0]}
+        path = f"{STAND_INS}:{environment['PATH']}"
+        ended = attempt(ROOT / "bin/release", STAND_INS / "isthmus", new_directory(), PATH=path, **variables)
+        self.assertEqual(ended.returncode, 0, ended.stderr)
+        self.assertIn("the .debug file will name no functions", ended.stderr)
+
     def test_the_commands_of_the_manual_verify_the_release(self) -> None:
         release = real_release()
         page = (ROOT / "docs/getting-started/installation.md").read_text()
