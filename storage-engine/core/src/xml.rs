@@ -1,23 +1,26 @@
 //! Guards against what the XML parser of `s3s` skips without an error. Pure.
 //!
-//! It skips CDATA sections, and text where it expects elements. Either can empty the filter of a lifecycle rule, which then
-//! applies to the whole bucket. It also skips whatever follows the first digits of a number, so `1y` becomes one day.
+//! It skips CDATA sections, attributes, and text where it expects elements. Each can empty the filter of a lifecycle rule, which
+//! then applies to the whole bucket. It also skips whatever follows the first digits of a number, so `1y` becomes one day.
 use quick_xml::Reader;
 use quick_xml::escape::partial_escape;
-use quick_xml::events::Event;
+use quick_xml::events::{BytesStart, Event};
 use std::borrow::Cow;
 
 const CDATA: (&str, &str) = ("<![CDATA[", "]]>");
 /// The markup within which a CDATA section does not begin: comments and processing instructions.
 const OPAQUE: [(&str, &str); 2] = [("<!--", "-->"), ("<?", "?>")];
-/// The elements that the parser accepts without children, each with the child in which their text most likely belongs.
-const WITHOUT_TEXT: [(&str, &str); 6] = [
+/// The elements whose text the parser would skip, each with the child in which their text most likely belongs.
+const WITHOUT_TEXT: [(&str, &str); 9] = [
     ("AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
     ("And", "Prefix"),
+    ("Expiration", "Days"),
     ("Filter", "Prefix"),
     ("NoncurrentVersionExpiration", "NoncurrentDays"),
     ("NoncurrentVersionTransition", "NoncurrentDays"),
-    ("Tag", "Key"),
+    ("Object", "VersionId"),
+    ("Rule", "Prefix within Filter, or ID"),
+    ("Tag", "Key, followed by Value"),
 ];
 /// The elements of settings that contain a number.
 #[rustfmt::skip]
@@ -70,10 +73,10 @@ fn rewrite(mut rest: &[u8]) -> Vec<u8> {
     rewritten
 }
 
-/// Checks that the parser would not skip text that limits a setting. Errors of syntax are left to the parser.
+/// Checks that the parser would not skip text or an attribute that limits a setting. Errors of syntax are left to the parser.
 ///
 /// # Errors
-/// A message that names the element with the text.
+/// A message that names the element.
 pub fn check_text(xml: &[u8]) -> Result<(), String> {
     let mut reader = Reader::from_reader(xml);
     let mut open: Vec<Content> = Vec::new();
@@ -87,6 +90,13 @@ pub fn check_text(xml: &[u8]) -> Result<(), String> {
             text.clear();
         }
 
+        // Clients differ in the attributes of the root element, which limit nothing.
+        if let Event::Start(start) | Event::Empty(start) = &event
+            && !open.is_empty()
+        {
+            check_attributes(start)?;
+        }
+
         match event {
             Event::Start(start) => open.push(Content::of(start.name().into_inner())),
             Event::End(_) => _ = open.pop(),
@@ -98,6 +108,22 @@ pub fn check_text(xml: &[u8]) -> Result<(), String> {
             _ => {}
         }
     }
+}
+
+/// Checks that an element has no attribute of its own. Only a grantee has one in S3.
+fn check_attributes(start: &BytesStart<'_>) -> Result<(), String> {
+    let element = start.name().into_inner();
+    let is_about_namespaces = |name: &str| name == "xmlns" || name.contains(':');
+    let mut attributes = start.attributes();
+    let mut names = attributes.with_checks(false).map(|attribute| attribute.map(|parsed| parsed.key.into_inner()));
+    if element == "Grantee" || names.all(|name| name.is_ok_and(is_about_namespaces)) {
+        return Ok(());
+    }
+
+    let element: String = element.escape_debug().take(QUOTED_CHARS_MAX).collect();
+    Err(format!(
+        "The element {element} cannot have attributes. Write each value between tags, as in <Prefix>tmp/</Prefix>."
+    ))
 }
 
 /// What an element may contain.
@@ -167,6 +193,19 @@ mod tests {
     }
 
     #[test]
+    fn only_attributes_that_limit_nothing_are_accepted() {
+        let check = |content: &str| check_text(format!(r#"<Root version="1">{content}</Root>"#).as_bytes());
+        for content in [r#"<Filter xmlns=""><Prefix xml:space="preserve"/></Filter>"#, r#"<Grantee type="Group"/>"#] {
+            assert_eq!(check(content), Ok(()), "{content}");
+        }
+        for content in
+            [r#"<Filter Prefix="a"/>"#, "<Filter a/>", r#"<Prefix value="a"></Prefix>"#, r#"<Object VersionId="1"/>"#]
+        {
+            assert!(check(content).is_err_and(|why| why.contains("cannot have attributes")), "{content}");
+        }
+    }
+
+    #[test]
     fn a_number_is_whole_or_refused() {
         let check = |days: &str| check_text(format!("<Days>{days}</Days>").as_bytes());
         for days in ["30", "-1", "30\n", "3<!-- c -->0", "&#51;0", "<![CDATA[30]]>"] {
@@ -181,7 +220,7 @@ mod tests {
     fn fuzz_xml_guards() {
         storage_test_support::fuzz(
             "xml-guards",
-            &[SAMPLE, "<Filter><And>&#32;a</And></Filter>", "<Days>1&#48;</Days>"],
+            &[SAMPLE, "<Filter><And>&#32;a</And></Filter>", "<Days>1&#48;</Days>", "<a><b xmlns='' c='d'/></a>"],
             |bytes| (readable(bytes).is_some_and(|xml| text_of(&xml).is_some()), check_text(bytes).is_ok()),
         );
     }

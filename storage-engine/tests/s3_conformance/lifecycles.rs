@@ -138,6 +138,9 @@ async fn rules_that_cannot_be_carried_out_are_refused() {
         ("<Prefix/><Expiration><Days>3</Days><Hours>1</Hours></Expiration>".into(), 400, "MalformedXML"),
         ("<Prefix/><Expiration><Days>1y</Days></Expiration>".into(), 400, "MalformedXML"),
         (format!("<Filter><ObjectSizeGreaterThan>1GiB</ObjectSizeGreaterThan></Filter>{expiry}"), 400, "MalformedXML"),
+        (format!("tmp/<Filter/>{expiry}"), 400, "MalformedXML"),
+        (format!(r#"<Filter Prefix="tmp/"/>{expiry}"#), 400, "MalformedXML"),
+        (format!(r#"<Filter><Prefix value="tmp/"/></Filter>{expiry}"#), 400, "MalformedXML"),
         (format!("<Filter><Tag>temp</Tag></Filter>{expiry}"), 400, "MalformedXML"),
         (format!("<Filter><Tag><Value>b</Value></Tag></Filter>{expiry}"), 400, "MalformedXML"),
         (format!("<Filter><And><Prefix/><Tag><Key/></Tag></And></Filter>{expiry}"), 400, "MalformedXML"),
@@ -153,6 +156,8 @@ async fn rules_that_cannot_be_carried_out_are_refused() {
     }
     let mistyped = days.set(&rule(&format!("<Filter><prefix>tmp/</prefix></Filter>{expiry}"))).await;
     assert!(mistyped.error(400, "MalformedXML").one("Message").ends_with("write it as Prefix."));
+    let mistyped = days.set(&rule(&format!("<Filter/>{expiry}")).replace("Rule>", "rule>")).await;
+    assert!(mistyped.error(400, "MalformedXML").one("Message").ends_with("write it as Rule."));
     let kept = days.call(Call::new("GET", "/box").query("lifecycle", "")).await;
     kept.error(404, "NoSuchLifecycleConfiguration");
 }

@@ -122,14 +122,15 @@ fn unknown(operation: &str, depth: usize, name: &str) -> S3Error {
     if let Some(advice) = element_advice(name) {
         return refusal("element", name, advice);
     }
-    let is_in_lifecycle_rule = operation == "PutBucketLifecycleConfiguration" && depth > 1;
+    let is_rule = name.eq_ignore_ascii_case("Rule") || name.eq_ignore_ascii_case("Rules");
+    let is_in_lifecycle_rule = operation == "PutBucketLifecycleConfiguration" && (depth > 1 || is_rule);
     if !is_in_lifecycle_rule {
         return refusal("element", name, OMIT);
     }
 
     // Lifecycle rules are often written by hand, so this is most likely a typing error. Without the element, the rule might
     // expire more objects.
-    let meant = NESTED.iter().find(|known| known.eq_ignore_ascii_case(name));
+    let meant = if depth == 1 { Some(&"Rule") } else { NESTED.iter().find(|known| known.eq_ignore_ascii_case(name)) };
     let advice = meant.map_or("check its spelling".into(), |known| format!("write it as {known}"));
     s3_error!(MalformedXML, "{}", refusal("element", name, &advice).message().unwrap_or_default())
 }
