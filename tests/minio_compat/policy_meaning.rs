@@ -117,3 +117,26 @@ async fn admin_actions_on_a_bucket_get_a_warning_or_a_refusal() {
         assert!(output.status.success() && text.contains(WARNING), "{args}: {text}");
     }
 }
+
+#[tokio::test]
+async fn a_policy_with_a_field_twice_is_refused() {
+    const REFUSAL: &str = "appears twice";
+    let store = Store::start(&[]).await;
+    // Without its first condition, this would allow the reads from anywhere.
+    let policy = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*",
+        "Condition": {"IpAddress": {"aws:SourceIp": "192.0.2.0/24"}}, "Condition": {"Bool": {"aws:SecureTransport": "true"}}}]}"#;
+    assert_response(send(request(&store.admin, &format!("{CREATE}twice"), policy)).await, 400, REFUSAL);
+    let native = format!(r#"{{"add_policy": {{"policy": "twice", "replace": false, "document": {policy}}}}}"#);
+    assert_response(send(request(&store.admin, ACCOUNTS, &native)).await, 400, REFUSAL);
+
+    let dir = &store.site.dir;
+    fs::write(dir.join("policy.json"), policy).unwrap();
+    fs::write(dir.join("export.json"), format!(r#"{{"policies": {{"twice": {{"document": {policy}}}}}}}"#)).unwrap();
+    for args in ["store policy add twice policy.json --socket .", "store user import export.json --from ams --socket ."]
+    {
+        let mut command = crate::harness::async_command();
+        let output = command.args(args.split(' ')).current_dir(dir).output().await.unwrap();
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && text.contains(REFUSAL), "{args}: {text}");
+    }
+}

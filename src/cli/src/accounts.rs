@@ -279,7 +279,7 @@ fn parse_export(text: &str) -> serde_json::Result<ManagedAccounts> {
     if !["users", "groups", "policies"].iter().any(|field| fields.contains_key(*field)) {
         return Err(serde::de::Error::custom("expected the output of `isthmus user export`"));
     }
-    serde_json::from_str(text)
+    storage_core::json::parse(text)
 }
 
 /// Runs an `isthmus group` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
@@ -311,7 +311,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
         PolicyVerb::Show(of) => show(of, print::policy).await,
         PolicyVerb::Add { name, file, replace, request } => {
             let document = read(file).and_then(|text| {
-                serde_json::from_str(&text).map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))
+                storage_core::json::parse(&text).map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))
             });
             let (policy, replace) = (name.clone(), *replace);
             let change = document.map(|document| AddPolicy { policy, document, replace });

@@ -10,6 +10,7 @@ mod compat;
 pub mod durable;
 pub mod feed;
 pub mod identity;
+pub mod json;
 pub mod lifecycle;
 pub mod listen;
 pub mod log;

@@ -67,6 +67,7 @@ async fn documents_that_cannot_be_are_refused_and_leave_what_was_there() {
         ("lifecycle", swapped(LIFECYCLE, "<Days>30<", "<Days>0<"), "InvalidArgument"),
         ("policy", "{".into(), "MalformedPolicy"),
         ("policy", swapped(POLICY, "Deny", "Perhaps"), "MalformedPolicy"),
+        ("policy", swapped(POLICY, r#""Action""#, r#""Action": "s3:PutObject", "Action""#), "MalformedPolicy"),
         ("policy", swapped(POLICY, ":::box", ":::other"), "MalformedPolicy"),
         ("policy", format!("{}{POLICY}", " ".repeat(20 << 10)), "MalformedPolicy"),
     ] {

@@ -72,7 +72,7 @@ pub enum UnknownFields {
 /// Parses a JSON body. The types ignore unknown fields for the sake of other releases, so those are found by a round trip.
 pub fn parse_body<T: DeserializeOwned + Serialize>(body: &[u8], unknown: UnknownFields) -> Result<T, ApiError> {
     let invalid = |error| ApiError::invalid(format!("invalid request body: {error}"));
-    let parsed: T = serde_json::from_slice(body).map_err(invalid)?;
+    let parsed: T = storage_core::json::parse(body).map_err(invalid)?;
     if unknown == UnknownFields::Refuse {
         let understood = serde_json::value::to_raw_value(&parsed).map_err(invalid)?;
         if let Some(name) = ignored_field(serde_json::from_slice(body).map_err(invalid)?, &understood) {

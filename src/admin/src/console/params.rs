@@ -61,7 +61,8 @@ impl Params {
         let too_large =
             |error| Error::new(StatusCode::PAYLOAD_TOO_LARGE, format!("The document is too large: {error}."));
         JsonLimit::Document.check(text.as_bytes()).map_err(too_large)?;
-        serde_json::from_str(text).map_err(|error| Error::invalid(format!("The document is not valid JSON: {error}.")))
+        storage_core::json::parse(text)
+            .map_err(|error| Error::invalid(format!("The document is not valid JSON: {error}.")))
     }
 }
 

@@ -161,7 +161,7 @@ async fn running_store_user(target: &TargetArgs, name: &str) -> Result<Known, Er
 fn policy(file: &Path, bucket: &str) -> anyhow::Result<Policy> {
     let said = |why: String| anyhow!("{}: {why}", file.display());
     let text = std::fs::read_to_string(file).map_err(|e| said(e.to_string()))?;
-    let document = serde_json::from_str(&text).map_err(|e| said(format!("invalid JSON: {e}")))?;
+    let document = storage_core::json::parse(&text).map_err(|e| said(format!("invalid JSON: {e}")))?;
     let policy = Policy::parse(&document, Owner::Bucket(bucket)).map_err(said)?;
     print_warnings(&policy.warnings());
     Ok(policy)

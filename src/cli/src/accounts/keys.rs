@@ -119,7 +119,7 @@ impl Details {
         let mut policy = None;
         if let Some(file) = &self.policy_file {
             // The API would take a file that contains `null` for no policy.
-            let fields = serde_json::from_str(&read(file)?);
+            let fields = storage_core::json::parse(read(file)?);
             let document =
                 serde_json::Value::Object(fields.map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))?);
             print_warnings(&user_policy_warnings(&document));

@@ -8,7 +8,9 @@ use s3s::dto::{
     GetBucketPolicyStatusOutput, PolicyStatus, PutBucketPolicyInput,
 };
 use s3s::{S3Error, S3Result, s3_error};
+use serde::de::IgnoredAny;
 use storage_core::access::Users;
+use storage_core::json;
 use storage_object::DocumentKind;
 
 /// The maximum size of a bucket policy in bytes, as in S3.
@@ -28,6 +30,7 @@ pub async fn status(handler: &S3Handler, input: GetBucketPolicyStatusInput) -> S
 
 pub async fn set(handler: &S3Handler, input: PutBucketPolicyInput) -> S3Result<()> {
     let is_public = check(&input.policy, &input.bucket, &handler.accounts.now().users)?;
+    json::parse::<IgnoredAny>(&input.policy).map_err(|why| malformed(&format!("The policy is ambiguous: {why}.")))?;
     if is_public && handler.rules(&input.bucket).await?.block.block_public_policy == Some(true) {
         let why = "Public policies are blocked by the BlockPublicPolicy setting of the bucket.";
         return Err(s3_error!(AccessDenied, "{why}"));

@@ -225,7 +225,7 @@ impl Fields {
             let why = format!("A session policy must not exceed {POLICY_BYTES_MAX} bytes.");
             return Err(refusal("PackedPolicyTooLarge", why));
         }
-        let policy = serde_json::from_str(text);
+        let policy = storage_core::json::parse(text);
         policy.map(Some).map_err(|error| {
             refusal("MalformedPolicyDocument", format!("The session policy is not valid JSON: {error}"))
         })

@@ -139,7 +139,8 @@ impl Request {
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, MinioError> {
     JsonLimit::Document.check(body).map_err(MinioError::invalid)?;
-    serde_json::from_slice(body).map_err(|error| MinioError::invalid(format!("invalid JSON in the request: {error}")))
+    storage_core::json::parse(body)
+        .map_err(|error| MinioError::invalid(format!("invalid JSON in the request: {error}")))
 }
 
 /// Parses the status of a user, a group or a key.

@@ -6,6 +6,10 @@ use storage_core::lifecycle::Lifecycle;
 use storage_object::DocumentKind;
 use storage_s3::{check_document, unsupported_lifecycle_element};
 
+/// The fields without which a rule expires more.
+const LIMITS: [&str; 7] =
+    ["And", "NewerNoncurrentVersions", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "Prefix", "Tag", "Tags"];
+
 /// Returns the rules in the file as XML, validated as the S3 API would validate them.
 pub fn read_rules(file: &Path) -> anyhow::Result<String> {
     let text = isthmus_support::document::file::read(file).map_err(anyhow::Error::msg)?;
@@ -24,7 +28,7 @@ pub fn read_rules(file: &Path) -> anyhow::Result<String> {
 /// Converts lifecycle rules from JSON to XML. The XML parser does not say where it fails, so each field of a rule is tried alone
 /// first.
 fn from_json(text: &str) -> anyhow::Result<String> {
-    let mut all: Value = serde_json::from_str(text)?;
+    let mut all: Value = storage_core::json::parse(text)?;
     // `mc ilm rule export --json` wraps the rules.
     if all["status"] == "success" && all["config"].is_object() {
         all = all["config"].take();
@@ -38,14 +42,23 @@ fn from_json(text: &str) -> anyhow::Result<String> {
     if let Some((name, _)) = all.as_object().into_iter().flatten().find(|(name, _)| !known.contains(&name.as_str())) {
         bail!("unknown field {name:?}; only \"Rules\" is allowed at the top level");
     }
+    if all["Rules"].as_array().is_some_and(Vec::is_empty) {
+        bail!("the list \"Rules\" needs at least one rule");
+    }
     for (number, rule) in (1..).zip(all["Rules"].as_array().into_iter().flatten()) {
         if rule["Status"].is_null() {
             bail!("rule {number} needs \"Status\": \"Enabled\" or \"Disabled\"");
+        }
+        if let Some(name) = limit_without_value(rule) {
+            bail!("rule {number}: {name:?} has no value; give it one, or remove it if it should not limit the rule");
         }
         for (name, value) in rule.as_object().into_iter().flatten() {
             let xml = to_xml(&json!({"Rules": [{"Status": "Disabled", name: value}]}));
             if let Some(why) = unsupported_lifecycle_element(&xml) {
                 bail!("rule {number}: {why}");
+            }
+            if let Err(why) = storage_core::xml::check_text(xml.as_bytes()) {
+                bail!("rule {number}: invalid field {name:?}: {value}. {why}");
             }
             if Lifecycle::parse(&xml).is_err() {
                 bail!("rule {number}: invalid field {name:?}: {value}; check its names, numbers and dates");
@@ -55,9 +68,28 @@ fn from_json(text: &str) -> anyhow::Result<String> {
     Ok(to_xml(&all))
 }
 
+/// Returns a field that should limit a rule, but whose value would vanish in XML. Templates write `null` for an unset variable.
+fn limit_without_value(within: &Value) -> Option<&str> {
+    within.as_object()?.iter().find_map(|(name, value)| {
+        let is_missing = LIMITS.contains(&name.as_str()) && is_blank(name, value);
+        if is_missing { Some(name.as_str()) } else { limit_without_value(value) }
+    })
+}
+
+fn is_blank(name: &str, value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Array(items) if items.is_empty() => name != "Tags",
+        Value::Array(items) => items.iter().any(|item| is_blank(name, item) || limit_without_value(item).is_some()),
+        Value::Object(_) => name == "Prefix",
+        _ => false,
+    }
+}
+
 /// Adds the fields that S3 requires and MinIO does not.
 fn add_minio_defaults(number: usize, rule: &mut Map<String, Value>) {
     if !rule.contains_key("Filter") && !rule.contains_key("Prefix") {
+        eprintln!("note: rule {number} has no Filter, so it applies to the whole bucket");
         rule.insert("Filter".into(), json!({}));
     }
     if let Some(Value::Object(expiration)) = rule.get_mut("NoncurrentVersionExpiration")
@@ -111,6 +143,13 @@ mod tests {
             ("{", "EOF"),
             (&json.replace("3", "0"), "positive"),
             (&json.replace("Days", "Hours"), r#"rule 1: invalid field "Expiration": {"Hours":3}"#),
+            (&json.replace("3", r#""1y""#), "Days must be a whole number"),
+            (&json.replace(r#""ID""#, r#""Filter": {"Prefix": "y/"}, "ID""#), r#""Filter" appears twice"#),
+            (&json.replace(r#""x/""#, "null"), r#"rule 1: "Prefix" has no value"#),
+            (&json.replace(r#""x/""#, "[]"), r#"rule 1: "Prefix" has no value"#),
+            (&json.replace(r#""x/""#, "{}"), r#"rule 1: "Prefix" has no value"#),
+            (&json.replace(r#"{"Key": "l", "Value": "2"}"#, "null"), r#"rule 1: "Tags" has no value"#),
+            (r#"{"Rules": []}"#, "at least one rule"),
             (&json.replace("Status", "status"), "rule 1 needs"),
             (&json.replace("Rules", "rules"), "at the top"),
             ("", "expected JSON or XML"),
