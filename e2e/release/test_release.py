@@ -144,6 +144,12 @@ class Release:
     def verify(self, key: str = "cosign.pub") -> subprocess.CompletedProcess[str]:
         return attempt(ROOT / "bin/release-verify", self.files, COSIGN_KEY=key)
 
+    def unpack(self) -> Path:
+        tree = new_directory()
+        archive = self.files / f"isthmus-{self.version}-linux-{platform.machine()}.tar.gz"
+        run("tar", "-xzf", archive, "-C", tree, "--strip-components", "1")
+        return tree
+
     def assert_verified(self) -> None:
         ended = self.verify()
         assert ended.returncode == 0, ended.stderr
@@ -186,16 +192,21 @@ class Pulling(unittest.TestCase):
         self.assertEqual(run("chroot", root, *config["config"]["Entrypoint"], "--version"), expected)
 
     def test_the_manifests_in_the_archive_use_the_published_image(self) -> None:
-        release, tree = real_release(), new_directory()
-        archive = release.files / f"isthmus-{release.version}-linux-{platform.machine()}.tar.gz"
-        run("tar", "-xzf", archive, "-C", tree, "--strip-components", "1")
-
+        release = real_release()
+        tree = release.unpack()
         compose = run("docker-compose", "-f", tree / "manifests/compose/compose.yaml", "config", ISTHMUS_SECRET_KEY="x")
         self.assertNotIn("pull_policy: never", compose)
         chart = run("helm", "template", tree / "manifests/chart", "--set", "site=fra")
         overlays = [run("kubectl", "kustomize", tree / f"manifests/overlays/site-{site}") for site in "abc"]
         for manifests in (compose, chart, *overlays):
             self.assertEqual(images_in(manifests), {release.image})
+
+    def test_the_archive_has_every_file_that_its_manual_links_to(self) -> None:
+        tree = real_release().unpack()
+        pages = [tree / "README.md", *tree.glob("docs/**/*.md")]
+        links = [page.parent / link for page in pages for link in re.findall(r"]\(([\w./-]+)[#)]", page.read_text())]
+        self.assertGreater(len(links), len(pages))
+        self.assertEqual([link for link in links if not link.exists()], [])
 
     def test_each_architecture_has_a_bill_of_materials_with_a_checksum(self) -> None:
         files = real_release().files
