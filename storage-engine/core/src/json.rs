@@ -1,4 +1,4 @@
-//! Parses JSON that a person may have written. Pure.
+//! Parses JSON that a person may have written, and refuses a repeated field.
 //!
 //! `serde_json` keeps only the last of two fields with the same name. A policy would lose a condition that way, and a lifecycle
 //! rule its filter.
