@@ -2,13 +2,13 @@
 //! time to find the next 100 due rows among a million. It only prints the results.
 //!
 //! `cargo bench --bench journal [-- --dir DIR] [--rows N]`. It starts its own PostgreSQL server, with fsync on.
-use isthmus::journal::postgres::{PostgresJournal, Settings, Tls};
-use isthmus::journal::sqlite::SqliteJournal;
-use isthmus::journal::{Claim, ClaimTerms, Journal, LinkId};
-use isthmus::link::{Checkpoint, Reason, Record, Row, RowState};
+use isthmus_journal::postgres::{PostgresJournal, Settings, Tls};
+use isthmus_journal::sqlite::SqliteJournal;
+use isthmus_journal::{Claim, ClaimTerms, Journal, LinkId};
+use isthmus_link::{Checkpoint, Reason, Record, Row, RowState};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use storage_engine::version::VersionId;
+use storage_model::version::VersionId;
 use test_support::postgres;
 
 const TERMS: ClaimTerms = ClaimTerms { at_least: 0, lease: Duration::from_secs(3600), patience: Duration::ZERO };

@@ -5,16 +5,17 @@
 //! demand, so only hashing, comparison and mutual TLS on loopback are measured. The run on drives (4 drives, 2+2, fsync
 //! on) adds read time. Targets: a million equal versions in 30 s, and ten differences found with 2 MB of traffic.
 use futures::{StreamExt, TryStreamExt};
-use isthmus::store::bundled::BundledStore;
-use isthmus::store::{Body, Store};
+use isthmus_backend::Body;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_backend::compat::Store;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::open_store;
-use storage_engine::object::{NewObject, Objects, Versioning};
-use storage_engine::version::{Origin, Version};
+use storage_core::clock::SystemClock;
+use storage_drive::open_store;
+use storage_model::version::{Origin, Version};
+use storage_object::{NewObject, Objects, Versioning};
 use test_support::comparison::{BUCKET, Numbered, key, rig};
 
 /// Pages compared at the same time, as many as for `isthmus rule verify`.

@@ -1,6 +1,6 @@
-//! The binary's entry point. Installs the TLS provider, parses the command line (`cli.rs`), runs the command and
-//! returns its exit code.
-use isthmus::{cli, exit};
+//! The binary's entry point. Installs the TLS provider, parses the command line, runs the command and returns its
+//! exit code.
+use isthmus_support::exit;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -24,20 +24,21 @@ const BLOCKING_THREAD_IDLE: Duration = Duration::from_millis(100);
 fn main() -> ExitCode {
     match isthmus_macros::commit!() {
         "" => {}
-        commit => storage_engine::release::set_commit(commit),
+        commit => storage_core::release::set_commit(commit),
     }
     rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
         .expect("nothing installed a TLS provider before main");
-    let invocation = cli::parse(std::env::args_os()).unwrap_or_else(|e| {
+    let invocation = isthmus_cli::parse(std::env::args_os()).unwrap_or_else(|e| {
         // clap quotes the offending argument, which may be an object key. Parse again to get the error with it escaped.
-        let escaped = std::env::args_os().map(|argument| isthmus::words::printable(&argument.to_string_lossy()));
-        let e = cli::parse(escaped).err().unwrap_or(e);
+        let escaped =
+            std::env::args_os().map(|argument| isthmus_support::words::printable(&argument.to_string_lossy()));
+        let e = isthmus_cli::parse(escaped).err().unwrap_or(e);
         let usage = e.use_stderr();
         e.print().ok();
         std::process::exit(if usage { i32::from(exit::USAGE) } else { 0 })
     });
-    storage_engine::drive::descriptors::raise_limit();
+    storage_drive::descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_keep_alive(BLOCKING_THREAD_IDLE)
@@ -46,7 +47,7 @@ fn main() -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(e) => {
-            cli::output::error(format_args!("isthmus: cannot start the async runtime: {e}"));
+            isthmus_cli::shared::output::error(format_args!("isthmus: cannot start the async runtime: {e}"));
             return ExitCode::from(exit::INTERNAL);
         }
     };

@@ -30,8 +30,8 @@ use hyper_util::rt::TokioExecutor;
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::percent::encode_component;
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::percent::encode_component;
 
 const PREFIX: &str = "/_isthmus/admin/v1";
 const SECRET: &str = "the-secret-of-a-test-user";
@@ -43,7 +43,7 @@ impl Site {
         let mut site = Site::serve(root.path(), &["fra", "--listen", "127.0.0.1:0", "--bucket", "photos"]).await;
         if !store_lines.is_empty() {
             drop(site);
-            isthmus::certificate::make(
+            isthmus_support::certificate::make(
                 &root.path().join("tls"),
                 "example.org",
                 &[("fra", &["127.0.0.1", "localhost"])],

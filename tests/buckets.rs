@@ -2,22 +2,22 @@
 //! and real TLS.
 use crate::wait;
 use anyhow::Context;
-use isthmus::journal::Journal;
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::journal::sqlite::SqliteJournal;
-use isthmus::replicator::Replicator;
-use isthmus::replicator::compare::proof::Pace;
-use isthmus::report::LinkReport;
-use isthmus::report::job::JobRequest;
-use isthmus::rule::watch_directory::{self, Snapshot};
-use isthmus::store::bundled::BundledStore;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_journal::Journal;
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_journal::sqlite::SqliteJournal;
+use isthmus_replicator::Replicator;
+use isthmus_replicator::outbound::compare::proof::Pace;
+use isthmus_report::LinkReport;
+use isthmus_report::job::JobRequest;
+use isthmus_rule::compat::snapshot::Snapshot;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::object::{BucketLock, Conditions, DocumentKind, NewObject, Objects, Versioning};
-use storage_engine::version::Version;
-use storage_engine::version::guard::{Retention, RetentionMode};
+use storage_core::clock::{Clock, SystemClock};
+use storage_model::version::Version;
+use storage_model::version::guard::{Retention, RetentionMode};
+use storage_object::{BucketLock, Conditions, DocumentKind, NewObject, Objects, Versioning};
 use test_support::pair::{Folder, body, claims, document, job, objects_by, shared};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -88,7 +88,7 @@ impl World {
         folder.write_sites(listener.local_addr().unwrap().port(), &format!("[{grants}]"));
         sends.iter().for_each(|bucket| write_rule(&folder, bucket));
         // One of the rules may name a peer that is not there.
-        let at_fra = watch::Sender::new(watch_directory::read(&folder.of("fra"), None).snapshot);
+        let at_fra = watch::Sender::new(isthmus_rule::compat::snapshot::read(&folder.of("fra"), None).snapshot);
         let at_ams = folder.read("ams");
         let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
         let receiving = replicator("ams", &ams, &folder, Arc::new(MemoryJournal::default()), at_ams.subscribe()).await;
@@ -540,7 +540,7 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     assert_eq!(consumers(&world).await, all);
 
     // One of the two rules is deleted; of the other nobody can say.
-    let read = |world: &World| watch_directory::read(&world.folder.of("fra"), None).snapshot;
+    let read = |world: &World| isthmus_rule::compat::snapshot::read(&world.folder.of("fra"), None).snapshot;
     std::fs::remove_file(world.folder.of("fra").join("good.yaml")).unwrap();
     world.folder.write("fra", "quiet.yaml", "kind: [");
     world.rules[0].send_replace(read(&world));

@@ -161,7 +161,7 @@ fn verbs(command: &clap::Command, words: &[String], all: &mut Vec<Vec<String>>) 
 
 fn all_verbs() -> Vec<Vec<String>> {
     let mut all = Vec::new();
-    verbs(&isthmus::cli::command(), &[], &mut all);
+    verbs(&isthmus_cli::command(), &[], &mut all);
     assert!(all.len() > 20, "{all:?}");
     all
 }
@@ -204,7 +204,7 @@ fn the_manual_has_a_page_for_every_verb_and_says_the_exit_codes() {
         assert!(page.contains(".TH") && page.contains(".SH SYNOPSIS") && page.len() > 200, "{name}:\n{page}");
     }
     let page = fs::read_to_string(dir.path().join("man1/isthmus.1")).expect("the first page");
-    for (code, meaning) in isthmus::exit::ALL {
+    for (code, meaning) in isthmus_support::exit::ALL {
         assert!(page.contains(&format!("{code}  {meaning}")), "{code} {meaning}:\n{page}");
     }
 }

@@ -4,8 +4,9 @@ mod api_server;
 mod cases;
 
 use cases::{Case, cases, good};
-use isthmus::rule::check::{Source, Text, check};
-use isthmus::rule::resource::{FailoverDrill, ReplicationJob, Resource, crd};
+use isthmus_rule::check::{Source, Text, check};
+use isthmus_rule::compat::Resource;
+use isthmus_rule::resource::{FailoverDrill, ReplicationJob, crd};
 use kube::core::cel::{ValidationErrors, Validator, compile_schema};
 use serde_json::Value as Json;
 use std::path::Path;

@@ -360,7 +360,7 @@ fn settings_of_a_role_are_refused_before_a_port_is_bound() {
     assert!(said.contains("role.yaml:1: store"), "{said}");
     // A certificate with another's key can be told only once both are read.
     let certs = dir.path().join("certs");
-    isthmus::certificate::make(&certs, "t", &[("a", &["localhost"][..]), ("b", &["localhost"])]).unwrap();
+    isthmus_support::certificate::make(&certs, "t", &[("a", &["localhost"][..]), ("b", &["localhost"])]).unwrap();
     fs::copy(certs.join("b/s3/tls.key"), certs.join("a/s3/tls.key")).unwrap();
     fs::write(dir.path().join("secret-key"), SECRET).unwrap();
     let api = "api: {listen: \"127.0.0.1:0\", tls_dir: certs/a/store, clients: [\"spiffe://t/site/a/replicator\"]}\n";
@@ -375,7 +375,7 @@ async fn a_store_alone_takes_empty_drives_for_a_new_store_only_when_told() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let store = Process::new(dir, &["store", "--config", "store.yaml"]).with_deadline(DEADLINE);
-    isthmus::certificate::make(&dir.join("certs"), "t", &[("a", &["localhost"][..])]).unwrap();
+    isthmus_support::certificate::make(&dir.join("certs"), "t", &[("a", &["localhost"][..])]).unwrap();
     fs::write(dir.join("secret-key"), SECRET).unwrap();
     let api = "api: {listen: \"127.0.0.1:0\", tls_dir: certs/a/store, clients: [\"spiffe://t/site/a/replicator\"]}\n";
     fs::write(dir.join("store.yaml"), store_section(0) + api + "origin: a\nadmin_listen: \"127.0.0.1:0\"\n").unwrap();

@@ -17,7 +17,7 @@ use anyhow::{Context, Result, ensure};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
-use isthmus::cli::socket;
+use isthmus_cli::shared::socket;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 

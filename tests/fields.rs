@@ -17,8 +17,8 @@ mod store;
 
 use crate::harness::fleet::TRUST_DOMAIN;
 use crate::harness::{Process, Site, files};
-use isthmus::certificate::spiffe_id;
-use isthmus::report::{LinkReport, PeerReport};
+use isthmus_report::{LinkReport, PeerReport};
+use isthmus_support::certificate::spiffe_id;
 use serde_json::{Value as Json, json};
 use std::fs;
 

@@ -2,30 +2,30 @@
 //! with a reason, counted and not stored, while the connection stays open and valid versions still arrive.
 use bytes::Bytes;
 use futures::StreamExt;
-use isthmus::certificate;
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::peer::client::{Connection, PeerClient, Target};
-use isthmus::peer::frame::bucket::BucketAsk;
-use isthmus::peer::frame::read::{ReadAnswer, ReadRequest};
-use isthmus::peer::frame::reconcile::Answer;
-use isthmus::peer::server::{Counters, KnownPeer, Server, Settings};
-use isthmus::peer::{Ack, Outgoing};
-use isthmus::replicator::receive::SiteReceiver;
-use isthmus::replicator::refill::Refill;
-use isthmus::report::SiteReport;
-use isthmus::rule::watch_directory::{self, Snapshot};
-use isthmus::store::Store;
-use isthmus::store::bundled::BundledStore;
-use isthmus::telemetry::metrics::Metrics;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_backend::compat::Store;
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_peer::client::{Connection, PeerClient, Target};
+use isthmus_peer::frame::bucket::BucketAsk;
+use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
+use isthmus_peer::frame::reconcile::Answer;
+use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
+use isthmus_peer::{Ack, Outgoing};
+use isthmus_replicator::compat::receiver::SiteReceiver;
+use isthmus_replicator::outbound::refill::Refill;
+use isthmus_report::SiteReport;
+use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_support::certificate;
+use isthmus_telemetry::metrics::Metrics;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use storage_engine::clock::{Clock, DATE_AHEAD_MAX_MILLIS, SystemClock};
-use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::identity::{Identity, IdentityFiles};
-use storage_engine::object::{BucketDocument, DocumentKind, ListQuery, NewObject, Objects, Versioning};
-use storage_engine::version::{Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
+use storage_core::clock::{Clock, DATE_AHEAD_MAX_MILLIS, SystemClock};
+use storage_core::identity::{Identity, IdentityFiles};
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::version::{Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
+use storage_object::{BucketDocument, DocumentKind, ListQuery, NewObject, Objects, Versioning};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -180,12 +180,12 @@ fn rules(dir: &Path) -> watch::Sender<Snapshot> {
              - {{bucket: logs, prefix: allowed/, deletes: Disabled, documents: Enabled}}"
         ),
     );
-    let snapshot = watch_directory::read(dir, None).snapshot;
+    let snapshot = isthmus_rule::compat::snapshot::read(dir, None).snapshot;
     assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
     watch::Sender::new(snapshot)
 }
 
-fn birth(lie: &mut Outgoing) -> &mut storage_engine::version::Birth {
+fn birth(lie: &mut Outgoing) -> &mut storage_model::version::Birth {
     lie.version.birth.as_mut().expect("the tests lie about born versions")
 }
 
@@ -327,7 +327,7 @@ async fn every_lie_of_a_peer_is_refused_counted_and_invisible() {
         let said = match &said {
             Ok(ack) => word(ack),
             // Its own end does not send what it does not have.
-            Err(isthmus::peer::client::Error::Body(_)) => "lost",
+            Err(isthmus_peer::client::Error::Body(_)) => "lost",
             Err(e) => panic!("{lie}: the connection ended: {e}"),
         };
         assert_eq!(said, answer, "{lie}");
@@ -388,7 +388,7 @@ async fn every_document_of_no_form_is_refused_counted_named_and_not_kept() {
 
 #[tokio::test]
 async fn a_stopped_line_withdraws_its_own_connection_but_not_that_of_its_successor() {
-    use isthmus::replicator::send::line::{Line, keep};
+    use isthmus_replicator::outbound::send::line::{Line, keep};
     let world = World::new().await;
     let (standing, mut shown) = watch::channel(None);
     let mut lines = Vec::new();

@@ -8,9 +8,9 @@ mod image;
 mod install;
 mod plugin;
 
-use isthmus::document::Node;
-use isthmus::rule::judge::judge;
-use isthmus::rule::watch_kube::cluster::rights;
+use isthmus_rule::compat::judge;
+use isthmus_rule::watch_kube::cluster::rights;
+use isthmus_support::document::Node;
 use serde_json::Value as Json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -189,7 +189,7 @@ fn the_network_is_closed_but_for_what_is_named() {
 fn the_role_gives_what_the_controller_asks_for_and_changes_no_secret() {
     let roles = of_kind(&["Role"]);
     let role = &roles.iter().find(|(_, r)| r["metadata"]["name"] == "isthmus-replicator").expect("the Role").1;
-    let gives = |right: &isthmus::rule::watch_kube::cluster::Right| {
+    let gives = |right: &isthmus_rule::watch_kube::cluster::Right| {
         list(&role["rules"]).any(|rule| {
             let names = texts(&rule["resourceNames"]);
             texts(&rule["apiGroups"]).contains(&right.group)
@@ -231,13 +231,13 @@ fn documents_and_configurations_in_the_manifests_hold() {
     assert_eq!(judged, 3 + 6 + 1, "three Sites, two Peers each, a sample rule");
     for path in files("manifests").into_iter().filter(|p| p.parent().is_some_and(|d| d.ends_with("config"))) {
         let problems = match path.file_stem().and_then(|s| s.to_str()) {
-            Some("store") => isthmus::config::store(&path).err(),
-            Some("replicator") => isthmus::config::replicator(Some(&path), None).err(),
+            Some("store") => isthmus_config::compat::store(&path).err(),
+            Some("replicator") => isthmus_config::compat::replicator(Some(&path), None).err(),
             other => panic!("{other:?} is no role"),
         };
         // What a pod mounts is not here; everything else must hold.
         let wrong =
-            |p: &&isthmus::config::Problem| !(p.message.starts_with("file ") && p.message.contains(" does not exist"));
+            |p: &&isthmus_config::Problem| !(p.message.starts_with("file ") && p.message.contains(" does not exist"));
         let wrong: Vec<_> = problems.iter().flatten().filter(wrong).map(ToString::to_string).collect();
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
@@ -308,7 +308,7 @@ fn every_overlay_builds() {
     let boards =
         built.iter().filter(|d| d["kind"] == "ConfigMap" && d["metadata"]["labels"]["grafana_dashboard"] == "1");
     let boards: Vec<_> = boards.map(|d| d["metadata"]["name"].as_str().expect("a name")).collect();
-    assert_eq!(boards.len(), isthmus::dashboard::boards().len(), "{boards:?}");
+    assert_eq!(boards.len(), isthmus_telemetry::dashboard::boards().len(), "{boards:?}");
     let replicator = built.iter().find(|d| d["metadata"]["name"] == "isthmus-replicator" && d["kind"] == "Deployment");
     let spec = &replicator.expect("a Deployment")["spec"];
     assert_eq!((&spec["replicas"], spec.get("volumeClaimTemplates")), (&2.into(), None));

@@ -1,18 +1,18 @@
 //! Tests a site with so many links that they wait for news instead of polling. Each test lets them fall asleep first.
 use crate::wait::{eventually, within};
 use anyhow::{Context, ensure};
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::journal::{Journal, postgres};
-use isthmus::replicator::Replicator;
-use isthmus::replicator::compare::proof::Pace;
-use isthmus::report::LinkReport;
-use isthmus::rule::watch_directory::Snapshot;
-use isthmus::store::bundled::BundledStore;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_journal::{Journal, postgres};
+use isthmus_replicator::Replicator;
+use isthmus_replicator::outbound::compare::proof::Pace;
+use isthmus_report::LinkReport;
+use isthmus_rule::compat::snapshot::Snapshot;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::object::{DocumentKind, NewObject, Objects, Versioning};
+use storage_core::clock::{Clock, SystemClock};
+use storage_drive::memory::MemoryDrive;
+use storage_object::{DocumentKind, NewObject, Objects, Versioning};
 use test_support::pair::{self, Folder, body, document};
 use test_support::postgres::Server;
 use tokio::net::TcpListener;

@@ -1,13 +1,13 @@
 //! Tests bucket patterns and large rules directories through the library, without starting a site.
 use crate::wait;
-use isthmus::journal::Journal;
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::replicator::accepted_documents::{AcceptedDocuments, restore};
-use isthmus::rule::allow::{Facts, Refusal, may};
-use isthmus::rule::plan::{self, Change};
-use isthmus::rule::validate::validate;
-use isthmus::rule::watch_directory::{LoadedFolder, Snapshot, read, watch};
-use isthmus::rule::{FarDoc, GRANTS_MAX, RULES_MAX, accept::Doc, judge::judge};
+use isthmus_journal::Journal;
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_replicator::state::accepted_documents::{AcceptedDocuments, load as restore};
+use isthmus_rule::allow::{Facts, Refusal, may};
+use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot, read, watch};
+use isthmus_rule::compat::{Doc, judge, validate};
+use isthmus_rule::plan::{self, Change};
+use isthmus_rule::{FarDoc, GRANTS_MAX, RULES_MAX};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;
@@ -126,7 +126,7 @@ async fn one_file_holds_ten_thousand_rules_and_grants() {
 #[test]
 #[ignore = "slow"]
 fn rules_and_grants_beyond_the_limits_are_refused() {
-    let nodes = isthmus::document::parse(&[site(json!([])), rule(0)].concat()).unwrap();
+    let nodes = isthmus_support::document::parse(&[site(json!([])), rule(0)].concat()).unwrap();
     let mut drafts: Vec<_> = nodes.iter().map(|node| judge(node, String::new(), None, None).unwrap().draft()).collect();
     let template = drafts.pop().unwrap();
     let named = |name: String| {
@@ -145,7 +145,7 @@ fn rules_and_grants_beyond_the_limits_are_refused() {
 
     let mut peer = nodes[1].to_json();
     peer["spec"]["replicator"]["inbound"] = (0..=GRANTS_MAX).map(|n| json!({"bucket": format!("team-{n}")})).collect();
-    let findings = judge(&isthmus::document::Node::from_json(&peer), String::new(), None, None).unwrap_err();
+    let findings = judge(&isthmus_support::document::Node::from_json(&peer), String::new(), None, None).unwrap_err();
     assert_eq!(findings[0].message, "has 16001 entries, must have at most 16000");
 }
 

@@ -13,7 +13,7 @@ use crate::harness::servers::Endpoint;
 use crate::harness::{Site, http};
 use crate::mc::Mc;
 use hyper::Method;
-use isthmus::store::s3::rest::{Request, Rest};
+use isthmus_backend::s3::rest::{Request, Rest};
 use std::fs;
 use tempfile::TempDir;
 

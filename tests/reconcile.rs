@@ -1,16 +1,15 @@
 //! Tests comparisons over real TLS: the differences found, the traffic used, and what a peer is allowed to see.
 use crate::wait;
-use isthmus::link::project::Projection;
-use isthmus::link::reconcile::{KeyRange, RangeQuestion};
-use isthmus::peer::frame::reconcile::{Answer, Question};
-use isthmus::replicator::compare::answer::answer;
-use isthmus::replicator::compare::reconcile::Error;
-use isthmus::rule::PeerDoc;
-use isthmus::store;
+use isthmus_link::project::Projection;
+use isthmus_link::reconcile::{KeyRange, RangeQuestion};
+use isthmus_peer::frame::reconcile::{Answer, Question};
+use isthmus_replicator::compat::compare::answer;
+use isthmus_replicator::outbound::compare::reconcile::Error;
+use isthmus_rule::PeerDoc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_engine::version::Origin;
-use storage_engine::wire::Fields;
+use storage_model::version::Origin;
+use storage_model::wire::Fields;
 use test_support::comparison::{self, Numbered, Rig, key, number, peer, projection};
 
 /// Both sites with numbered versions.
@@ -67,7 +66,7 @@ async fn a_store_that_cannot_be_read_is_never_an_empty_one() {
     let all = Numbered { count: 5_000, ..Numbered::default() };
     let broken = Numbered { unreadable: Some(4_321), ..all.clone() };
     let here = rig(broken.clone(), all.clone()).await.differences().await;
-    assert!(matches!(&here, Err(Error::Store(store::Error::Unavailable(_)))), "{here:?}");
+    assert!(matches!(&here, Err(Error::Store(isthmus_backend::Error::Unavailable(_)))), "{here:?}");
     let there = rig(all, broken).await.differences().await;
     assert!(matches!(&there, Err(Error::NoAnswer(why)) if why.contains("two drives are gone")), "{there:?}");
 }

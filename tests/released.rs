@@ -14,7 +14,7 @@ mod joining;
 mod manual;
 mod source_code;
 
-use isthmus::exit;
+use isthmus_support::exit;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -72,7 +72,7 @@ fn add_verbs(verb: &clap::Command, called: &str, facts: &mut Facts) {
 /// Everything the product offers.
 async fn offered() -> Facts {
     let mut facts = Facts::new();
-    let mut command = isthmus::cli::command();
+    let mut command = isthmus_cli::command();
     // This numbers the positional arguments. It also adds `help` everywhere, which is left out again below.
     command.build();
     add_verbs(&command, "command isthmus", &mut facts);

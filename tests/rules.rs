@@ -6,24 +6,24 @@ mod starting;
 
 use crate::wait::until;
 use async_trait::async_trait;
-use isthmus::journal::Journal;
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::link::{Reason, Why};
-use isthmus::peer::frame::reconcile::{Answer, Question};
-use isthmus::peer::{Ack, Incoming, Receiver};
-use isthmus::replicator::compare::proof::Pace;
-use isthmus::replicator::receive::SiteReceiver;
-use isthmus::replicator::{Replicator, accepted_documents};
-use isthmus::rule::watch_directory::{self, LoadedFolder, Snapshot};
-use isthmus::store::Interest;
-use isthmus::store::bundled::BundledStore;
+use isthmus_backend::Interest;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_journal::Journal;
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_link::{Reason, Why};
+use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::ordered::Slot;
+use isthmus_peer::{Ack, Incoming, Receiver};
+use isthmus_replicator::Replicator;
+use isthmus_replicator::compat::receiver::SiteReceiver;
+use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::cause::DestinationCause;
+use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use storage_engine::object::{ListQuery, NewObject, Objects, Versioning};
-use storage_engine::wire::Fields;
+use storage_model::wire::Fields;
+use storage_object::{ListQuery, NewObject, Objects, Versioning};
 use test_support::pair;
 use test_support::pair::{Folder, body, document, objects_with};
 use tokio::net::TcpListener;
@@ -165,8 +165,9 @@ impl World {
 
     async fn start(&self) -> Life {
         let journal = Arc::new(self.journal.clone());
-        let restored = LoadedFolder::restore(accepted_documents::restore(&*journal).await.unwrap());
-        let loaded = watch_directory::read(&self.folder.of("fra"), Some(&restored));
+        let restored =
+            LoadedFolder::restore(isthmus_replicator::state::accepted_documents::load(&*journal).await.unwrap());
+        let loaded = isthmus_rule::compat::snapshot::read(&self.folder.of("fra"), Some(&restored));
         let (tell, rules) = watch::channel(loaded.snapshot.clone());
         let replicator = replicator(&self.folder, "fra", &self.fra, journal, rules).await;
         let stop = CancellationToken::new();
@@ -177,7 +178,7 @@ impl World {
 
     /// Reads the documents again, as the watcher does.
     fn read_again(&self, life: &mut Life) {
-        life.loaded = watch_directory::read(&self.folder.of("fra"), Some(&life.loaded));
+        life.loaded = isthmus_rule::compat::snapshot::read(&self.folder.of("fra"), Some(&life.loaded));
         assert_eq!(life.loaded.snapshot.problems, []);
         life.tell.send_replace(life.loaded.snapshot.clone());
     }
@@ -258,7 +259,7 @@ async fn a_stop_ends_though_a_push_is_never_answered() {
     until("it flies", async || world.gate.heard.load(Ordering::SeqCst) == 1).await;
     let began = tokio::time::Instant::now();
     life.end().await;
-    assert!(began.elapsed() < isthmus::shutdown::DEADLINE, "{:?}", began.elapsed());
+    assert!(began.elapsed() < isthmus_support::shutdown::DEADLINE, "{:?}", began.elapsed());
     assert_ne!(world.behind().await, Some(0), "what was not answered goes again");
 }
 

@@ -5,7 +5,7 @@ use crate::harness::{self, Site, isthmus, said};
 use crate::wait;
 use crate::wait::until;
 use anyhow::Context;
-use isthmus::joining::token::Token;
+use isthmus_admin::setup::joining::token::Token;
 use serde_json::Value as Json;
 use std::fs;
 use std::path::Path;

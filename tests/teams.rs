@@ -12,7 +12,7 @@ use crate::harness::files;
 use crate::wait;
 use anyhow::{Context, Result, ensure};
 use aws_sdk_s3::Client;
-use isthmus::cli::socket;
+use isthmus_cli::shared::socket;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::fs;

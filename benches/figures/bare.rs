@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-use storage_engine::drive::disk::{DIRECT_BYTES, Directory, Disk};
+use storage_drive::disk::{DIRECT_BYTES, Directory, Disk};
 
 /// Bytes that are received and written at a time.
 const PUT_BYTES: usize = 1 << 20;

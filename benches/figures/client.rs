@@ -10,7 +10,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
 use sha2::{Digest, Sha256};
 use std::net::SocketAddr;
-use storage_engine::percent;
+use storage_core::percent;
 use tokio::net::TcpStream;
 
 const REGION: &str = "us-east-1";

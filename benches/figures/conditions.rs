@@ -7,7 +7,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use storage_engine::drive::disk::{Directory, Disk};
+use storage_drive::disk::{Directory, Disk};
 
 /// Number of syncs that are timed.
 const SYNCS: usize = 40;

@@ -10,7 +10,7 @@ use crate::table::Row;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-use storage_engine::drive::disk::space;
+use storage_drive::disk::space;
 
 const BYTES: usize = 1 << 10;
 const CACHED: &str = "GET 1 KiB, after all files were read";

@@ -11,7 +11,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-use storage_engine::drive::disk::space;
+use storage_drive::disk::space;
 
 const BUCKET: &str = "unversioned";
 /// How long an empty store is measured.

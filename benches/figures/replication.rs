@@ -14,7 +14,7 @@ use anyhow::ensure;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 

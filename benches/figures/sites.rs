@@ -3,7 +3,7 @@
 use crate::Args;
 use crate::client::Server;
 use anyhow::{Context, bail};
-use isthmus::certificate;
+use isthmus_support::certificate;
 use std::fs::{File, Permissions, create_dir_all, set_permissions, write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt;

@@ -14,7 +14,7 @@ use crate::sites::{self, BUCKET, Site};
 use crate::{Args, Format, load, metrics};
 use anyhow::{Context, bail, ensure};
 use futures::future::try_join_all;
-use isthmus::exit;
+use isthmus_support::exit;
 use report::{Finding, Sample, Verdict};
 use serde::Serialize;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,9 @@
 //! A fixture with two replicators in one process. `fra` replicates to `ams` over mutual TLS through a [`Wire`], with a
 //! SQLite journal as in production.
-use isthmus::journal;
-use isthmus::replicator::Replicator;
-use isthmus::replicator::compare::proof::Pace;
-use isthmus::rule::watch_directory::Snapshot;
-use isthmus::store::Store;
+use isthmus_backend::compat::Store;
+use isthmus_replicator::Replicator;
+use isthmus_replicator::outbound::compare::proof::Pace;
+use isthmus_rule::compat::snapshot::Snapshot;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -78,7 +77,7 @@ async fn replicator(
     rules: watch::Receiver<Snapshot>,
 ) -> anyhow::Result<Arc<Replicator>> {
     let file = folder.0.path().join(format!("{site}.sqlite"));
-    let journal = journal::open(&journal::Settings::Sqlite(file)).await?;
+    let journal = isthmus_journal::open(&isthmus_journal::Settings::Sqlite(file)).await?;
     // The slow proof must not disturb; `benches/reconcile.rs` measures comparisons.
     let pace = Pace { pause: Duration::from_secs(86_400), ..Pace::default() };
     let claims = claims(site, &journal);

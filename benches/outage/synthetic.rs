@@ -3,14 +3,15 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
-use isthmus::store::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
+use isthmus_backend::compat::Store;
+use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::feed::FeedEvent;
-use storage_engine::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::feed::FeedEvent;
+use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
 use tokio::sync::watch;
 
 /// Size of every version.

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use storage_engine::drive::{Drive, open_store};
-use storage_engine::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
-use storage_engine::record::{BucketId, EncodedRecord, Record};
-use storage_engine::version::{Birth, Hlc, Order, Origin, Part, Version, VersionId, VersionKind};
-use storage_engine::wire::Fields;
+use storage_drive::{Drive, open_store};
+use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
+use storage_model::record::{BucketId, EncodedRecord, Record};
+use storage_model::version::{Birth, Hlc, Order, Origin, Part, Version, VersionId, VersionKind};
+use storage_model::wire::Fields;
 use storage_test_support::blob;
 use uuid::Uuid;
 

@@ -8,10 +8,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::{Drive, DriveSlot, OpenedStore, open_slots};
-use storage_engine::object::{Healer, NewObject, Objects, Versioning};
-use storage_engine::version::Origin;
+use storage_core::clock::SystemClock;
+use storage_drive::{Drive, DriveSlot, OpenedStore, open_slots};
+use storage_model::version::Origin;
+use storage_object::{Healer, NewObject, Objects, Versioning};
 use tokio_util::sync::CancellationToken;
 
 const DRIVES: usize = 8;

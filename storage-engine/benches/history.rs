@@ -9,10 +9,10 @@ use futures::{StreamExt, stream};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::{Drive, OpenedStore, open_slots};
-use storage_engine::object::{Conditions, ListMarker, ListQuery, NewObject, Objects, Versioning};
-use storage_engine::version::{Origin, VersionId};
+use storage_core::clock::SystemClock;
+use storage_drive::{Drive, OpenedStore, open_slots};
+use storage_model::version::{Origin, VersionId};
+use storage_object::{Conditions, ListMarker, ListQuery, NewObject, Objects, Versioning};
 
 const DRIVES: usize = 8;
 const BUCKET: &str = "bench";

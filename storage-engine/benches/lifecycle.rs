@@ -10,10 +10,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::drive::{Drive, OpenedStore, open_slots};
-use storage_engine::object::{DocumentKind, Expirer, NewObject, Objects, Versioning};
-use storage_engine::version::Origin;
+use storage_core::clock::{Clock, SystemClock};
+use storage_drive::{Drive, OpenedStore, open_slots};
+use storage_model::version::Origin;
+use storage_object::{DocumentKind, Expirer, NewObject, Objects, Versioning};
 
 const DRIVES: usize = 8;
 /// Buckets whose objects expire alone, and beside clients.

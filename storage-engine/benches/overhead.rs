@@ -6,10 +6,10 @@ use futures::{StreamExt, stream};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::{Drive, OpenedStore, open_slots};
-use storage_engine::object::{NewObject, Objects, Versioning};
-use storage_engine::version::Origin;
+use storage_core::clock::SystemClock;
+use storage_drive::{Drive, OpenedStore, open_slots};
+use storage_model::version::Origin;
+use storage_object::{NewObject, Objects, Versioning};
 
 const DRIVES: usize = 8;
 /// Sizes, and how many objects of each: so many that what every store has anyway does not count.

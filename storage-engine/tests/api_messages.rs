@@ -3,27 +3,27 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use storage_engine::account::{AccountAnswer, AccountRequest, GivenKey, NewKey, Secret};
-use storage_engine::api::message::{
+use storage_api::message::{
     ApiAnswer, ApiCall, ApiReply, ApiRequest, error_from_bytes, error_to_bytes, event_from_bytes, event_to_bytes,
 };
-use storage_engine::api::{
+use storage_api::{
     BucketInfo, DeadBytes, DrillRequest, DriveHealth, LostList, PieceRequest, PoolReport, RemoteAnswer, RemoteRead,
     ShownCertificate, StoreHealth,
 };
-use storage_engine::drive::{Healing, HealingStage};
-use storage_engine::feed::delivery::{Backfill, Progress, Start};
-use storage_engine::feed::{Backlog, Cursor, FeedEvent, Interest};
-use storage_engine::metrics::kept::KeptBytes;
-use storage_engine::object::migration::MigrationRequest;
-use storage_engine::object::pools::PoolState;
-use storage_engine::object::{
+use storage_core::feed::delivery::{Backfill, Progress, Start};
+use storage_core::feed::{Backlog, Cursor, FeedEvent, Interest};
+use storage_core::metrics::kept::KeptBytes;
+use storage_core::worker::{WorkerError, WorkerState, WorkerStatus};
+use storage_drive::{Healing, HealingStage};
+use storage_model::version::{Birth, Encryption, Hlc, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind};
+use storage_model::wire::Fields;
+use storage_object::migration::MigrationRequest;
+use storage_object::pools::PoolState;
+use storage_object::{
     Applied, BucketDocument, Completeness, ConsumerUsage, DocumentKind, Error, LifecycleQuestion, PieceLayout,
 };
-use storage_engine::s3::provision::settings::ProvisionRequest;
-use storage_engine::version::{Birth, Encryption, Hlc, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind};
-use storage_engine::wire::Fields;
-use storage_engine::worker::{WorkerError, WorkerState, WorkerStatus};
+use storage_s3::provision::settings::ProvisionRequest;
+use storage_services::account::{AccountAnswer, AccountRequest, GivenKey, NewKey, Secret};
 
 fn version() -> Version {
     let id = VersionId::from_bytes([7; 16]);
@@ -90,7 +90,7 @@ fn calls() -> Vec<ApiCall> {
         ApiCall::NextCommand { replicator: "first".into() },
         ApiCall::CommandReply { id: "id".into(), status: 404 },
         ApiCall::Coordinate {
-            request: Box::new(storage_engine::object::coordination::Request::Decide {
+            request: Box::new(storage_object::coordination::Request::Decide {
                 bucket: bucket.clone(),
                 site: "ams".into(),
                 version: Box::new(self::version()),
@@ -240,7 +240,7 @@ fn answers() -> Vec<(&'static str, ApiAnswer)> {
         (
             "health-redundancy",
             ApiAnswer::Health(StoreHealth {
-                redundancy: Some(storage_engine::object::Redundancy {
+                redundancy: Some(storage_object::Redundancy {
                     tolerated_failures: Some(0),
                     parity: 4,
                     lost_versions: 2,

@@ -11,16 +11,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
-use storage_engine::config::{BucketSettings, Settings};
-use storage_engine::drive::open_store;
-use storage_engine::feed::Cursor;
-use storage_engine::node::StoreNode;
-use storage_engine::object::Objects;
-use storage_engine::quorum::participant::KeyView;
-use storage_engine::record::EncodedRecord;
-use storage_engine::version::Origin;
-use storage_engine::wire::Fields;
+use storage_core::clock::SystemClock;
+use storage_core::feed::Cursor;
+use storage_drive::open_store;
+use storage_model::quorum::participant::KeyView;
+use storage_model::record::EncodedRecord;
+use storage_model::version::Origin;
+use storage_model::wire::Fields;
+use storage_node::StoreNode;
+use storage_object::Objects;
+use storage_services::config::{BucketSettings, Settings};
 use tempfile::TempDir;
 
 /// 4+4: five write, four read.

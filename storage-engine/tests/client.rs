@@ -3,11 +3,11 @@ pub use storage_test_support::s3::*;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use storage_engine::clock::SystemClock;
-use storage_engine::config::{Limits, Settings, User};
-use storage_engine::metrics::Metrics;
-use storage_engine::node::StoreNode;
-use storage_engine::version::Origin;
+use storage_core::clock::SystemClock;
+use storage_core::metrics::Metrics;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_services::config::{Limits, Settings, User};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -7,12 +7,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::interface::{DriveMaintenance, DriveMirror};
-use storage_engine::drive::memory::{MemoryBay, MemoryDisk};
-use storage_engine::drive::{DriveSlot, open_slots, to_drive};
-use storage_engine::object::{Conditions, Error, Healer, ListQuery, NewObject, Objects, Versioning, Watchdog};
-use storage_engine::version::Origin;
+use storage_core::clock::SystemClock;
+use storage_drive::interface::{DriveMaintenance, DriveMirror};
+use storage_drive::memory::{MemoryBay, MemoryDisk};
+use storage_drive::{DriveSlot, open_slots, to_drive};
+use storage_model::version::Origin;
+use storage_object::{Conditions, Error, Healer, ListQuery, NewObject, Objects, Versioning, Watchdog};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 

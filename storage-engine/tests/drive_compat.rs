@@ -7,15 +7,15 @@ use futures::StreamExt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::memory::{MemoryBay, MemoryDrive};
+use storage_core::clock::SystemClock;
+use storage_drive::memory::{MemoryBay, MemoryDrive};
 // Glob imports must not bring a second trait with the same method names into scope.
-use storage_engine::drive::slot::*;
-use storage_engine::drive::*;
-use storage_engine::object::{NewObject, Objects, Versioning};
-use storage_engine::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use storage_engine::record::BucketId;
-use storage_engine::version::{Hlc, Origin};
+use storage_drive::slot::*;
+use storage_drive::*;
+use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_model::record::BucketId;
+use storage_model::version::{Hlc, Origin};
+use storage_object::{NewObject, Objects, Versioning};
 use tokio::sync::watch;
 use uuid::Uuid;
 

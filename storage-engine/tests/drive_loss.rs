@@ -4,15 +4,15 @@ use crate::client::{ACCESS_KEY, Answer, Call, SECRET_KEY, Store, settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::Drive;
-use storage_engine::drive::disk::Disk;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::node::StoreNode;
-use storage_engine::object::{Error, Objects};
-use storage_engine::quorum::Quorum;
-use storage_engine::s3::STORAGE_FULL;
-use storage_engine::version::Origin;
+use storage_core::clock::SystemClock;
+use storage_drive::Drive;
+use storage_drive::disk::Disk;
+use storage_drive::memory::MemoryDrive;
+use storage_model::quorum::Quorum;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_object::{Error, Objects};
+use storage_s3::STORAGE_FULL;
 use uuid::Uuid;
 
 const UNAVAILABLE: &str = "ServiceUnavailable";
@@ -241,7 +241,7 @@ async fn full_drives_refuse_writes_with_one_code_and_keep_what_was_acked() {
         .await
         .error(503, STORAGE_FULL);
     let mut elsewhere = set.objects.open("box", "medium", None).await.unwrap().version().clone();
-    elsewhere.id = storage_engine::version::VersionId::from_bytes([5; 16]);
+    elsewhere.id = storage_model::version::VersionId::from_bytes([5; 16]);
     elsewhere.birth.as_mut().unwrap().order.version_id = elsewhere.id;
     let body = Box::pin(futures::stream::iter([Ok(set.acked["medium"].clone().into())]));
     let applied = set.objects.apply("box", elsewhere, Some(body), None).await;

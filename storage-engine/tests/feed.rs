@@ -4,14 +4,14 @@ use futures::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::feed::{Cursor, FeedBatch, Interest};
-use storage_engine::object::{Body, Conditions, Error, NewObject, Objects, Versioning};
-use storage_engine::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
-use storage_engine::record::Record;
-use storage_engine::version::{Hlc, Origin, Stamp, Version, VersionId};
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::feed::{Cursor, FeedBatch, Interest};
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
+use storage_model::record::Record;
+use storage_model::version::{Hlc, Origin, Stamp, Version, VersionId};
+use storage_object::{Body, Conditions, Error, NewObject, Objects, Versioning};
 use storage_test_support::blob;
 
 /// Longest time to wait for something that must happen.
@@ -189,10 +189,10 @@ async fn leave(store: &Store, key: &str, drives: usize) -> Change {
     let origin = Origin::new("here");
     let mut version = Version::blank(key, id);
     version.birth = next(&store.objects, None, 1).await.unwrap().events[0].version.birth.clone();
-    version.birth.as_mut().unwrap().order = storage_engine::version::Order { hlc, origin, version_id: id };
+    version.birth.as_mut().unwrap().order = storage_model::version::Order { hlc, origin, version_id: id };
     let mut record = Record::new(bucket, version, hlc);
     // It has bytes, so an attempt held by fewer than k drives cannot be completed and is aborted.
-    record.blobs = vec![blob(storage_engine::entropy::id(), 10)];
+    record.blobs = vec![blob(storage_drive::entropy::id(), 10)];
     for drive in &store.drives[..drives] {
         let op = DriveOp::Accept { record: record.clone().into(), shards: Vec::new() };
         let reply = drive.call(DriveRequest { epoch: 1, bucket, key: key.into(), op }).await.unwrap();
@@ -238,7 +238,7 @@ async fn a_change_that_one_drive_has_early_is_passed_by_no_reader() {
         let mut version = Version::blank("late", late.1);
         version.birth = next(&store.objects, None, 1).await.unwrap().events[0].version.birth.clone();
         let birth = version.birth.as_mut().unwrap();
-        birth.order = storage_engine::version::Order { hlc, origin: Origin::new("here"), version_id: late.1 };
+        birth.order = storage_model::version::Order { hlc, origin: Origin::new("here"), version_id: late.1 };
         let record = Record::new(bucket, version, hlc);
         let accept = async |drive: &MemoryDrive| {
             let op = DriveOp::Accept { record: record.clone().into(), shards: Vec::new() };

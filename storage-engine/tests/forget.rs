@@ -9,15 +9,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
-use storage_engine::drive::{Drive, DriveSlot};
-use storage_engine::object::{
-    Applied, Body, BodyClaims, Collector, Conditions, DocumentKind, Error, Expirer, Healer, NewObject, Objects,
-    PartRef, Quota, TierKeeper, Versioning,
+use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
+use storage_drive::{Drive, DriveSlot};
+use storage_model::record::BucketId;
+use storage_model::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
+use storage_object::{
+    Applied, Body, BodyClaims, Collector, Conditions, DocumentKind, Error, Expirer, Healer, NewObject, ObjectServices,
+    Objects, PartRef, Quota, TierKeeper, Versioning,
 };
-use storage_engine::record::BucketId;
-use storage_engine::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
-use storage_object::ObjectServices;
 use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);

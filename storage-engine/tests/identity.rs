@@ -6,7 +6,7 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use storage_engine::identity::{CaBundle, Error, Identity, IdentityFiles};
+use storage_core::identity::{CaBundle, Error, Identity, IdentityFiles};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 /// 2026-11-22, Unix milliseconds.

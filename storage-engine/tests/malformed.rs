@@ -2,12 +2,12 @@
 //! that round-trips. The golden files are the seed inputs.
 
 use std::path::Path;
-use storage_engine::api::message::{ApiReply, ApiRequest, error_from_bytes, event_from_bytes};
-use storage_engine::drive::log::segment;
-use storage_engine::drive::superblock::Superblock;
-use storage_engine::record::Record;
-use storage_engine::version::Version;
-use storage_engine::wire;
+use storage_api::message::{ApiReply, ApiRequest, error_from_bytes, event_from_bytes};
+use storage_drive::log::segment;
+use storage_drive::superblock::Superblock;
+use storage_model::record::Record;
+use storage_model::version::Version;
+use storage_model::wire;
 use storage_test_support::fuzz;
 use uuid::Uuid;
 

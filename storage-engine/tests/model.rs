@@ -8,11 +8,11 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::object::{Conditions, Error, ListPage, ListQuery, NewObject, Objects, Versioning};
-use storage_engine::version::{Origin, VersionId};
+use storage_core::clock::SystemClock;
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::version::{Origin, VersionId};
+use storage_object::{Conditions, Error, ListPage, ListQuery, NewObject, Objects, Versioning};
 
 const BUCKETS: [&str; 2] = ["first", "second"];
 const KEYS: [&str; 13] =

@@ -15,15 +15,16 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::interface::SlotSource;
-use storage_engine::drive::{DriveSlot, to_drive};
-use storage_engine::object::site_roles::{Consent, Event, Group, Patterns, Request, Role, Term};
-use storage_engine::object::{Body, Conditions, Error, Healer, ListQuery, NewObject, Objects, Quota, Versioning};
-use storage_engine::quorum::Quorum;
-use storage_engine::s3::serving::{self, Obstacle};
-use storage_engine::version::{Origin, Version, VersionId};
-use storage_object::ObjectServices;
+use storage_core::clock::SystemClock;
+use storage_drive::interface::SlotSource;
+use storage_drive::{DriveSlot, to_drive};
+use storage_model::quorum::Quorum;
+use storage_model::version::{Origin, Version, VersionId};
+use storage_object::site_roles::{Consent, Event, Group, Patterns, Request, Role, Term};
+use storage_object::{
+    Body, Conditions, Error, Healer, ListQuery, NewObject, ObjectServices, Objects, Quota, Versioning,
+};
+use storage_s3::serving::{self, Obstacle};
 use storage_test_support::Dice;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
@@ -390,13 +391,13 @@ fn a_store_that_loses_its_write_quorum_is_read_only_and_keeps_no_refused_write()
 
 /// An injected bug must be found by its effect, not by the wording of an error.
 fn is_planted() -> bool {
-    use storage_engine::drive::planted::{Planted, has};
+    use storage_drive::planted::{Planted, has};
     has(Planted::WritesWithoutQuorum)
 }
 
 #[cfg(debug_assertions)]
 mod planted {
-    use storage_engine::drive::planted::{Planted, plant};
+    use storage_drive::planted::{Planted, plant};
 
     fn is_found(bug: Planted) -> bool {
         (0..30).any(|seed| {

@@ -11,12 +11,12 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::config::{
+use storage_core::clock::{Clock, SystemClock};
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_services::config::{
     EventReceiverSettings, KeyPlace, ReceiverKind, Settings, SubjectPolicies, User, WebIdentity, Webhook,
 };
-use storage_engine::node::StoreNode;
-use storage_engine::version::Origin;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

@@ -22,15 +22,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage_test_support::Dice;
 
-use storage_engine::drive::disk::Disk;
-use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
-use storage_engine::drive::{Drive, DriveSlot};
-use storage_engine::feed::Cursor;
-use storage_engine::object::{
+use storage_core::feed::Cursor;
+use storage_drive::disk::Disk;
+use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
+use storage_drive::{Drive, DriveSlot};
+use storage_model::version::{Origin, Version, VersionId};
+use storage_object::{
     Applied, Collector, Conditions, DocumentKind, Error, Expirer, Healer, ListQuery, NewObject, Objects, TierKeeper,
     Versioning,
 };
-use storage_engine::version::{Origin, Version, VersionId};
 use tokio::time::timeout;
 
 const BUCKET: &str = "box";
@@ -603,7 +603,7 @@ fn tiers_and_packed_tombstones_lose_nothing_either() {
 #[cfg(debug_assertions)]
 mod planted {
     use super::run;
-    use storage_engine::drive::planted::{Planted, plant};
+    use storage_drive::planted::{Planted, plant};
 
     /// Fewer than `just drives` runs.
     const SEEDS: u64 = 80;

@@ -4,17 +4,15 @@ use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::Drive;
-use storage_engine::drive::local::SharedByDrives;
-use storage_engine::drive::memory::{MemoryBay, MemoryDisk, MemoryDrive};
-use storage_engine::erasure;
-use storage_engine::metrics::kept::KeptBytes;
-use storage_engine::object::{
-    Body, BodyClaims, Collector, Conditions, Error, NewObject, Objects, PartRef, Quota, Versioning,
-};
-use storage_engine::quorum::participant::{DriveOp, DriveRequest};
-use storage_engine::version::{Guards, Origin, Stamp, Version};
+use storage_core::clock::SystemClock;
+use storage_core::metrics::kept::KeptBytes;
+use storage_drive::Drive;
+use storage_drive::local::SharedByDrives;
+use storage_drive::memory::{MemoryBay, MemoryDisk, MemoryDrive};
+use storage_model::erasure;
+use storage_model::quorum::participant::{DriveOp, DriveRequest};
+use storage_model::version::{Guards, Origin, Stamp, Version};
+use storage_object::{Body, BodyClaims, Collector, Conditions, Error, NewObject, Objects, PartRef, Quota, Versioning};
 
 /// Shards of this are files; those of an object of 100,000 bytes stand in the log.
 const LARGE: usize = 6_000_000;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::object::{Objects, Tier};
+use storage_core::clock::{Clock, SystemClock};
+use storage_object::{Objects, Tier};
 
 /// A rule that moves every version to the tier at the next midnight.
 pub const MOVE_ALL: &str = "<Rule><ID>cold</ID><Status>Enabled</Status><Filter/>\

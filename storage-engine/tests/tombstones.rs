@@ -4,11 +4,11 @@ use futures::StreamExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::{Drive, OpenedStore, open_slots};
-use storage_engine::object::{Collector, Conditions, Healer, NewObject, Objects, Versioning};
-use storage_engine::record::BucketId;
-use storage_engine::version::{Origin, VersionId};
+use storage_core::clock::SystemClock;
+use storage_drive::{Drive, OpenedStore, open_slots};
+use storage_model::record::BucketId;
+use storage_model::version::{Origin, VersionId};
+use storage_object::{Collector, Conditions, Healer, NewObject, Objects, Versioning};
 
 /// So many that the newest rows, which are only in memory, hardly matter.
 const VERSIONS: usize = 12_000;

@@ -8,21 +8,21 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::interface::{
+use storage_core::clock::SystemClock;
+use storage_drive::interface::{
     DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource, StoreDrive,
 };
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::drive::slot::{JoinPlan, SlotState};
-use storage_engine::drive::{
+use storage_drive::memory::MemoryDrive;
+use storage_drive::slot::{JoinPlan, SlotState};
+use storage_drive::{
     Count, DriveSlot, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError, to_drive,
 };
-use storage_engine::node::StoreNode;
-use storage_engine::object::{Collector, Error, Healer, NewObject, Objects, Versioning};
-use storage_engine::quorum::forget::DeletedVersion;
-use storage_engine::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use storage_engine::record::{BucketId, Record};
-use storage_engine::version::{Ballot, Hlc, Origin, VersionId};
+use storage_model::quorum::forget::DeletedVersion;
+use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Ballot, Hlc, Origin, VersionId};
+use storage_node::StoreNode;
+use storage_object::{Collector, Error, Healer, NewObject, Objects, Versioning};
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@ use super::*;
 use crate::harness::pair::put;
 use futures::future::join_all;
 use std::collections::BTreeSet;
-use storage_engine::access::action::ADMIN;
+use storage_core::access::action::ADMIN;
 
 struct Case {
     actions: Vec<String>,

@@ -1,6 +1,6 @@
 //! Tests the store's queue of commands, with a simulated clock.
 use std::time::Duration;
-use storage_engine::s3::admin::relay::{Relay, RelayError, Reply};
+use storage_s3::admin::relay::{Relay, RelayError, Reply};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 

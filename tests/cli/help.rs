@@ -4,7 +4,7 @@ use super::{isthmus, stderr};
 #[test]
 fn help_lists_each_visible_command_once_under_a_heading() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let cli = isthmus::cli::command();
+    let cli = isthmus_cli::command();
     let help = String::from_utf8(isthmus(dir.path(), &["--help"]).stdout).expect("UTF-8");
     assert!(help.contains("\nManage access:\n  user ") && help.contains("-s, --site"), "{help}");
     for command in cli.get_subcommands() {

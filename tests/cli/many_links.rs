@@ -1,7 +1,7 @@
 //! Tests that the commands stay readable at a site with many links, against a socket that serves a fixed report.
 use crate::harness::{async_command, ended};
 use axum::routing::get;
-use isthmus::report::{BlockedIncoming, ConditionReport, LinkReport, PeerReport, SiteReport};
+use isthmus_report::{BlockedIncoming, ConditionReport, LinkReport, PeerReport, SiteReport};
 
 const LINKS: usize = 400;
 

@@ -2,7 +2,7 @@
 use crate::harness::{async_command, text};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use isthmus::report::{PeerReport, SiteReport, StoreReport};
+use isthmus_report::{PeerReport, SiteReport, StoreReport};
 
 /// Returns the output for a site that answers every request but those for its health and migrations with this status.
 async fn run(others: StatusCode, command: &str) -> String {

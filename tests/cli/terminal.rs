@@ -1,10 +1,10 @@
 //! Text from users and peers stays text in the output of every command.
 use super::isthmus;
 use crate::source_dirs;
-use isthmus::drill::Plan;
-use isthmus::drill::report::{Report, Verdict};
-use isthmus::report::answer::{ConflictReport, DeleteReport, Explained, RowReport, VersionRow};
-use isthmus::report::{
+use isthmus_drill::Plan;
+use isthmus_drill::report::{Report, Verdict};
+use isthmus_report::answer::{ConflictReport, DeleteReport, Explained, RowReport, VersionRow};
+use isthmus_report::{
     ConsumerReport, DriveReport, LinkReport, LinkVerify, PeerReport, ProblemReport, Sample, SiteReport, StoreReport,
     VerifyReport,
 };

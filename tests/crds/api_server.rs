@@ -3,7 +3,7 @@
 //! everything else is a dry run.
 use super::cases::{Case, cases, good};
 use crate::kube::environment;
-use isthmus::rule::resource::crd;
+use isthmus_rule::resource::crd;
 use kube::Client;
 use kube::api::{Api, DynamicObject, Patch, PatchParams, PostParams};
 use kube::core::{ApiResource, GroupVersionKind};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -3,15 +3,15 @@ use crate::harness::servers::*;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{ObjectLockLegalHold, ObjectLockLegalHoldStatus};
 use futures::{StreamExt, TryStreamExt};
-use isthmus::journal::{self, Journal};
-use isthmus::store::external::events::EventSettings;
-use isthmus::store::external::{Depth, ExternalStore, Problem, Purpose, Settings, is_provisional};
-use isthmus::store::s3::rest::Rest;
-use isthmus::store::{Cursor, Error, Interest};
+use isthmus_backend::external::events::EventSettings;
+use isthmus_backend::external::{Depth, ExternalStore, Problem, Purpose, Settings, is_provisional};
+use isthmus_backend::s3::rest::Rest;
+use isthmus_backend::{Cursor, Error, Interest};
+use isthmus_journal::Journal;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::{Clock, ManualClock, SystemClock};
-use storage_engine::version::{Birth, Origin, Version, VersionId};
+use storage_core::clock::{Clock, ManualClock, SystemClock};
+use storage_model::version::{Birth, Origin, Version, VersionId};
 
 /// A bucket that a client writes directly, and that the catalog reads through a proxy.
 struct Fixture {
@@ -31,7 +31,8 @@ impl Fixture {
         create.set_object_lock_enabled_for_bucket(has_lock.then_some(true)).send().await.unwrap();
         let proxy = Proxy::start(endpoint).await;
         let dir = tempfile::tempdir().unwrap();
-        let journal = journal::open(&journal::Settings::Sqlite(dir.path().join("journal"))).await.unwrap();
+        let journal =
+            isthmus_journal::open(&isthmus_journal::Settings::Sqlite(dir.path().join("journal"))).await.unwrap();
         let rest = Rest::new(&proxy.endpoint.settings()).await.unwrap();
         let settings =
             Settings { rest, dialect: None, scan_interval: Duration::from_secs(3600), events: EventSettings::Listen };
@@ -86,7 +87,7 @@ fn open(settings: Settings, journal: &Arc<dyn Journal>, clock: Arc<dyn Clock>) -
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn a_peer_hears_only_of_changed_buckets_until_the_replicator_restarts() {
-    use isthmus::store::Store;
+    use isthmus_backend::compat::Store;
     let minio = Minio::start().await.expect("MinIO is installed");
     let f = Fixture::new(&minio.endpoint, false).await;
     f.store.forget_settings("earlier");

@@ -2,8 +2,8 @@
 use crate::harness::rng::Rng;
 use crate::harness::servers::*;
 use hyper::Method;
-use isthmus::store::external::events::{EventSettings, Events, Hint, HintKind, Hints, router};
-use isthmus::store::s3::rest::Rest;
+use isthmus_backend::external::events::{EventSettings, Events, Hint, HintKind, Hints, router};
+use isthmus_backend::s3::rest::Rest;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

@@ -7,16 +7,17 @@ mod fake;
 use crate::harness::rng::Rng;
 use anyhow::{Result, bail, ensure};
 use fake::{BUCKET, Fake, Fault, Kind, Stored};
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::link::{self, to_send};
-use isthmus::store::external::events::EventSettings;
-use isthmus::store::external::{Depth, ExternalStore, Purpose, Settings};
-use isthmus::store::s3::rest::Rest;
-use isthmus::store::{Applied, Cursor, Store};
+use isthmus_backend::compat::Store;
+use isthmus_backend::external::events::EventSettings;
+use isthmus_backend::external::{Depth, ExternalStore, Purpose, Settings};
+use isthmus_backend::s3::rest::Rest;
+use isthmus_backend::{Applied, Cursor};
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_link::to_send;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use storage_engine::clock::{Clock, ManualClock};
-use storage_engine::version::{Origin, VersionId};
+use storage_core::clock::{Clock, ManualClock};
+use storage_model::version::{Origin, VersionId};
 
 const KINDS: [Kind; 4] = [Kind::Aws, Kind::CephPlain, Kind::CephSystem, Kind::Minio];
 const KEYS: [&str; 2] = ["a", "b"];
@@ -92,8 +93,8 @@ impl Site {
     }
 }
 
-fn link_settings(from: &Origin, to: &Origin) -> link::Settings {
-    link::Settings {
+fn link_settings(from: &Origin, to: &Origin) -> isthmus_link::Settings {
+    isthmus_link::Settings {
         prefix: String::new(),
         tags: Default::default(),
         own_origin: from.clone(),
@@ -353,7 +354,7 @@ fn two_sites_converge_without_loops_duplicates_or_losses() {
 #[test]
 #[ignore = "slow"]
 fn the_simulation_finds_injected_bugs() {
-    use isthmus::link::planted::{Planted, plant};
+    use isthmus_link::planted::{Planted, plant};
     for bug in [Planted::IntentNotSaved, Planted::LateVersionStaysCurrent, Planted::RacingWriteUnseen] {
         plant(Some(bug));
         let seed = (0..64).map(|run| run * 4).find(|seed| run(*seed).is_err());

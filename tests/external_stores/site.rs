@@ -18,7 +18,7 @@ use pair::Pair;
 use std::cell::Cell;
 use std::fs;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use test_support::postgres;
 
 #[tokio::test]

@@ -6,21 +6,22 @@ use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt, StreamExt};
 use hyper::Method;
-use isthmus::journal::memory::MemoryJournal;
-use isthmus::store::external::events::EventSettings;
-use isthmus::store::external::{Depth, ExternalStore, Purpose, Settings};
-use isthmus::store::s3::rest::Rest;
-use isthmus::store::{Applied, Error, ProvisionRequest, Provisioning, Store};
+use isthmus_backend::compat::{Provisioning, Store};
+use isthmus_backend::external::events::EventSettings;
+use isthmus_backend::external::{Depth, ExternalStore, Purpose, Settings};
+use isthmus_backend::s3::rest::Rest;
+use isthmus_backend::{Applied, Error, ProvisionRequest};
+use isthmus_journal::memory::MemoryJournal;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::object::site_roles::{Consent, Event, Request};
-use storage_engine::s3::provision::settings::{BucketChange, BucketSettings, RetentionSetting};
-use storage_engine::version::guard::{Retention, RetentionMode};
-use storage_engine::version::{
+use storage_core::clock::{Clock, SystemClock};
+use storage_model::version::guard::{Retention, RetentionMode};
+use storage_model::version::{
     Birth, Guards, Hlc, Order, Origin, Part, Purges, Stamp, Tags, Version, VersionId, VersionKind,
 };
+use storage_object::site_roles::{Consent, Event, Request};
+use storage_s3::provision::settings::{BucketChange, BucketSettings, RetentionSetting};
 
 const PART_BYTES: usize = 5 << 20;
 
@@ -31,7 +32,7 @@ fn stamp(seconds: i64) -> Stamp {
 
 fn marker(key: &str, seconds: i64) -> Version {
     let Stamp { hlc, origin, .. } = stamp(seconds);
-    let version_id = VersionId::from_uuid(storage_engine::entropy::id());
+    let version_id = VersionId::from_uuid(storage_drive::entropy::id());
     let birth = Birth::blank(Order { hlc, origin, version_id }, VersionKind::DeleteMarker);
     Version { birth: Some(birth), ..Version::blank(key, version_id) }
 }

@@ -344,7 +344,7 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
         assert_eq!((link.state.as_str(), link.parked_versions), (state, 0), "{rule}");
         assert_eq!(link.conditions.iter().any(|c| c.reason == reason && c.holds), state == "blocked", "{link:?}");
         let explained: serde_json::Value =
-            isthmus::cli::socket::get(&fra.socket(), &format!("/explain?bucket=orders&key={rule}/key"))
+            isthmus_cli::shared::socket::get(&fra.socket(), &format!("/explain?bucket=orders&key={rule}/key"))
                 .await
                 .expect("explain");
         assert!(explained.to_string().contains(reason), "{rule}: {explained}");

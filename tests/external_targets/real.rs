@@ -8,8 +8,8 @@ use crate::harness::Site;
 use crate::harness::endpoint::{Endpoint, purge, put, put_parts, read};
 use crate::harness::servers::{Minio, ceph};
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
-use isthmus::report::LinkReport;
-use isthmus::store::s3::Dialect;
+use isthmus_backend::s3::Dialect;
+use isthmus_report::LinkReport;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use std::path::Path;
 async fn sending(dir: &Path, endpoint: &Endpoint) -> (Site, String) {
     let there = endpoint.client().await;
     // The gateway outlives a run of the tests.
-    let bucket = format!("archive-{}", storage_engine::entropy::id().as_simple());
+    let bucket = format!("archive-{}", storage_drive::entropy::id().as_simple());
     let bucket = bucket.as_str();
     there.create_bucket().bucket(bucket).send().await.expect("make the bucket");
     let enabled = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();

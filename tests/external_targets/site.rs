@@ -4,9 +4,9 @@ use crate::harness::files::{self, API};
 use crate::harness::{self, Process, Site};
 use crate::wait;
 use anyhow::Context;
-use isthmus::certificate;
-use isthmus::cli::status;
-use isthmus::report::LinkReport;
+use isthmus_cli::status;
+use isthmus_report::LinkReport;
+use isthmus_support::certificate;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -100,7 +100,7 @@ impl Site {
 
     /// Waits until a rule's link has nothing left to send, by a measurement that began after the call.
     pub async fn drained(&self, rule: &str) {
-        use storage_engine::clock::{Clock, SystemClock};
+        use storage_core::clock::{Clock, SystemClock};
         let since = SystemClock.now_millis() + 600;
         self.shows(rule, "it does not drain", |l| {
             l.measured_at > since && l.backlog_versions == Some(0) && l.retry_versions == 0 && l.parked_versions == 0

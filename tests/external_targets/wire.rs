@@ -10,11 +10,11 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use isthmus::store::s3::send::PutOptions;
-use isthmus::store::s3::{Dialect, probe};
+use isthmus_backend::s3::send::PutOptions;
+use isthmus_backend::s3::{Dialect, probe};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use storage_engine::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
+use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
 use tokio::net::TcpListener;
 
 /// Which id of the query or headers it keeps.
@@ -426,7 +426,8 @@ async fn a_target_that_drops_metadata_or_whose_credentials_end_stops_its_own_lin
         let link = fra.stopped_by(rule, reason).await;
         assert!(link.state == "blocked" && link.conditions.iter().all(|c| c.reason == reason && c.holds), "{link:?}");
         let asked = format!("/explain?bucket=orders&key={rule}/key");
-        let explained: serde_json::Value = isthmus::cli::socket::get(&fra.socket(), &asked).await.expect("explain");
+        let explained: serde_json::Value =
+            isthmus_cli::shared::socket::get(&fra.socket(), &asked).await.expect("explain");
         assert!(explained.to_string().contains(reason), "{rule}: {explained}");
     }
     fra.drained("good").await;

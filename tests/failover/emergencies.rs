@@ -71,7 +71,7 @@ async fn a_site_that_is_behind_denies_no_key_even_after_its_peer_has_stopped() {
     prepare(fra, ams, "").await;
     ams.kill().await;
     for number in 0..4 {
-        let data = Vec::from_iter((0..1 << 16).flat_map(|_| storage_engine::entropy::id().into_bytes()));
+        let data = Vec::from_iter((0..1 << 16).flat_map(|_| storage_drive::entropy::id().into_bytes()));
         fra.s3.put_object().bucket(BUCKET).key(format!("large-{number}")).body(data.into()).send().await.unwrap();
     }
     ams.start().await;
@@ -225,7 +225,7 @@ async fn a_switch_completes_although_a_client_writes_faster_than_the_link_sends(
         let mut written = Vec::new();
         while !stop.is_cancelled() {
             let key = format!("{:04}", written.len());
-            let data = Vec::from_iter((0..1 << 12).flat_map(|_| storage_engine::entropy::id().into_bytes()));
+            let data = Vec::from_iter((0..1 << 12).flat_map(|_| storage_drive::entropy::id().into_bytes()));
             let put = once(fra).put_object().bucket(BUCKET).key(&key).body(data.into()).send();
             let (put, ()) = tokio::join!(put, tokio::time::sleep(std::time::Duration::from_millis(500)));
             written.extend(put.is_ok().then_some(key));

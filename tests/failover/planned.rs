@@ -24,7 +24,7 @@ async fn switch_under_load(sites: [&Site; 2], switches: usize) -> (Vec<Duration>
         let (mut at, mut last, mut longest) = (0, Instant::now(), Duration::ZERO);
         let mut previous: Option<(usize, String)> = None;
         while !is_done.get() {
-            let key = format!("key-{}", storage_engine::entropy::id());
+            let key = format!("key-{}", storage_drive::entropy::id());
             if !try_put(&clients[at], &key).await {
                 at = 1 - at;
                 continue;

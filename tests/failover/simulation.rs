@@ -1,7 +1,7 @@
 //! Runs the real state machine of failover groups at two to four sites, with kills, wiped sites, rival switches, skewed clocks,
 //! and messages that are lost, repeated or late. Each seed gives one run.
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::object::site_roles::{Consent, Event, Group, Patterns, Plan, Role, Switch};
+use storage_object::site_roles::{Consent, Event, Group, Patterns, Plan, Role, Switch};
 
 const NAMES: [&str; 4] = ["fra", "ams", "waw", "nyc"];
 const STEPS: usize = 600;

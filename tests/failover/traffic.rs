@@ -6,7 +6,7 @@ use crate::wait;
 use anyhow::ensure;
 use serde_json::{Value as Json, json};
 use std::path::Path;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 const BUCKET: &str = "media";
 
@@ -73,7 +73,7 @@ async fn set_rule(from: &Site, to: &Site, mut spec: Json) {
 /// Writes more than a rule with a limit of 64Ki sends in a minute.
 async fn write_backlog(site: &Site) {
     for number in 0..8 {
-        let data = Vec::from_iter((0..1 << 16).flat_map(|_| storage_engine::entropy::id().into_bytes()));
+        let data = Vec::from_iter((0..1 << 16).flat_map(|_| storage_drive::entropy::id().into_bytes()));
         let put = site.s3.put_object().bucket(BUCKET).key(format!("{}/{number}", site.name));
         put.body(data.into()).send().await.expect("write an object");
     }

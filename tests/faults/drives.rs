@@ -10,7 +10,7 @@ use crate::harness::rng::Rng;
 use crate::harness::{self, Site};
 use crate::wait;
 use anyhow::ensure;
-use isthmus::report::DriveReport;
+use isthmus_report::DriveReport;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -12,7 +12,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use std::net::SocketAddr;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::task::JoinSet;
@@ -108,7 +108,7 @@ async fn metric(site: &Site, name: &str) -> f64 {
 #[ignore = "release: 2,000 connections"]
 async fn two_thousand_stalled_requests_take_less_than_512_mib_and_starve_nobody() {
     let _core = cores::reserve().await;
-    storage_engine::drive::descriptors::raise_limit();
+    storage_drive::descriptors::raise_limit();
     let fleet = Fleet::write(&["fra"], 4).await;
     let site = &fleet.sites[0];
     // The budget is stated, because the default depends on the cgroup that the test runs in.

@@ -8,13 +8,13 @@ use crate::integrations::events::until;
 use crate::operations::commands::ended;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use isthmus::report::lost::LostReport;
-use isthmus::store::Pieces;
-use isthmus::store::bundled::BundledStore;
+use isthmus_backend::Pieces;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_report::lost::LostReport;
 use serde_json::json;
 use std::fs;
-use storage_engine::object::{BodyClaims, NewObject};
-use storage_engine::seal::CustomerKey;
+use storage_core::seal::CustomerKey;
+use storage_object::{BodyClaims, NewObject};
 
 const DRIVES: usize = 4;
 

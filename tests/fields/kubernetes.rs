@@ -12,7 +12,7 @@ use anyhow::Context;
 use axum::body::Bytes;
 use axum::http::{Method, Request, Uri};
 use http_body_util::BodyExt;
-use isthmus::certificate::spiffe_id;
+use isthmus_support::certificate::spiffe_id;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use test_support::api_server::{Mock, specs};
@@ -264,7 +264,7 @@ async fn a_drill_writes_its_workload_until_it_is_aborted_and_is_deleted_after_it
     let writes = async || {
         let buckets = client.list_buckets().send().await.ok()?.buckets?;
         let canary =
-            buckets.into_iter().filter_map(|bucket| bucket.name).find(|name| isthmus::drill::is_canary(name))?;
+            buckets.into_iter().filter_map(|bucket| bucket.name).find(|name| isthmus_drill::is_canary(name))?;
         client.list_object_versions().bucket(canary).prefix("writes/").send().await.ok()
     };
     let has_written =

@@ -6,7 +6,7 @@ use crate::harness::fleet::{BUCKET, Fleet};
 use crate::kube::control_plane::{ADMIN, ControlPlane};
 use crate::wait;
 use futures::StreamExt;
-use isthmus::rule::watch_kube::cluster::{Cluster, LEASE, Settings};
+use isthmus_rule::watch_kube::cluster::{Cluster, LEASE, Settings};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use serde_json::{Value as Json, json};

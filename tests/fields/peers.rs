@@ -4,7 +4,7 @@ use crate::harness::Site;
 use crate::harness::fleet::shape::Shape;
 use crate::harness::fleet::{ACCESS_KEY, BUCKET, Fleet, SECRET_KEY, TRUST_DOMAIN};
 use crate::integrations::events::until;
-use isthmus::certificate;
+use isthmus_support::certificate;
 use serde_json::json;
 use std::cell::RefCell;
 use std::fs;

@@ -3,7 +3,7 @@
 use super::recorder::{Recorder, acceptor, read_bytes};
 use crate::wait::until_within;
 use futures::FutureExt;
-use isthmus::{certificate, config, journal};
+use isthmus_support::certificate;
 use serde_json::{Value as Json, json};
 use sqlx::Connection;
 use std::fs;
@@ -14,9 +14,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The journal settings of a configuration file in `dir` with this `journal.postgres` section.
-fn settings(dir: &Path, postgres: Json) -> journal::Settings {
+fn settings(dir: &Path, postgres: Json) -> isthmus_journal::Settings {
     let text = json!({"store": {"drives": ["d"]}, "journal": {"postgres": postgres}}).to_string();
-    config::site_text(&dir.join("site.yaml"), &text).expect("a valid configuration").replicator.journal
+    isthmus_config::compat::site_text(&dir.join("site.yaml"), &text).expect("a valid configuration").replicator.journal
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn tls_and_ca_file_decide_which_server_is_trusted() {
         let connected =
             until_within("the journal connects", Duration::from_secs(60), async || outcomes.has(&["client"]));
         // The stand-in is not a database, so opening never succeeds; only the handshake matters.
-        let opening = journal::open(&settings).then(|_| std::future::pending());
+        let opening = isthmus_journal::open(&settings).then(|_| std::future::pending());
         tokio::select! {
             () = connected => {}
             () = opening => {}
@@ -75,7 +75,7 @@ async fn tls_and_ca_file_decide_which_server_is_trusted() {
 async fn connections_max_limits_the_connections_to_the_database() {
     let server = postgres::Server::start(&[]).await.expect("start PostgreSQL");
     let settings = settings(Path::new(""), json!({"url_file": server.url_file(), "connections_max": 3}));
-    let journal = journal::open(&settings).await.expect("open the journal");
+    let journal = isthmus_journal::open(&settings).await.expect("open the journal");
     futures::future::try_join_all((0..200).map(|_| journal.verb_states())).await.expect("read concurrently");
     let mut observer = sqlx::PgConnection::connect(&server.url()).await.expect("connect to the database");
     // The pool keeps its connections open. Those that `open` used for migrations may take a moment to end.

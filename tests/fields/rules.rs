@@ -7,10 +7,10 @@ use crate::integrations::events::until;
 use aws_sdk_s3::Client;
 use bytes::Bytes;
 use futures::future::join_all;
-use isthmus::report::LinkReport;
+use isthmus_report::LinkReport;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio::time::Instant;
 
 /// What the peer holds with the default rule and grant, after the writes of [`write_and_delete`].

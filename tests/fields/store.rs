@@ -9,7 +9,7 @@ use aws_sdk_s3::config::Credentials;
 use aws_sdk_s3::types::ObjectOwnership;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -5,8 +5,8 @@ use serde_json::json;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
-use storage_engine::worker::{Worker, Workers};
+use storage_core::clock::SystemClock;
+use storage_core::worker::{Worker, Workers};
 use tokio_util::sync::CancellationToken;
 
 const PANICKING: &str = "ISTHMUS_TEST_PANICKING_WORKER";
@@ -26,7 +26,7 @@ async fn crash(layout: Layout, worker: &str, reason: &str) {
     site.spawn_all();
     let record = process.config().with_added_extension("crashed");
     let remedy = format!("delete {}", record.display());
-    let is_reported = |report: &isthmus::report::SiteReport| {
+    let is_reported = |report: &isthmus_report::SiteReport| {
         report.reasons().iter().any(|it| it.word == reason && it.message.contains(&remedy))
     };
     site.until_status("the crash is reported", is_reported).await;

@@ -6,7 +6,7 @@ use super::sites::Sites;
 use super::synchronous::change_and_check_the_peer;
 use crate::harness::cores;
 use crate::harness::{Layout, Site};
-use isthmus::report::guarantee::PEER_TOO_OLD;
+use isthmus_report::guarantee::PEER_TOO_OLD;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,9 +3,9 @@ use super::s3::{BUCKET, content};
 use super::sites::{ROUND_TRIP, Sites};
 use super::{both_options, decided_by};
 use crate::harness::Site;
-use isthmus::cli::socket;
-use isthmus::drill::report::{Report, Verdict};
-use isthmus::report::answer::ConflictReport;
+use isthmus_cli::shared::socket;
+use isthmus_drill::report::{Report, Verdict};
+use isthmus_report::answer::ConflictReport;
 use serde_json::json;
 use test_support::latency::LineState;
 

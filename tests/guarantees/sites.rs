@@ -5,9 +5,9 @@
 use super::s3::{self, BUCKET, SECRET_KEY, WRITER};
 use crate::harness::files::{self, Scratch};
 use crate::harness::{Layout, Process, Site, free_ports, local};
-use isthmus::certificate;
-use isthmus::report::SiteReport;
-use isthmus::report::guarantee::{GuaranteeReport, OptionState};
+use isthmus_report::SiteReport;
+use isthmus_report::guarantee::{GuaranteeReport, OptionState};
+use isthmus_support::certificate;
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;

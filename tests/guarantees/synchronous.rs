@@ -5,7 +5,7 @@ use super::sites::{ROUND_TRIP, Sites};
 use super::synchronous;
 use crate::harness::{Layout, Site};
 use aws_sdk_s3::types::{Delete, ObjectIdentifier, ObjectLockLegalHold, ObjectLockLegalHoldStatus, Tag, Tagging};
-use isthmus::report::guarantee::{ASYNCHRONOUS, AVAILABLE};
+use isthmus_report::guarantee::{ASYNCHRONOUS, AVAILABLE};
 use std::time::Duration;
 use test_support::latency::LineState;
 use tokio::time::Instant;

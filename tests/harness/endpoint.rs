@@ -4,8 +4,8 @@ use aws_sdk_s3::config::RequestChecksumCalculation;
 use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::primitives::ByteStream;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart, Tag, Tagging};
-use isthmus::store::s3::Identity;
-use isthmus::store::s3::connect::{self, Keys};
+use isthmus_backend::s3::Identity;
+use isthmus_backend::s3::connect::{self, Keys};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -13,14 +13,14 @@ use crate::harness::fleet::proxy::{Fault, Proxy};
 use crate::harness::fleet::s3::S3;
 use crate::harness::fleet::shape::Shape;
 use crate::harness::{Process, Site, free_ports};
-use isthmus::certificate;
-use isthmus::cli::status;
-use isthmus::report::SiteReport;
+use isthmus_cli::status;
+use isthmus_report::SiteReport;
+use isthmus_support::certificate;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio::time::Instant;
 
 pub const BUCKET: &str = "orders";

@@ -2,8 +2,9 @@
 use super::{http, tail};
 use crate::wait;
 use anyhow::{Result, ensure};
-use isthmus::cli::{socket, status};
-use isthmus::report::SiteReport;
+use isthmus_cli::shared::socket;
+use isthmus_cli::status;
+use isthmus_report::SiteReport;
 use std::fs;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};

@@ -11,7 +11,7 @@ use crate::wait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{BucketVersioningStatus, VersioningConfiguration};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use isthmus::store::s3::rest::Rest;
+use isthmus_backend::s3::rest::Rest;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use tokio::process::Child;
@@ -102,7 +102,7 @@ fn user_of(url: String, access_key: &str) -> Endpoint {
 
 /// Returns a bucket name that no other run uses.
 pub fn unique(prefix: &str) -> String {
-    format!("{prefix}-{}", &storage_engine::entropy::id().as_simple().to_string()[20..])
+    format!("{prefix}-{}", &storage_drive::entropy::id().as_simple().to_string()[20..])
 }
 
 /// Creates a bucket with versioning enabled.

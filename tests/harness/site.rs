@@ -6,7 +6,7 @@ use crate::wait;
 use anyhow::{Result, ensure};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
-use isthmus::cli::status;
+use isthmus_cli::status;
 use serde_json::Value as Json;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 use super::Site;
 use super::mesh::Sites;
 use anyhow::ensure;
-use isthmus::cli::socket;
+use isthmus_cli::shared::socket;
 use isthmus_report::failover::GroupReport;
 
 impl Site {

@@ -14,7 +14,7 @@ use crate::integrations::events::{configuration, until};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use isthmus::cli::status;
+use isthmus_cli::status;
 use std::path::{Path, PathBuf};
 
 /// The path of something that `just services` installs.

@@ -2,7 +2,7 @@
 use super::environment;
 use crate::wait;
 use anyhow::ensure;
-use isthmus::rule::resource::crd;
+use isthmus_rule::resource::crd;
 use kube::Client;
 use kube::api::{Api as Objects, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use kube::config::Kubeconfig;

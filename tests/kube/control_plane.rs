@@ -5,7 +5,7 @@ use crate::harness::free_ports;
 use crate::wait;
 use anyhow::{Result, ensure};
 use http_body_util::BodyExt;
-use isthmus::rule::resource::{API_VERSION, crd};
+use isthmus_rule::resource::{API_VERSION, crd};
 use kube::Client;
 use kube::client::Body;
 use kube::core::{ApiResource, GroupVersionKind};

@@ -58,7 +58,7 @@ impl Fleet {
         let mut sites = Vec::new();
         for (name, api) in names.iter().copied().zip(apis.iter().cycle()) {
             let way = proxy(&api.address, cut.clone());
-            let namespace = format!("isthmus-e2e-{}-{name}", storage_engine::entropy::id().as_simple());
+            let namespace = format!("isthmus-e2e-{}-{name}", storage_drive::entropy::id().as_simple());
             let dir = root.path().join(name);
             fs::create_dir_all(&dir).expect("make a directory");
             let process = Process::of_config("site", &dir.join("site.yaml")).with_deadline(TIMEOUT);

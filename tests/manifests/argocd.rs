@@ -3,7 +3,7 @@ use super::{list, parse, root};
 use crate::fields::kubernetes::{until_reason, watch_api_server};
 use crate::harness::fleet::{BUCKET, Fleet};
 use crate::integrations::events::until;
-use isthmus::rule::resource::crd;
+use isthmus_rule::resource::crd;
 use serde_json::{Value as Json, json};
 use std::process::Command;
 use test_support::api_server::specs;

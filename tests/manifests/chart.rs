@@ -7,9 +7,9 @@ mod values;
 
 use super::{list, parse, root, texts, tool};
 use clap::Parser;
-use isthmus::cli::Cli;
-use isthmus::document;
-use isthmus::rule::judge::judge;
+use isthmus_cli::Cli;
+use isthmus_rule::compat::judge;
+use isthmus_support::document;
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;
@@ -173,7 +173,7 @@ fn an_uninstall_keeps_all_state_and_deletes_nothing_with_a_finalizer() {
         assert_eq!(object["metadata"]["annotations"]["helm.sh/resource-policy"], "keep", "{}", object["metadata"]);
     }
     for object in &objects {
-        assert!(object["kind"] != "Namespace" && object["apiVersion"] != isthmus::rule::resource::API_VERSION);
+        assert!(object["kind"] != "Namespace" && object["apiVersion"] != isthmus_rule::resource::API_VERSION);
     }
 }
 
@@ -210,7 +210,8 @@ fn names_that_look_like_numbers_or_booleans_stay_text() {
         let file = |map: &str, key: &str| find(&objects, "ConfigMap", map)["data"][key].as_str().expect("a file");
 
         let text = file("isthmus-store-config", "store.yaml");
-        isthmus::config::store_text(Path::new("store.yaml"), text).unwrap_or_else(|wrong| panic!("{site}: {wrong:?}"));
+        isthmus_config::compat::store_text(Path::new("store.yaml"), text)
+            .unwrap_or_else(|wrong| panic!("{site}: {wrong:?}"));
         let config: Json = serde_json::from_str(text).expect("JSON");
         assert_eq!([&config["origin"], &config["store"]["region"]], [site; 2]);
         assert_eq!([&config["store"]["buckets"][0]["name"], &config["store"]["users"][1]["access_key"]], [name; 2]);

@@ -41,7 +41,7 @@ fn plugin(line: &str) -> Outcome {
 #[test]
 #[ignore = "slow"]
 fn every_command_reaches_the_pod_unchanged_and_returns_its_exit_code() {
-    let cli = isthmus::cli::command();
+    let cli = isthmus_cli::command();
     let mut queue = vec![(Vec::new(), &cli)];
     while let Some((path, command)) = queue.pop() {
         queue.extend(command.get_subcommands().map(|sub| ([&path[..], &[sub.get_name()]].concat(), sub)));

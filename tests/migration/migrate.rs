@@ -12,8 +12,8 @@ use crate::harness::servers::{self, Endpoint, Minio};
 use crate::wait;
 use anyhow::ensure;
 use aws_sdk_s3::Client;
-use isthmus::cli::socket;
-use isthmus::report::migration::{BucketMigration, MigrationReport};
+use isthmus_cli::shared::socket;
+use isthmus_report::migration::{BucketMigration, MigrationReport};
 use std::collections::BTreeMap;
 use tempfile::TempDir;
 

@@ -3,12 +3,13 @@ use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, Seen, ceph, moto, u
 use crate::migration::accounts::fixture::{
     Local, MASTER_KEY, SECRET, add_accounts, as_user, assert_findings, ok, rest, send,
 };
-use isthmus::migration::plan::{Plan, plan};
-use isthmus::migration::settings::{apply, check, read};
-use isthmus::store::s3::rest::Rest;
+use isthmus_backend::compat::{apply_settings as apply, check_settings as check};
+use isthmus_backend::migration::plan::{Plan, plan};
+use isthmus_backend::migration::settings::read;
+use isthmus_backend::s3::rest::Rest;
 use serde_json::json;
-use storage_engine::config::{EventReceiverSettings, ReceiverKind, Webhook};
-use storage_engine::object::{DocumentKind, Versioning};
+use storage_object::{DocumentKind, Versioning};
+use storage_services::config::{EventReceiverSettings, ReceiverKind, Webhook};
 
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>cost center</Key><Value>a+b=c</Value></Tag></TagSet></Tagging>";
 const QUOTA: &str = "PUT /minio/admin/v3/set-bucket-quota?bucket=full";
@@ -241,7 +242,7 @@ async fn the_plan_counts_everything_names_each_problem_and_only_reads() {
 }
 
 /// Copies the settings that MinIO does not have. `actions` are added to a lifecycle rule.
-async fn copy_from_s3(endpoint: &Endpoint, actions: &str) -> Vec<isthmus::migration::Finding> {
+async fn copy_from_s3(endpoint: &Endpoint, actions: &str) -> Vec<isthmus_backend::migration::Finding> {
     let local = Local::start(|_| {}).await;
     let old = rest(endpoint).await;
     let bucket = unique("settings");

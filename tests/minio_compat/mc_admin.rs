@@ -166,7 +166,7 @@ async fn nobody_obtains_a_key_that_exceeds_their_own_credentials() {
 async fn reports_show_an_offline_drive_and_other_commands_name_their_equivalent() {
     let store = start(&[]).await;
     let mc = store.mc().expect("mc is installed");
-    assert!(!isthmus::migration::is_minio(&store.admin).await.unwrap());
+    assert!(!isthmus_backend::migration::is_minio(&store.admin).await.unwrap());
     mc.until("admin info s", &["7 B Used, 1 Bucket, 1 Object", "4 drives online, 0 drives offline"]).await;
     mc.until("stat s/box", &["7 B"]).await;
     mc.expect(&[

@@ -2,7 +2,7 @@
 use super::policy_meaning::guarded;
 use super::{Store, request, send};
 use crate::harness::servers::Endpoint;
-use isthmus::store::s3::rest::Rest;
+use isthmus_backend::s3::rest::Rest;
 use std::time::Duration;
 use tokio::process::Command;
 

@@ -2,8 +2,8 @@
 //! existing metrics.
 use crate::harness::isthmus;
 use crate::monitoring::{alerts, read, root};
-use isthmus::dashboard::grafana;
-use isthmus::telemetry::catalogue::{self, Described, Kind};
+use isthmus_telemetry::catalogue::{self, Described, Kind};
+use isthmus_telemetry::dashboard::grafana;
 use regex::Regex;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
 //! Checks the metrics catalogue against the registered metric names and the types and labels that processes export.
-use isthmus::telemetry::catalogue::{self, Described, Kind};
+use isthmus_telemetry::catalogue::{self, Described, Kind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What three sites without Kubernetes have no reason to show: an API server, S3 over TLS, a quota, a rule's promise, receivers

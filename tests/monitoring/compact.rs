@@ -2,18 +2,16 @@
 use super::catalogue::Held;
 use crate::fields::patch;
 use crate::harness::fleet::Fleet;
-use isthmus::link::{Op, Outcome, Reason};
-use isthmus::report::guarantee::{GuaranteeReport, OptionState};
-use isthmus::report::labels::LinkLabels;
-use isthmus::report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteReport, StoreReport};
-use isthmus::telemetry::metrics::{CONDITIONAL_CONFLICT, Metrics};
-use isthmus_report::SiteSnapshot;
+use isthmus_link::{Op, Outcome, Reason};
 use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
-use isthmus_telemetry::metrics::encode_with;
+use isthmus_report::guarantee::{GuaranteeReport, OptionState};
+use isthmus_report::labels::LinkLabels;
+use isthmus_report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteReport, SiteSnapshot, StoreReport};
+use isthmus_telemetry::metrics::{CONDITIONAL_CONFLICT, Metrics, encode_with};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_engine::clock::ManualClock;
+use storage_core::clock::ManualClock;
 
 const PUT: (Op, Outcome) = (Op::Put, Outcome::Applied);
 

@@ -11,7 +11,7 @@ const PACKAGES: &str = "target/grafana/node_modules";
 #[ignore = "needs Grafana's schema"]
 fn dashboards_match_the_schema_of_grafana_and_mistakes_do_not() {
     assert!(root().join(PACKAGES).is_dir(), "{PACKAGES} is missing; run `just tools`");
-    let mut files = isthmus::dashboard::grafana::files();
+    let mut files = isthmus_telemetry::dashboard::grafana::files();
     let original: Json = serde_json::from_str(&files[0].1).expect("JSON");
     let panels = original["panels"].as_array().expect("panels");
     let chart = panels.iter().position(|panel| panel["type"] == "timeseries").expect("a time series");

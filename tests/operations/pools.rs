@@ -17,8 +17,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::api::{PoolList, PoolReport};
-use storage_engine::object::pools::PoolState;
+use storage_api::{PoolList, PoolReport};
+use storage_object::pools::PoolState;
 
 const DEADLINE: Duration = Duration::from_secs(180);
 

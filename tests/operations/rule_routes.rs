@@ -1,11 +1,11 @@
 //! Tests `/rules` and `/resources` at a site whose resources are at a mock API server.
 use crate::fields::kubernetes::watch_api_server;
 use crate::harness::fleet::{BUCKET, Fleet};
-use isthmus::cli::socket::{self, Method};
-use isthmus::joining::{Documents, Objects};
-use isthmus::report::resources::{ResourceReport, RuleOutcome, RuleRequest};
-use isthmus::rule::refs::Refs;
-use isthmus::rule::watch_kube::cluster::Cluster;
+use isthmus_admin::setup::{Documents, Objects};
+use isthmus_cli::shared::socket::{self, Method};
+use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
+use isthmus_rule::refs::Refs;
+use isthmus_rule::watch_kube::cluster::Cluster;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use test_support::api_server::Mock;

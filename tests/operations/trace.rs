@@ -11,7 +11,7 @@ use aws_sdk_s3::types::{
 };
 use std::fs;
 use std::time::{Duration, Instant};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const KEY: &str = "a-key-that-nobody-shows";

@@ -4,10 +4,10 @@ use crate::harness::fleet::Fleet;
 use crate::harness::{Site, free_ports};
 use crate::integrations::events::until;
 use crate::operations::commands::ended;
-use isthmus::report::WorkersReport;
+use isthmus_report::WorkersReport;
 use serde_json::json;
 use std::fs;
-use storage_engine::worker::{WorkerState, WorkerStatus};
+use storage_core::worker::{WorkerState, WorkerStatus};
 
 /// Returns the command's exit code and report, or `None` if the process does not answer.
 async fn workers(site: &Site) -> Option<(i32, WorkersReport)> {

@@ -8,7 +8,7 @@ use crate::harness::{Layout, Site};
 use crate::wait;
 use aws_sdk_s3::types::{Delete, MetricsConfiguration, ObjectIdentifier, Tag, Tagging};
 use futures::{StreamExt, stream};
-use isthmus::cli::socket;
+use isthmus_cli::shared::socket;
 use isthmus_report::history::{PastFolder, Timeline};
 use isthmus_report::restore::{RestoreReport, RestoreState};
 use serde_json::{Value as Json, json};

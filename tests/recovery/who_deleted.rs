@@ -7,7 +7,7 @@ use crate::harness::{Layout, Site};
 use aws_sdk_s3::types::{Delete, ObjectIdentifier};
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 /// Creates the user ann, and returns her access key and her client at `site`.
 async fn ann(site: &Site) -> (String, aws_sdk_s3::Client) {

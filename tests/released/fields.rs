@@ -6,8 +6,8 @@ mod no_effect;
 mod settings;
 mod template;
 
-use isthmus::config::Role;
-use isthmus::rule::resource::{crd, spec_schema};
+use isthmus_config::Role;
+use isthmus_rule::resource::{crd, spec_schema};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,16 +1,17 @@
 //! Joins two sites that a program has assembled from the released types.
 use crate::harness::http;
 use crate::wait;
-use isthmus::joining::{self, Joining};
-use isthmus::journal::{Journal, memory::MemoryJournal};
-use isthmus::peer::server::{Server, Settings};
-use isthmus::rule::refs::Refs;
-use isthmus::rule::watch_directory::{self, Snapshot};
-use isthmus::store::bundled::BundledStore;
+use isthmus_admin::setup::compat::Joining;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_journal::Journal;
+use isthmus_journal::memory::MemoryJournal;
+use isthmus_peer::server::{Server, Settings};
+use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::refs::Refs;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use storage_engine::clock::SystemClock;
-use storage_engine::identity::{Identity, IdentityFiles};
+use storage_core::clock::SystemClock;
+use storage_core::identity::{Identity, IdentityFiles};
 use test_support::pair::{Folder, claims, document, objects, shared};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
@@ -30,9 +31,16 @@ async fn start(folder: &Folder, site: &str) -> (SocketAddr, watch::Receiver<Snap
     let (root, dir) = (folder.0.path(), folder.of(site));
     std::fs::create_dir(&dir).unwrap();
     folder.write(site, "site.yaml", &document("Site", site, &spec));
-    let (first, written) = (watch_directory::read(&dir, None), Arc::new(Notify::new()));
+    let (first, written) = (isthmus_rule::compat::snapshot::read(&dir, None), Arc::new(Notify::new()));
     let (sender, rules) = watch::channel(first.snapshot.clone());
-    tokio::spawn(watch_directory::watch(dir.clone(), None, first, sender, written.clone(), CancellationToken::new()));
+    tokio::spawn(isthmus_rule::compat::snapshot::watch(
+        dir.clone(),
+        None,
+        first,
+        sender,
+        written.clone(),
+        CancellationToken::new(),
+    ));
 
     let (store, journal): (_, Arc<dyn Journal>) =
         (Arc::new(BundledStore(objects(site))), Arc::new(MemoryJournal::default()));
@@ -43,7 +51,7 @@ async fn start(folder: &Folder, site: &str) -> (SocketAddr, watch::Receiver<Snap
     let identity = Arc::new(Identity::load(IdentityFiles::in_folder(&root.join("secrets").join(site))).await.unwrap());
     let joining = Arc::new(Joining {
         site: site.into(),
-        documents: Arc::new(joining::Folder { rules: dir, refs: root.into(), written }),
+        documents: Arc::new(isthmus_admin::setup::Folder { rules: dir, refs: root.into(), written }),
         invitations: root.join(format!("{site}-invitations")),
         rules: rules.clone(),
         refs: Refs::new(root),
@@ -69,7 +77,7 @@ async fn start(folder: &Folder, site: &str) -> (SocketAddr, watch::Receiver<Snap
     };
     tokio::spawn(Arc::new(server).run(peers, TaskTracker::new(), CancellationToken::new()));
     let address = admin.local_addr().unwrap();
-    tokio::spawn(axum::serve(admin, joining::requests::routes(joining)).into_future());
+    tokio::spawn(axum::serve(admin, isthmus_admin::setup::compat::routes(joining)).into_future());
     (address, rules)
 }
 
@@ -79,7 +87,7 @@ async fn sites_that_are_built_from_released_types_join() {
     let folder = Folder::new();
     let ((fra, at_fra), (ams, at_ams)) = (start(&folder, "fra").await, start(&folder, "ams").await);
     let invited = http::send(fra, "POST /invite?site=ams", "").await.unwrap();
-    let invited: joining::requests::Invited = serde_json::from_slice(&invited.body).unwrap();
+    let invited: isthmus_admin::setup::requests::Invited = serde_json::from_slice(&invited.body).unwrap();
     let joined = http::send(ams, &format!("POST /join?token={}", invited.token), "").await.unwrap();
     assert_eq!(joined.status, 200, "{}", joined.text());
     for (rules, peer) in [(at_fra, "ams"), (at_ams, "fra")] {

@@ -2,11 +2,11 @@
 use super::{LOGS, Life, World};
 use crate::wait::until;
 use futures::TryStreamExt;
-use isthmus::link::RetryRequest;
+use isthmus_link::RetryRequest;
 use isthmus_report::consistency::ReplicaState;
 use std::sync::atomic::Ordering::SeqCst;
-use storage_engine::object::{ListQuery, NewObject};
-use storage_engine::version::VersionId;
+use storage_model::version::VersionId;
+use storage_object::{ListQuery, NewObject};
 use test_support::pair::body;
 
 impl World {

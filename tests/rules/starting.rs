@@ -6,7 +6,7 @@ use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_replicator::sharing::site_sync::SiteSync;
 use isthmus_replicator::{Replicator, declare_loss};
 use std::sync::Arc;
-use storage_engine::object::{Error, Objects};
+use storage_object::{Error, Objects};
 use test_support::pair::{document, objects_with};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};

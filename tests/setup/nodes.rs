@@ -6,7 +6,7 @@ mod takeover;
 
 use super::{Site, arrives, files, isthmus, said, until};
 use crate::harness;
-use isthmus::setup::node::token::NodeToken;
+use isthmus_config::setup::node::token::NodeToken;
 use std::fs;
 use std::path::Path;
 
@@ -164,7 +164,7 @@ async fn a_token_sets_up_the_nodes_of_a_pool_that_was_added_to_the_configuration
     succeeds(dir, "store nodes --config 8/fra").await;
     let table = isthmus(dir, &["store", "nodes", "--config", "8/fra"]).stdout;
     assert!(String::from_utf8_lossy(&table).contains("3006,3007"));
-    assert_eq!(storage_engine::drive::folder::inspect(&dir.join("8/b")).unwrap().parity, 3);
+    assert_eq!(storage_drive::folder::inspect(&dir.join("8/b")).unwrap().parity, 3);
     put(&nodes[7], "key").await;
     assert_eq!(arrives(&nodes[1].s3, "key").await, b"key");
 }

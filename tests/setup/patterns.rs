@@ -2,7 +2,7 @@
 use super::until;
 use crate::harness::pair::{Pair, assert_contains, create, has, put, until_has};
 use aws_sdk_s3::types::VersioningConfiguration;
-use isthmus::setup::documents;
+use isthmus_config::setup::documents;
 use std::fs;
 
 const PEER: &str = "rules/peer-fra.yaml";

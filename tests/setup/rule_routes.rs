@@ -1,9 +1,9 @@
 //! Tests `/rules`, `/resources` and `/lag-history` at sites whose resources are files.
 use super::until;
 use crate::harness::pair::{Pair, assert_contains, create, is_versioned, last_command, until_has};
-use isthmus::cli::socket::{self, Method};
-use isthmus::joining::{Documents, Folder};
-use isthmus::report::resources::{LagHistory, ResourceReport, RuleOutcome, RuleRequest};
+use isthmus_admin::setup::{Documents, Folder};
+use isthmus_cli::shared::socket::{self, Method};
+use isthmus_report::resources::{LagHistory, ResourceReport, RuleOutcome, RuleRequest};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -130,7 +130,7 @@ async fn files_in_git_are_not_changed_at_either_site() {
 
 fn write_rule(dir: &Path, bucket: &str, comment: &str) {
     let name = format!("{bucket}-to-ams");
-    let rule = isthmus::setup::documents::rule(&name, "fra", bucket, "ams", false);
+    let rule = isthmus_config::setup::documents::rule(&name, "fra", bucket, "ams", false);
     fs::create_dir_all(dir).unwrap();
     fs::write(dir.join(name + ".yaml"), rule + comment).unwrap();
 }

@@ -9,10 +9,10 @@ use crate::mc::Mc;
 use crate::wait;
 use anyhow::ensure;
 use aws_sdk_s3::Client;
-use isthmus::cli::socket;
+use isthmus_cli::shared::socket;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
-use storage_engine::account::AccountAnswer;
+use storage_services::account::AccountAnswer;
 use tokio::process::Command;
 use tokio::time::Instant;
 

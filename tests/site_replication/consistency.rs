@@ -111,7 +111,8 @@ async fn the_charts_ordering_overrides_what_its_window_selects() {
     ] {
         let objects = chart::render("storage", &[values]);
         let file = &chart::find(&objects, "ConfigMap", "isthmus-replicator-config")["data"]["site.yaml"];
-        let mut spec = isthmus::document::parse(file.as_str().unwrap()).expect("YAML")[1].to_json()["spec"].clone();
+        let mut spec =
+            isthmus_support::document::parse(file.as_str().unwrap()).expect("YAML")[1].to_json()["spec"].clone();
         spec["siteRef"]["name"] = site.name.into();
         site.write_resource("SiteReplication", "recovery", spec);
         site.share(&[peer], json!({}));

@@ -5,7 +5,7 @@ use crate::harness::{Layout, Site};
 use crate::wait;
 use anyhow::ensure;
 use aws_sdk_s3::types::{Delete, ObjectIdentifier};
-use isthmus::report::site_replication::MemberState;
+use isthmus_report::site_replication::MemberState;
 use serde_json::json;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@ use crate::harness::mesh::Sites;
 use crate::harness::{Layout, Site};
 use crate::wait;
 use anyhow::ensure;
-use isthmus::report::received::Received;
+use isthmus_report::received::Received;
 use serde_json::{Value as Json, json};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 /// Starts `fra` and its archive, which both have the object `first` in each bucket.
 async fn archived(buckets: &[&str]) -> Sites {

@@ -3,7 +3,7 @@ use super::membership::{assert_says, command_in, join, text_of};
 use crate::harness::mesh::Sites;
 use crate::harness::{Layout, Site};
 use crate::wait;
-use isthmus::report::site_replication::MemberReport;
+use isthmus_report::site_replication::MemberReport;
 use std::fs;
 
 /// Stops a site and copies its directory.

@@ -14,7 +14,7 @@ const NAMESPACE: &str = "second";
 /// Gives the S3 endpoint a certificate of a new CA, and returns that CA.
 fn issue_certificate(site: &Site) -> String {
     let dir = tempfile::tempdir().unwrap();
-    isthmus::certificate::make(dir.path(), "example", &[("site", &["127.0.0.1", "localhost"][..])]).unwrap();
+    isthmus_support::certificate::make(dir.path(), "example", &[("site", &["127.0.0.1", "localhost"][..])]).unwrap();
     let read = |file: &str| std::fs::read_to_string(dir.path().join("site/s3").join(file)).unwrap();
     for file in ["tls.key", "tls.crt", "ca.crt"] {
         files::write(&site.dir.join("s3-tls").join(file), read(file));

@@ -1,8 +1,8 @@
 //! `isthmus check` on the resources of teams.
 use crate::harness::files::{self, API, Scratch};
 use crate::harness::{isthmus, text};
-use isthmus::rule::check::{Source, Text, check};
-use isthmus::setup::documents;
+use isthmus_config::setup::documents;
+use isthmus_rule::check::{Source, Text, check};
 
 fn bucket(fields: &str) -> String {
     format!("---\n{API}\nkind: Bucket\nmetadata: {{name: data}}\nspec: {{className: standard, {fields}}}\n")

@@ -2,17 +2,17 @@
 use serde_json::{Value as Json, json};
 use std::path::Path;
 use std::sync::Arc;
-use storage_engine::account::grants::{Applied, Class, Desired, Level, Login, Refusal, Request, Response, Wanted};
-use storage_engine::account::{AccountRequest, GivenKey, NewKey, Secret, sharing};
-use storage_engine::clock::{Clock, ManualClock};
-use storage_engine::config::Settings;
-use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::node::StoreNode;
-use storage_engine::team_buckets::{self, Claim, ClaimId};
-use storage_engine::version::Origin;
+use storage_core::clock::{Clock, ManualClock};
+use storage_core::team_buckets::{self, Claim, ClaimId};
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
 use storage_s3::provision::answer_teams;
+use storage_services::account::grants::{Applied, Class, Desired, Level, Login, Refusal, Request, Response, Wanted};
 use storage_services::account::sharing::share_accounts;
+use storage_services::account::{AccountRequest, GivenKey, NewKey, Secret, sharing};
+use storage_services::config::Settings;
 use tokio::time::Instant;
 
 const APP: &str = "ml/app";

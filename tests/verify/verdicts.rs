@@ -1,10 +1,10 @@
 //! Tests the verdicts on versions that were delivered but are no longer at the peer.
 use super::{BUCKET, Pace, Setup, World, body_of, pair};
 use crate::wait;
-use isthmus::cli::{explain, lag};
-use isthmus::exit;
+use isthmus_cli::rule::lag;
+use isthmus_support::exit;
 use std::time::Duration;
-use storage_engine::object::{Conditions, NewObject, Versioning};
+use storage_object::{Conditions, NewObject, Versioning};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_deleted_at_the_peer_is_reported_and_not_counted_as_replicated() {
@@ -18,7 +18,8 @@ async fn a_version_deleted_at_the_peer_is_reported_and_not_counted_as_replicated
     let is_drained = async || world.replicator.measured_report().await.links[0].backlog_versions == Some(0);
     wait::until("the link drains", async || is_drained().await).await;
     let verdict = async || loop {
-        let (headline, code) = explain::verdict(&world.replicator.explain(BUCKET, "key", None).await.unwrap());
+        let (headline, code) =
+            isthmus_cli::object::locate::verdict(&world.replicator.explain(BUCKET, "key", None).await.unwrap());
         // A stalled machine makes the request to the peer time out.
         if code != exit::UNKNOWN {
             break headline;

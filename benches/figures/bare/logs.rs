@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use storage_engine::drive::disk::{Directory, Disk};
+use storage_drive::disk::{Directory, Disk};
 
 const LOGS: usize = 8;
 const DATA_LOGS: usize = 4;

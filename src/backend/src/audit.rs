@@ -69,5 +69,5 @@ impl Drop for PendingEntry {
 
 /// Writes an entry to the log of the process.
 pub(super) fn log(entry: &AuditEntry) {
-    storage_core::info!(audit = %serde_json::json!(entry), "An administrative operation has ended.");
+    tracing::info!(audit = %serde_json::json!(entry), "An administrative operation has ended.");
 }

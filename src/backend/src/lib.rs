@@ -1,6 +1,4 @@
 //! The [`Store`] trait: the replicator's interface to its local store. It hides drives, quorums and S3 requests.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod audit;
@@ -39,8 +37,6 @@ pub use storage_object::{
 use storage_object::{coordination, publication};
 pub use storage_s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
 pub use storage_services::account::{AccountAnswer, AccountRequest, Accounts};
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::store")];
 
 /// The replicator's interface to its local store.
 ///

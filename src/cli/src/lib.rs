@@ -5,8 +5,6 @@
 //!
 //! Commands are thin. They send a request to a running site (`shared::client`) or call a library function, print the result and
 //! return an exit code.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]

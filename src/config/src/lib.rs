@@ -3,8 +3,6 @@
 //!
 //! This module reads a file into plain values and reports all errors at once, before a drive is opened or a port is
 //! bound. Each role's keys are defined in a submodule, whose doc comments become `docs/reference/configuration.md`.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod address;
@@ -40,8 +38,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::ClusterSettings;
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::config")];
 
 /// The configuration file of one role, as deserialized. The doc comments of its fields become the configuration
 /// reference.
@@ -148,7 +144,7 @@ fn reloader(
             Role::Store | Role::Replicator => parse::<store::File>(&path, &text).map(|(_, store)| {
                 // An error would also hold back changed users, and so keep a revoked key valid.
                 if store.cluster != *running.lock() {
-                    storage_core::warn!(file = %path.display(), "The cluster section has changed; restart this node to apply it.");
+                    tracing::warn!(file = %path.display(), "The cluster section has changed; restart this node to apply it.");
                 }
                 store.store
             }),

@@ -135,7 +135,6 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
         self.write_all(console, false)
     }
 
-    #[doc(hidden)]
     pub fn write_all(&self, console: Option<SocketAddr>, has_master_key: bool) -> anyhow::Result<()> {
         let at = |path: &str| self.dir.join(path);
         let keys = if has_master_key { format!("  encryption_keys_file: {KEYS_FILE}\n") } else { String::new() };

@@ -20,8 +20,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The released log target of this module.
-const LOG_TARGET: &str = "isthmus::leader::lease";
 /// How long a Lease lasts and how often it is renewed. Source: the defaults of client-go.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
@@ -126,7 +124,7 @@ impl Election {
         if self.leadership.borrow().is_ours {
             let released = timeout(self.terms.retry, self.release()).await;
             if !matches!(released, Ok(Ok(()))) {
-                tracing::warn!(target: LOG_TARGET, "Cannot release the leader Lease; it will expire on its own.");
+                tracing::warn!("Cannot release the leader Lease; it will expire on its own.");
             }
         }
         self.leadership.send_modify(|l| l.is_ours = false);
@@ -145,7 +143,7 @@ impl Election {
         worker::fail("Cannot read or write the leader Lease; will retry.", why);
         if self.leadership.borrow().is_ours && self.cap_to_leadership(Duration::MAX).is_zero() {
             tracing::warn!(
-                target: LOG_TARGET, error = why,
+                error = why,
                 "Cannot renew the leader Lease; this process stops writing status and starting jobs. Replication \
                  continues."
             );
@@ -223,7 +221,7 @@ impl Election {
             }
             if known.is_ours != current.is_ours {
                 tracing::info!(
-                    target: LOG_TARGET, holder = current.holder,
+                    holder = current.holder,
                     ours = current.is_ours,
                     "The leader changed. The leader writes resource status and starts jobs."
                 );

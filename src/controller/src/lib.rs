@@ -3,8 +3,6 @@
 //! Each pass takes one report from the replicator, runs the reconciler of every kind (`reconciler/`), writes the statuses
 //! that are due (`status`), and then updates finalizers. A process that loses the Lease drops its reconcilers, which stops
 //! their work. `process/watching.rs` starts the controller.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]

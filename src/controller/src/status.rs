@@ -32,8 +32,6 @@ use std::time::Duration;
 use storage_core::worker;
 use tokio::time::Instant;
 
-/// The released log target of this module.
-const LOG_TARGET: &str = "isthmus::leader::status";
 /// The minimum interval between status writes that change only numbers.
 pub const NUMBERS_EVERY: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent status writes: enough for a thousand rules within seconds, without flooding the API
@@ -250,7 +248,7 @@ fn is_done(result: kube::Result<()>, kind: &str, name: &str, what: &str) -> bool
         Ok(()) => true,
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => false,
         Err(e) => {
-            tracing::warn!(target: LOG_TARGET, kind, name, error = chain(&e), "Cannot {what} a Kubernetes resource; will retry.");
+            tracing::warn!(kind, name, error = chain(&e), "Cannot {what} a Kubernetes resource; will retry.");
             worker::fail_quietly(format_args!("cannot {what} {kind} {name}: {}", chain(&e)));
             false
         }

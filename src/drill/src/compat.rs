@@ -4,7 +4,6 @@ use crate::ledger::ClientCounts;
 use crate::machine::Machine;
 use crate::report::{Report, conclude_with};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Report {
     pub fn conclude_with(

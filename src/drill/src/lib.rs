@@ -4,8 +4,6 @@
 //! A canary drill uses a temporary bucket at two sites, replicated in both directions and removed afterwards. A live
 //! drill uses the links of existing rules and writes test objects into their buckets. `replicator/drill.rs` runs the
 //! steps, and the CLI and admin socket show the resulting [`report::Report`].
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod compat;

@@ -4,8 +4,6 @@
 //! written only for a version that failed while the peer was reachable. Object data and the change feed stay in the
 //! store. The journal also keeps the last accepted version of each resource, so that a process can restart while a
 //! resource file is invalid. Only the [`catalog`] of an external bucket has a row for every version.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod brake;
@@ -31,8 +29,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_model::version::VersionId;
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::journal")];
 
 /// Identifies a link: rule, bucket (by uuid) and peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,7 +74,6 @@ impl Error {
     }
 
     /// The failure to show in the site's status, or `None` if the journal itself works.
-    #[doc(hidden)]
     pub fn failure(&self) -> Option<Failure<JournalCause>> {
         match self {
             Error::Unavailable(message) if message.ends_with(FULL) => Some(Failure::new(JournalCause::Full, self)),
@@ -260,7 +255,6 @@ pub trait Journal: Send + Sync + 'static {
     /// Saves a command's state for a subject, or deletes it with `None`.
     async fn set_verb_state(&self, subject: &str, state: Option<&str>) -> Result<(), Error>;
     /// Saves a state if the caller still holds the lease, and returns whether it did. The default assumes one process.
-    #[doc(hidden)]
     async fn set_leased_state(&self, _lease: Lease<'_>, subject: &str, state: Option<&str>) -> Result<bool, Error> {
         self.set_verb_state(subject, state).await.map(|()| true)
     }

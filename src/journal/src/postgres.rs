@@ -189,7 +189,7 @@ impl PostgresJournal {
         if !is_due {
             return Ok(());
         }
-        storage_core::warn!(
+        tracing::warn!(
             "The journal's tables are missing; creating them again. Links will compare all keys, and suspensions made with \
              `isthmus rule suspend` are lost."
         );
@@ -201,7 +201,7 @@ impl PostgresJournal {
         match read_options(&self.settings).await {
             Ok(options) => self.pool.set_connect_options(options),
             Err(e) => {
-                storage_core::warn!(error = %e, "Cannot reload the journal's URL file; keeping the previous database URL.")
+                tracing::warn!(error = %e, "Cannot reload the journal's URL file; keeping the previous database URL.")
             }
         }
     }
@@ -229,7 +229,7 @@ async fn check_server(options: &PgConnectOptions, first: PgConnection) -> Result
     }
 
     if failover::has_only_asynchronous_standbys(&mut first).await {
-        storage_core::warn!(
+        tracing::warn!(
             "The journal's database has no synchronous standby, so a failover can lose commits. Set \
              synchronous_standby_names."
         );

@@ -78,7 +78,7 @@ impl StoredJournal {
         let head = Head::parse(&text)?;
         let file = temporary_beside(&self.path)?;
         let Some(layout) = self.download(&head, file.as_file()).await? else {
-            storage_core::error!("The store has lost a part of the journal; an earlier local copy takes its place.");
+            tracing::error!("The store has lost a part of the journal; an earlier local copy takes its place.");
             return Ok(None);
         };
         self.replace(file)?;
@@ -152,7 +152,7 @@ pub async fn snapshot(path: &Path) -> Result<NamedTempFile, Error> {
     };
     match copied.await {
         Err(error) if is_damaged(&error) => {
-            storage_core::warn!(%error, "Ignoring a damaged local copy of the journal.");
+            tracing::warn!(%error, "Ignoring a damaged local copy of the journal.");
             temporary_beside(path)
         }
         result => result.map(|()| copy),

@@ -243,7 +243,6 @@ impl Link {
     }
 }
 
-#[doc(hidden)]
 impl Link {
     pub fn trust_relayed_deletes(&mut self) {
         self.machine.exempt_relayed_deletes();

@@ -14,8 +14,6 @@
 //! - The *cursor* is the change feed position before which every change is replicated or has a retry row.
 //! - The *floor* is the change feed position before which every change is replicated (a low-water mark).
 //! - A *backfill* sends versions that existed before the rule covered them.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]

@@ -274,7 +274,7 @@ fn encode(message: &impl Serialize) -> Result<Vec<u8>, CallError> {
 fn decode<T: DeserializeOwned>(topic: &str, body: &[u8]) -> Result<T, CallError> {
     serde_json::from_slice(body).map_err(|error| {
         // The error's text may quote a secret.
-        storage_core::debug!(topic, column = error.column(), "Cannot decode a peer's message.");
+        tracing::debug!(topic, column = error.column(), "Cannot decode a peer's message.");
         CallError::TooOld
     })
 }

@@ -12,7 +12,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::futures::Notified;
 use tokio_util::task::TaskTracker;
 
-#[doc(hidden)]
 impl Connection {
     pub fn store_lacks(&self) -> Vec<Capability> {
         PeerInfo::of(self).store_lacks()
@@ -102,7 +101,6 @@ impl Connection {
     }
 }
 
-#[doc(hidden)]
 impl Question {
     pub fn after_scan(self) -> Self {
         after_scan(self)

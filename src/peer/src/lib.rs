@@ -4,8 +4,6 @@
 //! `peer/client.rs` is the sender, `peer/server.rs` is the receiver and `peer/frame.rs` is the wire format. Links
 //! decide what to send, and the [`Receiver`] decides what to accept. On a long or slow link, bulk data uses a second session of
 //! the same protocol over many connections (`peer/pool.rs`).
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod channel;
@@ -34,8 +32,6 @@ use storage_model::version::Version;
 use storage_model::wire::Fields;
 use storage_object::Body;
 use storage_object::coordination::{Outcome, Terms};
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::peer")];
 
 /// Returns whether frames of a link may be sent right now.
 pub type MaySend = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -124,17 +120,14 @@ pub trait Receiver: Send + Sync + 'static {
         false
     }
     /// What the receiver's store can do, as announced in Hello.
-    #[doc(hidden)]
     fn capabilities(&self) -> &'static [Capability] {
         &Capability::ALL
     }
     /// Whether this receiver implements [`Receiver::stage`], as announced in Hello.
-    #[doc(hidden)]
     fn publishes(&self) -> bool {
         false
     }
     /// Keeps a version out of sight until its batch is published.
-    #[doc(hidden)]
     async fn stage(&self, _incoming: Incoming, _slot: ordered::Slot) -> Ack {
         cannot_stage()
     }
@@ -167,7 +160,6 @@ pub trait Receiver: Send + Sync + 'static {
         Answer::Roles(vec![None; news.len()])
     }
     /// Answers a call on the site channel. The default implementation knows no topic.
-    #[doc(hidden)]
     async fn call(&self, _site: &str, _peer: &str, _request: Fields) -> Fields {
         Fields::default()
     }

@@ -227,7 +227,7 @@ impl Server {
             let (stream, from) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    storage_core::warn!(listener = "peer", %error, "Failed to accept a connection.");
+                    tracing::warn!(listener = "peer", %error, "Failed to accept a connection.");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -277,13 +277,13 @@ impl Server {
                 let visit = visit::receive(connection, from, peer, &**reception);
                 let visit = tokio::time::timeout(visit::VISIT_MAX, visit);
                 if let Some(Ok(Err(err))) = stop.run_until_cancelled(visit).await {
-                    storage_core::info!(%from, error = %err, "Failed to answer a join or setup request from another site.");
+                    tracing::info!(%from, error = %err, "Failed to answer a join or setup request from another site.");
                 }
             }
             Err(refused) => {
                 self.counters.refuse(refused.why);
                 let RefusedCaller { from, why, detail } = &refused;
-                storage_core::warn!(from, reason = why.label(), detail, "The peer listener rejected a connection.");
+                tracing::warn!(from, reason = why.label(), detail, "The peer listener rejected a connection.");
             }
         }
     }
@@ -296,7 +296,7 @@ impl Server {
         self.counters.connections_open.fetch_add(1, Ordering::Relaxed);
         let (site, peer) = (&session.known.site, &session.known.peer);
         let pooled = session.pool.is_some();
-        storage_core::info!(site, peer, pooled, "A peer connected.");
+        tracing::info!(site, peer, pooled, "A peer connected.");
         let reader = FrameReader::new(reader, SENDER_SILENCE_MAX, self.counters.bytes_in.clone());
         let ended = session.run(reader, stop).await;
         self.counters.connections_open.fetch_sub(1, Ordering::Relaxed);
@@ -308,9 +308,9 @@ impl Server {
         };
         if let Some(why) = why {
             self.counters.refuse(why);
-            storage_core::warn!(site, peer, error = %ended, "Disconnected a peer that violated the protocol.");
+            tracing::warn!(site, peer, error = %ended, "Disconnected a peer that violated the protocol.");
         } else {
-            storage_core::info!(site, peer, pooled, reason = %ended, "A peer disconnected.");
+            tracing::info!(site, peer, pooled, reason = %ended, "A peer disconnected.");
         }
     }
 

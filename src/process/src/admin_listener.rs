@@ -65,7 +65,7 @@ async fn serve(name: &'static str, socket: Listener, routes: Router, body_bytes_
         };
         acceptor.spawn(async move {
             if let Some(Err(error)) = slot.run(connection).await {
-                storage_core::debug!(listener = name, %error, "Admin connection failed.");
+                tracing::debug!(listener = name, %error, "Admin connection failed.");
             }
         });
     }

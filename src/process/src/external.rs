@@ -51,7 +51,7 @@ pub(super) async fn serve(
     private_files.restrict();
     let mut addresses = replication.addresses();
     let url = store.rest().endpoint().url.clone();
-    storage_core::info!(site, store = url, %addresses, "Listening.");
+    tracing::info!(site, store = url, %addresses, "Listening.");
     write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
     addresses["site"] = site.as_str().into();
     addresses["store"] = url.into();
@@ -64,6 +64,6 @@ pub(super) async fn serve(
         .run_on(store, Metrics::of(&site), clock, &TaskTracker::new(), stop, drained.clone(), Arc::default())
         .await;
     drained.cancel();
-    storage_core::info!("Stopped.");
+    tracing::info!("Stopped.");
     Ok(())
 }

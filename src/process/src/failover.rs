@@ -75,7 +75,7 @@ pub(super) async fn serve(
             journal = wait_for_journal(&stored, &replication, &remote.store, &active, &failure) => Arc::new(journal),
             () = standby::serve(listeners.clone(), remote.store.clone(), seen, failure.subscribe(), &stop) => break,
         };
-        storage_core::info!("This replicator is active.");
+        tracing::info!("This replicator is active.");
         let (ending, fenced) = (stop.child_token(), journal.ended());
         let replicate = async {
             // Only the journal has the last valid version of an invalid resource. Otherwise, the API server is not needed.
@@ -89,7 +89,7 @@ pub(super) async fn serve(
         };
         let hold_lease = async {
             fenced.run_until_cancelled(renew(&stored)).await;
-            storage_core::warn!("The journal has another owner, or the store has lost it. This replicator stands by.");
+            tracing::warn!("The journal has another owner, or the store has lost it. This replicator stands by.");
             remote.closed.cancel();
             ending.cancel();
             journal.close().await;
@@ -108,7 +108,7 @@ pub(super) async fn serve(
         // The listeners close when their tasks have ended.
         sleep(LEASE_INTERVAL).await;
     }
-    storage_core::info!("Stopped.");
+    tracing::info!("Stopped.");
     Ok(())
 }
 
@@ -173,7 +173,7 @@ async fn wait_for_journal(
             Err(error) => error.to_string(),
         };
         if std::mem::replace(&mut logged, why) != logged {
-            storage_core::info!(why = logged, "This replicator stands by.");
+            tracing::info!(why = logged, "This replicator stands by.");
         }
         sleep(LEASE_INTERVAL).await;
     }

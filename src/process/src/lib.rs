@@ -1,7 +1,5 @@
 //! The roles that a process can run (site, store or replicator), and their shared code for exit codes, listeners and
 //! the file of bound ports. Each role has one file, with one function that covers startup, running and shutdown.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]
@@ -39,8 +37,6 @@ use storage_core::{durable, listen};
 use storage_node::StoreNode;
 use storage_services::config::Settings;
 use tokio::net::TcpListener;
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::role")];
 
 /// Why a role failed, which decides the exit code.
 enum Failed {

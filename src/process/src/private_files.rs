@@ -106,12 +106,12 @@ impl PrivateFiles {
         let restricted = on_drives(&self.drives, restrict_drive).iter().sum::<usize>()
             + paths.iter().filter(|path| restrict(path)).count();
         if restricted > 0 {
-            storage_core::info!(paths = restricted, "Made drive, journal or audit files inaccessible to other users.");
+            tracing::info!(paths = restricted, "Made drive, journal or audit files inaccessible to other users.");
         }
         self.secrets.sort();
         self.secrets.dedup();
         for file in self.secrets.iter().filter(|file| permissions::is_world_readable(file)) {
-            storage_core::warn!(file = %file.display(), "A secret file is world-readable; restrict it with `chmod o= FILE`.");
+            tracing::warn!(file = %file.display(), "A secret file is world-readable; restrict it with `chmod o= FILE`.");
         }
     }
 }
@@ -138,7 +138,7 @@ fn restrict_drive(drive: &Path) -> usize {
 fn restrict(path: &Path) -> bool {
     let keeps_group = path.ancestors().take(2).any(permissions::is_shared_with_group);
     permissions::restrict(path, keeps_group).unwrap_or_else(|error| {
-        storage_core::warn!(
+        tracing::warn!(
             path = %path.display(),
             %error,
             "Cannot make private data inaccessible to other users; chown it to this process's user, or run `chmod go= PATH`."

@@ -143,7 +143,7 @@ impl Replication {
         };
         // A store that cannot save this accepts no other write either.
         if let Err(error) = failover::declare_groups(store, consents).await {
-            storage_core::warn!(%error, "Cannot apply the failover groups; will retry.");
+            tracing::warn!(%error, "Cannot apply the failover groups; will retry.");
         }
     }
 

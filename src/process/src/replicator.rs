@@ -56,7 +56,7 @@ async fn serve(settings: config::Replicator) -> Result<(), Failed> {
     private_files.restrict();
     store.announce(&replication.addresses(), ports_file.as_deref())?;
     store.replicate(replication, stop).await;
-    storage_core::info!("Stopped.");
+    tracing::info!("Stopped.");
     Ok(())
 }
 
@@ -116,7 +116,7 @@ impl RemoteStore {
 
     /// Logs the replicator's addresses, and writes them to the file of bound ports.
     pub fn announce(&self, addresses: &serde_json::Value, ports_file: Option<&Path>) -> Result<(), Failed> {
-        storage_core::info!(site = self.target.origin, store = self.target.endpoint, %addresses, "Listening.");
+        tracing::info!(site = self.target.origin, store = self.target.endpoint, %addresses, "Listening.");
         write_ports(ports_file, addresses).map_err(Internal)
     }
 

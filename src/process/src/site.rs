@@ -92,7 +92,7 @@ async fn serve(
     private_files.restrict();
     let mut addresses = super::console::with_address(replication.addresses(), console.as_ref());
     addresses["s3"] = serde_json::json!(node.s3_addr());
-    storage_core::info!(site, %addresses, "Listening.");
+    tracing::info!(site, %addresses, "Listening.");
     write_ports(ports_file.as_deref(), &addresses).map_err(Internal)?;
     addresses["site"] = site.as_str().into();
     listening(&addresses);
@@ -115,7 +115,7 @@ async fn serve(
     store_stop.cancel();
     match tokio::time::timeout(shutdown::DEADLINE, store).await {
         Ok(Ok(Ok(()))) => {
-            storage_core::info!("Stopped.");
+            tracing::info!("Stopped.");
             Ok(())
         }
         Ok(Ok(Err(e))) => Err(Internal(anyhow!(e).context("cannot serve S3"))),

@@ -99,7 +99,7 @@ async fn serve(
     private_files.restrict();
     let (peer, admin) = ports.as_ref().map(|(peers, admin)| (peers.address(), admin.address())).unwrap_or_default();
     let addresses = json!({ "peer": peer, "admin": admin, "socket": settings.admin_socket });
-    storage_core::info!(site, %addresses, "Listening.");
+    tracing::info!(site, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
     listening(&json!({
         "site": site, "node": name, "s3": bound["s3"], "probes": bound["admin"], "admin": admin,

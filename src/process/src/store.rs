@@ -82,7 +82,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
     let console = super::console::start(&node, &settings.store, &settings.origin, &mut Vec::new()).await;
     let console = console.map_err(Configuration)?;
     let addresses = super::console::with_address(addresses, console.as_ref());
-    storage_core::info!(origin = settings.origin, %addresses, "Listening.");
+    tracing::info!(origin = settings.origin, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
     let objects = node.objects();
@@ -126,7 +126,7 @@ impl StartMarker {
             && let Err(error) = durable::write_output(&self.path, &self.text, durable::ORDINARY)
             && !options.wait_for_replicator
         {
-            storage_core::info!(note = %self.path.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
+            tracing::info!(note = %self.path.display(), %error, "Cannot write the marker file; if all drives are empty at the next start, they will be formatted as a new store.");
         }
     }
 }
@@ -160,7 +160,7 @@ async fn serve_until_stopped(
     admin_stop.cancel();
     match drained {
         Ok(Ok(Ok(()))) => {
-            storage_core::info!("Stopped.");
+            tracing::info!("Stopped.");
             Ok(())
         }
         Ok(Ok(Err(e))) => Err(Internal(e)),

@@ -31,7 +31,7 @@ async fn connect(tier: &TierSettings) -> anyhow::Result<Arc<dyn Tier>> {
         url = format!("(invalid URL) {}", redact_url(&url));
     }
     if user.is_some() {
-        storage_core::warn!(
+        tracing::warn!(
             tier = tier.class,
             "Ignoring the user and password in the endpoint; use access_key and secret_key_file."
         );

@@ -198,9 +198,7 @@ impl Watching {
     pub(super) async fn ended(&self) {
         self.duties.close();
         if tokio::time::timeout(DUTIES_END_MAX, self.duties.wait()).await.is_err() {
-            storage_core::warn!(
-                "The leader's tasks did not stop in time; the Lease will expire instead of being released."
-            );
+            tracing::warn!("The leader's tasks did not stop in time; the Lease will expire instead of being released.");
         }
     }
 }
@@ -208,7 +206,7 @@ impl Watching {
 /// Logs why the process is waiting, once for each reason.
 fn log_once(last_reason: &mut String, why: String, what: &str) {
     if *last_reason != why {
-        storage_core::warn!(why, "{what}");
+        tracing::warn!(why, "{what}");
         *last_reason = why;
     }
 }

@@ -31,7 +31,6 @@ impl Replicator {
     }
 
     /// Like [`Replicator::new`], for either kind of snapshots.
-    #[doc(hidden)]
     pub fn following(
         doc: &SiteDoc,
         shared: SiteResources,

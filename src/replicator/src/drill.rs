@@ -79,7 +79,7 @@ impl DrillRunner {
         // This comes before the first drill of this process can leave a file of its own.
         let interrupted = report_directory::finish_interrupted(&directory, self.site.shared.clock.now_millis());
         let interrupted = interrupted.unwrap_or_else(|error| {
-            storage_core::warn!(%error, "Cannot record the drills that an earlier process has not finished.");
+            tracing::warn!(%error, "Cannot record the drills that an earlier process has not finished.");
             Vec::new()
         });
         if self.directory.set(directory).is_err() {
@@ -88,7 +88,7 @@ impl DrillRunner {
 
         self.site.drills.set_handler(Arc::downgrade(&self.responder));
         for report in interrupted {
-            storage_core::warn!(drill = report.plan.id, "The drill has failed, because the site stopped during it.");
+            tracing::warn!(drill = report.plan.id, "The drill has failed, because the site stopped during it.");
             let participant = self.participant.clone();
             self.site.tasks.spawn(async move { participant.end_interrupted(&report.plan).await });
         }

@@ -12,8 +12,6 @@
 //! 2. the reports of `Verifications`;
 //! 3. the state of `Links`, or a borrow of the current resources (never both);
 //! 4. the participations in `Drills`.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod admin;
@@ -80,19 +78,6 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGETS: storage_core::log::Targets = &[
-    ("::inbound::lost_data", "isthmus::replicator::restore"),
-    ("::inbound::pull", "isthmus::replicator::recovery"),
-    ("::outbound::import::pull", "isthmus::replicator::import::restore"),
-    ("::sharing", "isthmus::replicator"),
-    ("::state", "isthmus::replicator"),
-    ("::outbound", "isthmus::replicator"),
-    ("::monitoring", "isthmus::replicator"),
-    ("::operations", "isthmus::replicator"),
-    ("::inbound", "isthmus::replicator"),
-    ("", "isthmus::replicator"),
-];
-
 /// How long closing the connections and releasing the leases in the journal may take once the links have drained.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before saving the accepted resources again after the journal failed.
@@ -118,13 +103,9 @@ pub struct Replicator {
     destinations: watch::Sender<Option<Destinations>>,
     readiness: Readiness,
     connections: Arc<Connections>,
-    #[doc(hidden)]
     pub channel: Arc<SiteChannel>,
-    #[doc(hidden)]
     pub members: Arc<Members>,
-    #[doc(hidden)]
     pub teams: Arc<operations::teams::Teams>,
-    #[doc(hidden)]
     pub endpoints: Arc<Endpoints>,
     links: Arc<Links>,
     status: LinkStatus,
@@ -132,15 +113,12 @@ pub struct Replicator {
     pub(crate) received: Arc<monitoring::received::Receipts>,
     suspensions: Arc<SuspensionStore>,
     verifications: Arc<Verifications>,
-    #[doc(hidden)]
     pub jobs: Arc<Jobs>,
-    #[doc(hidden)]
     pub migrations: Arc<operations::migration::Migrations>,
     job_runner: JobRunner,
     restores: Arc<operations::restore::Restores>,
     drills: Arc<Drills>,
     grants: Arc<Grants>,
-    #[doc(hidden)]
     pub drill_runner: Arc<DrillRunner>,
     refill: Arc<Refill>,
     fetcher: Arc<inbound::pull::Fetcher>,
@@ -158,7 +136,6 @@ pub struct Replicator {
     consumers: Consumers,
     protection: Arc<Protection>,
     coordination: Arc<Coordination>,
-    #[doc(hidden)]
     pub failover: Arc<operations::failover::Failover>,
     health: Arc<Health>,
     commands: Commands,
@@ -476,7 +453,7 @@ impl Replicator {
             self.tasks.tracker.wait().await;
         };
         if timeout(CLOSE_TIMEOUT, ended).await.is_err() {
-            storage_core::warn!("Timed out closing the peer connections or the journal; shutting down anyway.");
+            tracing::warn!("Timed out closing the peer connections or the journal; shutting down anyway.");
         }
     }
 
@@ -512,7 +489,6 @@ impl Replicator {
     }
 
     /// Returns the state of this site, from memory.
-    #[doc(hidden)]
     pub fn snapshot(&self) -> SiteSnapshot {
         // This comes first, so that nothing that was read during the start passes for complete.
         let starting = self.readiness.condition(&self.site);

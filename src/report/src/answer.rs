@@ -13,7 +13,6 @@ pub struct Suspended {
 
 impl Suspended {
     /// Returns [`Suspended::by`] with the spelling of the manual.
-    #[doc(hidden)]
     pub fn cause(&self) -> String {
         self.by.replace("suspend --rule", "rule suspend").replace("suspend --peer", "peer suspend")
     }
@@ -150,7 +149,6 @@ pub struct Place {
 
 impl Place {
     /// The version's state as a type.
-    #[doc(hidden)]
     pub fn state(&self) -> VersionState {
         VersionState::parse(&self.state).unwrap_or(VersionState::Unknown)
     }

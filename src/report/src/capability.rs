@@ -6,7 +6,6 @@ use super::PeerReport;
 storage_core::word_enum! {
     /// Something that not every store can do. The words are sent to peers and saved in the journal.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    #[non_exhaustive]
     pub enum Capability {
         SiteReplication = "site replication",
         Accounts = "shared accounts",

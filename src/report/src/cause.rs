@@ -38,7 +38,6 @@ pub struct Causes {
 
 /// Why nothing can be sent to a peer or an external S3 target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PeerCause {
     /// The connection or the health check failed, for none of the more specific causes.
     #[default]

@@ -20,7 +20,6 @@ impl ProblemReport {
 
 impl crate::ScanReport {
     /// The state of the events in a few words.
-    #[doc(hidden)]
     pub fn events_text(&self) -> String {
         crate::view::scans::ScanRow::of(self).events
     }

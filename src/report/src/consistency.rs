@@ -13,7 +13,6 @@ word_enum! {
     /// Whether a client that sees a write in a replica also sees all that were acknowledged before it began. Every other
     /// value than Consistent is a reason why it may not.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
-    #[non_exhaustive]
     pub enum ReplicaState {
         Consistent = "consistent",
         Unordered = "unordered, so a commit can arrive before its data",
@@ -43,7 +42,6 @@ word_enum! {
     /// Whether the peer of a rule with a `recoveryWindow` can undo the permanent deletes that it is sent. Every other value
     /// than Recoverable is a reason why the window sends it none.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
-    #[non_exhaustive]
     pub enum WindowState {
         Recoverable = "has a recovery window too",
         ExternalTarget = "is an S3 target, which has no recovery window",

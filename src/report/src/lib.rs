@@ -1,7 +1,5 @@
 //! Status reports on a site, a link, a verification or a job. Commands, the status page and metrics all read the same
 //! snapshot, so they cannot disagree. The types are plain data that any module may use. `view` derives what people see of them.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]

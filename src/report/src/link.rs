@@ -174,13 +174,11 @@ pub struct ProofReport {
 
 impl LinkReport {
     /// The link's state as a type.
-    #[doc(hidden)]
     pub fn state(&self) -> LinkState {
         LinkState::parse(&self.state).unwrap_or(LinkState::Unknown)
     }
 
     /// Returns the names that identify the link.
-    #[doc(hidden)]
     pub fn labels(&self) -> LinkLabels {
         LinkLabels { rule: self.rule.clone(), bucket: self.bucket.clone(), peer: self.peer.clone() }
     }

@@ -69,7 +69,6 @@ impl ErasureSet<'_> {
     }
 }
 
-#[doc(hidden)]
 impl StoreReport {
     /// Returns the pools that hold data.
     pub fn pools_in_use(&self) -> impl Iterator<Item = &PoolReport> {

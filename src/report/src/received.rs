@@ -11,7 +11,6 @@ const BUCKET_LINES_MAX: usize = 10;
 /// What this site has received from one peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Received {
     /// The name of the Peer resource.
     pub peer: String,
@@ -33,7 +32,6 @@ pub struct Received {
 /// What one bucket has received from one peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ReceivedBucket {
     /// The bucket's name at this site.
     pub bucket: String,
@@ -91,7 +89,6 @@ pub fn bucket_lines(received: &Received, now: u64) -> Vec<String> {
 /// How current this site is.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ReceivedReport {
     /// One entry for each peer that replicates to this site.
     pub peers: Vec<Received>,

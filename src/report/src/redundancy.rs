@@ -93,7 +93,6 @@ impl fmt::Display for Safety<'_> {
     }
 }
 
-#[doc(hidden)]
 impl StoreReport {
     /// Classifies the redundancy of the store.
     pub fn safety(&self) -> Safety<'_> {

@@ -10,7 +10,6 @@ pub(crate) const LAG_MAX_SECONDS: f64 = 30.0;
 /// The state of the site's SiteReplication resources. It is empty if there are none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SiteReplicationReport {
     /// One entry for each peer that a SiteReplication or a BucketClass names, ordered by name.
     pub members: Vec<MemberReport>,
@@ -19,7 +18,6 @@ pub struct SiteReplicationReport {
 /// What this site shares with one peer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemberReport {
     /// The name of the Peer resource.
     pub peer: String,
@@ -64,7 +62,6 @@ pub struct MemberReport {
 
 /// Whether two sites exchange their buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum MemberState {
     /// The sites have not yet confirmed an exchange in each direction.
     #[default]
@@ -85,7 +82,6 @@ pub enum MemberState {
 /// What a site's resources allow with one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Allowed {
     pub sends: bool,
     pub receives: bool,
@@ -110,7 +106,6 @@ pub fn with_classes(allowed: Allowed) -> Allowed {
 /// A bucket, and the reason why it is listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct BucketNote {
     pub bucket: String,
     pub message: String,

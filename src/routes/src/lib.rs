@@ -2,8 +2,6 @@
 //!
 //! The servers and their clients name these constants instead of paths. `setup/requests.rs` declares the operations that
 //! answer with its own types, and `admin/api/routes.rs` says who may call each one over the network.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod error;

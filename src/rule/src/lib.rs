@@ -3,8 +3,6 @@
 //! [`kinds`] lists the kinds. [`watch_directory`] and [`watch_kube`] load resources, [`accept`] converts each one, and
 //! [`validate`] checks them against each other. Services follow the result, a complete [`snapshot`], on a [`channel`].
 //! [`plan`] computes link changes, [`allow`] authorizes peers, and [`check`] validates offline.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod accept;
@@ -49,8 +47,6 @@ use isthmus_link as link;
 use isthmus_report::ProblemReport;
 use std::collections::BTreeMap;
 use storage_model::version::Origin;
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::rule")];
 
 /// The maximum number of versions in flight on one link. At a 200 ms round trip this allows about 20,000 versions per second,
 /// or fewer if the stores are slow.

@@ -22,7 +22,6 @@ impl Grant {
     }
 }
 
-#[doc(hidden)]
 impl PeerDoc {
     /// Returns the grant that applies to `bucket`: the one with its name, or else the longest pattern that matches. This
     /// searches the whole list, so frequent lookups use `rule/index.rs`.

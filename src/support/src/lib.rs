@@ -1,6 +1,4 @@
 //! Formatting, YAML, certificates, HTTPS and the life of a process.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]
@@ -15,5 +13,3 @@ pub mod rfc2047;
 pub mod shutdown;
 
 pub use storage_core::word_enum;
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus")];

@@ -29,7 +29,7 @@ pub fn on_signal() -> std::io::Result<CancellationToken> {
             _ = term.recv() => "SIGTERM",
             _ = int.recv() => "SIGINT",
         };
-        storage_core::info!(signal = name, "Stopping.");
+        tracing::info!(signal = name, "Stopping.");
         stop.cancel();
     });
     Ok(token)

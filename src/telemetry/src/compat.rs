@@ -11,7 +11,6 @@ use prometheus_client::collector::Collector;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Metrics {
     pub fn show_idle_link(&self, labels: &LinkLabels, report: &LinkReport, confirmed_at: &Arc<AtomicU64>) {

@@ -1,7 +1,5 @@
 //! Logs, traces and metrics. `main.rs` starts logging and tracing with [`init`], the roles (`role.rs`) register the
 //! metrics, and `replicator/admin.rs` serves them. Telemetry never affects the behaviour of the process.
-//!
-//! This crate is internal. The supported API is what `isthmus` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod api_server;
@@ -26,15 +24,10 @@ pub mod store;
 pub mod trace;
 
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::Layer;
 use tracing_subscriber::filter::FilterExt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Layer};
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "isthmus::telemetry")];
-
-/// Default filter. openraft logs every step of an election, and every message that a stopped node misses.
-const DEFAULT_FILTER: &str = "info,openraft=error";
 
 /// Starts logging to standard error: text on a terminal, JSON elsewhere, filtered by `ISTHMUS_LOG`. Also starts the
 /// export of traces if the environment asks for it. Must be called inside the runtime, which sends the traces.
@@ -43,7 +36,7 @@ const DEFAULT_FILTER: &str = "info,openraft=error";
 /// An environment variable with an invalid value. Nothing was started.
 pub fn init() -> Result<(), trace::Error> {
     let is_traced = trace::start()?;
-    let filter = EnvFilter::try_from_env("ISTHMUS_LOG").unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
+    let filter = filter::parse(std::env::var("ISTHMUS_LOG").ok().as_deref());
     let ceiling = filter::ceiling(filter.max_level_hint().unwrap_or(LevelFilter::TRACE));
     let directives = filter.to_string();
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());

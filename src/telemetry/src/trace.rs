@@ -92,7 +92,7 @@ where
 /// Logs a warning for each ignored OpenTelemetry variable. Call it after logging has started.
 pub(super) fn warn_of_ignored_variables() {
     for what in traces().iter().flat_map(|traces| &traces.ignored) {
-        storage_core::warn!(what, "Ignoring an unsupported OpenTelemetry setting.");
+        tracing::warn!(what, "Ignoring an unsupported OpenTelemetry setting.");
     }
 }
 
@@ -114,7 +114,7 @@ pub async fn flush() {
     let Some(traces) = traces() else { return };
     let flushed = tokio::task::spawn_blocking(|| traces.provider.shutdown_with_timeout(FLUSH_MAX)).await;
     if let Ok(Err(e)) = flushed {
-        storage_core::warn!(error = %e, "Cannot export the remaining spans before shutdown.");
+        tracing::warn!(error = %e, "Cannot export the remaining spans before shutdown.");
     }
 }
 

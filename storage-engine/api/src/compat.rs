@@ -7,12 +7,10 @@ use storage_object::Objects;
 use tokio_util::sync::CancellationToken;
 
 impl ApiServer {
-    #[doc(hidden)]
     pub fn for_term(&self, objects: Objects, is_read_only: bool) -> Self {
         server_for_term(self, objects, is_read_only)
     }
 
-    #[doc(hidden)]
     pub async fn serve(
         self: Arc<Self>,
         tcp: Box<dyn Stream>,

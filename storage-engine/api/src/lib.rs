@@ -3,8 +3,6 @@
 //! `operations` declares the operations, and is where a new one goes. `message` has the released types of those with tagged
 //! fields, which cannot grow. `framing` puts messages into HTTP bodies, and `serve` is the server. The connection to it is part of
 //! the replicator.
-//!
-//! This crate is internal. The supported API is what `storage_engine` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod compat;
@@ -23,5 +21,3 @@ pub use message::remote::{RemoteAnswer, RemoteRead};
 pub use pool_admin::{PoolList, PoolRequest};
 pub use pools::{DrainReport, PoolReport, SetReport};
 pub use storage_object::admin::{bucket, drill, health, lost, pool_admin, pools};
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::api")];

@@ -390,13 +390,13 @@ pub async fn serve_connection(
         Ok(proven) => proven,
         Err((reason, detail)) => {
             server.metrics.caller_refused(reason);
-            storage_core::warn!(from, reason, detail, "Refused a connection to the private API.");
+            tracing::warn!(from, reason, detail, "Refused a connection to the private API.");
             return;
         }
     };
     // An authenticated connection is never replaced; HTTP/2 pings detect a dead one.
     activity.clear_stall();
-    storage_core::info!(from, client = named.uri, "A replicator connected.");
+    tracing::info!(from, client = named.uri, "A replicator connected.");
     let expires_in = Duration::from_millis(named.not_after_millis.saturating_sub(server.clock.now_millis()));
     let leaving = stop.child_token();
     let service = {
@@ -416,13 +416,13 @@ pub async fn serve_connection(
             connection.as_mut().graceful_shutdown();
             match tokio::time::timeout(DRAIN_MAX, connection).await {
                 Ok(ended) => ended,
-                Err(_) => return storage_core::warn!(from, "Cancelled a replicator's requests that outlasted the drain timeout."),
+                Err(_) => return tracing::warn!(from, "Cancelled a replicator's requests that outlasted the drain timeout."),
             }
         }
     };
     match ended {
-        Ok(()) => storage_core::info!(from, "A replicator disconnected."),
-        Err(error) => storage_core::info!(from, err = %error, "Connection to a replicator failed."),
+        Ok(()) => tracing::info!(from, "A replicator disconnected."),
+        Err(error) => tracing::info!(from, err = %error, "Connection to a replicator failed."),
     }
 }
 

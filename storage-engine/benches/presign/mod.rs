@@ -1,8 +1,8 @@
 //! Presigned requests for benchmarks. Each is signed once and sent many times, so the client uses almost no CPU.
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::percent;
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::percent;
 
 pub const SECRET: &str = "a secret of the benchmark";
 

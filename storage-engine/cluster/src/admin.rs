@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::identity::{self, Identity, IdentityFiles};
-use storage_engine::object::cluster::ClusterReport;
-use storage_engine::release;
+use storage_core::identity::{self, Identity, IdentityFiles};
+use storage_core::release;
+use storage_object::cluster::ClusterReport;
 use tokio::time::timeout;
 
 /// How long a command may take. The node gives up earlier.

@@ -18,7 +18,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::listen::{Accepted, Acceptor, Activity, SlotLimits};
+use storage_core::listen::{Accepted, Acceptor, Activity, SlotLimits};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};

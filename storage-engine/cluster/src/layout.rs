@@ -7,9 +7,9 @@ pub use topology::{NodePool, NodeSet, Topology, pool_of, position_of};
 
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
-use storage_engine::drive::open::DRIVES_MAX;
-use storage_engine::object::pools::{PoolId, SETS_MAX, split_into_sets};
-use storage_engine::quorum::{Quorum, SetQuorum};
+use storage_drive::open::DRIVES_MAX;
+use storage_model::quorum::{Quorum, SetQuorum};
+use storage_object::pools::{PoolId, SETS_MAX, split_into_sets};
 
 /// With fewer nodes, no parity lets a store write while one of them is down.
 pub const NODES_MIN: usize = 3;

@@ -1,4 +1,4 @@
-//! One store over several nodes. The documented paths of this crate are supported API.
+//! One store over several nodes.
 //!
 //! One node, the primary, runs the engine's object layer over the drives of all nodes. The others serve their drives and forward
 //! requests. Raft elects the primary, and an epoch on the drives fences the previous one. See `docs/design/nodes.md`.

@@ -21,9 +21,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use storage_engine::listen::Stream;
-use storage_engine::object::pools::{PoolId, SetId};
-use storage_engine::s3::ArchivedFile;
+use storage_core::listen::Stream;
+use storage_object::pools::{PoolId, SetId};
+use storage_s3::ArchivedFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -73,7 +73,6 @@ pub enum Command {
 /// A command about the pools of a store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum PoolCommand {
     /// Add a pool to this node's configuration, and apply it without a restart.
     Add(PoolSettings),

@@ -16,12 +16,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_engine::api::serve::ApiSettings;
-use storage_engine::node::Standby;
-use storage_engine::object::Objects;
-use storage_engine::object::cluster::{ClusterReport, ClusterView, NodeRole};
-use storage_engine::release;
-use storage_engine::s3::RoutedConnections;
+use storage_api::serve::ApiSettings;
+use storage_core::release;
+use storage_node::Standby;
+use storage_object::Objects;
+use storage_object::cluster::{ClusterReport, ClusterView, NodeRole};
+use storage_s3::RoutedConnections;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::timeout;
@@ -61,7 +61,7 @@ impl ClusterNode {
         api: &ApiSettings,
         cluster: &ClusterSettings,
     ) -> Result<ClusterNode, StartError> {
-        let listener = storage_engine::listen::bind("the other nodes", cluster.listen).await?.into_std()?;
+        let listener = storage_core::listen::bind("the other nodes", cluster.listen).await?.into_std()?;
         ClusterNode::on(listener, standby, api, cluster, PROTOCOLS)
     }
 
@@ -96,7 +96,7 @@ impl ClusterNode {
         peers.insert(node, Peer::Up { state: Arc::new(state), clock_ahead_seconds: 0 });
         let shared = Arc::new(Shared {
             configured: watch::Sender::new(topology.clone()),
-            directories: storage_engine::sync::Mutex::new(directories),
+            directories: parking_lot::Mutex::new(directories),
             own_pool: topology.pool_with(node).clone(),
             edit_pools: Default::default(),
             resolver: Default::default(),

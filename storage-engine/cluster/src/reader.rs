@@ -7,7 +7,7 @@ use crate::shared::Shared;
 use futures::future::join_all;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use storage_engine::node::{Standby, TermStore};
+use storage_node::{Standby, TermStore};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 

@@ -8,16 +8,15 @@ use crate::state::Nodes;
 use crate::{ClusterHandle, Member};
 use futures::future::BoxFuture;
 use std::io;
-use storage_engine::api::StoreHealth;
-use storage_engine::listen::Stream;
-use storage_engine::object::Objects;
-use storage_engine::object::locations::Locations;
+use storage_api::StoreHealth;
+use storage_core::listen::Stream;
+use storage_object::Objects;
+use storage_object::locations::Locations;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// A node of the store, with the state of its replicator.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReplicatorNode {
     pub id: usize,
     pub member: Member,

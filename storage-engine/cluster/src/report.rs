@@ -7,9 +7,9 @@ use crate::state::pools::{self, PoolStage, Unconfigured};
 use crate::state::{NodeState, Nodes, Peer, Stage, founding, links};
 use crate::{Member, NodePool, NodeSet};
 use std::collections::BTreeSet;
-use storage_engine::clock::SKEW_MAX_MILLIS;
-use storage_engine::object::cluster::{ClusterReport, NodeReport, NodeRole};
-use storage_engine::object::pools::PoolId;
+use storage_core::clock::SKEW_MAX_MILLIS;
+use storage_object::cluster::{ClusterReport, NodeReport, NodeRole};
+use storage_object::pools::PoolId;
 use uuid::Uuid;
 
 /// Why a node should not get requests, and no other node should be stopped.

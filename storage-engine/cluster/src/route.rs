@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_engine::node::Standby;
-use storage_engine::object::cluster::{ClusterView, NodeRole};
-use storage_engine::object::pools::PoolId;
+use storage_node::Standby;
+use storage_object::cluster::{ClusterView, NodeRole};
+use storage_object::pools::PoolId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -3,19 +3,19 @@ use crate::net::orders::{self, IdleConnections, Subject};
 use crate::net::{self, Agreement, Hello, LinkQuality, NodeTls, PoolCommand, Protocols, Purpose, Resolver, Socket};
 use crate::state::{GroupId, NodeState, Nodes, Peer, key_id};
 use crate::{Member, NodePool, NodeSet, Topology, report};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use storage_consensus::Consensus;
-use storage_engine::clock::Clock;
-use storage_engine::object::Objects;
-use storage_engine::object::cluster::{ClusterReport, ClusterView};
-use storage_engine::object::locations::Locations;
-use storage_engine::object::pools::PoolId;
-use storage_engine::release;
-use storage_engine::sync::Mutex;
+use storage_core::clock::Clock;
+use storage_core::release;
+use storage_object::Objects;
+use storage_object::cluster::{ClusterReport, ClusterView};
+use storage_object::locations::Locations;
+use storage_object::pools::PoolId;
 use tokio::sync::{Notify, watch};
 
 /// Applies a command to the node's configuration file, and returns the pools that the file has afterwards. It may block.
@@ -144,7 +144,7 @@ impl Shared {
         self.until(&|nodes| nodes.state(node).is_none_or(|state| state.is_stopping)).await;
         if self.nodes.borrow().state(node).is_some() {
             self.until_down(node).await;
-            tokio::time::sleep(storage_engine::listen::DRAIN_MAX).await;
+            tokio::time::sleep(storage_core::listen::DRAIN_MAX).await;
         }
     }
 

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_engine::clock::SKEW_MAX_MILLIS;
-use storage_engine::object::cluster::NodeRole;
-use storage_engine::object::pools::PoolId;
-use storage_engine::quorum::SetQuorum;
+use storage_core::clock::SKEW_MAX_MILLIS;
+use storage_model::quorum::SetQuorum;
+use storage_object::cluster::NodeRole;
+use storage_object::pools::PoolId;
 use uuid::Uuid;
 
 /// The cluster map, which Raft replicates. Each of its fields only ever increases, so any two copies can be merged.
@@ -126,7 +126,6 @@ pub struct Primacy {
 /// The state of the site's replicator on one node, as that node publishes it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ReplicatorState {
     /// Whether a replicator on this node accepts connections.
     pub is_running: bool,

@@ -7,8 +7,7 @@
 //! survive one such node among four voters, because any two majorities share two nodes. Among three or five voters they
 //! may share only that node, so stored data needs its own fencing.
 //!
-//! Every future is boxed, so that openraft's generic code is compiled in this crate only. The documented paths of this
-//! crate are supported API.
+//! Every future is boxed, so that openraft's generic code is compiled in this crate only.
 
 mod format;
 mod lease;

@@ -193,8 +193,8 @@ impl HlcClock {
     pub fn log_oddities(&self) {
         let ahead_millis = self.past.millis().saturating_sub(self.started_millis);
         match self.doubt() {
-            Some(doubt) => crate::warn!("{doubt}."),
-            None if ahead_millis > SKEW_MAX_MILLIS => crate::warn!(
+            Some(doubt) => tracing::warn!("{doubt}."),
+            None if ahead_millis > SKEW_MAX_MILLIS => tracing::warn!(
                 ahead_seconds = ahead_millis / 1000,
                 "The store was last written while the system clock was ahead. New versions are dated with the \
                  current time."

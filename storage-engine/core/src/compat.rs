@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_model::version::{Hlc, Version};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Policy {
     pub fn allowed_resources(&self, action: &str) -> Vec<String> {
@@ -29,7 +28,6 @@ impl Policy {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl User {
     pub fn needed_claims(&self) -> impl Iterator<Item = &str> {
@@ -37,7 +35,6 @@ impl User {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Users {
     pub fn resolve(declared: &Declared<'_>) -> Result<Users, Vec<(Definition, String)>> {
@@ -61,7 +58,6 @@ impl Users {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl HlcClock {
     pub fn in_term(self, term: u64) -> Self {
@@ -77,7 +73,6 @@ impl HlcClock {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Lifecycle {
     pub fn add_history_window(&mut self, days: u32) {
@@ -93,7 +88,6 @@ impl Lifecycle {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl<'r> History<'r> {
     pub fn until(rules: &'r Lifecycle, until_millis: u64) -> Self {
@@ -105,7 +99,6 @@ impl<'r> History<'r> {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl<L: ListeningSocket> Acceptor<L> {
     pub fn exempting(self, networks: &[ipnet::IpNet]) -> Self {
@@ -113,7 +106,6 @@ impl<L: ListeningSocket> Acceptor<L> {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl OpenFileLimit {
     pub fn for_spools(self, connections: usize, files_of_drives: usize) -> usize {
@@ -121,7 +113,6 @@ impl OpenFileLimit {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Metrics {
     pub fn note_rate_limited(&self, limit: &'static str) {
@@ -129,7 +120,6 @@ impl Metrics {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl DataKey {
     pub fn random(&self) -> &[u8; RANDOM_BYTES] {
@@ -137,7 +127,6 @@ impl DataKey {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl CustomerKey {
     pub fn master(&self) -> &[u8; KEY_BYTES] {
@@ -145,7 +134,6 @@ impl CustomerKey {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Keyring {
     pub fn copy_from(&self, other: &Keyring) {

@@ -10,6 +10,7 @@ mod server;
 pub use server::ServerCertificate;
 
 use crate::worker::Worker;
+use parking_lot::RwLock;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
@@ -21,7 +22,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -249,7 +249,7 @@ impl FileBytes {
             let bytes = match read_bundle(bundle).await {
                 Ok(bytes) => Some(bytes),
                 Err(err) => {
-                    crate::warn!(error = %err, "Cannot reload a CA bundle. The previously loaded certificates stay in use.");
+                    tracing::warn!(error = %err, "Cannot reload a CA bundle. The previously loaded certificates stay in use.");
                     known.get(bundle).cloned()
                 }
             };

@@ -1,6 +1,4 @@
 //! The parts of the store that do not use its objects: time, workers, listeners, policies, encryption and the change feed.
-//!
-//! This crate is internal. The supported API is what `storage_engine` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod access;
@@ -13,9 +11,7 @@ pub mod identity;
 pub mod json;
 pub mod lifecycle;
 pub mod listen;
-pub mod log;
 pub mod metrics;
-mod non_exhaustive;
 pub mod percent;
 mod recovery_window;
 pub mod release;
@@ -26,8 +22,6 @@ pub mod trace;
 mod words;
 pub mod worker;
 pub mod xml;
-
-const LOG_TARGETS: crate::log::Targets = &[("", "storage_engine")];
 
 /// Calls a constructor, or fills a struct, with a clone of each named variable. Those after `;` are moved.
 #[macro_export]

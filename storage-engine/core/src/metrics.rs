@@ -5,11 +5,11 @@ pub mod memory;
 
 pub use storage_drive::histogram::{Distribution, FSYNC_BOUNDS, GROUP_BOUNDS, Histogram};
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 
 /// Receives the duration and trace ID of each request. The embedding process exports them.
 pub trait Times: Send + Sync + std::fmt::Debug {
@@ -27,10 +27,8 @@ pub struct Metrics {
     /// The number of requests by operation and HTTP status. It is bounded, because both come from fixed sets.
     requests: Mutex<BTreeMap<String, BTreeMap<u16, u64>>>,
     /// The total size of the bodies of successful S3 requests.
-    #[doc(hidden)]
     pub received_bytes: AtomicU64,
     /// The total size of the bodies of successful S3 responses.
-    #[doc(hidden)]
     pub sent_bytes: AtomicU64,
     times: OnceLock<Box<dyn Times>>,
     reads_without_quorum: AtomicU64,

@@ -85,7 +85,7 @@ impl TracedRequest {
     ) -> Result<T, E> {
         let Some(traced) = self.work else { return work.await };
         // At level ERROR, so that a log of errors alone shows the trace too.
-        let log = tracing::error_span!(target: "storage_engine::trace", "request", trace_id = traced.trace_id());
+        let log = tracing::error_span!("request", trace_id = traced.trace_id());
         let done = work.instrument(log).await;
         match &done {
             Ok(value) => version(value).into_iter().for_each(|id| traced.made(id)),

@@ -20,12 +20,12 @@ mod tests;
 pub use state::{WorkerError, WorkerState, WorkerStatus};
 
 use crate::clock::{Clock, SystemClock};
+use parking_lot::Mutex;
 use state::{End, Record, WARNING_INTERVAL};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -205,9 +205,9 @@ pub fn fail(warning: &'static str, error: impl Display) {
         return;
     }
     if is_due_outside_pass(warning, Instant::now()) {
-        crate::warn!(%error, "{warning}");
+        tracing::warn!(%error, "{warning}");
     } else {
-        crate::debug!(%error, "{warning}");
+        tracing::debug!(%error, "{warning}");
     }
 }
 
@@ -253,9 +253,9 @@ impl Entry {
         self.record.lock().fail(&error, self.clock.now_millis());
         let Some(warning) = warning else { return };
         if self.record.lock().should_warn(&error, Instant::now()) {
-            crate::warn!(worker = self.name, error, "{warning}");
+            tracing::warn!(worker = self.name, error, "{warning}");
         } else {
-            crate::debug!(worker = self.name, error, "{warning}");
+            tracing::debug!(worker = self.name, error, "{warning}");
         }
     }
 }
@@ -273,7 +273,7 @@ impl<'a> Pass<'a> {
     fn complete(self) {
         let has_recovered = self.0.record.lock().complete_pass(self.0.clock.now_millis());
         if has_recovered {
-            crate::info!(worker = self.0.name, "A background worker has recovered.");
+            tracing::info!(worker = self.0.name, "A background worker has recovered.");
         }
     }
 }

@@ -188,7 +188,6 @@ pub trait Drive: Send + Sync + 'static {
     async fn close(&self);
 
     /// Returns this drive as a [`StoreDrive`] if it is one, so that [`from_drive`] needs no adapter.
-    #[doc(hidden)]
     fn into_store_drive(self: Arc<Self>) -> Option<Arc<dyn StoreDrive>> {
         None
     }

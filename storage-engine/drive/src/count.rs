@@ -1,5 +1,5 @@
 //! [`BucketCounts`]: the number of versions and their total size for each bucket on one drive.
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_model::record::BucketId;

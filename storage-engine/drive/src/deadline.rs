@@ -10,7 +10,7 @@ mod watched;
 pub use watched::WatchedDrive;
 
 use crate::interface::RequestError;
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};

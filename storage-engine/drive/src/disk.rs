@@ -6,8 +6,8 @@
 mod direct;
 
 use super::{descriptors, mounts};
-use crate::sync::Mutex;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 use std::collections::HashMap;
@@ -106,7 +106,6 @@ pub fn space(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 /// Whether the file system that contains `path` has so few free inodes that it counts as full.
-#[doc(hidden)]
 pub fn lacks_inodes(path: &Path) -> bool {
     rustix::fs::statvfs(path).is_ok_and(|stat| is_short_of_inodes(&stat, path))
 }

@@ -12,15 +12,12 @@ use super::slot::JoinPlan;
 use super::superblock::{Superblock, Unreadable};
 use super::{Members, Membership, OpenError, index, mounts};
 use crate::entropy;
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use uuid::Uuid;
-
-/// The target of this module's log lines: its public path.
-const LOG_TARGET: &str = "storage_engine::drive::folder";
 
 /// The file whose lock says that a process uses the drive. Probes write to it, and its content has no meaning.
 pub(crate) const LOCK: &str = "lock";
@@ -184,7 +181,7 @@ impl SlotSource for DriveFolder {
         if old.exists()
             && let Err(error) = fs::remove_dir_all(&old)
         {
-            tracing::warn!(target: LOG_TARGET, folder = %old.display(), %error, "Cannot remove the files of a replaced drive. Delete the directory manually.");
+            tracing::warn!(folder = %old.display(), %error, "Cannot remove the files of a replaced drive. Delete the directory manually.");
         }
     }
 

@@ -538,7 +538,7 @@ fn referenced_blobs(view: &KeyView, id: VersionId) -> BTreeSet<Uuid> {
 mod tests {
     use super::table::MemoryTable;
     use super::*;
-    use crate::sync::Mutex;
+    use parking_lot::Mutex;
     use storage_model::record::Record;
     use storage_model::version::{Birth, Hlc, Order, Origin, Stamp, Tags, Version, VersionKind};
 

@@ -281,7 +281,6 @@ pub trait DriveMaintenance: Send + Sync + 'static {
     ///
     /// # Errors
     /// The default always fails, so that a drive which cannot do this never confirms an erasure.
-    #[doc(hidden)]
     async fn erase_traces(&self, _keys: &ErasedKeys, _place: u64) -> Result<Option<u64>, Error> {
         Err(Error::Offline { slot: 0, why: "this kind of drive cannot erase data from its log".into() })
     }

@@ -15,9 +15,6 @@
 //! - Writes: the `commit` thread takes requests from the `queue`, and writes the `log` and the `index` derived from it.
 //! - Free space: `reclaim` deletes unreferenced shards, and `compaction` frees log segments.
 //! - Tests: `memory` runs the same drive on in-memory files, to simulate power loss.
-//!
-//! The documented paths of this crate are supported API, also as `storage_engine::drive`. Log filters use that path, so
-//! every log line names its target explicitly.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod commit;
@@ -52,8 +49,6 @@ pub mod slot;
 pub mod space;
 pub mod state;
 pub mod superblock;
-#[doc(hidden)]
-pub mod sync;
 
 /// The former name of [`membership`].
 #[deprecated(note = "renamed to `membership`")]
@@ -84,7 +79,6 @@ pub type Lsn = u64;
 
 /// The longest pause of background work, whose pauses are a multiple of a step's duration. One stalled step could
 /// otherwise stop it for hours.
-#[doc(hidden)]
 pub const REST_MAX: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// An error that a drive reports. For a write, it means that the outcome is unknown.
@@ -135,6 +129,3 @@ pub struct DriveStatus {
     /// The histogram of the number of records per group commit.
     pub group_commit_records: Option<Distribution>,
 }
-
-#[cfg(test)]
-mod tests;

@@ -3,7 +3,7 @@
 //! A drive logs the changes of all buckets, but a change feed reader should only wake up for its own bucket. The
 //! committer sends the notifications, and the engine's change feed waits for them.
 use super::Lsn;
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_model::record::BucketId;
 use tokio::sync::watch;

@@ -22,9 +22,9 @@ use super::space::Space;
 use super::state::{CLOSED, DriveState};
 use super::superblock::Superblock;
 use super::{DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, OlderVersions, mounts};
-use crate::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -39,9 +39,6 @@ use storage_model::version::{Ballot, Hlc, VersionId};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::{spawn_blocking, yield_now};
 use uuid::Uuid;
-
-/// The target of this module's log lines: its public path.
-const LOG_TARGET: &str = "storage_engine::drive::local";
 
 /// The capacity of the committer's queue, in units of 4 KiB and one per request. At most 4 MiB of shards wait per
 /// drive.
@@ -296,7 +293,7 @@ fn replay(
         Ok(Some(done)) => return Ok(done),
         Err(error @ (DriveStartError::Log(_) | DriveStartError::Index(index::Error::Full))) => return Err(error),
         Ok(None) | Err(_) => {
-            tracing::info!(target: LOG_TARGET, drive = %dir.display(), "Rebuilding the drive's index from its commit log.")
+            tracing::info!(drive = %dir.display(), "Rebuilding the drive's index from its commit log.")
         }
     }
     let rebuilt = catch_up(index(table(true)?))?;

@@ -2,7 +2,7 @@
 //!
 //! Each drive stores its own state in its superblock, together with the last known log positions of the others.
 use super::Lsn;
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use storage_model::version::Ballot;
 use uuid::Uuid;

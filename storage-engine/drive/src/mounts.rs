@@ -34,7 +34,6 @@ pub fn is_mounted(dir: &Path) -> bool {
 
 /// Whether the whole file system of a block device is mounted at a directory. Such a directory is empty only if the disk is.
 /// A bind mount of a subdirectory proves nothing, because a disk may be missing at its source.
-#[doc(hidden)]
 pub fn is_whole_disk(dir: &Path) -> bool {
     // The directory itself is not touched, because its disk may hang.
     std::path::absolute(dir).is_ok_and(|dir| has_disk(&fs::read(MOUNTS).unwrap_or_default(), &dir))

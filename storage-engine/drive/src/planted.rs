@@ -88,7 +88,6 @@ pub enum Planted {
 
 /// A further bug that tests can inject. [`Planted`] was released as an exhaustive enum, so new bugs belong here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum InjectedBug {
     /// A node still heals and cleans up its drives for a primary that has been replaced.
     UnfencedOrders,

@@ -1,11 +1,9 @@
 //! Reports the progress of the drives that take long to open.
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The target of this module's log lines: its public path.
-const LOG_TARGET: &str = "storage_engine::drive::progress";
 /// The time between two reports of one drive.
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -32,7 +30,7 @@ impl Progress {
         if self.reported.elapsed() >= INTERVAL {
             self.reported = Instant::now();
             let progress = format!("{step}: {done} of {total} files");
-            tracing::info!(target: LOG_TARGET, drive = %self.dir.display(), %progress, "The drive is still opening.");
+            tracing::info!(drive = %self.dir.display(), %progress, "The drive is still opening.");
             OPENING.lock().insert(self.dir.clone(), format!("{} is {progress}", self.dir.display()));
         }
     }

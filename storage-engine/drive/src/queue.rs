@@ -4,9 +4,9 @@
 //! would sync each one separately although more are about to arrive. It is therefore woken after the async thread has
 //! run its ready tasks, which on an idle store is immediately.
 use super::commit::CommitMessage;
-use crate::sync::Mutex;
+use parking_lot::{Condvar, Mutex};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Condvar, PoisonError};
 use std::time::Duration;
 
 /// The error for sending to a committer that has stopped.
@@ -79,8 +79,11 @@ impl Inbox {
             *needs_ringing = matches!(message, Err(TryRecvError::Empty));
             *needs_ringing
         };
-        let woken = self.bell.rung.wait_timeout_while(self.bell.needs_ringing.lock(), patience, is_empty);
-        *woken.unwrap_or_else(PoisonError::into_inner).0 = false;
+        let mut needs_ringing = self.bell.needs_ringing.lock();
+        self.bell.rung.wait_while_for(&mut needs_ringing, is_empty, patience);
+        *needs_ringing = false;
+        drop(needs_ringing);
+
         message.map_err(|error| match error {
             TryRecvError::Empty => RecvTimeoutError::Timeout,
             TryRecvError::Disconnected => RecvTimeoutError::Disconnected,

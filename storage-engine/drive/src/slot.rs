@@ -9,9 +9,9 @@ use super::interface::{
 use super::membership::Membership;
 use super::planted::{self, Planted};
 use super::{Count, DriveStatus, DroppedBlob, Error, Heads, Logged, Lsn, OlderVersions, OpenError};
-use crate::sync::RwLock;
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::RwLock;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,7 +3,7 @@
 use super::listeners::Listeners;
 use super::{Error, Lsn};
 use crate::histogram::{FSYNC_BOUNDS, GROUP_BOUNDS, Histogram};
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,9 +11,6 @@ use std::sync::{Arc, OnceLock};
 use storage_model::version::Hlc;
 use tokio::sync::{Semaphore, watch};
 use uuid::Uuid;
-
-/// The target of this module's log lines: its public path.
-const LOG_TARGET: &str = "storage_engine::drive::state";
 
 /// The offline reason of a drive that was closed normally. Every other reason indicates a failure.
 pub const CLOSED: &str = "closed";
@@ -109,7 +106,7 @@ impl DriveState {
     /// already, the first reason stays.
     pub fn go_offline(&self, why: &str) -> Error {
         if self.offline.set(why.to_owned()).is_ok() && why != CLOSED {
-            tracing::error!(target: LOG_TARGET, drive = self.slot, path = %self.dir.display(), why, "Drive failed and is offline until it is reopened.");
+            tracing::error!(drive = self.slot, path = %self.dir.display(), why, "Drive failed and is offline until it is reopened.");
         }
         let why = self.offline().cloned().unwrap_or_default();
         Error::Offline { slot: self.slot, why }

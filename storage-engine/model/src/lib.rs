@@ -2,8 +2,6 @@
 //!
 //! `version` is the version record, a CRDT. `record` adds the fields that each drive keeps for it, and `wire` encodes
 //! both. `quorum` is the commit protocol, and `erasure` splits data into shards.
-//!
-//! The documented paths of this crate are supported API. `storage_engine` re-exports its modules.
 pub mod erasure;
 pub mod quorum;
 pub mod record;

@@ -1,8 +1,6 @@
 //! [`Record`]: a version as a drive stores it. It combines the state that all sites share with local details, such as
 //! the ballot and the blobs that hold the data.
-#[doc(hidden)]
 pub mod description;
-#[doc(hidden)]
 pub mod reading;
 mod recent;
 mod short;
@@ -30,7 +28,6 @@ impl BucketId {
     pub const SYSTEM: BucketId = BucketId(Uuid::nil());
 
     /// Returns the ID of the hidden bucket that keeps the removed versions of all buckets with this name.
-    #[doc(hidden)]
     pub fn shadow_of(name: &str) -> BucketId {
         let hash = Sha256::digest(name);
         let mut bytes: [u8; 16] = std::array::from_fn(|at| hash[at]);
@@ -39,7 +36,6 @@ impl BucketId {
     }
 
     /// Whether this ID comes from [`BucketId::shadow_of`].
-    #[doc(hidden)]
     pub fn is_shadow(self) -> bool {
         self.0.as_bytes()[6..8] == SHADOW_MARK
     }
@@ -48,10 +44,8 @@ impl BucketId {
 /// Bytes 6 and 7 of a shadow bucket's ID. They make it a UUID of version 8, which no other bucket has.
 const SHADOW_MARK: [u8; 2] = [0x80, 0x5d];
 /// The key prefix of the system objects that list shadow buckets and recoverable deleted buckets.
-#[doc(hidden)]
 pub const RECOVERABLE: &str = "recoverable/";
 /// The key prefix of the system objects that keep what an ordered change feed has not delivered yet.
-#[doc(hidden)]
 pub const UNSENT: &str = "unsent/";
 /// The key prefix of the system objects that locate a version's data in a storage tier.
 pub const COLD_COPIES: &str = "cold/";
@@ -62,14 +56,10 @@ pub const POOL_MAP: &str = "pools";
 /// The prefix of the system objects that hold the replicator's journal.
 pub const JOURNAL: &str = "journal/";
 /// The prefixes of the system objects that say which site is active, and which one decides conditional writes.
-#[doc(hidden)]
 pub const SITE_ROLES: &str = "site-roles/";
-#[doc(hidden)]
 pub const DECIDING_SITES: &str = "deciding-site/";
 /// The key of the system object with the managed accounts, and the prefix of the pages of their log.
-#[doc(hidden)]
 pub const ACCOUNTS: &str = "accounts";
-#[doc(hidden)]
 pub const ACCOUNT_PAGES: &str = "account-pages/";
 /// The prefix of each pool's spare copies of system objects. The ID of the pool and the key of the original follow.
 pub const SPARES: &str = "spare/";
@@ -267,7 +257,6 @@ impl Record {
 
     /// Whether recovering from an attack needs the record, so that a full drive stores it for a while. A restored version shares
     /// its data or has very little. The accounts must change to disable the attacker's key, or to open a view.
-    #[doc(hidden)]
     pub fn helps_recovery(&self) -> bool {
         let is_restored = self.version.birth.as_ref().is_some_and(|birth| birth.restored_from().is_some());
         let is_of_accounts =

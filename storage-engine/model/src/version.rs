@@ -148,13 +148,11 @@ impl Birth {
     }
 
     /// Records that a restore created this version as a copy of an earlier one.
-    #[doc(hidden)]
     pub fn set_restored_from(&mut self, id: VersionId) {
         self.unknown.put_bytes(RESTORED_FROM, id.as_bytes());
     }
 
     /// Returns the version that a restore has brought back as this one. Release 0.3 does not record it.
-    #[doc(hidden)]
     pub fn restored_from(&self) -> Option<VersionId> {
         if self.unknown.is_empty() {
             return None;
@@ -164,13 +162,11 @@ impl Birth {
     }
 
     /// Records that no client wrote this version: it only keeps a lost site's late write from being current.
-    #[doc(hidden)]
     pub fn set_cover(&mut self) {
         self.unknown.put(IS_COVER, &true);
     }
 
     /// Whether the version is known to exist only to hide a lost site's late write. Release 0.3 does not record this.
-    #[doc(hidden)]
     pub fn is_cover(&self) -> bool {
         self.has_flag(IS_COVER)
     }

@@ -45,7 +45,7 @@ impl StoreNode {
             match result {
                 Ok(()) => {}
                 Err(error) if self.is_deferrable(&error) => {
-                    storage_core::warn!(
+                    tracing::warn!(
                         bucket = bucket.name,
                         %error,
                         "Cannot create or verify a configured bucket yet. Its configuration will be applied when the store accepts writes."
@@ -89,7 +89,7 @@ impl StoreNode {
         let mut failed = Vec::new();
         for bucket in buckets {
             match self.make_bucket(&bucket).await {
-                Ok(()) => storage_core::info!(bucket = bucket.name, "The bucket's configuration was applied."),
+                Ok(()) => tracing::info!(bucket = bucket.name, "The bucket's configuration was applied."),
                 Err(error) => {
                     worker::fail(
                         "Cannot apply the configuration of a bucket; will retry.",
@@ -174,7 +174,7 @@ impl StoreNode {
             let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
             match self.objects.quotas().configure_quota(&bucket.name, quota).await {
                 Ok(false) | Err(object::Error::NoSuchBucket(_)) => {}
-                Ok(true) => storage_core::info!(bucket = bucket.name, ?quota, "Bucket quota changed."),
+                Ok(true) => tracing::info!(bucket = bucket.name, ?quota, "Bucket quota changed."),
                 Err(error) => worker::fail(
                     "Failed to change the bucket quota; will retry.",
                     format_args!("bucket {}: {error}", bucket.name),

@@ -1,7 +1,5 @@
 //! The store node: opens the drives, binds the S3 listener and the optional private API, runs them together with the
 //! background workers, and stops them in order.
-//!
-//! This crate is internal. The supported API is what `storage_engine` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod buckets;
@@ -41,8 +39,6 @@ use storage_services::event::{EventReceiver, EventRegistry, EventSenders, with_m
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 pub use volumes::OpenOptions;
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::node")];
 
 /// How often the file of the master keys is read again.
 const KEYS_INTERVAL: Duration = Duration::from_secs(60);
@@ -455,9 +451,9 @@ impl StoreNode {
         }
         if troubles != before {
             match troubles.is_empty() {
-                true => storage_core::info!("All master keys are available again."),
+                true => tracing::info!("All master keys are available again."),
                 false => {
-                    storage_core::error!(
+                    tracing::error!(
                         troubles = troubles.join("; "),
                         "Master keys are unavailable, so some encrypted objects cannot be read or written."
                     )

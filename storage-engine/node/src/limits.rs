@@ -12,7 +12,7 @@ pub(super) fn for_this_process(configured: &Limits, drives: usize) -> Limits {
     let limits = fit_to_resources(configured, cgroup::memory_limit_bytes(), files, descriptors::of_drives(drives));
     let BudgetShares { total_bytes: memory_bytes, connections_max, .. } = BudgetShares::of(&limits);
     if connections_max < configured.connections_max {
-        storage_core::warn!(
+        tracing::warn!(
             connections_max,
             connections_per_address_max = limits.connections_per_address_max,
             memory_bytes,
@@ -21,11 +21,7 @@ pub(super) fn for_this_process(configured: &Limits, drives: usize) -> Limits {
              connections, raise store.limits.memory_bytes or `ulimit -Hn`."
         );
     } else {
-        storage_core::debug!(
-            connections_max,
-            memory_bytes,
-            "Applied the connection and memory limits of the S3 listener."
-        );
+        tracing::debug!(connections_max, memory_bytes, "Applied the connection and memory limits of the S3 listener.");
     }
     limits
 }

@@ -191,7 +191,7 @@ fn attached(objects: &Objects) -> Vec<PoolId> {
 
 fn warn_of_removed(pools: &[PoolSettings], states: &States) {
     for pool in pools.iter().filter(|pool| states.get(&pool.id) == Some(&PoolState::Removed)) {
-        storage_core::warn!(
+        tracing::warn!(
             pool = pool.id,
             "A configured pool has been removed, so its drives are ignored. Delete the entry, or give a new pool an unused ID."
         );

@@ -209,7 +209,7 @@ impl Standby {
             let mut node = self.store_for(pools).with_healing(&self.settings);
             drop(node.objects.load_pools().await);
             if let Err(error) = node.objects.pool_admin().abandon_pools_of_nodes().await {
-                storage_core::warn!(%error, "Cannot abandon a pool yet.");
+                tracing::warn!(%error, "Cannot abandon a pool yet.");
             }
             node.send_events_to(&self.settings, &self.node.event_connections);
             node.events.set_allowed_buckets(&current.event_receivers);

@@ -27,9 +27,9 @@ pub(super) async fn create_drive_directories(dirs: &[PathBuf]) {
         let path = dir.clone();
         let created = tokio::task::spawn_blocking(move || durable::create_dir(&path)).await;
         match created.unwrap_or_else(|error| Err(error.into())) {
-            Ok(()) => storage_core::info!(directory = %dir.display(), "Created a drive directory on a new volume."),
+            Ok(()) => tracing::info!(directory = %dir.display(), "Created a drive directory on a new volume."),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            Err(error) => storage_core::warn!(directory = %dir.display(), %error, "Cannot create a drive directory."),
+            Err(error) => tracing::warn!(directory = %dir.display(), %error, "Cannot create a drive directory."),
         }
     });
     // The healer finds a directory that appears later.
@@ -40,13 +40,11 @@ pub(super) async fn create_drive_directories(dirs: &[PathBuf]) {
 pub(super) async fn wait_if_empty(objects: &Objects) {
     match objects.completeness_state().track_completeness().await {
         Ok(()) if objects.completeness() == Some(Completeness::Unchecked) => {
-            storage_core::info!(
-                "The drives are empty; S3 requests get 503 until the replicator has checked for data loss."
-            );
+            tracing::info!("The drives are empty; S3 requests get 503 until the replicator has checked for data loss.");
         }
         Ok(()) => {}
         Err(error) => {
-            storage_core::warn!(%error, "Cannot tell whether the store is empty; S3 requests get 503 until enough drives answer.");
+            tracing::warn!(%error, "Cannot tell whether the store is empty; S3 requests get 503 until enough drives answer.");
         }
     }
 }

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use storage_model::version::Version;
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Healer {
     pub fn with_rebuild_rate(self, rebuild_rate: Arc<AtomicU64>) -> Self {
@@ -24,7 +23,6 @@ impl Healer {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Watchdog {
     pub fn of_set(set: &ErasureSet) -> Watchdog {
@@ -32,7 +30,6 @@ impl Watchdog {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Fences {
     pub fn enter(&self, bucket: &str, obeys_roles: bool) -> (WriteInProgress, bool) {
@@ -40,7 +37,6 @@ impl Fences {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Bucket {
     pub fn require_lock(&self) -> Result<BucketLock, Error> {
@@ -48,7 +44,6 @@ impl Bucket {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Conditions {
     pub fn are_set(&self) -> bool {
@@ -56,7 +51,6 @@ impl Conditions {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl OpenedVersion {
     pub async fn is_sent_directly(&self, range: Range<u64>) -> bool {
@@ -68,7 +62,6 @@ impl OpenedVersion {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl PieceLayout {
     pub fn of_version(version: &Version, piece_bytes: u64) -> Option<PieceLayout> {

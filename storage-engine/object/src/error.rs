@@ -90,7 +90,6 @@ const THROTTLED: &str = "writes arrive faster than space is freed";
 /// The message of a multipart upload whose parts are too large together.
 const TOO_LARGE: &str = "the object would exceed the maximum size of 5 TiB";
 
-#[doc(hidden)]
 impl Error {
     /// Returns the error for a part or an object that exceeds the maximum size of objects. Nothing was written.
     pub(crate) fn too_large() -> Error {

@@ -15,12 +15,8 @@
 //! 7. `admin` adds the reports and operations of the private API.
 //! 8. `compat` keeps released methods that the product no longer uses.
 //!
-//! Public paths and log targets (`LOG_TARGET`) leave out the layer, so that they stay the same when a module moves.
-//!
 //! Calls on rare paths, such as a cache miss or a conflict, are wrapped in `Box::pin`. A future is as large as the largest
 //! future that it awaits, so without the box every request would allocate and move the state of those paths too.
-//!
-//! This crate is internal. The supported API is what `storage_engine` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod admin;
@@ -85,8 +81,6 @@ pub use request::replica::pieces::{PieceLayout, piece_layout_of, with_key_hash};
 pub use request::{coordination, copies, direct, long_poll, migration, operation, publication};
 pub use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 pub use storage_core::feed::delivery::{Destination, ObjectFilter};
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::object")];
 
 /// The part of scrubbing and healing that a node does for its own drives, on the order of the primary.
 pub mod orders {

@@ -92,7 +92,7 @@ use storage_model::version::{Hlc, Origin};
 
 /// A handle to the buckets and objects of a store. Cheap to clone.
 #[derive(Clone)]
-pub struct Objects(#[doc(hidden)] pub Arc<Store>);
+pub struct Objects(pub Arc<Store>);
 
 /// Sends an S3 request with a method, a path and query, and a body.
 pub type S3Client =
@@ -148,7 +148,6 @@ impl Objects {
     }
 
     /// Creates the object layer like [`Objects::new`], over drives that need no conversion.
-    #[doc(hidden)]
     pub fn over(drives: Vec<Arc<dyn StoreDrive>>, parity: usize, clock: Arc<dyn Clock>, origin: Origin) -> Self {
         let ceiling = drives.iter().map(|d| d.ceiling()).max().unwrap_or(Hlc::ZERO);
 

@@ -34,6 +34,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use map::PoolMap;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -44,7 +45,6 @@ use storage_core::metrics::Metrics;
 use storage_core::worker;
 use storage_drive::Count;
 use storage_drive::interface::StoreDrive;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use tokio::sync::watch;
 

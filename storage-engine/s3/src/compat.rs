@@ -11,7 +11,6 @@ use futures::future::BoxFuture;
 use storage_core::{shared_buckets, team_buckets};
 use storage_object::{Error, Objects};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl AdminCall {
     pub fn event_targets(&self, bucket: &str) -> std::collections::BTreeMap<String, String> {
@@ -19,7 +18,6 @@ impl AdminCall {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Provisioner {
     pub fn share_buckets(
@@ -45,7 +43,6 @@ impl Provisioner {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Caller {
     pub fn confine_to(&mut self, bucket: &str) {
@@ -69,7 +66,6 @@ impl Caller {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl RequestGate {
     pub fn sharing_failures_of(self, other: &RequestGate) -> RequestGate {

@@ -8,8 +8,6 @@
 //!
 //! An operation translates between S3 and the object layer, and evaluates what concerns only the request: ranges, read
 //! conditions and header limits. This module decides nothing about versions and never accesses a drive.
-//!
-//! This crate is internal. The supported API is what `storage_engine` re-exports.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod bucket;
@@ -67,8 +65,6 @@ use storage_object::{ObjectServices, Objects};
 use storage_services::account::Accounts;
 use storage_services::config::Settings;
 use storage_services::event::EventRegistry;
-
-const LOG_TARGETS: storage_core::log::Targets = &[("", "storage_engine::s3")];
 
 /// Builds the S3 API for `objects` and `accounts`, with the region and limits of `settings`.
 pub fn gate(

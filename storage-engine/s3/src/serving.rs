@@ -22,7 +22,6 @@ pub const OPERATION: &str = "Serving";
 storage_core::word_enum! {
     /// Why clients should not be sent to this site.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    #[non_exhaustive]
     pub enum Obstacle {
         Standby = "this site is a standby, or has not confirmed that it is still active",
         Drill = "a failover drill blocks the bucket",
@@ -47,7 +46,6 @@ impl Obstacle {
 
 /// The state of the health URLs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Serving {
     pub verdict: Verdict,
     pub reads: Option<Obstacle>,

@@ -73,13 +73,13 @@ pub use transaction::{KeyChange, Transaction};
 
 use crate::config::{self, SECRET_BYTES_MIN, Settings};
 use issuer::IssuerKeys;
+use parking_lot::{Mutex, RwLock};
 use recreated::Moment;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use storage_drive::entropy;
-use storage_drive::sync::{Mutex, RwLock};
 use storage_model::version::Hlc;
 use storage_object::{Error, ObjectServices, Objects};
 use stored::Stored;
@@ -259,7 +259,6 @@ impl Accounts {
     }
 
     /// Returns a receiver that is woken by each later change of the accounts.
-    #[doc(hidden)]
     pub fn changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.changed.subscribe()
     }

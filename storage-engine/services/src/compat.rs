@@ -13,7 +13,6 @@ use storage_core::access::{Acl, User};
 use storage_model::version::{AccessList, Hlc};
 use storage_object::{Bucket, Error, Objects};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Accounts {
     pub fn for_term(&self, objects: Objects) -> Accounts {
@@ -49,7 +48,6 @@ impl Accounts {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Roster {
     pub fn bearer(&self, token: &str, now_millis: u64) -> Option<Arc<User>> {
@@ -73,7 +71,6 @@ impl Roster {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl EventRegistry {
     pub async fn listen_for(

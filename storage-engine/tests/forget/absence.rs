@@ -1,8 +1,7 @@
 //! A seeded simulation of long absences. Objects are deleted in every way while drives leave and the power fails. Long after
 //! the drives have forgotten them, an old copy of a drive returns, and so does a peer that has seen none of the deletes.
 use super::*;
-use storage_engine::object::ListQuery;
-use storage_object::ObjectServices;
+use storage_object::{ListQuery, ObjectServices};
 use storage_test_support::Dice;
 
 const BUCKET: &str = "box";

@@ -72,7 +72,7 @@ async fn old_live_data_does_not_keep_the_log_entries_of_forgotten_versions() {
         store.objects.put("box", "old", NewObject::default(), body(50_000)).await.unwrap();
     }
     let log_bytes = async || {
-        use storage_engine::drive::disk::Disk;
+        use storage_drive::disk::Disk;
         store.used().await;
         let disk = store.bays[1].disk();
         disk.list("log").unwrap().iter().map(|name| disk.len(&format!("log/{name}")).unwrap().unwrap()).sum::<u64>()

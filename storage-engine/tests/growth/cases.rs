@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::drive::memory::Loss;
-use storage_engine::drive::superblock::Superblock;
-use storage_engine::object::pools::PoolState;
-use storage_engine::object::{Conditions, DocumentKind, Error, Expirer, NewObject, PartRef, PieceLayout, TierKeeper};
-use storage_engine::version::VersionId;
+use storage_drive::memory::Loss;
+use storage_drive::superblock::Superblock;
+use storage_model::version::VersionId;
+use storage_object::pools::PoolState;
+use storage_object::{Conditions, DocumentKind, Error, Expirer, NewObject, PartRef, PieceLayout, TierKeeper};
 
 /// Returns a store with two pools. The first has the key `k` in both buckets, with the value 1.
 async fn two_pools() -> (Rig, VersionId) {
@@ -104,7 +104,7 @@ macro_rules! races {
         fn $name() {
             block_on($race());
             #[cfg(debug_assertions)]
-            assert!((0..20).any(|_| super::rig::finds(storage_engine::drive::planted::Planted::$bug, || block_on($race()))));
+            assert!((0..20).any(|_| super::rig::finds(storage_drive::planted::Planted::$bug, || block_on($race()))));
         }
     )* };
 }
@@ -253,7 +253,7 @@ async fn a_backfill_receives_the_versions_that_move_ahead_of_it() {
         rig.put(VERSIONED, &format!("k{value}"), value).await;
     }
     let (until, mut cursor, mut keys) = (rig.objects.end(), None, BTreeSet::new());
-    while !cursor.as_ref().is_some_and(|cursor: &storage_engine::feed::Cursor| cursor.has_passed(&until)) {
+    while !cursor.as_ref().is_some_and(|cursor: &storage_core::feed::Cursor| cursor.has_passed(&until)) {
         let batch = rig.objects.changes(VERSIONED, cursor.as_ref(), 3).await.unwrap();
         assert!(batch.events.len() <= 3 && batch.events.iter().all(|event| event.traceparent.is_none()));
         keys.extend(batch.events.into_iter().map(|event| event.version.key));

@@ -5,18 +5,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use storage_engine::drive::interface::{
+use storage_drive::interface::{
     DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource, StoreDrive,
 };
-use storage_engine::drive::memory::MemoryBay;
-use storage_engine::drive::slot::JoinPlan;
-use storage_engine::drive::{
-    Count, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError,
-};
-use storage_engine::quorum::forget::DeletedVersion;
-use storage_engine::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use storage_engine::record::{BucketId, Record};
-use storage_engine::version::{Ballot, Hlc, VersionId};
+use storage_drive::memory::MemoryBay;
+use storage_drive::slot::JoinPlan;
+use storage_drive::{Count, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError};
+use storage_model::quorum::forget::DeletedVersion;
+use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Ballot, Hlc, VersionId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;

@@ -11,11 +11,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::drive::memory::{Loss, MemoryDisk};
-use storage_engine::feed::{Cursor, Interest};
-use storage_engine::object::pools::PoolState;
-use storage_engine::object::{Applied, Conditions, Error, NewObject};
-use storage_engine::version::{Version, VersionId, merge};
+use storage_core::feed::{Cursor, Interest};
+use storage_drive::memory::{Loss, MemoryDisk};
+use storage_model::version::{Version, VersionId, merge};
+use storage_object::pools::PoolState;
+use storage_object::{Applied, Conditions, Error, NewObject};
 use storage_test_support::Dice;
 use tokio::time::{sleep, timeout};
 
@@ -369,7 +369,7 @@ fn pools_come_and_go_without_losing_or_reviving_anything() {
 #[test]
 #[ignore = "slow"]
 fn the_simulation_finds_injected_bugs() {
-    use storage_engine::drive::planted::Planted::*;
+    use storage_drive::planted::Planted::*;
     for bug in [LongestPage, SourceKept, TombstonesLeft, MovesRaiseEvents, DrainOvertakesFeed] {
         let seed = (0..60).map(|seed| 3 * seed).find(|&seed| super::rig::finds(bug, move || run(seed)));
         println!("{bug:?} was found by seed {seed:?}");

@@ -7,12 +7,12 @@ use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::drive::interface::DriveMirror;
-use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
-use storage_engine::drive::{DriveSlot, OpenError, OpenedStore};
-use storage_engine::object::pools::{Pool, PoolKeeper, PoolState};
-use storage_engine::object::{Body, Collector, Error, Healer, ListQuery, NewObject, Objects, Versioning};
-use storage_engine::version::{Origin, Version, VersionId};
+use storage_drive::interface::DriveMirror;
+use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
+use storage_drive::{DriveSlot, OpenError, OpenedStore};
+use storage_model::version::{Origin, Version, VersionId};
+use storage_object::pools::{Pool, PoolKeeper, PoolState};
+use storage_object::{Body, Collector, Error, Healer, ListQuery, NewObject, Objects, Versioning};
 
 pub const VERSIONED: &str = "versioned";
 pub const PLAIN: &str = "plain";
@@ -261,9 +261,9 @@ pub fn block_on(test: impl Future<Output = ()>) {
 
 /// Whether a test fails with an injected bug.
 #[cfg(debug_assertions)]
-pub fn finds(bug: storage_engine::drive::planted::Planted, test: impl FnOnce() + Send + 'static) -> bool {
+pub fn finds(bug: storage_drive::planted::Planted, test: impl FnOnce() + Send + 'static) -> bool {
     let run = move || {
-        storage_engine::drive::planted::plant(Some(bug));
+        storage_drive::planted::plant(Some(bug));
         test();
     };
     std::thread::spawn(run).join().is_err()

@@ -3,11 +3,10 @@ use super::rig::{DEADLINE, LARGE, Rig, VERSIONED, format};
 use crate::tier::MemoryTier;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use storage_engine::drive::memory::Loss;
-use storage_engine::object::{DocumentKind, Expirer};
-use storage_engine::version::VersionId;
-use storage_object::ObjectServices;
+use storage_drive::memory::Loss;
+use storage_model::version::VersionId;
 use storage_object::copies::{Restore, RestoreSource, Restored};
+use storage_object::{DocumentKind, Expirer, ObjectServices};
 
 /// Restores a version of the key `k`, and returns the new version's ID.
 async fn restore(rig: &Rig, id: VersionId) -> VersionId {

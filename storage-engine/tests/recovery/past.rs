@@ -1,11 +1,11 @@
 //! Tests what the history says about an earlier time: expiry, changed windows, tags and settings.
 use super::*;
 use std::collections::BTreeMap;
-use storage_engine::account::{AccountRequest, Accounts};
 use storage_model::version::guard::RetentionMode;
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::copies::{Restore, RestoreSource, Restored};
 use storage_object::{BucketLock, ListQuery, ObjectServices, Quota};
+use storage_services::account::{AccountRequest, Accounts};
 
 impl Rig {
     /// Returns a time that no change has, and lets a day pass.

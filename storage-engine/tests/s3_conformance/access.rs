@@ -2,10 +2,10 @@
 use crate::client::{Call, Store, settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_engine::clock::SystemClock;
-use storage_engine::config::Limits;
-use storage_engine::node::StoreNode;
-use storage_engine::version::Origin;
+use storage_core::clock::SystemClock;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_services::config::Limits;
 
 #[tokio::test]
 async fn wrong_secrets_and_unknown_keys_get_the_same_answer() {

@@ -1,9 +1,9 @@
 //! Tests of a store whose clock is wrong. The clients use the correct time, which their signatures require.
 use crate::client::{Call, Store, settings};
 use std::sync::Arc;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::node::StoreNode;
-use storage_engine::version::Origin;
+use storage_core::clock::{Clock, SystemClock};
+use storage_model::version::Origin;
+use storage_node::StoreNode;
 use tempfile::TempDir;
 
 /// 400 days ahead.

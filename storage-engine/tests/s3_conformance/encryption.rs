@@ -3,7 +3,7 @@ use crate::client::{Answer, Call, Store};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use std::path::Path;
-use storage_engine::wire::Fields;
+use storage_model::wire::Fields;
 
 const HEADER: &str = "x-amz-server-side-encryption";
 

@@ -1,6 +1,6 @@
 //! Tests of malformed, incomplete, forged and oversized requests. Each must get the right S3 error and change nothing.
 use crate::client::{ACCESS_KEY, Call, Payload, Store, crc32, md5, sha256};
-use storage_engine::config::Limits;
+use storage_services::config::Limits;
 
 const BODY: &[u8] = b"hello, world";
 

@@ -4,9 +4,9 @@ use crate::tier::Later;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_engine::node::StoreNode;
-use storage_engine::object::{DocumentKind, Expirer, LifecycleQuestion, Objects};
-use storage_engine::version::Origin;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_object::{DocumentKind, Expirer, LifecycleQuestion, Objects};
 use tokio::time::{sleep, timeout};
 
 pub struct Days {

@@ -1,6 +1,6 @@
 //! Tests of ACLs in buckets that have them enabled.
 use crate::client::{ACCESS_KEY, Answer, Call, PLAIN_KEY, Store};
-use storage_engine::config::User;
+use storage_services::config::User;
 
 /// A store with a team that may make buckets and nothing else, and `/lists`, a bucket of that team where lists count.
 async fn store() -> Store {
@@ -13,7 +13,7 @@ async fn store() -> Store {
         settings.users.extend([user("team", "tenant"), user("other", "tenant")]);
         let document = serde_json::json!({"Version": "2012-10-17",
             "Statement": {"Effect": "Allow", "Action": "s3:CreateBucket", "Resource": "*"}});
-        settings.policies.push(storage_engine::config::PolicySettings { name: "tenant".into(), document });
+        settings.policies.push(storage_services::config::PolicySettings { name: "tenant".into(), document });
     })
     .await;
     let make = Call::new("PUT", "/lists").header("x-amz-object-ownership", "ObjectWriter").by("team");

@@ -3,7 +3,7 @@ use crate::client::{Call, Payload, Store, crc32, etag};
 use futures::future::join_all;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::config::{Limits, MEMORY_BYTES_MIN};
+use storage_services::config::{Limits, MEMORY_BYTES_MIN};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};

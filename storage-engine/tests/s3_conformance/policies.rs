@@ -1,7 +1,7 @@
 //! Bucket policies over HTTP: the public access block, set operators, and the built-in policy `readonly`.
 use crate::client::{Answer, Call, Store};
 use serde_json::{Value, json};
-use storage_engine::config::User;
+use storage_services::config::User;
 
 async fn put_policy(store: &Store, statements: &Value) -> Answer {
     let text = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
@@ -40,7 +40,7 @@ async fn a_condition_that_everybody_meets_does_not_pass_the_public_access_block(
 
 #[tokio::test]
 async fn restricting_a_public_bucket_does_not_let_an_acl_override_its_deny() {
-    let store = Store::with(|settings| settings.object_ownership = storage_engine::access::Ownership::Writer).await;
+    let store = Store::with(|settings| settings.object_ownership = storage_core::access::Ownership::Writer).await;
     store.call(Call::new("PUT", "/box/k").header("x-amz-acl", "public-read")).await.expect(200);
     assert_eq!(get_anonymously(&store).await, 200);
     let statements = json!([

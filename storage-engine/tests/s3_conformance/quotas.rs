@@ -5,8 +5,8 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use storage_engine::config::BucketSettings;
-use storage_engine::object::{BodyClaims, Error, NewObject, Quota};
+use storage_object::{BodyClaims, Error, NewObject, Quota};
+use storage_services::config::BucketSettings;
 
 /// A store whose unversioned bucket `full` has a quota.
 async fn with_quota(quota_bytes: u64, quota_objects: Option<u64>) -> Store {

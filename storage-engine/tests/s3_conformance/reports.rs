@@ -3,7 +3,7 @@ use crate::client::{Call, PLAIN_KEY, Store, etag};
 use crate::s3_conformance::lifecycles::Days;
 use serde_json::Value;
 use std::sync::atomic::Ordering::Relaxed;
-use storage_engine::s3::InventoryWriter;
+use storage_s3::InventoryWriter;
 
 const INVENTORY: &str = "<InventoryConfiguration><Id>one</Id><IsEnabled>true</IsEnabled><Filter><Prefix>in/</Prefix></Filter>\
     <Destination><S3BucketDestination><Format>CSV</Format><Bucket>arn:aws:s3:::lists</Bucket><Prefix>of</Prefix>\

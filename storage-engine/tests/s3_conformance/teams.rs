@@ -2,7 +2,7 @@
 use crate::client::{ACCESS_KEY, Call, PLAIN_KEY, Payload, Store, crc32};
 use serde_json::{Value, json};
 use std::time::Duration;
-use storage_engine::config::{AuditBucket, Group, PolicySettings, User};
+use storage_services::config::{AuditBucket, Group, PolicySettings, User};
 
 /// A store with users who may do less than everything. All have the same secret.
 async fn store() -> Store {

@@ -3,8 +3,8 @@ use crate::client::{Call, Store, md5};
 use crate::s3_conformance::tiers::{next_day, with_tier};
 use crate::tier::MOVE_ALL;
 use serde_json::json;
-use storage_engine::config::{PolicySettings, User};
-use storage_engine::object::LifecycleQuestion;
+use storage_object::LifecycleQuestion;
+use storage_services::config::{PolicySettings, User};
 
 const MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
 
@@ -52,8 +52,8 @@ async fn a_repeated_tag_key_and_missing_days_are_refused_with_a_reason() {
         LifecycleQuestion { bucket: "box".into(), rules: Some(xml.clone()), sets: true, ..Default::default() };
     assert!(days.objects.lifecycle(&by_command).await.is_err());
     // A configuration that an earlier version stored still loads and replicates.
-    assert_eq!(storage_engine::lifecycle::Lifecycle::parse(&xml).unwrap().rules[0].covers.tags["k"], "b");
-    assert_eq!(storage_engine::s3::check_document(storage_engine::object::DocumentKind::Lifecycle, &xml), Ok(()));
+    assert_eq!(storage_core::lifecycle::Lifecycle::parse(&xml).unwrap().rules[0].covers.tags["k"], "b");
+    assert_eq!(storage_s3::check_document(storage_object::DocumentKind::Lifecycle, &xml), Ok(()));
 
     let no_days = "<Rule><Status>Enabled</Status><Filter/><NoncurrentVersionExpiration>\
         <NewerNoncurrentVersions>3</NewerNoncurrentVersions></NoncurrentVersionExpiration></Rule>";

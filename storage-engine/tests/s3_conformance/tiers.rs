@@ -5,7 +5,7 @@ use crate::tier::{MOVE_ALL, MemoryTier};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::object::{Collector, Expirer, TierKeeper};
+use storage_object::{Collector, Expirer, TierKeeper};
 use tokio::time::{sleep, timeout};
 
 pub async fn with_tier() -> (Days, Arc<MemoryTier>) {

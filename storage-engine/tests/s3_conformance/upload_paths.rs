@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use storage_engine::access::{CONDITION_KEYS, Ownership};
-use storage_engine::config::{PolicySettings, Settings, User};
+use storage_core::access::{CONDITION_KEYS, Ownership};
+use storage_services::config::{PolicySettings, Settings, User};
 
 /// Options by header name.
 type Options<'a> = &'a [(&'a str, &'a str)];
@@ -162,7 +162,7 @@ fn completion(etag: &str) -> String {
 
 /// Writes by every path. Asserts that all of them fail with `error`, and store nothing, or that all succeed. Returns the keys.
 async fn write_all(store: &Store, user: &str, options: Options<'_>, error: Option<&str>) -> Vec<String> {
-    let batch = storage_engine::entropy::id();
+    let batch = storage_drive::entropy::id();
     let one = async |path| {
         let write = Write { store, path, user, key: format!("{batch}/{path:?}") };
         let answer = write.run(options).await;

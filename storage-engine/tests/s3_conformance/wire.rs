@@ -1,7 +1,7 @@
 //! Tests of HTTP connection handling: keep-alive, requests without a body, and interim (1xx) responses.
 use crate::client::{Answer, Call, Store};
 use std::time::Duration;
-use storage_engine::config::Limits;
+use storage_services::config::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

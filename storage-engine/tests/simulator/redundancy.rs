@@ -11,15 +11,13 @@ use futures::{StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::SystemClock;
-use storage_engine::drive::disk::Disk;
-use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
-use storage_engine::drive::{Drive, DriveSlot};
-use storage_engine::object::{
-    Body, Collector, Conditions, Error, Healer, NewObject, Objects, PartRef, Versioning, Watchdog,
-};
-use storage_engine::quorum::Quorum;
-use storage_engine::version::{Origin, VersionId};
+use storage_core::clock::SystemClock;
+use storage_drive::disk::Disk;
+use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
+use storage_drive::{Drive, DriveSlot};
+use storage_model::quorum::Quorum;
+use storage_model::version::{Origin, VersionId};
+use storage_object::{Body, Collector, Conditions, Error, Healer, NewObject, Objects, PartRef, Versioning, Watchdog};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -3,13 +3,13 @@ use super::redundancy::{LARGE, Store, body, shard_files};
 use super::{BUCKET, bytes_of};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use storage_engine::drive::Drive;
-use storage_engine::drive::disk::Disk;
-use storage_engine::drive::memory::{Loss, MemoryBay, MemoryDisk};
-use storage_engine::object::{Conditions, NewObject, PartRef, Versioning};
-use storage_engine::quorum::participant::{DriveOp, DriveRequest};
-use storage_engine::record::Record;
-use storage_engine::version::VersionId;
+use storage_drive::Drive;
+use storage_drive::disk::Disk;
+use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
+use storage_model::quorum::participant::{DriveOp, DriveRequest};
+use storage_model::record::Record;
+use storage_model::version::VersionId;
+use storage_object::{Conditions, NewObject, PartRef, Versioning};
 
 /// Starts a store of 2+2 drives with `count` large objects, whose keys are their numbers.
 async fn store_with(count: usize, versioning: Versioning) -> (Store, Vec<VersionId>) {
@@ -152,7 +152,7 @@ async fn an_upload_that_is_completed_during_a_rebuild_gets_its_shard() {
     // The new drive accepts the version's record, but never saw the part that holds the data.
     let parts = vec![PartRef { number: 1, etag, checksums: Default::default() }];
     let written = objects.complete_upload(BUCKET, "k", &upload, parts, Default::default(), Default::default()).await;
-    storage_engine::object::Collector::new(objects.clone()).clean().await.unwrap();
+    storage_object::Collector::new(objects.clone()).clean().await.unwrap();
     store.heal_all().await;
     assert_eq!(tolerated(&store), Some(2));
     store.bays[1..3].iter().for_each(|bay| bay.replace(MemoryDisk::default()));
@@ -230,7 +230,7 @@ async fn a_version_that_changes_during_a_rebuild_is_not_skipped() {
     assert!(is_rebuilt_while_it_changes().await);
     #[cfg(debug_assertions)]
     {
-        use storage_engine::drive::planted::{Planted, plant};
+        use storage_drive::planted::{Planted, plant};
         plant(Some(Planted::MovedEntriesSkipped));
         let mut attempts = 0;
         while is_rebuilt_while_it_changes().await {
@@ -266,7 +266,7 @@ async fn a_drive_that_gets_a_change_to_a_version_that_it_lacks_is_healed() {
     assert!(is_healed_after_a_change().await);
     #[cfg(debug_assertions)]
     {
-        use storage_engine::drive::planted::{Planted, plant};
+        use storage_drive::planted::{Planted, plant};
         plant(Some(Planted::HalfJoined));
         assert!(!is_healed_after_a_change().await, "the test does not notice the injected bug");
     }

@@ -2,11 +2,11 @@
 use crate::harness::servers::Endpoint;
 use axum::http::{HeaderMap, Method, Uri};
 use axum::response::Response;
-use isthmus::store::s3::Dialect;
+use isthmus_backend::s3::Dialect;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use storage_engine::clock::{Clock, ManualClock};
-use storage_engine::percent::decode_query;
+use storage_core::clock::{Clock, ManualClock};
+use storage_core::percent::decode_query;
 
 pub const BUCKET: &str = "simulated";
 

@@ -3,7 +3,7 @@ use super::pair::Pair;
 use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, get, put, read};
 use crate::wait;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use test_support::latency::{LineState, Wire};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,7 +56,7 @@ async fn a_lost_event_costs_only_time_and_verify_does_not_rely_on_events() {
 
     proxy.set(|request| request.has("events").then_some(Fault::Error(403, "AccessDenied")));
     proxy.cut();
-    let lags = |site: &isthmus::report::SiteReport| site.links[0].lag_seconds > Some(0.0);
+    let lags = |site: &isthmus_report::SiteReport| site.links[0].lag_seconds > Some(0.0);
     fra.until_status("failing events", |site| format!("{:?}", site.scans).contains("AccessDenied") && lags(site)).await;
     assert!(fra.run("status", 1).await.contains("EventsFailing"));
     fra.run("failover-plan --peer ams", 2).await;

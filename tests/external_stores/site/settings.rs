@@ -2,7 +2,7 @@
 use super::pair::Pair;
 use crate::harness::Site;
 use crate::harness::servers::{Endpoint, Fault, Proxy, Seen, put, until};
-use isthmus::setup::documents;
+use isthmus_config::setup::documents;
 use std::fs;
 
 /// The external store is another site's S3 API, which behaves as plain S3.
@@ -72,7 +72,7 @@ async fn what_an_external_store_cannot_do_is_refused() {
     fra.write("rules/rule.yaml", &(documents::rule("r", "fra", "photos", "ams", false) + "  readFromPeers: Enabled\n"));
     let user =
         "kind: StoreUser\nmetadata: {name: app}\nspec: {keys: [{secretRef: {name: store-keys}}], policies: [readonly]}";
-    fra.write("rules/user.yaml", &format!("apiVersion: {}\n{user}", isthmus::rule::resource::API_VERSION));
+    fra.write("rules/user.yaml", &format!("apiVersion: {}\n{user}", isthmus_rule::resource::API_VERSION));
     fs::remove_file(fra.dir.join("refs/secrets/store-keys/accessKeyId")).unwrap();
     let text = fra.run("check --config fra/replicator.yaml", 1).await;
     for expected in ["not supported on an external store", "manages its own users", "accessKeyId does not exist"] {

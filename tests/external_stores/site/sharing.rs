@@ -2,7 +2,7 @@
 use super::pair::{Pair, own_address};
 use crate::harness::Site;
 use crate::harness::servers::{Minio, configure, delete, get, purge, put};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>cost centre</Key><Value>a+b</Value></Tag></TagSet></Tagging>";
 const EXPIRY: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Filter><Prefix>tmp/</Prefix></Filter>\

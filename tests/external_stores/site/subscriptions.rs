@@ -3,8 +3,8 @@ use super::pair::Pair;
 use super::sharing::share;
 use crate::harness::servers::{configure, moto, put};
 use hyper::Method;
-use isthmus::report::SiteReport;
-use isthmus::store::s3::rest::Rest;
+use isthmus_backend::s3::rest::Rest;
+use isthmus_report::SiteReport;
 
 #[tokio::test]
 #[ignore = "needs moto"]

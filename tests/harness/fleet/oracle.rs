@@ -4,7 +4,7 @@ use crate::harness::fleet::s3::{Miss, Said, Tags};
 use crate::harness::fleet::view::{Seen, View};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 
 /// Moments in the order in which the test saw them.
 type Moment = u64;

@@ -17,7 +17,7 @@ async fn outside_services_are_reached_through_the_proxy_and_loopback_is_not() {
     let (site, target) = (&fleet.sites[0], &other.sites[0]);
     let (served, proxied) = (Recorder::default(), Recorder::default());
     let hosts = ["hooks.test", "vault.test", "issuer.test", "127.0.0.1"];
-    isthmus::certificate::make(&site.dir.join("web"), "test", &[("web", &hosts)]).unwrap();
+    isthmus_support::certificate::make(&site.dir.join("web"), "test", &[("web", &hosts)]).unwrap();
     let tls = acceptor(&site.dir.join("web/web/s3"));
     let serve = move |stream, served: Recorder| {
         let handshake = tls.accept(stream);

@@ -1,8 +1,8 @@
 //! Tests that the chart and `isthmus install` render the same objects. The functions here list the intended differences.
 use super::{parse, render};
 use crate::manifests::install::choices;
-use isthmus::install::{ClusterSite, Component};
-use isthmus::rule::resource::crd;
+use isthmus_config::install::{ClusterSite, Component};
+use isthmus_rule::resource::crd;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 

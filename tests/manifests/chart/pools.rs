@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 use std::fs;
 use std::process::Command;
 use storage_cluster::PoolLayout;
-use storage_engine::object::pools::split_into_sets;
+use storage_object::pools::split_into_sets;
 use tempfile::TempDir;
 
 const ONE_POD: &str = "{crds: {install: false}, drives: {size: 1Ti}, store: {config: {parity: 1}}}";

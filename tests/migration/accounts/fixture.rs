@@ -1,23 +1,23 @@
 //! A store in this process, and requests that set up MinIO through its admin API.
 use crate::harness::servers::{Endpoint, until};
 use base64::Engine;
-use isthmus::certificate;
-use isthmus::migration::Finding;
-use isthmus::store::Store;
-use isthmus::store::bundled::network::NetworkStore;
-use isthmus::store::bundled::network::line::Target;
-use isthmus::store::s3::rest::{Request, Rest};
+use isthmus_backend::bundled::network::NetworkStore;
+use isthmus_backend::bundled::network::line::Target;
+use isthmus_backend::compat::Store;
+use isthmus_backend::migration::Finding;
+use isthmus_backend::s3::rest::{Request, Rest};
+use isthmus_support::certificate;
 use serde_json::Value;
 use std::io::{Cursor, Write};
 use std::sync::Arc;
-use storage_engine::api::serve::ApiSettings;
-use storage_engine::clock::SystemClock;
-use storage_engine::config::{Settings, User};
-use storage_engine::identity::{Identity, IdentityFiles};
-use storage_engine::node::StoreNode;
-use storage_engine::object::Objects;
-use storage_engine::s3::provision::Provisioner;
-use storage_engine::version::Origin;
+use storage_api::serve::ApiSettings;
+use storage_core::clock::SystemClock;
+use storage_core::identity::{Identity, IdentityFiles};
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_object::Objects;
+use storage_s3::provision::Provisioner;
+use storage_services::config::{Settings, User};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 

@@ -3,7 +3,6 @@ mod admin_protocol;
 
 use super::fixture::{Local, SECRET, add_accounts, as_user, ok, rest, send};
 use crate::harness::servers::{Endpoint, Minio};
-use isthmus::migration::{accounts, settings};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -148,7 +147,7 @@ async fn a_translated_policy_allows_the_same_requests_as_at_minio() {
     fill(stores).await;
     let (of_bucket, of_users): (Vec<_>, Vec<_>) = cases().into_iter().partition(|(_, case)| case.is_of_bucket());
     add_accounts(&old, accounts_of(&of_users)).await;
-    accounts::import(&old, None, &local.remote).await.unwrap();
+    isthmus_backend::compat::import_accounts(&old, None, &local.remote).await.unwrap();
 
     let mut wrong = Vec::new();
     for (name, case) in &of_users {
@@ -156,7 +155,12 @@ async fn a_translated_policy_allows_the_same_requests_as_at_minio() {
     }
     for (name, case) in &of_bucket {
         ok(&old, "PUT /data?policy=", case.policy().to_string()).await;
-        settings::apply(&settings::read(&old, "data").await.unwrap(), &local.remote).await.unwrap();
+        isthmus_backend::compat::apply_settings(
+            &isthmus_backend::migration::settings::read(&old, "data").await.unwrap(),
+            &local.remote,
+        )
+        .await
+        .unwrap();
         wrong.extend(differences(name, &case.narrower, stores, None).await);
         // That policy is copied unchanged, so signed requests may do what anonymous ones can.
         if name != "mc-anonymous" {

@@ -3,10 +3,11 @@ use super::{Rig, one_part, response, text_of};
 use crate::harness::servers::{isthmus, until};
 use bytes::Bytes;
 use futures::StreamExt;
-use isthmus::store::{Error, Store};
+use isthmus_backend::Error;
+use isthmus_backend::compat::Store;
 use std::time::Duration;
-use storage_engine::object::migration::{HOLD_MILLIS_MAX, MigrationPhase, MigrationRequest, MigrationStatus};
-use storage_engine::percent::encode_component;
+use storage_core::percent::encode_component;
+use storage_object::migration::{HOLD_MILLIS_MAX, MigrationPhase, MigrationRequest, MigrationStatus};
 use tokio::time::timeout;
 
 /// How long a request must stay unanswered to count as held.

@@ -1,8 +1,9 @@
 //! A failing old store costs retries or a 503, and never a duplicate or a false "not found".
 use super::{Rig, text_of};
 use crate::harness::servers::{Endpoint, Fault};
-use isthmus::store::{Error, Store};
-use storage_engine::object::migration::MigrationRequest;
+use isthmus_backend::Error;
+use isthmus_backend::compat::Store;
+use storage_object::migration::MigrationRequest;
 
 #[tokio::test]
 #[ignore = "needs MinIO"]

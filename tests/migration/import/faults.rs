@@ -1,8 +1,8 @@
 //! Imports under kills, a failing source, mass deletes and local changes.
 use super::fixture::{Fixture, LOCAL, SCANS, VERSION_DELETES, downloads, is_download, write};
 use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, Seen, delete, purge, put, read, tag, until};
-use isthmus::journal::Journal;
-use isthmus::journal::sqlite::SqliteJournal;
+use isthmus_journal::Journal;
+use isthmus_journal::sqlite::SqliteJournal;
 use std::fs;
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use super::{Stores, contents, create, has_problem, remove, write};
 use crate::harness::Site;
 use crate::harness::servers::{self, Endpoint, Fault, Proxy, get};
 use hyper::Method;
-use isthmus::store::s3::rest::Rest;
+use isthmus_backend::s3::rest::Rest;
 use std::fs;
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 use super::*;
 use crate::harness::rewrite;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use storage_engine::drive::disk::Directory;
-use storage_engine::drive::superblock::Superblock;
-use storage_engine::entropy;
+use storage_drive::disk::Directory;
+use storage_drive::entropy;
+use storage_drive::superblock::Superblock;
 
 async fn refused_start(site: &Site) -> String {
     isthmus(&site.dir, "site --config site.yaml", 64).await

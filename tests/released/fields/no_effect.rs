@@ -1,5 +1,5 @@
 //! The warnings of `isthmus check` about fields that have no effect.
-use isthmus::rule::resource::REQUEST_KINDS;
+use isthmus_rule::resource::REQUEST_KINDS;
 use serde_json::{Value as Json, json};
 use std::fs;
 

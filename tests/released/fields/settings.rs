@@ -1,30 +1,30 @@
 //! The first half of each `chain` in `fields.txt`: changing a field in YAML changes exactly one runtime setting.
 use super::no_effect::{merged, resources};
 use aws_sdk_s3::presigning::PresigningConfig;
-use isthmus::config::{self, Role};
-use isthmus::drill::{Direction, Plan, Type};
-use isthmus::report::job::JobRequest;
-use isthmus::rule::changes::EventsDoc;
-use isthmus::rule::check::{Source, Text, check};
-use isthmus::rule::request::{drill, job};
-use isthmus::rule::watch_kube::Object;
-use isthmus::rule::{FileRef, ForeignDoc, RuleSet, plan};
-use isthmus::store::s3::connect::{self, Endpoint, Keys};
-use isthmus::{document, link};
+use isthmus_backend::s3::connect::{self, Endpoint, Keys};
+use isthmus_config::Role;
+use isthmus_drill::{Direction, Plan, Type};
+use isthmus_report::job::JobRequest;
+use isthmus_rule::changes::EventsDoc;
+use isthmus_rule::check::{Source, Text, check};
+use isthmus_rule::request::{drill, job};
+use isthmus_rule::watch_kube::Object;
+use isthmus_rule::{FileRef, ForeignDoc, RuleSet, plan};
+use isthmus_support::document;
 use serde_json::Value as Json;
 use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;
-use storage_engine::config::Settings as StoreSettings;
+use storage_services::config::Settings as StoreSettings;
 
 /// A field as `fields.txt` names it, a change in YAML, and the same change to the runtime settings.
 type Case<T> = (&'static str, &'static str, fn(&mut T));
 
-fn brake(settings: &mut link::Settings) -> &mut link::BrakeTerms {
+fn brake(settings: &mut isthmus_link::Settings) -> &mut isthmus_link::BrakeTerms {
     settings.brake.as_mut().expect("every rule has a brake")
 }
 
-const LINK: &[Case<link::Settings>] = &[
+const LINK: &[Case<isthmus_link::Settings>] = &[
     ("ReplicationRule spec.ordering", "ordering: CommitOrder", |s| s.commit_order = true),
     ("ReplicationRule spec.transferClass", "transferClass: Bulk", |s| {
         s.window_versions /= 4;
@@ -204,7 +204,9 @@ fn a_changed_field_changes_exactly_its_setting() {
             let (parent, key) = pointer.rsplit_once('/').expect("a JSON pointer");
             section.pointer_mut(parent).expect("the parent exists")[key] = merged(value, &[]);
         }
-        config::site_text(Path::new("site.yaml"), &format!("store: {section}")).expect("a valid configuration").store
+        isthmus_config::compat::site_text(Path::new("site.yaml"), &format!("store: {section}"))
+            .expect("a valid configuration")
+            .store
     });
 }
 
@@ -221,7 +223,7 @@ fn the_keys_of_a_replicator_mean_the_same_in_role_site() {
             let (file, content) = (dir.path().join("config.yaml"), merged(keys, &[more]));
             assert_eq!(names(&content), names(&role.schema()["properties"]), "the test sets every key");
             std::fs::write(&file, content.to_string()).expect("write the configuration");
-            let inspection = config::inspect(&file, Some(role), false).expect("read the configuration");
+            let inspection = isthmus_config::compat::inspect(&file, Some(role), false).expect("read the configuration");
             format!("{:?}", inspection.replicator.expect("it is valid"))
         });
     assert_eq!(site, replicator);

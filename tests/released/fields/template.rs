@@ -1,9 +1,8 @@
 //! The first half of the `chain` for the template of a SiteReplication, and the validation of that resource.
-use isthmus::rule::Rule;
-use isthmus::rule::check::{Source, Text, check};
-use isthmus::rule::plan::generated_rules;
-use isthmus::rule::watch_directory::{self, LoadedFolder};
-use isthmus::setup::documents;
+use isthmus_config::setup::documents;
+use isthmus_rule::Rule;
+use isthmus_rule::check::{Source, Text, check};
+use isthmus_rule::compat::snapshot::{LoadedFolder, generated_rules};
 
 /// A field of the template, a change in YAML, and the same change to a generated rule.
 pub const CASES: &[(&str, &str, fn(&mut Rule))] = &[
@@ -34,7 +33,7 @@ fn manifests(template: &str) -> String {
 fn load(template: &str, previous: Option<&LoadedFolder>) -> LoadedFolder {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("all.yaml"), manifests(template)).unwrap();
-    watch_directory::read(directory.path(), previous)
+    isthmus_rule::compat::snapshot::read(directory.path(), previous)
 }
 
 fn rule(loaded: &LoadedFolder) -> Rule {

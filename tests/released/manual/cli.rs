@@ -7,7 +7,7 @@ const GLOBAL: [&str; 3] = ["selected", "endpoint_ca", "output"];
 
 /// One section for each command.
 pub fn commands() -> String {
-    let mut root = isthmus::cli::command();
+    let mut root = isthmus_cli::command();
     root.build();
     let mut page = subcommand_table(&root, "isthmus");
     page += "\nThe commands that address a running site take these options, before or after the command.\n";

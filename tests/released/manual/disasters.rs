@@ -6,7 +6,7 @@ use super::reader::Reader;
 use crate::external_targets::clouds::{ACCOUNT, Azurite, token};
 use crate::faults::full_disk::Small;
 use crate::harness::{files, free_ports, http};
-use isthmus::exit;
+use isthmus_support::exit;
 
 /// A write begins a new row of the history after this pause.
 const NEXT_ROW: std::time::Duration = std::time::Duration::from_millis(2_500);

@@ -5,9 +5,9 @@
 use super::{pages, read, split};
 use crate::manifests::chart;
 use crate::released::isthmus;
-use isthmus::document;
-use isthmus::rule::resource::API_VERSION;
-use isthmus::setup::documents;
+use isthmus_config::setup::documents;
+use isthmus_rule::resource::API_VERSION;
+use isthmus_support::document;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::fs;

@@ -50,7 +50,7 @@ async fn the_readme_makes_an_existing_bucket_at_minio_recoverable() {
 
 #[test]
 fn the_readme_shows_the_columns_that_kubectl_prints() {
-    let crd = isthmus::document::parse(&read("crds/sitereplications.yaml")).expect("valid YAML")[0].to_json();
+    let crd = isthmus_support::document::parse(&read("crds/sitereplications.yaml")).expect("valid YAML")[0].to_json();
     let columns = crd["spec"]["versions"][0]["additionalPrinterColumns"].as_array().expect("a list of columns");
     let shown = columns.iter().filter(|column| column["priority"].is_null());
     let names = Vec::from_iter(shown.map(|column| column["name"].as_str().expect("a name").to_uppercase()));

@@ -10,7 +10,7 @@ use crate::harness::{self, Process};
 use crate::manifests::tool;
 use crate::wait;
 use anyhow::{Context, Result};
-use isthmus::joining::token::Token;
+use isthmus_admin::setup::joining::token::Token;
 use regex::Regex;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -314,7 +314,7 @@ impl Reader {
             ["isthmus", command, ref rest @ ..] => {
                 let socket = self.directory.path().join("admin.sock");
                 let line = [args, &["--socket", socket.to_str().expect("UTF-8")]].concat();
-                if let Err(error) = isthmus::cli::command().try_get_matches_from(line) {
+                if let Err(error) = isthmus_cli::command().try_get_matches_from(line) {
                     panic!("kubectl {args:?}: {error}");
                 }
                 if let ("peer", ["invite", site, ..]) = (command, rest) {

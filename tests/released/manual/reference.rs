@@ -2,9 +2,9 @@
 //!
 //! A reference page has a hand-written introduction. Everything below its marker line is generated.
 use super::{cli, read, root, s3, schema};
-use isthmus::dashboard::grafana;
-use isthmus::rule::resource::crd;
-use isthmus::telemetry::catalogue;
+use isthmus_rule::resource::crd;
+use isthmus_telemetry::catalogue;
+use isthmus_telemetry::dashboard::grafana;
 use std::fs;
 
 const MARKER: &str = "<!-- The rest of this page is generated from the code. Run `just docs` to update it. -->\n";

@@ -3,8 +3,8 @@
 //! A description may end with "Default: VALUE.", which moves to the Default column. If the schema has a default too, the
 //! two must agree.
 use super::{code_list, escape, table};
-use isthmus::config::Role;
-use isthmus::rule::resource::crd;
+use isthmus_config::Role;
+use isthmus_rule::resource::crd;
 use serde_json::Value as Json;
 
 /// The keys of the three configuration files.

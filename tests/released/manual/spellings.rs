@@ -64,7 +64,7 @@ fn messages_and_the_manual_name_only_documented_commands() {
     for directory in ["src", "manifests", "crds"] {
         add_files(&root().join(directory), &mut texts);
     }
-    let cli = isthmus::cli::command();
+    let cli = isthmus_cli::command();
     let wrong = texts
         .iter()
         .flat_map(|(path, text)| wrong_mentions(&cli, text).into_iter().map(move |it| format!("{path}: {it}\n")));
@@ -74,7 +74,7 @@ fn messages_and_the_manual_name_only_documented_commands() {
 
 #[test]
 fn hidden_and_unknown_commands_are_found_and_sentences_are_not() {
-    let cli = isthmus::cli::command();
+    let cli = isthmus_cli::command();
     for text in [
         "`isthmus site fra`",
         "see isthmus \\\n    backlog",

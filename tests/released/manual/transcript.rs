@@ -22,7 +22,7 @@ pub struct Step {
 impl Step {
     pub fn new(line: &str) -> Step {
         let (command, comment) = line.split_once(" # ").unwrap_or((line, ""));
-        let codes = [("REFUSED", isthmus::exit::USAGE), ("exits with 1", 1)];
+        let codes = [("REFUSED", isthmus_support::exit::USAGE), ("exits with 1", 1)];
         let exit_code = codes.into_iter().find(|(start, _)| comment.starts_with(*start)).map_or(0, |(_, code)| code);
         Step { command: single_spaced(command), exit_code, shown: String::new() }
     }

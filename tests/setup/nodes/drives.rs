@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use storage_engine::drive::folder;
+use storage_drive::folder;
 use tokio::task::JoinHandle;
 
 const ADD: &str = "store pool add --socket 1 --drives new/{0...1}";

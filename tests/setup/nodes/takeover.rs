@@ -1,8 +1,8 @@
 //! Tests that no node of a site is special.
 use super::{arrives, four_nodes, peer, prints, put, said, start, succeeds, until};
 use crate::{harness, wait};
-use isthmus::cli::socket;
-use isthmus::report::{LinkReport, SiteReport};
+use isthmus_cli::shared::socket;
+use isthmus_report::{LinkReport, SiteReport};
 use std::fs;
 use std::path::Path;
 

@@ -21,7 +21,7 @@ mod survey;
 mod trace;
 mod world;
 
-pub use isthmus::link::planted::Planted;
+pub use isthmus_link::planted::Planted;
 pub use operation::Operation;
 pub use options::{Options, Topology};
 pub use shrink::shrink;
@@ -90,7 +90,7 @@ pub fn run(options: &Options) -> Result<Report, Failure> {
 /// As [`run`].
 pub fn run_with(options: &Options, operations: &[Operation]) -> Result<Report, Failure> {
     #[cfg(debug_assertions)]
-    isthmus::link::planted::plant(match options.bug {
+    isthmus_link::planted::plant(match options.bug {
         Some(Bug::Real(bug)) => Some(bug),
         _ => None,
     });

@@ -21,8 +21,8 @@ pub use crate::sim::Planted;
 use crate::sim::{oracle, rng};
 
 use ground::{Ground, SITES};
-use isthmus::peer::frame::Windows;
-use isthmus::peer::server::{Refusal, Settings};
+use isthmus_peer::frame::Windows;
+use isthmus_peer::server::{Refusal, Settings};
 use log::Log;
 use net::WorldClock;
 use rng::Rng;
@@ -32,8 +32,8 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
-use storage_engine::clock::Clock;
-use storage_engine::version::{Version, VersionId, merge};
+use storage_core::clock::Clock;
+use storage_model::version::{Version, VersionId, merge};
 use turmoil::Sim;
 
 /// One step of the simulated network: no message is faster.
@@ -109,7 +109,7 @@ impl fmt::Debug for Failure {
 pub(crate) fn set_up(options: &Options) {
     fastrand::seed(options.seed);
     #[cfg(debug_assertions)]
-    isthmus::link::planted::plant(options.bug);
+    isthmus_link::planted::plant(options.bug);
 }
 
 /// Creates the network of a run, and the simulated time at which it begins. At most `segments` segments of a stream
@@ -149,7 +149,7 @@ fn step(sim: &mut Sim<'_>) -> Result<(), String> {
 
 /// The real time, read once, because certificates are valid by it.
 fn real_now() -> u64 {
-    storage_engine::clock::SystemClock.now_millis()
+    storage_core::clock::SystemClock.now_millis()
 }
 
 /// Runs one seed.

@@ -73,7 +73,7 @@ fn a_forwarded_write_that_arrives_after_a_takeover_replaces_nothing() {
 #[cfg(debug_assertions)]
 mod finds {
     use crate::wire::{FIRST, RunSeed};
-    use storage_engine::object::coordination::planted::{Planted, plant};
+    use storage_object::coordination::planted::{Planted, plant};
     use test_simulation::wire::ground::Ground;
     use test_simulation::wire::{Options, coordination};
 

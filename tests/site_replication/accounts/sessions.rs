@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::json;
 use std::time::{Duration, UNIX_EPOCH};
-use storage_engine::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SystemClock};
 use tokio::net::TcpStream;
 
 /// The name of a balancer in front of all sites. It is only signed, and never resolved.

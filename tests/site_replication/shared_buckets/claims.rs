@@ -1,11 +1,11 @@
 //! The claims of teams at stores whose messages are in the hands of the test: ownership, totals, and replication by class.
 use super::stores::{BUCKET, Store, everything, exchange, policy};
 use std::time::Duration;
-use storage_engine::object::DocumentKind::{Cors, Lifecycle, Policy};
-use storage_engine::object::Versioning;
-use storage_engine::shared_buckets::BucketState::{Blocked, Conflict, Declined, InSync};
-use storage_engine::shared_buckets::{ClassScope, Scope};
-use storage_engine::team_buckets::{Claim, ClaimId, Declared, Limits, Request, Retention, TeamBucket};
+use storage_core::shared_buckets::BucketState::{Blocked, Conflict, Declined, InSync};
+use storage_core::shared_buckets::{ClassScope, Scope};
+use storage_core::team_buckets::{Claim, ClaimId, Declared, Limits, Request, Retention, TeamBucket};
+use storage_object::DocumentKind::{Cors, Lifecycle, Policy};
+use storage_object::Versioning;
 
 const CLASS: &str = "replicated";
 

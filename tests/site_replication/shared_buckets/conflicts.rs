@@ -1,12 +1,12 @@
 //! The identity of buckets between stores: creation, deletion, recreation, and sites that both have data.
 use super::stores::{BUCKET, Store, everything, exchange, pair, policy};
 use futures::future::join_all;
-use storage_engine::config::{AuditBucket, BucketSettings, Settings};
-use storage_engine::object::DocumentKind::Policy;
-use storage_engine::object::{Error, NewObject, Versioning};
-use storage_engine::shared_buckets::BucketState::{Blocked, Conflict, Declined, InSync, Pending, Skipped};
-use storage_engine::shared_buckets::entry::Setting;
-use storage_engine::shared_buckets::{Request, Scope};
+use storage_core::shared_buckets::BucketState::{Blocked, Conflict, Declined, InSync, Pending, Skipped};
+use storage_core::shared_buckets::entry::Setting;
+use storage_core::shared_buckets::{Request, Scope};
+use storage_object::DocumentKind::Policy;
+use storage_object::{Error, NewObject, Versioning};
+use storage_services::config::{AuditBucket, BucketSettings, Settings};
 use tokio::time::Instant;
 
 #[tokio::test]

@@ -2,9 +2,8 @@
 use super::stores::{BUCKET, Store, everything, exchange};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
-use storage_engine::object::{DocumentKind, Expirer, NewObject, Versioning};
-use storage_engine::shared_buckets::Request;
-use storage_object::ObjectServices;
+use storage_core::shared_buckets::Request;
+use storage_object::{DocumentKind, Expirer, NewObject, ObjectServices, Versioning};
 use test_support::pair::body;
 
 const DAY_MILLIS: u64 = 86_400_000;

@@ -1,9 +1,9 @@
 //! When noncurrent versions expire under the history window and a bucket's own rules.
 use super::stores::{BUCKET, Store, everything, exchange};
 use std::time::Duration;
-use storage_engine::lifecycle::Lifecycle;
-use storage_engine::object::{DocumentKind, Expirer, NewObject};
-use storage_engine::shared_buckets::{Request, Response, Scope};
+use storage_core::lifecycle::Lifecycle;
+use storage_core::shared_buckets::{Request, Response, Scope};
+use storage_object::{DocumentKind, Expirer, NewObject};
 use test_support::pair::body;
 
 const DAY_MILLIS: u64 = 86_400_000;

@@ -1,12 +1,11 @@
 //! What a store has confirmed to a client or a peer survives a power cut: settings, deletions, revocations and roles.
 use super::stores::{BUCKET, Store, exchange, policy};
 use std::collections::BTreeSet;
-use storage_engine::account::{AccountRequest, members, sharing};
-use storage_engine::object::DocumentKind::Policy;
-use storage_engine::object::Error;
-use storage_engine::object::site_roles::{Consent, Event, Group, Patterns, Plan, Request, Role};
-use storage_object::ObjectServices;
+use storage_object::DocumentKind::Policy;
+use storage_object::site_roles::{Consent, Event, Group, Patterns, Plan, Request, Role};
+use storage_object::{Error, ObjectServices};
 use storage_services::account::sharing::share_accounts;
+use storage_services::account::{AccountRequest, members, sharing};
 
 async fn stores() -> [Store; 3] {
     [Store::simulated("fra").await, Store::simulated("ams").await, Store::simulated("waw").await]

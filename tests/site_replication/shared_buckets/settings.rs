@@ -1,15 +1,15 @@
 //! Bucket settings between stores: their order, the users that they name, expiry and the history window.
 use super::stores::{BUCKET, Store, everything, exchange, pair, policy};
 use std::time::Duration;
-use storage_engine::config::{BucketSettings, Settings};
-use storage_engine::object::DocumentKind::{self, Acl, Cors, Lifecycle, Ownership, Policy, PublicAccess, Tags};
-use storage_engine::object::bucket::lock::{DefaultRetention, Period};
-use storage_engine::object::bucket::state::DefaultEncryption;
-use storage_engine::object::{BucketLock, Expirer, Quota};
-use storage_engine::shared_buckets::BucketState::{Blocked, Conflict, InSync, Pending};
-use storage_engine::shared_buckets::{Request, Response, Scope};
-use storage_engine::version::Encryption;
-use storage_engine::version::guard::RetentionMode;
+use storage_core::shared_buckets::BucketState::{Blocked, Conflict, InSync, Pending};
+use storage_core::shared_buckets::{Request, Response, Scope};
+use storage_model::version::Encryption;
+use storage_model::version::guard::RetentionMode;
+use storage_object::DocumentKind::{self, Acl, Cors, Lifecycle, Ownership, Policy, PublicAccess, Tags};
+use storage_object::bucket::lock::{DefaultRetention, Period};
+use storage_object::bucket::state::DefaultEncryption;
+use storage_object::{BucketLock, Expirer, Quota};
+use storage_services::config::{BucketSettings, Settings};
 
 const KINDS: [DocumentKind; 7] = [Policy, PublicAccess, Ownership, Acl, Lifecycle, Tags, Cors];
 const TRANSITION: &str = "<Transition><Days>10</Days><StorageClass>COLD</StorageClass></Transition>";
@@ -58,7 +58,7 @@ async fn get_all(store: &Store) -> Vec<String> {
     for kind in KINDS {
         let text = store.get(kind).await;
         all.push(if kind == Lifecycle {
-            format!("{:?}", storage_engine::lifecycle::Lifecycle::parse(&text))
+            format!("{:?}", storage_core::lifecycle::Lifecycle::parse(&text))
         } else {
             text
         });

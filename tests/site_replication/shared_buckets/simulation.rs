@@ -4,11 +4,11 @@
 use crate::harness::rng::Rng;
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::shared_buckets::entry::{Generations, Register, Setting, SharedBucket, tombstones_for, union};
-use storage_engine::shared_buckets::merge::{self, Step, Usage};
-use storage_engine::shared_buckets::notice::{Consent, Notice, Obstacle};
-use storage_engine::shared_buckets::stream::Exchange;
-use storage_engine::shared_buckets::{BucketState, Message, standing};
+use storage_core::shared_buckets::entry::{Generations, Register, Setting, SharedBucket, tombstones_for, union};
+use storage_core::shared_buckets::merge::{self, Step, Usage};
+use storage_core::shared_buckets::notice::{Consent, Notice, Obstacle};
+use storage_core::shared_buckets::stream::Exchange;
+use storage_core::shared_buckets::{BucketState, Message, standing};
 
 const NAMES: [&str; 2] = ["logs", "media"];
 const EVENTS: usize = 300;

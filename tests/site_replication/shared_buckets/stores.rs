@@ -3,17 +3,17 @@ use bytes::Bytes;
 use futures::StreamExt;
 use serde_json::json;
 use std::sync::Arc;
-use storage_engine::account::{AccountRequest, GivenKey, Secret};
-use storage_engine::clock::{Clock, ManualClock};
-use storage_engine::config::Settings;
-use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::node::StoreNode;
-use storage_engine::object::{DocumentKind, Error, NewObject, Objects, Versioning};
-use storage_engine::shared_buckets::{Binding, BucketState, Message, PeerStatus, Request, Response, Scope};
-use storage_engine::team_buckets;
-use storage_engine::version::Origin;
+use storage_core::clock::{Clock, ManualClock};
+use storage_core::shared_buckets::{Binding, BucketState, Message, PeerStatus, Request, Response, Scope};
+use storage_core::team_buckets;
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::version::Origin;
+use storage_node::StoreNode;
+use storage_object::{DocumentKind, Error, NewObject, Objects, Versioning};
 use storage_s3::provision::{answer_sharing, answer_teams};
+use storage_services::account::{AccountRequest, GivenKey, Secret};
+use storage_services::config::Settings;
 
 /// The bucket that the helpers act on.
 pub const BUCKET: &str = "media";

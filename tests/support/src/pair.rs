@@ -2,30 +2,30 @@
 //! drives, certificates, resources and replicators.
 use bytes::Bytes;
 use futures::StreamExt;
-use isthmus::certificate;
-use isthmus::journal::Journal;
-use isthmus::peer::Receiver;
-use isthmus::peer::server::{Counters, KnownPeer, Server, Settings};
-use isthmus::replicator::Replicator;
-use isthmus::replicator::compare::proof::Pace;
-use isthmus::replicator::resources::SiteResources;
-use isthmus::replicator::send::claim::{Claims, Terms};
-use isthmus::report::LinkVerify;
-use isthmus::report::job::JobRequest;
-use isthmus::rule::refs::Refs;
-use isthmus::rule::watch_directory::{self, Snapshot};
-use isthmus::store::Store;
-use isthmus::telemetry::metrics::Metrics;
+use isthmus_backend::compat::Store;
+use isthmus_journal::Journal;
+use isthmus_peer::Receiver;
+use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
+use isthmus_replicator::Replicator;
+use isthmus_replicator::compat::stores::SiteResources;
+use isthmus_replicator::outbound::compare::proof::Pace;
+use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_report::LinkVerify;
+use isthmus_report::job::JobRequest;
+use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::refs::Refs;
+use isthmus_support::certificate;
+use isthmus_telemetry::metrics::Metrics;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::identity::{Identity, IdentityFiles};
-use storage_engine::object::{Body, Objects, Versioning};
-use storage_engine::version::Origin;
+use storage_core::clock::{Clock, SystemClock};
+use storage_core::identity::{Identity, IdentityFiles};
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::version::Origin;
+use storage_object::{Body, Objects, Versioning};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -134,7 +134,7 @@ impl Folder {
     /// The documents of a site as they are now.
     #[track_caller]
     pub fn read(&self, site: &str) -> watch::Sender<Snapshot> {
-        let snapshot = watch_directory::read(&self.of(site), None).snapshot;
+        let snapshot = isthmus_rule::compat::snapshot::read(&self.of(site), None).snapshot;
         assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
         watch::Sender::new(snapshot)
     }

@@ -2,7 +2,6 @@
 mod check;
 mod durable;
 mod imports;
-mod logging;
 mod modules;
 mod object;
 mod replicator;
@@ -52,18 +51,6 @@ fn a_file_is_named_after_its_module() {
     let paths = read_product_sources().into_iter().map(|(path, _)| path);
     let found: Vec<_> = paths.filter(|path| path.ends_with("/mod.rs")).collect();
     assert!(found.is_empty(), "rename NAME/mod.rs to NAME.rs: {found:?}");
-}
-
-/// The most `#[doc(hidden)]` attributes that the product may have outside its `compat` modules.
-const HIDDEN_MAX: usize = 100;
-
-#[test]
-fn supported_types_gain_no_hidden_items() {
-    let is_compat = |path: &str| path.ends_with("/compat.rs") || path.contains("/compat/");
-    let sources = read_product_sources().into_iter().filter(|(path, _)| !is_compat(path));
-    let count: usize =
-        sources.map(|(_, text)| code_lines(&text).filter(|line| line.contains("#[doc(hidden)]")).count()).sum();
-    assert!(count <= HIDDEN_MAX, "{count} items are hidden; use a function or a service that is not re-exported");
 }
 
 #[test]

@@ -44,7 +44,7 @@ async fn answer(queue: Arc<dyn CommandQueue>, routes: Router, command: Command) 
         Err(error) => Reply { status: error.code.status().as_u16(), body: error.to_json() },
     };
     if let Err(error) = queue.send_reply(&id, reply).await {
-        storage_core::warn!(%error, "Cannot pass the result of an admin command to the store.");
+        tracing::warn!(%error, "Cannot pass the result of an admin command to the store.");
     }
 }
 

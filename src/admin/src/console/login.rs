@@ -89,11 +89,7 @@ pub async fn end(visit: &mut Visit<'_>, session: &Session) -> Reply {
     if let Err(error) = visit.client.report("ConsoleLogout", &[]).await
         && error.status().is_server_error()
     {
-        storage_core::warn!(
-            access_key = session.keys.access_key,
-            error = error.message,
-            "Cannot audit a console logout."
-        );
+        tracing::warn!(access_key = session.keys.access_key, error = error.message, "Cannot audit a console logout.");
     }
     Reply::done("/login", "You have logged out.")
 }

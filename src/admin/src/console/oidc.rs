@@ -102,7 +102,7 @@ fn settings<'a>(visit: &Visit<'a>) -> Result<&'a ConsoleOidc> {
 
 /// Returns the error for a failed login, and logs its details, which anonymous users must not see.
 fn failed(error: anyhow::Error) -> Error {
-    storage_core::warn!(error = format!("{error:#}"), "A console login through the identity provider failed.");
+    tracing::warn!(error = format!("{error:#}"), "A console login through the identity provider failed.");
     Error::new(StatusCode::BAD_GATEWAY, "The login at the identity provider failed. The server's log has the reason.")
 }
 

@@ -157,7 +157,7 @@ fn render(visit: &mut Visit<'_>, status: StatusCode, template: &str, mut values:
     match view::render(template, &values) {
         Ok(html) => (status, Html(html)).into_response(),
         Err(error) => {
-            storage_core::error!(template, %error, "Cannot render a console page.");
+            tracing::error!(template, %error, "Cannot render a console page.");
             (StatusCode::INTERNAL_SERVER_ERROR, "The page cannot be shown. The server's log has the reason.")
                 .into_response()
         }

@@ -36,7 +36,7 @@ pub async fn serve(console: Arc<Console>, listener: TcpListener) {
         let connection = Box::pin(serve_connection(console.clone(), stream, client, slot.activity()));
         acceptor.spawn(async move {
             if let Some(Err(error)) = slot.run(connection).await {
-                storage_core::debug!(%client, %error, "Console connection failed.");
+                tracing::debug!(%client, %error, "Console connection failed.");
             }
         });
     }

@@ -165,7 +165,7 @@ impl PeerCas<'_> {
             let mut line = self.local.audit_for(name, "ReplacePeerCA", &peer.site_id);
             line.changes.push(self.local.documents.put_file(&peer.ca, ca).await.map_err(Error::resources)?);
             line.finish(200, "");
-            storage_core::info!(peer = name, "A peer replaced its key and its CA.");
+            tracing::info!(peer = name, "A peer replaced its key and its CA.");
         }
         self.local.identity.reload().await.map(drop).map_err(Error::unavailable)
     }

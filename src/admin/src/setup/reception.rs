@@ -47,7 +47,7 @@ fn encode(answer: impl Serialize) -> Vec<u8> {
 
 fn refusal(visitor: &Visitor, error: &Error) -> Answer {
     let why = error.to_string();
-    tracing::info!(target: "isthmus::joining", from = %visitor.from, why, "Refused a request from another site.");
+    tracing::info!(from = %visitor.from, why, "Refused a request from another site.");
     Answer::Refused(why)
 }
 

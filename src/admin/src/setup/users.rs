@@ -98,7 +98,7 @@ impl<'a> Users<'a> {
                     let before = errors.remove(&site);
                     if let Some(why) = error {
                         if before.as_ref() != Some(&why) {
-                            storage_core::warn!(why, "Cannot refresh a peer's users; keeping the previous copy.");
+                            tracing::warn!(why, "Cannot refresh a peer's users; keeping the previous copy.");
                         }
                         errors.insert(site, why);
                     }

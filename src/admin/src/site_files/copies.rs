@@ -79,7 +79,7 @@ impl Copies {
         let listing = self.tree.read()?;
         for (name, error) in &listing.unreadable {
             if is_of_team(name) && !self.listing.unreadable.contains_key(name) {
-                storage_core::warn!(%error, "Cannot read a team's file; its last version stays active.");
+                tracing::warn!(%error, "Cannot read a team's file; its last version stays active.");
             }
         }
         Ok(std::mem::replace(&mut self.listing, listing) != self.listing)

@@ -330,7 +330,7 @@ impl Store for NetworkStore {
         // This copy remains if the process ends before the store has the entry.
         log(&entry);
         if self.audit.try_send(entry).is_err() {
-            storage_core::error!("An audit entry cannot be queued for the store, so it is only in this log.");
+            tracing::error!("An audit entry cannot be queued for the store, so it is only in this log.");
         }
     }
 

@@ -9,97 +9,79 @@ use std::time::Duration;
 use storage_model::version::Version;
 
 impl Problem {
-    #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         Cause::of_problem(self) == Some(Cause::AccessDenied)
     }
 
-    #[doc(hidden)]
     pub fn is_of_one_key(&self) -> bool {
         Cause::of_problem(self).is_some_and(Cause::affects_one_key)
     }
 }
 
 impl ExternalStore {
-    #[doc(hidden)]
     pub fn watch_prefixes(&self, selected: impl Iterator<Item = (String, String)>) {
         Observer(self).watch_prefixes(selected);
     }
 
-    #[doc(hidden)]
     pub fn probe_interval(&self, bucket: &str, usual: Duration) -> Duration {
         Observer(self).probe_interval(bucket, usual)
     }
 
-    #[doc(hidden)]
     pub fn failed_keys(&self, bucket: &str) -> FailedKeys {
         Observer(self).failed_keys(bucket)
     }
 
-    #[doc(hidden)]
     pub fn suspects(&self, bucket: &str) -> hidden::Suspects {
         Observer(self).suspects(bucket)
     }
 
-    #[doc(hidden)]
     pub async fn is_active_member(&self) -> Result<bool, Error> {
         Observer(self).is_active_member().await
     }
 
-    #[doc(hidden)]
     pub fn buckets_listed_at(&self) -> Option<u64> {
         Observer(self).buckets_listed_at()
     }
 
-    #[doc(hidden)]
     pub fn watched_names(&self) -> BTreeSet<String> {
         Observer(self).watched_names()
     }
 
-    #[doc(hidden)]
     pub fn known_deletes(&self, bucket: &str) -> Option<Arc<deletes::KnownDeletes>> {
         Observer(self).known_deletes(bucket)
     }
 
-    #[doc(hidden)]
     pub fn reported_until(&self, bucket: &str) -> Option<u64> {
         Observer(self).reported_until(bucket)
     }
 
-    #[doc(hidden)]
     pub async fn scan_readable(&self, bucket: &str, depth: Depth) -> Result<FailedKeys, Error> {
         Observer(self).scan_readable(bucket, depth).await
     }
 
-    #[doc(hidden)]
     pub async fn refresh_readable(&self, bucket: &str, keys: &[String]) -> Result<FailedKeys, Error> {
         Observer(self).refresh_readable(bucket, keys).await
     }
 
-    #[doc(hidden)]
     pub async fn refresh_among(&self, bucket: &str, key: &str, expected_ids: &[String]) -> Result<(), Error> {
         Observer(self).refresh_among(bucket, key, expected_ids).await
     }
 
-    #[doc(hidden)]
     pub async fn describe(&self, bucket: &str, version: &Version) -> Result<Option<Version>, Error> {
         Observer(self).describe(bucket, version).await
     }
 
-    #[doc(hidden)]
     pub fn remote(&self, bucket: &str) -> Remote {
         Observer(self).remote(bucket)
     }
 }
 
 impl NetworkStore {
-    #[doc(hidden)]
     pub async fn send_command(&self, method: &str, path: &str, body: &str) -> Result<(u16, String), Error> {
         send_command(self, method, path, body).await
     }
 }
 
-#[doc(hidden)]
 impl crate::external::ExternalStore {
     /// Whether the store is known to apply bucket policies only to anonymous clients.
     pub fn ignores_policies(&self) -> bool {

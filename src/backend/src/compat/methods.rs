@@ -5,7 +5,6 @@ use crate::s3::probe::can_store;
 use crate::s3::rest::{Rest, distance_of};
 use crate::s3::{Error, Target, is_about_credentials, is_distant, plan_uploads, streams_bodies};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Target {
     pub fn is_distant(&self) -> bool {
@@ -29,7 +28,6 @@ impl Target {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Error {
     pub fn is_about_credentials(&self) -> bool {
@@ -37,7 +35,6 @@ impl Error {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Rest {
     pub fn distance(&self) -> &Distance {

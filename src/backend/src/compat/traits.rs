@@ -130,7 +130,6 @@ pub trait Store: Send + Sync + 'static {
         )))
     }
     /// Declares what this kind of store can do, for the site's commands and for its peers.
-    #[doc(hidden)]
     fn capabilities(&self) -> &'static [Capability] {
         &Capability::ALL
     }
@@ -163,7 +162,6 @@ pub trait Store: Send + Sync + 'static {
         Ok(None)
     }
     /// Returns the state of the health URLs for load balancers, after applying `verdict`, or `None` if the store has none.
-    #[doc(hidden)]
     async fn serving(&self, _verdict: Option<Verdict>) -> Result<Option<Serving>, Error> {
         Ok(None)
     }
@@ -172,7 +170,6 @@ pub trait Store: Send + Sync + 'static {
         Err(Error::Invalid("only the bundled store has pools".into()))
     }
     /// Lists when the store's background passes last finished. The list is empty if the store does not report them.
-    #[doc(hidden)]
     async fn passes(&self) -> Result<Vec<PassStatus>, Error> {
         Ok(Vec::new())
     }
@@ -203,17 +200,14 @@ pub trait Store: Send + Sync + 'static {
         Ok(None)
     }
     /// Executes a request about recoverable data. Returns `None` if the store does not know such requests.
-    #[doc(hidden)]
     async fn recovery(&self, _request: recovery_window::Request) -> Result<Option<recovery_window::Response>, Error> {
         Ok(None)
     }
     /// Changes what only this site knows about its failover groups. Returns `None` if the store does not know such requests.
-    #[doc(hidden)]
     async fn amend_roles(&self, _amendment: site_roles::Amendment) -> Result<Option<site_roles::Locals>, Error> {
         Ok(None)
     }
     /// Executes a request about the roles in failover groups. Returns `None` if the store does not know such requests.
-    #[doc(hidden)]
     async fn failover(&self, _request: site_roles::Request) -> Result<Option<site_roles::Groups>, Error> {
         Ok(None)
     }
@@ -231,22 +225,18 @@ pub trait Store: Send + Sync + 'static {
         Err(Error::Invalid("this store cannot restore the data of a version".into()))
     }
     /// Returns one key to an earlier state by adding a version. `body` has the data of a supplied version.
-    #[doc(hidden)]
     async fn restore_version(&self, _restore: Restore, _body: Option<Body>) -> Result<Restored, Error> {
         Err(Error::Invalid("only the bundled store can restore earlier versions".into()))
     }
     /// Stores a replica, or one of its chunks, from the local versions that it refers to.
-    #[doc(hidden)]
     async fn copy_replica(&self, _copy: ReplicaCopy) -> Result<Applied, Error> {
         Ok(Applied::NeedsBody)
     }
     /// Keeps a replica out of sight until its batch is published.
-    #[doc(hidden)]
     async fn stage_replica(&self, _stage: publication::Stage, _body: Option<Body>) -> Result<Applied, Error> {
         Err(cannot_stage())
     }
     /// Waits briefly for the publication of staged replicas. Returns `None` if the store cannot stage any.
-    #[doc(hidden)]
     async fn poll_publication(&self, _poll: publication::Poll) -> Result<Option<publication::Polled>, Error> {
         Ok(None)
     }
@@ -268,7 +258,6 @@ pub trait Store: Send + Sync + 'static {
         Some(0)
     }
     /// Returns the product's own interface, which has more operations, if this is one of the product's types.
-    #[doc(hidden)]
     fn into_product(self: Arc<Self>) -> Option<Arc<dyn crate::Store>> {
         None
     }
@@ -281,12 +270,10 @@ pub trait Administration: Send + Sync {
     /// effect.
     async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error>;
     /// Passes on a message about the accounts that are shared with peers. Returns `None` if the store does not know them.
-    #[doc(hidden)]
     async fn share(&self, _request: sharing::Request) -> Result<Option<sharing::Response>, Error> {
         Ok(None)
     }
     /// Returns the product's own interface, which has more operations, if this is one of the product's types.
-    #[doc(hidden)]
     fn into_product(self: Arc<Self>) -> Option<Arc<dyn crate::Administration>> {
         None
     }
@@ -296,24 +283,20 @@ pub trait Administration: Send + Sync {
 #[async_trait]
 pub trait Provisioning: Send + Sync {
     /// Executes another site's call on a multipart upload. Returns `None` if the store does not support that.
-    #[doc(hidden)]
     async fn serve_upload(&self, _request: remote_upload::Request) -> Result<Option<remote_upload::Reply>, Error> {
         Ok(None)
     }
     /// Describes the S3 endpoint, or returns `None` for an external or older store.
-    #[doc(hidden)]
     async fn endpoint_settings(&self) -> Result<Option<EndpointSettings>, Error> {
         Ok(None)
     }
     /// Executes a provisioning request. Returns `None` if the store runs an older release that does not support it.
     async fn provision(&self, request: ProvisionRequest) -> Result<Option<ProvisionAnswer>, Error>;
     /// Passes on a request about the buckets of teams. Returns `None` for an external or older store.
-    #[doc(hidden)]
     async fn team_buckets(&self, _request: team_buckets::Request) -> Result<Option<team_buckets::Response>, Error> {
         Ok(None)
     }
     /// Passes on a request about the buckets that are shared with peers. Returns `None` if the store cannot share them.
-    #[doc(hidden)]
     async fn share_buckets(
         &self,
         _request: shared_buckets::Request,
@@ -321,7 +304,6 @@ pub trait Provisioning: Send + Sync {
         Ok(None)
     }
     /// Returns the product's own interface, which has more operations, if this is one of the product's types.
-    #[doc(hidden)]
     fn into_product(self: Arc<Self>) -> Option<Arc<dyn crate::Provisioning>> {
         None
     }

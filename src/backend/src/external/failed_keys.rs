@@ -18,7 +18,7 @@ impl Bucket<'_> {
         let add = |keys: &mut FailedKeys| {
             let fits = keys.len() < KEYS_MAX || keys.contains_key(key);
             if fits && keys.insert(key.into(), problem.clone()).is_none() {
-                storage_core::warn!(bucket = self.name(), key, error = %problem, "Cannot read a key of the external store.");
+                tracing::warn!(bucket = self.name(), key, error = %problem, "Cannot read a key of the external store.");
             }
             fits
         };

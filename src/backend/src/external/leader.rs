@@ -158,7 +158,7 @@ async fn lead(store: &ExternalStore, roles: Arc<FailoverRoles>, calls: i64, term
     sharing::restart(store).await?;
     *store.roles.lock() = Some(roles.clone());
     store.urgent_db.set_note(calls, TERM, Some(term)).await.map_err(journal_failed)?;
-    storage_core::info!("This replicator leads site replication and failovers.");
+    tracing::info!("This replicator leads site replication and failovers.");
     let (mut taken, mut work) = (BTreeSet::from([TERM.to_owned()]), FuturesUnordered::new());
     work.push(sharing::run(store).boxed());
     loop {

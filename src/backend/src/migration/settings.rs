@@ -23,10 +23,8 @@ pub struct Settings {
     pub(super) requirements: Vec<Finding>,
     /// Whether the default encryption is only what the old store gives every bucket. It is kept if there is a master key.
     is_encryption_automatic: bool,
-    #[doc(hidden)]
     pub is_from_minio: bool,
     /// The prefixes below which the old store's lifecycle rules delete.
-    #[doc(hidden)]
     pub expiring_prefixes: Vec<String>,
 }
 

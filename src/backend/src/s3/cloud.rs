@@ -90,19 +90,16 @@ pub fn cloud_name(url: &str, region: &str) -> Option<&'static str> {
 
 impl Target {
     /// Whether the target holds only the current object of each key.
-    #[doc(hidden)]
     pub fn is_mirror(&self) -> bool {
         self.cloud.is_some()
     }
 
     /// Returns the name of the target's cloud, or else of its dialect.
-    #[doc(hidden)]
     pub fn kind(&self) -> &'static str {
         self.cloud.map_or(self.dialect.name(), Cloud::name)
     }
 
     /// Returns the object that a mirror holds under a key, with its source version if it is a replica.
-    #[doc(hidden)]
     pub async fn current(&self, key: &str) -> Result<Option<(RemoteVersion, Option<Identity>)>, Error> {
         // Google would otherwise decompress a gzip-encoded object, and omit its ETag. It may still omit the Content-Length.
         let request = self.request(Method::HEAD, key).header("accept-encoding", "gzip");

@@ -50,7 +50,7 @@ impl Attempt<'_> {
     /// Records the result. Returns `true` if the write is worth repeating, because the key's next attempt has no ACL.
     pub(super) fn finish<T>(self, bucket: &str, result: &Result<T, Error>) -> bool {
         if self.is_fallback && result.is_ok() && !self.acl.has_warned.swap(true, Ordering::Relaxed) {
-            storage_core::warn!(
+            tracing::warn!(
                 bucket,
                 "The S3 endpoint accepted a replica only without the ACL bucket-owner-full-control, so the bucket's owner \
                  may be unable to read it. Allow that ACL, or give the owner access in a bucket policy."

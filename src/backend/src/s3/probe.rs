@@ -340,7 +340,7 @@ impl Target {
         let pauses = ExponentialBuilder::default().with_min_delay(Duration::from_millis(50)).with_max_times(4);
         let purge = (|| self.purge(version, remote_id)).retry(pauses).when(|error| matches!(error, Error::Busy(_)));
         if let Err(e) = Box::pin(purge).await {
-            storage_core::debug!(key = version.key, error = %e, "Could not delete the probe object at the S3 endpoint.");
+            tracing::debug!(key = version.key, error = %e, "Could not delete the probe object at the S3 endpoint.");
         }
     }
 

@@ -60,7 +60,6 @@ pub enum PoolVerb {
 
 /// The subcommands of `isthmus storage pool` that need the store's configuration file.
 #[derive(clap::Subcommand, Debug)]
-#[non_exhaustive]
 pub enum FileVerb {
     /// Add a pool of drives to the store's machines, or a pool of further nodes.
     Add(add::Args),

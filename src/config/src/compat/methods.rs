@@ -6,7 +6,6 @@ use crate::setup::node::{NewNode, NodeOptions, node_configuration, write_node};
 use crate::{Role, guess_role};
 use serde_json::Value as Json;
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl ClusterSite {
     pub fn documents_with(&self, keys: &Keys, further: &[&str]) -> anyhow::Result<Vec<Json>> {
@@ -18,7 +17,6 @@ impl ClusterSite {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Role {
     pub fn guess(text: &str) -> Role {
@@ -26,7 +24,6 @@ impl Role {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl NewNode<'_> {
     pub fn configuration_in(&self, zone: Option<&str>) -> anyhow::Result<String> {

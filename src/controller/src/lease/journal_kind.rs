@@ -9,8 +9,6 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource};
 use tokio::time::{Instant, sleep};
 
-/// The released log target of this module.
-const LOG_TARGET: &str = "isthmus::leader::lease::journal_kind";
 /// The annotation's value is `KIND HOLDER`. An older release that takes over the Lease keeps the annotation, which then
 /// no longer names the holder.
 const ANNOTATION: &str = "replication.isthmus.dev/journal";
@@ -51,7 +49,7 @@ pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, terms
                 }
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, error = chain(&error), "Cannot read the leader Lease; will retry.")
+                tracing::warn!(error = chain(&error), "Cannot read the leader Lease; will retry.")
             }
         }
         sleep(terms.retry).await;
@@ -59,10 +57,10 @@ pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, terms
 }
 
 async fn report(cluster: &Cluster, lease: &Lease, why: String) {
-    tracing::warn!(target: LOG_TARGET, why, "Waiting for a replicator with another journal to stop.");
+    tracing::warn!(why, "Waiting for a replicator with another journal to stop.");
     let (reason, action) = ("JournalConflict".into(), "Start".into());
     let event = Event { type_: EventType::Warning, reason, note: Some(why), action, secondary: None };
     if let Err(error) = recorder(cluster, None).publish(&event, &lease.object_ref(&())).await {
-        tracing::warn!(target: LOG_TARGET, error = chain(&error), "Cannot publish a Kubernetes Event.");
+        tracing::warn!(error = chain(&error), "Cannot publish a Kubernetes Event.");
     }
 }

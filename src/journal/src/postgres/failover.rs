@@ -82,7 +82,7 @@ pub(super) async fn check(db: &mut PgConnection) -> sqlx::Result<()> {
     tx.commit().await?;
 
     if succession == Succession::Rewound {
-        storage_core::warn!(
+        tracing::warn!(
             "The journal's database was replaced by a copy that may lack its last commits. Links repeat their last work, \
              and external buckets are scanned again. To prevent this in a failover, use a synchronous standby."
         );

@@ -6,7 +6,6 @@ use sqlx::{Connection, SqliteConnection};
 use std::path::Path;
 use tokio_util::sync::CancellationToken;
 
-#[doc(hidden)]
 impl SqliteJournal {
     pub(crate) async fn open_stored(stored: StoredJournal, start: Option<Start>) -> Result<Self, Error> {
         let mut journal = SqliteJournal::open_as(&stored.path, true).await?;

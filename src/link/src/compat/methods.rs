@@ -5,21 +5,18 @@ use crate::{Checkpoint, Scope, positions_to_commit, scopes_meet};
 use storage_core::feed::Cursor;
 use storage_model::version::VersionId;
 
-#[doc(hidden)]
 impl Checkpoint {
     pub fn positions(&self) -> Option<(Cursor, Cursor)> {
         positions_to_commit(self)
     }
 }
 
-#[doc(hidden)]
 impl Scope {
     pub fn meets(&self, other: &Scope) -> bool {
         scopes_meet(self, other)
     }
 }
 
-#[doc(hidden)]
 impl Projection {
     pub fn of_origin(prefix: &str, source: &str, target: &str) -> Self {
         project::of_origin(prefix, source, target)
@@ -34,7 +31,6 @@ impl Projection {
     }
 }
 
-#[doc(hidden)]
 impl Item {
     pub fn is_deleted(&self) -> bool {
         reconcile::is_deleted(self)
@@ -45,7 +41,6 @@ impl Item {
     }
 }
 
-#[doc(hidden)]
 impl Descent {
     pub fn take_deleted_there(&mut self) -> Vec<(String, VersionId)> {
         std::mem::take(&mut self.deleted_there)

@@ -58,10 +58,10 @@ pub(super) async fn keep_members(main: Arc<Shared>, pooled: Arc<Shared>, dialer:
                     }
                     Ok(stray) => strays.push((Instant::now(), stray)),
                     Err(failed) if Instant::now() >= dial_at => {
-                        storage_core::debug!(error = %failed.error, "Cannot add a connection to a pool.");
+                        tracing::debug!(error = %failed.error, "Cannot add a connection to a pool.");
                         let members = pool.snapshot().members;
                         if pause > PAUSE_MIN && members >= SPARING_FROM_MEMBERS && spared.is_none() {
-                            storage_core::warn!(members, error = %failed.error, "A connection pool cannot grow, and is halved; if a NAT or firewall limits connections, set the Peer's maxConnections.");
+                            tracing::warn!(members, error = %failed.error, "A connection pool cannot grow, and is halved; if a NAT or firewall limits connections, set the Peer's maxConnections.");
                             spared = Some((Instant::now(), members / 2));
                         }
                         dial_at = Instant::now() + pause;

@@ -158,7 +158,7 @@ impl Shared {
         let opened = self.stop.run_until_cancelled(self.start_pool(&pooling.dialer)).await;
         if let Some(Err(error)) = &opened {
             let endpoint = &pooling.dialer.target.endpoint;
-            storage_core::warn!(endpoint, %error, "Cannot open more connections to the peer; using a single one for now.");
+            tracing::warn!(endpoint, %error, "Cannot open more connections to the peer; using a single one for now.");
         }
         let mut state = pooling.state.lock();
         *state = match opened {

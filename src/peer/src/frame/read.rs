@@ -55,7 +55,6 @@ const ALL_ORIGINS: u32 = 8;
 /// The field that also asks for versions that only the recovery window keeps.
 const OF_HISTORY: u32 = 9;
 
-#[doc(hidden)]
 impl ReadRequest {
     /// Asks for a version's metadata, without any data.
     pub fn new(bucket: &str, key: &str, version_id: Option<VersionId>) -> Self {

@@ -37,9 +37,9 @@ impl Pool {
             };
             match ended {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    storage_core::warn!(%error, "Closed a pooled peer connection that carried invalid data.");
+                    tracing::warn!(%error, "Closed a pooled peer connection that carried invalid data.");
                 }
-                Err(error) => storage_core::debug!(%error, "A pooled peer connection closed."),
+                Err(error) => tracing::debug!(%error, "A pooled peer connection closed."),
                 Ok(()) => {}
             }
         }

@@ -108,7 +108,7 @@ async fn wait_for_seed(host: &Host) -> Option<(Files, NamedTempFile)> {
 async fn serve_files(host: &Host, journal: &Arc<SqliteJournal>, seed: Option<Files>) -> anyhow::Result<()> {
     if let Some(files) = seed {
         ActiveFiles::seed(journal, &files).await?;
-        storage_core::info!("The site's resources and journal are now kept in the store.");
+        tracing::info!("The site's resources and journal are now kept in the store.");
     }
     let files = Arc::new(ActiveFiles::open(host.state_dir().join(ACTIVE_DIR), journal.clone()).await?);
     host.stored.send_replace(Stored::Active(files.clone()));
@@ -146,7 +146,7 @@ async fn replicate(host: &Host, files: &Arc<ActiveFiles>, ended: CancellationTok
         ["rules", "refs", "admin.sock"].map(|name| files.dir.join(name));
     let replication = Replication::with_journal(settings, files.journal.clone()).await?;
     host.report(REPLICATOR_PROBLEM, None);
-    storage_core::info!("This node runs the replicator.");
+    tracing::info!("This node runs the replicator.");
     host.replicate(replication, Some(files.clone()), ended).await
 }
 

@@ -75,7 +75,7 @@ pub(crate) async fn start(
     let addresses =
         serde_json::json!({ "s3": s3, "api": api, "cluster": node.addr(), "admin": admin.local_addr().ok() });
     let addresses = console::with_address(addresses, console.as_ref());
-    storage_core::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
+    tracing::info!(origin = settings.origin, node = cluster.node, %addresses, "Listening.");
     write_ports(settings.ports_file.as_deref(), &addresses).map_err(Internal)?;
 
     tokio::spawn(report_crash(node.handle()));

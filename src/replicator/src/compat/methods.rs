@@ -1,7 +1,6 @@
 //! Hidden methods that were released. The product uses the functions that they call.
 use crate::{Replicator, having_had_peers};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Replicator {
     pub fn having_had_peers(self, had_peers: bool) -> Self {

@@ -74,7 +74,6 @@ impl Replicator {
 
 impl SiteReceiver {
     /// Lets the receiver ask the store for its audit bucket. Without this, patterns match no bucket with Object Lock.
-    #[doc(hidden)]
     pub fn set_provisioning(&self, provisioning: Arc<dyn Provisioning>) {
         self.drills.provisioned_grants.get_or_init(|| Arc::new(Grants::new(Some(adopt_provisioning(provisioning)))));
     }

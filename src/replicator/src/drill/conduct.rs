@@ -78,7 +78,7 @@ impl Conductor {
     pub(super) async fn run(mut self, abort: CancellationToken) {
         let deadline = Instant::now() + Duration::from_millis(self.plan.deadline_millis);
         let kind = self.plan.kind.name();
-        storage_core::info!(drill = self.plan.id, peer = self.plan.peer, kind, "Drill started.");
+        tracing::info!(drill = self.plan.id, peer = self.plan.peer, kind, "Drill started.");
         self.save_as_interrupted().await;
 
         let mut order = self.machine.step(self.now(), Event::Begin);
@@ -112,13 +112,13 @@ impl Conductor {
         if let (Some(directory), saved) = (self.runner.directory.get().cloned(), report.clone())
             && let Ok(Err(e)) = tokio::task::spawn_blocking(move || report_directory::keep(&directory, &saved)).await
         {
-            storage_core::warn!(drill = self.plan.id, error = %e, "Cannot save the drill report; it is available only until this process exits.");
+            tracing::warn!(drill = self.plan.id, error = %e, "Cannot save the drill report; it is available only until this process exits.");
         }
         self.runner.publish(&report);
         let (verdict, reason) = (report.verdict.word(), report.reason.clone());
         match report.verdict {
-            Verdict::Pass => storage_core::info!(drill = self.plan.id, verdict, "Drill finished."),
-            _ => storage_core::warn!(drill = self.plan.id, verdict, reason, "Drill finished."),
+            Verdict::Pass => tracing::info!(drill = self.plan.id, verdict, "Drill finished."),
+            _ => tracing::warn!(drill = self.plan.id, verdict, reason, "Drill finished."),
         }
         let has_failed = report.verdict == Verdict::Fail;
         self.show.send_replace(report);
@@ -138,7 +138,7 @@ impl Conductor {
         report.left_to_a_person = Vec::from_iter(self.remedy_for_roles());
 
         if let Ok(Err(e)) = tokio::task::spawn_blocking(move || report_directory::begin(&directory, &report)).await {
-            storage_core::warn!(drill = self.plan.id, error = %e, "Cannot record the start of the drill.");
+            tracing::warn!(drill = self.plan.id, error = %e, "Cannot record the start of the drill.");
         }
     }
 
@@ -482,7 +482,7 @@ impl Conductor {
             client.stop();
         }
         if let Err(why) = self.lift_here().await {
-            storage_core::warn!(
+            tracing::warn!(
                 drill = self.plan.id,
                 why = why.to_string(),
                 "A drill's injected fault did not end cleanly; whatever remains of it will expire at its deadline."

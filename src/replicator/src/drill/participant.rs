@@ -135,7 +135,7 @@ impl Participant {
     /// Cleans up after a drill at this site. A failure is logged, and the cleanup is retried later.
     pub(super) async fn remove_or_log(&self, id: &str) {
         if let Err(e) = self.remove_part(id).await {
-            storage_core::warn!(drill = id, error = %e, "Cannot clean up after a drill; will retry.");
+            tracing::warn!(drill = id, error = %e, "Cannot clean up after a drill; will retry.");
             worker::fail_quietly(format_args!("cannot clean up after drill {id}: {e}"));
         }
     }
@@ -157,7 +157,7 @@ impl Participant {
             Part { is_s3_fenced: live.is_some(), ..Part::new(record.peer, Duration::from_millis(left), live) }
         };
         for (id, peer) in self.site.drills.adopt(records.map(|(id, record)| (id, part(record))).collect()) {
-            storage_core::info!(
+            tracing::info!(
                 drill = id,
                 peer,
                 "Found a drill started by another or an earlier process; tracking it for cleanup."
@@ -184,7 +184,7 @@ impl Participant {
         self.keep_part(id, peer, ttl, is_driven_here, None).await?;
         client.make_bucket(&bucket).await?;
         self.site.replan.notify_one();
-        storage_core::info!(drill = id, peer, "Created the canary bucket for a drill.");
+        tracing::info!(drill = id, peer, "Created the canary bucket for a drill.");
         Ok(())
     }
 
@@ -223,7 +223,7 @@ impl Participant {
             return Ok(());
         }
         if let Err(why) = self.fence(id, Fence::None, Duration::ZERO).await {
-            storage_core::warn!(
+            tracing::warn!(
                 drill = id,
                 why = why.to_string(),
                 "Cannot remove a drill's write fence; it will expire at its deadline."
@@ -235,7 +235,7 @@ impl Participant {
         }
         self.site.shared.journal.set_verb_state(&subject(id), None).await?;
         self.site.drills.remove(id);
-        storage_core::info!(drill = id, "Finished cleaning up after a drill at this site.");
+        tracing::info!(drill = id, "Finished cleaning up after a drill at this site.");
         Ok(())
     }
 
@@ -340,7 +340,7 @@ impl Participant {
             cleared.map_err(|e| anyhow!("the store cannot remove a drill's test objects: {e}"))?;
         }
         self.keep_part(id, peer, ttl, is_driven_here, Some(live)).await?;
-        storage_core::info!(drill = id, peer, "This site is taking part in a live drill.");
+        tracing::info!(drill = id, peer, "This site is taking part in a live drill.");
         Ok(())
     }
 

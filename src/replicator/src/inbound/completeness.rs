@@ -108,10 +108,7 @@ impl CompletenessCheck {
                 worker::postpone(format_args!("until {peer} has said whether it remembers this site's store"));
                 return Ok(());
             }
-            storage_core::warn!(
-                peer,
-                "A peer has not said whether it remembers this site; assuming that the site is new."
-            );
+            tracing::warn!(peer, "A peer has not said whether it remembers this site; assuming that the site is new.");
         }
         // An empty store must not accept writes before it knows that it may be a standby.
         if is_unchecked && self.groups.is_needed() {

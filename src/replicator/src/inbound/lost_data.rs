@@ -145,7 +145,7 @@ impl LostDataFetcher {
             let refetch =
                 async { self.store.repair_data(bucket, key, id, importer.read_version(bucket, key, id).await?).await };
             let Err(error) = refetch.await else {
-                storage_core::info!(bucket, key, version_id, "Restored a lost version from the source of its import.");
+                tracing::info!(bucket, key, version_id, "Restored a lost version from the source of its import.");
                 return Ok(());
             };
             reasons.push(format!("the source of the import: {error}"));
@@ -160,7 +160,7 @@ impl LostDataFetcher {
         match self.store.repair_data(bucket, &version.key, version.id, body).await {
             Ok(()) => {
                 let (key, version_id, peer) = (&version.key, version.id, &source.peer);
-                storage_core::info!(bucket, key, %version_id, peer, "Restored a lost version from a peer.");
+                tracing::info!(bucket, key, %version_id, peer, "Restored a lost version from a peer.");
                 Ok(())
             }
             Err(Error::NoSuchVersion) => Ok(()),

@@ -415,7 +415,7 @@ impl SiteReceiver {
         self.counts.refused.fetch_add(1, Ordering::Relaxed);
         let labels = RefusedLabels { peer: peer.into(), reason: why.into() };
         self.metrics.frames_refused.get_or_create(&labels).inc();
-        storage_core::warn!(peer, bucket, reason = why, detail, "Rejected a version sent by a peer.");
+        tracing::warn!(peer, bucket, reason = why, detail, "Rejected a version sent by a peer.");
     }
 
     async fn check(
@@ -506,7 +506,7 @@ impl SiteReceiver {
             let seen_millis = self.clock.now_millis();
             let conflict = Conflict { bucket: bucket.into(), key: version.key.clone(), later, earlier, seen_millis };
             if let Err(e) = self.journal.add_conflict(&conflict).await {
-                storage_core::warn!(bucket, error = %e, "Cannot record a write conflict in the journal.");
+                tracing::warn!(bucket, error = %e, "Cannot record a write conflict in the journal.");
             }
         }
     }

@@ -104,7 +104,7 @@ impl ExternalSite {
         let endpoint = import::endpoint(&self.refs, &doc).await.map_err(anyhow::Error::msg)?;
         if doc != self.applied || endpoint != *store.rest().endpoint() {
             store.configure(import::settings(&endpoint, &doc, &self.refs).await?);
-            storage_core::info!(store = doc.endpoint, "Applied new settings or credentials of the external store.");
+            tracing::info!(store = doc.endpoint, "Applied new settings or credentials of the external store.");
             self.applied = doc;
         }
         Ok(())

@@ -123,14 +123,13 @@ impl Receipts {
             let heard_at = figure.as_ref().map(|figure| figure.heard_at);
             let figure = figure.unwrap_or_default();
             let (until, table) = (figure.until, &figure.table);
-            let buckets = table.buckets.iter().map(|(name, entry)| {
-                storage_core::build!(ReceivedBucket {
-                    bucket: name.clone(),
-                    until: table.time_of(entry),
-                    state: entry.state,
-                    only: entry.only.clone(),
-                    limited_by: entry.behind.map(|(_, cause)| format!("it {}", cause.phrase())),
-                })
+            let buckets = table.buckets.iter().map(|(name, entry)| ReceivedBucket {
+                bucket: name.clone(),
+                until: table.time_of(entry),
+                state: entry.state,
+                only: entry.only.clone(),
+                limited_by: entry.behind.map(|(_, cause)| format!("it {}", cause.phrase())),
+                ..Default::default()
             });
             let sends = match heard.answer {
                 Answer::Sends(..) => true,
@@ -138,16 +137,15 @@ impl Receipts {
                 Answer::Awaited | Answer::Silent => until.is_some() || !doc.inbound.is_empty(),
             };
             let resync = self.figures.past_loss().is_none().then(|| Obstacle::Resyncing.message().to_owned());
-            sends.then(|| {
-                storage_core::build!(Received {
-                    peer: doc.name.clone(),
-                    site: doc.site_id.clone(),
-                    until,
-                    heard_at,
-                    is_everything: table.is_everything(),
-                    buckets: buckets.collect(),
-                    limited_by: resync.or(heard.note),
-                })
+            sends.then(|| Received {
+                peer: doc.name.clone(),
+                site: doc.site_id.clone(),
+                until,
+                heard_at,
+                is_everything: table.is_everything(),
+                buckets: buckets.collect(),
+                limited_by: resync.or(heard.note),
+                ..Default::default()
             })
         };
         self.sender.status.links.applied().peers.values().filter_map(report).collect()
@@ -191,7 +189,7 @@ impl Receipts {
             _ => [Some(Obstacle::Unavailable); 2],
         };
         let [reads_refused, writes_refused] = obstacles.map(|it| it.map(|it| it.message().to_owned()));
-        storage_core::build!(ReceivedReport { peers: self.all(), reads_refused, writes_refused })
+        ReceivedReport { peers: self.all(), reads_refused, writes_refused, ..Default::default() }
     }
 
     /// Whether the health URLs fail because the site is behind, or `None` if that is unknown.
@@ -342,7 +340,7 @@ impl Receipts {
             reads = self.store.serving(Some(verdict)).await?.and_then(|serving| serving.reads);
             *self.verdict.lock() = Some(verdict);
             if verdict.freshness != found.freshness && !self.contacts.lock().is_empty() {
-                storage_core::info!(state = ?verdict.freshness, "Updated the health URLs for load balancers.");
+                tracing::info!(state = ?verdict.freshness, "Updated the health URLs for load balancers.");
             }
         }
         Ok(match reads {

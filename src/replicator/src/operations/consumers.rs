@@ -253,7 +253,7 @@ impl Consumers {
             if !claim_and_forget(&self.shared, bucket, link).await? {
                 return Err(Error::Elsewhere);
             }
-            storage_core::info!(
+            tracing::info!(
                 bucket,
                 peer = link.peer,
                 "Removed the link of a rule that was deleted while no replicator was running."

@@ -133,7 +133,7 @@ impl Failover {
         let members = self.groups.current(name).await?.consent.peers;
         let asking = Vec::from_iter(members.iter().map(|site| self.peers.exchange(name, site, Ask::Nothing)));
         join_all(asking).await;
-        storage_core::warn!(group = name, "An operator has confirmed this site's role and data.");
+        tracing::warn!(group = name, "An operator has confirmed this site's role and data.");
         self.groups.amend(Amendment::Confirm { group: name.into() }).await?;
         self.groups.configure().await?;
         self.report(name)
@@ -213,7 +213,7 @@ impl Failover {
         let lost = BTreeMap::from_iter(lost.iter().map(|site| (site.clone(), since(site))));
 
         // A site that wakes now and asks for the term either stops this step, or gets the new term in its answer.
-        storage_core::warn!(group = name, ?lost, "Forcing a failover.");
+        tracing::warn!(group = name, ?lost, "Forcing a failover.");
         self.groups.step_unless(name, Event::Force { lost, is_shared, feed_end: None }, objection).await?;
         self.received.expect_recovery();
         Ok(GroupReport { restores, ..self.report(name)? })

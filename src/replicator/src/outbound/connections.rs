@@ -198,7 +198,7 @@ impl Connections {
         let files = match self.identity_files_for(set, peer) {
             Ok(files) => files,
             Err(e) => {
-                storage_core::error!(peer = %peer.name, error = %e, "Invalid certificate reference for a peer; fix the Peer resource.");
+                tracing::error!(peer = %peer.name, error = %e, "Invalid certificate reference for a peer; fix the Peer resource.");
                 failure.send_replace(Some(Failure::new(PeerCause::Unreachable, e)));
                 return handle;
             }
@@ -223,7 +223,7 @@ impl Connections {
     async fn update_trusted_cas(&self, set: &RuleSet) {
         let bundles = set.peers.values().filter_map(|peer| self.refs.bundle(peer).ok()).collect();
         if let Err(e) = self.listener.trust(bundles).await {
-            storage_core::warn!(error = %e, "Cannot reload the CAs of peers; the peer listener keeps the previous ones and retries within a minute.");
+            tracing::warn!(error = %e, "Cannot reload the CAs of peers; the peer listener keeps the previous ones and retries within a minute.");
         }
     }
 

@@ -235,7 +235,7 @@ impl Drills {
             part.fault = Fault { cut, is_fenced, until };
         }
         self.turned.send_replace(());
-        storage_core::info!(
+        tracing::info!(
             drill = id,
             cut.outbound,
             cut.inbound,
@@ -329,7 +329,7 @@ impl Drills {
         for (id, part) in self.parts().iter_mut() {
             if part.fault.until.is_some_and(|until| until <= Instant::now()) {
                 (part.fault, is_lifted) = (Fault::default(), true);
-                storage_core::warn!(drill = id, "Removed a drill's injected fault because its deadline passed.");
+                tracing::warn!(drill = id, "Removed a drill's injected fault because its deadline passed.");
             }
         }
         if is_lifted {

@@ -338,7 +338,7 @@ impl Links {
         let by = Instant::now() + shutdown::DRAIN;
         for (name, task) in &mut draining {
             if timeout_at(by, &mut *task).await.is_err() {
-                storage_core::warn!(rule = %name.rule, peer = %name.peer, "Link did not drain within {}s; in-flight versions will be resent after the restart.", shutdown::DRAIN.as_secs());
+                tracing::warn!(rule = %name.rule, peer = %name.peer, "Link did not drain within {}s; in-flight versions will be resent after the restart.", shutdown::DRAIN.as_secs());
                 task.abort();
             }
         }
@@ -434,7 +434,7 @@ impl Links {
         let mut state = self.state.lock();
         let former = state.ending.remove(&name);
         let succession = state.successions.entry(owner::labels(&view)).or_default().clone();
-        storage_core::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
+        tracing::info!(rule = %view.rule.name, bucket = %view.rule.bucket, peer = view.peer.name(), "Starting replication link.");
         let watch = LinkWatch { far_end, importer: importer.clone(), route, report, conditions };
         let (compared, comparison) = watch::channel(Arc::new(self.comparer.comparison(&view, watch.clone(), true)));
         let (show_proof, proof) = watch::channel(None);

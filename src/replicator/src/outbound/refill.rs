@@ -123,7 +123,6 @@ pub fn knows_store(states: &[(String, String)]) -> bool {
 }
 
 /// Whether `states` record a loss of data at this site whose resync has not ended.
-#[doc(hidden)]
 pub fn has_open_loss(states: &[(String, String)]) -> bool {
     let own = states.iter().find(|(subject, _)| subject.strip_prefix(ROOT) == Some("own"));
     own.and_then(|(_, text)| MarkRow::parse(text)).is_some_and(|own| own.is_refilled)
@@ -372,7 +371,7 @@ impl Refill {
             Ok(Some(end)) => self.evaluate_at(end, told).await,
             Ok(None) => false,
             Err(e) => {
-                storage_core::debug!(bucket, error = %e, "Cannot read the latest change feed position of the local store.");
+                tracing::debug!(bucket, error = %e, "Cannot read the latest change feed position of the local store.");
                 worker::fail_quietly(e);
                 false
             }
@@ -396,7 +395,7 @@ impl Refill {
         let known_loss = known.as_ref().map_or(0, |known| known.mark.loss);
         let is_unheard_of = own.mark.loss > told.map_or(known_loss, |told| told.loss.max(known_loss));
         if is_unheard_of && !self.has_most_drives().await {
-            storage_core::warn!("Too few drives are online to determine whether the store has lost data.");
+            tracing::warn!("Too few drives are online to determine whether the store has lost data.");
             return false;
         }
         let is_news = known.as_ref().is_none_or(|known| {
@@ -407,7 +406,7 @@ impl Refill {
             return false;
         }
         if own.is_refilled && own.mark.loss > known_loss {
-            storage_core::warn!(
+            tracing::warn!(
                 "The local store has lost data: it was replaced or restored from an older copy. Resyncing from peers."
             );
         }
@@ -476,7 +475,7 @@ impl Refill {
         if self.save_entry("own", &MarkRow::text(&own)).await {
             let mut memory = self.memory.lock();
             memory.own = Some(own);
-            storage_core::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
+            tracing::info!(versions = memory.versions, "Finished resyncing the local store from peers.");
             (memory.versions, memory.waits_for) = Default::default();
         }
     }
@@ -485,7 +484,7 @@ impl Refill {
     async fn save_entry(&self, subject: &str, state: &str) -> bool {
         let kept = self.journal.set_verb_state(&format!("{ROOT}{subject}"), Some(state)).await;
         if let Err(e) = &kept {
-            storage_core::warn!(error = %e, "Cannot save the change feed positions used to detect data loss in the journal; will retry.");
+            tracing::warn!(error = %e, "Cannot save the change feed positions used to detect data loss in the journal; will retry.");
             worker::fail_quietly(e);
         }
         kept.is_ok()

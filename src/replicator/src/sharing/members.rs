@@ -11,8 +11,7 @@ use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
 use isthmus_rule::derived::{Acceptance, Derivation};
 use isthmus_rule::site_replication::{Member, members_and_class_peers, recovery_window};
-use isthmus_rule::snapshot::OptionsByRule;
-use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::snapshot::{OptionsByRule, Snapshot};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -149,7 +148,7 @@ pub(crate) fn allowed(member: &Member) -> Allowed {
     let Member { sends, receives, settings, accounts, version_deletes, .. } = *member;
     let recovery_days = member.recovery_days();
     let version_deletes = version_deletes || recovery_days.is_some();
-    let mut allowed = storage_core::build!(Allowed { sends, receives, settings, accounts, ..Allowed::default() });
+    let mut allowed = Allowed { sends, receives, settings, accounts, ..Allowed::default() };
     (allowed.recovery_days, allowed.version_deletes) = (recovery_days, version_deletes);
     (allowed.classes, allowed.is_external) = (!member.classes.is_empty(), member.is_external);
     allowed
@@ -190,7 +189,7 @@ impl Members {
         let (now, error) = (self.clock.now_millis(), self.store_error.lock().clone());
         let all = self.all.lock();
         let members = all.values().map(|(member, known)| describe::member(member, known, error.as_deref(), now));
-        storage_core::build!(SiteReplicationReport { members: members.collect() })
+        SiteReplicationReport { members: members.collect(), ..Default::default() }
     }
 
     /// Reports on a member after an exchange that begins after this call. The derived rules then match the report.
@@ -228,7 +227,7 @@ impl Members {
             compared.unwrap_or_else(|_| Some(describe::unconfirmed(last)))
         };
         let members = futures::future::join_all(self.report().members.into_iter().map(compare)).await;
-        storage_core::build!(SiteReplicationReport { members: members.into_iter().flatten().collect() })
+        SiteReplicationReport { members: members.into_iter().flatten().collect(), ..Default::default() }
     }
 
     /// Returns the members that may have buckets or accounts of which the local store has not learned since it started.

@@ -82,7 +82,7 @@ pub(crate) async fn save(
     let saved = match journal.links(None).await {
         // One damaged checkpoint must not keep all links from starting.
         Err(error @ Error::Unusable(_)) if old.is_none() => {
-            storage_core::warn!(%error, "Cannot check whether rules have taken over keys while no replicator was running.");
+            tracing::warn!(%error, "Cannot check whether rules have taken over keys while no replicator was running.");
             Vec::new()
         }
         saved => saved?,

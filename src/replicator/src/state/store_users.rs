@@ -72,7 +72,7 @@ async fn apply(
         return Ok(listed);
     }
     store.administer(wanted.clone()).await?;
-    storage_core::info!("Applied the StoreUser resources to the store.");
+    tracing::info!("Applied the StoreUser resources to the store.");
     *applied = Some((wanted.clone(), accounts_id(store).await?));
     list(store).await
 }

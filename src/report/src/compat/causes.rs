@@ -34,7 +34,6 @@ impl Causes {
 
 impl PeerCause {
     /// Classifies a peer's error in a serialized report, or the error of an S3 server. Names in the text can mislead it.
-    #[doc(hidden)]
     pub fn of_message(message: &str) -> PeerCause {
         match message {
             _ if message.starts_with("InvalidCRL: ") => PeerCause::RevocationList,

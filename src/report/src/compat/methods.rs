@@ -17,7 +17,6 @@ use crate::site_replication::{
 use crate::verification::{DifferenceKind, LinkVerify, Outcome, link_outcome, note_unchecked, sample_reasons};
 use crate::{Condition, LinkReport, SiteReport};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Suspended {
     pub fn remedy(&self) -> String {
@@ -25,7 +24,6 @@ impl Suspended {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl OptionState {
     pub fn not_in_effect(effect: &str) -> Self {
@@ -33,7 +31,6 @@ impl OptionState {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl LinkReport {
     pub fn is_standby(&self) -> bool {
@@ -65,7 +62,6 @@ impl LinkReport {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Received {
     pub fn bucket_lines(&self, now: u64) -> Vec<String> {
@@ -73,7 +69,6 @@ impl Received {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl SiteReport {
     pub fn safety(&self) -> Option<Safety<'_>> {
@@ -81,7 +76,6 @@ impl SiteReport {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl LagHistory {
     pub fn worst(step_seconds: u64, histories: impl IntoIterator<Item = LagHistory>) -> LagHistory {
@@ -89,7 +83,6 @@ impl LagHistory {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl ScanReport {
     pub fn qualify(&self, link: LinkReport) -> LinkReport {
@@ -97,7 +90,6 @@ impl ScanReport {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl DriveReport {
     pub fn is_rebuilding(&self) -> bool {
@@ -109,7 +101,6 @@ impl DriveReport {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl StoreReport {
     pub fn healing_of<'a>(&self, drive: &'a DriveReport) -> Option<&'a HealingReport> {
@@ -121,7 +112,6 @@ impl StoreReport {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Allowed {
     pub fn with_classes(self) -> Allowed {
@@ -129,7 +119,6 @@ impl Allowed {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl SiteReplicationReport {
     pub fn conditions(&self) -> Vec<Condition> {
@@ -137,7 +126,6 @@ impl SiteReplicationReport {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl MemberReport {
     pub fn all_conflicts(&self) -> impl Iterator<Item = &BucketNote> {
@@ -153,7 +141,6 @@ impl MemberReport {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl LinkVerify {
     pub fn outcome(&self) -> Outcome {

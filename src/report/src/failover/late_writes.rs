@@ -139,26 +139,25 @@ impl LateSummary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage_core::build;
     use storage_object::site_roles::Tally;
 
     fn note(incident: Incident) -> Option<String> {
-        LateSummary::note("shop", &build!(Incidents { all: vec![incident] }))
+        LateSummary::note("shop", &Incidents { all: vec![incident], ..Default::default() })
     }
 
     #[test]
     fn the_reminder_lasts_from_the_return_until_the_last_decision() {
-        let away = build!(Incident { site: "fra".into() });
-        let returned = build!(Incident { returned_at: Some(2), ..away.clone() });
+        let away = Incident { site: "fra".into(), ..Default::default() };
+        let returned = Incident { returned_at: Some(2), ..away.clone() };
         assert_eq!(note(away), None);
         assert!(note(returned.clone()).unwrap().contains("have not been counted yet"));
 
-        let mut tally = build!(Tally { is_complete: true });
+        let mut tally = Tally { is_complete: true, ..Default::default() };
         tally.add("photos", 2);
         assert_eq!(
-            note(build!(Incident { tally: Some(tally), ..returned.clone() })).unwrap(),
+            note(Incident { tally: Some(tally), ..returned.clone() }).unwrap(),
             "2 late writes of fra wait for a decision, in photos; run `isthmus failover late-writes --group shop`"
         );
-        assert_eq!(note(build!(Incident { is_closed: true, ..returned })), None);
+        assert_eq!(note(Incident { is_closed: true, ..returned }), None);
     }
 }

@@ -8,7 +8,6 @@ use crate::watch_kube::{Object, site_ref};
 use crate::{Rule, RuleSet, SiteDoc, check_bundled, is_peer_suspended};
 use serde_json::Value as Json;
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Checked {
     pub fn has_only_claims(&self) -> bool {
@@ -16,7 +15,6 @@ impl Checked {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Rule {
     pub fn is_derived(&self) -> bool {
@@ -24,7 +22,6 @@ impl Rule {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl SiteDoc {
     pub fn check_bundled(&self) -> Result<(), &'static str> {
@@ -32,7 +29,6 @@ impl SiteDoc {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl RuleSet {
     pub fn is_peer_suspended(&self, name: &str) -> bool {
@@ -40,7 +36,6 @@ impl RuleSet {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Refs {
     pub fn watched(self, is_watched: bool) -> Self {
@@ -48,7 +43,6 @@ impl Refs {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Object {
     pub fn site_ref(&self) -> &str {
@@ -56,7 +50,6 @@ impl Object {
     }
 }
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Cluster {
     pub fn may_write_status(&self, kind: &str) -> bool {

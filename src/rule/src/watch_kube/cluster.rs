@@ -156,13 +156,13 @@ impl Cluster {
         }
         match self.lacks(&Right { group: GROUP, resource: status, verb: "patch", name: None }).await? {
             None => drop(self.writable_statuses.lock().insert(kind)),
-            Some(why) => storage_core::info!(why, "{kind} resources get no status."),
+            Some(why) => tracing::info!(why, "{kind} resources get no status."),
         }
         let mut kinds = self.kinds.lock();
         kinds.retain(|other| *other != kind);
         match is_there {
             true => kinds.push(kind),
-            false => storage_core::info!(
+            false => tracing::info!(
                 "{kind} resources are ignored because their CRD or RBAC permissions are missing; reapply the \
                  output of `isthmus install`, or crds/ and manifests/base/role.yaml."
             ),
@@ -181,13 +181,13 @@ impl Cluster {
         }
         match (was_up, failed) {
             (true, Some(e)) => {
-                storage_core::warn!(
+                tracing::warn!(
                     kind,
                     error = chain(e),
                     "Cannot watch the Kubernetes API server; replication continues with the current rules."
                 );
             }
-            (false, None) if failing.is_empty() => storage_core::info!("Resumed watching the Kubernetes API server."),
+            (false, None) if failing.is_empty() => tracing::info!("Resumed watching the Kubernetes API server."),
             _ => {}
         }
     }

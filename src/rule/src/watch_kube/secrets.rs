@@ -120,7 +120,7 @@ impl Secrets {
         let (is_secret, name) = id.clone();
         let kind = if is_secret { "Secret" } else { "ConfigMap" };
         let Some(data) = data else {
-            storage_core::warn!(
+            tracing::warn!(
                 kind,
                 name,
                 "A referenced Secret or ConfigMap does not exist; keeping any files already loaded from it."
@@ -134,10 +134,10 @@ impl Secrets {
         let writing = tokio::task::spawn_blocking(move || {
             let written = write(&directory, &data);
             match &written {
-                Ok(true) => storage_core::info!(kind, name, "Loaded a Secret or ConfigMap from the API server."),
+                Ok(true) => tracing::info!(kind, name, "Loaded a Secret or ConfigMap from the API server."),
                 Ok(false) => {}
                 Err(e) => {
-                    storage_core::error!(kind, name, error = %e, "Cannot write a Secret or ConfigMap to refs_dir; check free space and permissions.")
+                    tracing::error!(kind, name, error = %e, "Cannot write a Secret or ConfigMap to refs_dir; check free space and permissions.")
                 }
             }
             written.map(drop)

@@ -53,11 +53,7 @@ pub async fn apply_noting(cluster: &Cluster, file: &Path, new_windows: &NewWindo
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.code == 409 => {
                 let why = status.message;
-                storage_core::info!(
-                    name,
-                    why,
-                    "The {kind} resource was modified by another client; leaving it unchanged."
-                );
+                tracing::info!(name, why, "The {kind} resource was modified by another client; leaving it unchanged.");
             }
             Err(kube::Error::Api(status)) if status.code < 500 => return Err(wrong(status.message)),
             Err(e) => return Err(Error::Away(chain(&e))),
@@ -76,7 +72,7 @@ async fn lacks_window(cluster: &Cluster, kind: &str, name: &str) -> bool {
         Ok(stored) => stored.is_none_or(|stored| !has_window(&stored.data)),
         Err(error) => {
             let error = chain(&error);
-            storage_core::warn!(
+            tracing::warn!(
                 name,
                 error,
                 "Cannot tell whether a recovery window is new; leaving earlier rules unchanged."
@@ -100,7 +96,7 @@ pub async fn follow(cluster: Cluster, file: PathBuf, mut applied: Option<Vec<u8>
         match &error {
             None => applied = content,
             Some(why) if error != last_error => {
-                storage_core::warn!(error = %why, "Cannot apply the changed Site file; will retry.")
+                tracing::warn!(error = %why, "Cannot apply the changed Site file; will retry.")
             }
             Some(_) => {}
         }

@@ -54,11 +54,7 @@ impl Proxies {
             let proxy = Proxy::parse(&variable, value.trim(), &exceptions);
             if proxy.is_none() {
                 let value = redact_url(&value);
-                storage_core::warn!(
-                    variable,
-                    value,
-                    "Ignoring the proxy: expected http://HOST:PORT or https://HOST:PORT."
-                );
+                tracing::warn!(variable, value, "Ignoring the proxy: expected http://HOST:PORT or https://HOST:PORT.");
             }
             proxy
         };

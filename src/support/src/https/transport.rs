@@ -123,7 +123,7 @@ fn dial(proxy: Uri) -> BoxFuture<'static, Result<Socket, BoxError>> {
 fn log_first_use(proxy: &Proxy, host: &str) {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if LOGGED.lock().insert(host.to_owned()) {
-        storage_core::info!(host, %proxy, "Connecting through a proxy. To connect directly, add the host to NO_PROXY.");
+        tracing::info!(host, %proxy, "Connecting through a proxy. To connect directly, add the host to NO_PROXY.");
     }
 }
 

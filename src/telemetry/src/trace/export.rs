@@ -84,7 +84,7 @@ impl SpanProcessor for Bounded {
             self.counts.waiting.fetch_sub(1, Ordering::Relaxed);
             self.counts.dropped.fetch_add(1, Ordering::Relaxed);
             if !self.overflows.swap(true, Ordering::Relaxed) {
-                storage_core::warn!(
+                tracing::warn!(
                     WAITING_MAX,
                     "The span export queue is full and spans are being dropped; lower the sampling ratio."
                 );
@@ -125,7 +125,7 @@ impl SpanExporter for Counted {
             Ok(()) => {
                 self.counts.exported.fetch_add(spans, Ordering::Relaxed);
                 if self.fails.swap(false, Ordering::Relaxed) {
-                    storage_core::info!(
+                    tracing::info!(
                         endpoint = self.endpoint,
                         dropped = self.counts.dropped(),
                         "Span export to the collector has recovered."
@@ -135,7 +135,7 @@ impl SpanExporter for Counted {
             Err(e) => {
                 self.counts.dropped.fetch_add(spans, Ordering::Relaxed);
                 if !self.fails.swap(true, Ordering::Relaxed) {
-                    storage_core::warn!(endpoint = self.endpoint, error = %e, "Cannot export spans to the collector; they are dropped until it recovers.");
+                    tracing::warn!(endpoint = self.endpoint, error = %e, "Cannot export spans to the collector; they are dropped until it recovers.");
                 }
             }
         }

@@ -13,7 +13,6 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 /// The `tracing` target of isthmus spans. The exporter selects spans by this target, and the log omits them.
 pub const TARGET: &str = "isthmus_trace";
-const LOG_TARGET: &str = "isthmus::telemetry::trace::span";
 
 const LINK_WAIT: &str = "link.wait";
 const LINK_PUSH: &str = "link.push";
@@ -83,7 +82,7 @@ impl Work {
     /// Returns a logging span that adds the trace ID to every log line within it. Its level is ERROR, so that the ID appears
     /// under any log filter.
     pub fn in_log(&self) -> tracing::Span {
-        tracing::error_span!(target: LOG_TARGET, "traced", trace_id = self.trace_id())
+        tracing::error_span!("traced", trace_id = self.trace_id())
     }
 
     /// Ends the span with an outcome and, for a failure, the reason.
@@ -215,7 +214,7 @@ fn version_attributes(bucket: &str, key: &str) -> Vec<KeyValue> {
         return attributes; // a request of many keys
     }
     attributes.push(KeyValue::new(KEY_HASH, hash));
-    if tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
+    if tracing::enabled!(tracing::Level::DEBUG) {
         attributes.push(KeyValue::new(KEY, key.to_owned()));
     }
     attributes

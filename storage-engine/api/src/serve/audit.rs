@@ -35,7 +35,7 @@ pub(super) async fn answer(
     let changes = collected.take();
     if !changes.is_empty() {
         let status = response.status().as_u16();
-        server.objects.audit(&storage_core::build!(AuditEntry { changes, status, ..entry }));
+        server.objects.audit(&AuditEntry { changes, status, ..entry });
         response.headers_mut().insert(AUDIT_HEADER, HeaderValue::from_static("written"));
     }
     response

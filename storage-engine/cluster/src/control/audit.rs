@@ -3,8 +3,8 @@ use super::{commands, pools};
 use crate::admin::{Answer, Command, PoolCommand};
 use crate::shared::Shared;
 use std::net::SocketAddr;
-use storage_engine::object::audit::AuditEntry;
-use storage_engine::percent::encode_component;
+use storage_core::percent::encode_component;
+use storage_object::audit::AuditEntry;
 
 /// Runs a command, and writes its audit line unless it only reads.
 pub async fn execute(shared: &Shared, command: Command, client: SocketAddr) -> Answer {

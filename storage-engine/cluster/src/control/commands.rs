@@ -5,7 +5,7 @@ use crate::report;
 use crate::shared::Shared;
 use crate::state::Nodes;
 use std::time::Duration;
-use storage_engine::object::cluster::{ClusterView, NodeRole};
+use storage_object::cluster::{ClusterView, NodeRole};
 use tokio::time::timeout;
 
 /// How long a command waits for its result.

@@ -8,13 +8,13 @@ use crate::shared::Shared;
 use crate::state::pools::PoolStage;
 use crate::state::{ClusterMap, Group, GroupId, Nodes, Stage, founding};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage_consensus::{Consensus, Options, StateStore};
-use storage_engine::entropy;
-use storage_engine::sync::Mutex;
+use storage_drive::entropy;
 use tokio::time::{sleep, timeout};
 
 const TICK: Duration = Duration::from_millis(100);

@@ -7,8 +7,8 @@ use crate::{NodePool, PoolSettings, Topology};
 use anyhow::{Context, Error, anyhow, bail, ensure};
 use std::path::PathBuf;
 use std::time::Duration;
-use storage_engine::object::cluster::ClusterView;
-use storage_engine::object::pools::PoolId;
+use storage_object::cluster::ClusterView;
+use storage_object::pools::PoolId;
 use tokio::time::timeout;
 
 /// How long abandoning a pool waits for a primary, which first restores the records of buckets and accounts.

@@ -6,11 +6,11 @@ use crate::net::{self, Purpose, Socket};
 use crate::shared::Shared;
 use crate::state::GroupId;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_consensus::Transport;
-use storage_engine::sync::Mutex;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, timeout};
 

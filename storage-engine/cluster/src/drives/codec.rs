@@ -4,17 +4,15 @@
 use super::output::Output;
 use bytes::Bytes;
 use std::ops::Range;
-use storage_engine::drive::histogram::{Distribution, FSYNC_BOUNDS, GROUP_BOUNDS};
-use storage_engine::drive::interface::Probe;
-use storage_engine::drive::slot::JoinPlan;
-use storage_engine::drive::{
-    Count, DroppedBlob, Error, FilledLog, Heads, Logged, Membership, OlderVersions, ScrubPlace,
-};
-use storage_engine::quorum::forget::DeletedVersion;
-use storage_engine::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView, RestOfKey};
-use storage_engine::record::{BucketId, EncodedRecord};
-use storage_engine::version::{Hlc, Order, Origin, Version, VersionId};
-use storage_engine::wire::plain::{Plain, put_number, put_sized};
+use storage_drive::histogram::{Distribution, FSYNC_BOUNDS, GROUP_BOUNDS};
+use storage_drive::interface::Probe;
+use storage_drive::slot::JoinPlan;
+use storage_drive::{Count, DroppedBlob, Error, FilledLog, Heads, Logged, Membership, OlderVersions, ScrubPlace};
+use storage_model::quorum::forget::DeletedVersion;
+use storage_model::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView, RestOfKey};
+use storage_model::record::{BucketId, EncodedRecord};
+use storage_model::version::{Hlc, Order, Origin, Version, VersionId};
+use storage_model::wire::plain::{Plain, put_number, put_sized};
 use uuid::Uuid;
 
 /// The unread part of a frame.

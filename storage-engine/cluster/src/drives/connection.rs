@@ -3,13 +3,13 @@ use super::codec::Wire;
 use super::frame::{Inbox, Outbox};
 use super::message::Reply;
 use super::mirror::RemoteMirror;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use storage_engine::listen::Stream;
-use storage_engine::record::BucketId;
-use storage_engine::sync::Mutex;
+use storage_core::listen::Stream;
+use storage_model::record::BucketId;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 

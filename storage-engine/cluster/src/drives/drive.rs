@@ -11,18 +11,18 @@ use futures::FutureExt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use storage_engine::drive::commit::weight;
-use storage_engine::drive::interface::{
+use storage_drive::commit::weight;
+use storage_drive::interface::{
     DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, StoreDrive,
 };
-use storage_engine::drive::{
+use storage_drive::{
     Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions,
 };
-use storage_engine::quorum::forget::DeletedVersion;
-use storage_engine::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use storage_engine::record::description::ErasedKeys;
-use storage_engine::record::{BucketId, Record};
-use storage_engine::version::{Ballot, Hlc, VersionId};
+use storage_model::quorum::forget::DeletedVersion;
+use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_model::record::description::ErasedKeys;
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Ballot, Hlc, VersionId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use uuid::Uuid;
 

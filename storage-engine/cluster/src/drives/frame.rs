@@ -4,9 +4,9 @@
 use super::codec::Wire;
 use super::output::Output;
 use bytes::{Buf, BytesMut};
+use parking_lot::Mutex;
 use std::io::{self, IoSlice};
-use storage_engine::listen::Stream;
-use storage_engine::sync::Mutex;
+use storage_core::listen::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 

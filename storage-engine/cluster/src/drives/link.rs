@@ -10,12 +10,12 @@ use super::speed::SpeedTest;
 use super::takeover::Placement;
 use async_trait::async_trait;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use storage_engine::drive::DriveSlot;
-use storage_engine::listen::Stream;
-use storage_engine::sync::Mutex;
+use storage_core::listen::Stream;
+use storage_drive::DriveSlot;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

@@ -2,10 +2,10 @@
 //!
 //! Heartbeats take this list to all superblocks. The next primary can then recognise a drive that was restored from a copy.
 use super::message::MemberList;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use storage_engine::drive::Lsn;
-use storage_engine::drive::membership::merge_members;
-use storage_engine::sync::Mutex;
+use storage_drive::Lsn;
+use storage_drive::membership::merge_members;
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -3,15 +3,15 @@ use super::codec::{Input, Wire, wire_enum, wire_struct};
 use super::output::Output;
 use bytes::Bytes;
 use std::ops::Range;
-use storage_engine::drive::histogram::Distribution;
-use storage_engine::drive::interface::Probe;
-use storage_engine::drive::slot::JoinPlan;
-use storage_engine::drive::superblock::FIRST_CLUSTER_EPOCH;
-use storage_engine::drive::{Count, DroppedBlob, Error, Heads, LogPlaces, Logged, Lsn, Membership, OlderVersions};
-use storage_engine::quorum::forget::DeletedVersion;
-use storage_engine::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use storage_engine::record::{BucketId, EncodedRecord};
-use storage_engine::version::{Ballot, Hlc, VersionId};
+use storage_drive::histogram::Distribution;
+use storage_drive::interface::Probe;
+use storage_drive::slot::JoinPlan;
+use storage_drive::superblock::FIRST_CLUSTER_EPOCH;
+use storage_drive::{Count, DroppedBlob, Error, Heads, LogPlaces, Logged, Lsn, Membership, OlderVersions};
+use storage_model::quorum::forget::DeletedVersion;
+use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_model::record::{BucketId, EncodedRecord};
+use storage_model::version::{Ballot, Hlc, VersionId};
 use uuid::Uuid;
 
 /// The lowest bits of an epoch, which count the drives that have joined during a term.
@@ -204,7 +204,6 @@ messages! {
 }
 
 /// Decodes a frame as a greeting, a request and a reply, and encodes each result again. The protocol's tests use it.
-#[doc(hidden)]
 pub fn reencode(frame: &Bytes) -> [Option<Vec<u8>>; 3] {
     fn reencode_as<T: Wire>(frame: &Bytes) -> Option<Vec<u8>> {
         let mut out = Output::default();

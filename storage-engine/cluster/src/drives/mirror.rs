@@ -1,12 +1,12 @@
 //! [`RemoteMirror`]: the last known state of a drive on another node, which replies and heartbeats update.
 use super::message::{DriveReport, OpenedDrive};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::drive::interface::DriveMirror;
-use storage_engine::drive::listeners::Listeners;
-use storage_engine::drive::{Count, DriveStatus, Lsn, Membership};
-use storage_engine::record::BucketId;
-use storage_engine::sync::Mutex;
-use storage_engine::version::Hlc;
+use storage_drive::interface::DriveMirror;
+use storage_drive::listeners::Listeners;
+use storage_drive::{Count, DriveStatus, Lsn, Membership};
+use storage_model::record::BucketId;
+use storage_model::version::Hlc;
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -6,13 +6,13 @@ use super::shard_drives::ShardDrives;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
-use storage_engine::drive::interface::RequestError;
-use storage_engine::drive::local::LocalDrive;
-use storage_engine::object::orders::{ShardSources, carry_out};
-use storage_engine::quorum::participant::{DriveOp, DriveRequest};
-use storage_engine::sync::Mutex;
+use storage_drive::interface::RequestError;
+use storage_drive::local::LocalDrive;
+use storage_model::quorum::participant::{DriveOp, DriveRequest};
+use storage_object::orders::{ShardSources, carry_out};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 

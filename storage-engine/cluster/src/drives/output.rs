@@ -1,6 +1,6 @@
 //! [`Output`]: encoded messages that refer to large shards instead of copying them.
 use bytes::Bytes;
-use storage_engine::wire::plain::put_number;
+use storage_model::wire::plain::put_number;
 
 /// The size from which a byte string is referenced in the output. Shorter ones are copied.
 const SHARED_BYTES_MIN: usize = 16 << 10;

@@ -8,7 +8,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::listen::Stream;
+use storage_core::listen::Stream;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A connection without any request for this long is closed. A running node sends heartbeats far more often.

@@ -18,13 +18,13 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_LENGTH, EXPECT};
 use hyper::{Method, Request, Version};
 use orders::Ordered;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use storage_engine::entropy;
-use storage_engine::object::Objects;
-use storage_engine::object::direct::DIRECT_BYTES_MIN;
-use storage_engine::s3::direct;
-use storage_engine::sync::Mutex;
+use storage_drive::entropy;
+use storage_object::Objects;
+use storage_object::direct::DIRECT_BYTES_MIN;
+use storage_s3::direct;
 use tokio::sync::oneshot;
 
 /// The requests for which this node offers a direct transfer.

@@ -13,6 +13,7 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use s3s::HttpResponse;
 use std::collections::VecDeque;
 use std::io;
@@ -20,8 +21,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use storage_engine::s3::{Connection, forwarded_body, poll_client_ready};
-use storage_engine::sync::Mutex;
+use storage_s3::{Connection, forwarded_body, poll_client_ready};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;

@@ -3,7 +3,7 @@ use crate::NodeSet;
 use crate::report::{self, NotReady};
 use crate::state::{NodeState, Nodes, Stage};
 use s3s::HttpResponse;
-use storage_engine::s3::{HealthCheck, HealthProbe};
+use storage_s3::{HealthCheck, HealthProbe};
 
 /// Answers a probe. Returns `None` if only the primary can, because it knows which drives take writes.
 pub fn answer(nodes: &Nodes, probe: HealthProbe) -> Option<HttpResponse> {

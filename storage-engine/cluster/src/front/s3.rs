@@ -11,8 +11,8 @@ use hyper::{Method, Request};
 use s3s::{HttpError, HttpResponse, s3_error};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_engine::s3::serving::{Obstacle, Probe};
-use storage_engine::s3::{Connection, HealthProbe, RequestRouter, admin};
+use storage_s3::serving::{Obstacle, Probe};
+use storage_s3::{Connection, HealthProbe, RequestRouter, admin};
 use tokio::time::{Instant, timeout};
 
 /// How often a request may be forwarded. A node that has just handed over passes on the requests that still reach it.

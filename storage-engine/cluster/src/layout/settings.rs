@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use storage_engine::config::Settings;
-use storage_engine::object::pools::PoolId;
+use storage_object::pools::PoolId;
+use storage_services::config::Settings;
 
 /// The settings that make a store process one node of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@
 //! pool*, and gives the nodes their IDs and their Raft group. A host pool that is removed therefore stays, without drives.
 use super::{FIRST_POOL, Layout, Member, PoolLayout};
 use std::ops::Range;
-use storage_engine::drive::folder::SetLayout;
-use storage_engine::object::pools::{PoolId, SetId};
+use storage_drive::folder::SetLayout;
+use storage_object::pools::{PoolId, SetId};
 use uuid::Uuid;
 
 /// The node IDs that are reserved for each pool. IDs are sent and saved, so this must not change.

@@ -6,7 +6,7 @@ use crate::layout::{FIRST_POOL, pool_of};
 use crate::state::first_pool;
 use crate::{Layout, NodePool, PoolLayout, Topology};
 use serde::{Deserialize, Serialize};
-use storage_engine::object::pools::PoolId;
+use storage_object::pools::PoolId;
 use uuid::Uuid;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

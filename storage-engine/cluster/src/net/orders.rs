@@ -3,12 +3,12 @@
 //! The caller begins each exchange with a [`Subject`], which the other node acknowledges before anything has an effect. A
 //! connection that has died while it was idle can thus be replaced unnoticed. Either side cancels an exchange by closing.
 use super::{Socket, receive, send};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
-use storage_engine::s3::direct::AllowanceRequest;
-use storage_engine::sync::Mutex;
+use storage_s3::direct::AllowanceRequest;
 use tokio::time::{Instant, timeout};
 
 /// How long the caller keeps an unused connection. The other node closes it only after twice that time.
@@ -83,7 +83,7 @@ pub async fn next_subject(socket: &mut Socket) -> io::Result<Subject> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage_engine::s3::direct::Allowance;
+    use storage_s3::direct::Allowance;
 
     const SUBJECT: Subject = Subject::Transfer { ticket: 7, limited: None };
 

@@ -1,7 +1,7 @@
 //! [`LinkQuality`]: remembers the signs that the link to another node is slow or loses packets.
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_engine::sync::Mutex;
 use tokio::time::Instant;
 
 /// A link is bad while it has shown one sign this often within [`WINDOW`].

@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CipherSuite, ClientConfig, ConnectionCommon, DigitallySignedStruct, SignatureScheme};
 use std::io;
 use std::sync::Arc;
-use storage_engine::identity::{self, CaBundle, Configs, Identity};
+use storage_core::identity::{self, CaBundle, Configs, Identity};
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};

@@ -4,9 +4,9 @@
 //! A busy store has no such moment by itself, so new uploads are paused at intervals. All other requests are served meanwhile.
 use hyper::body::Body;
 use hyper::{Method, Request};
+use parking_lot::Mutex;
 use std::time::Duration;
-use storage_engine::s3::admin::RESERVED_PREFIX;
-use storage_engine::sync::Mutex;
+use storage_s3::admin::RESERVED_PREFIX;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;

@@ -3,7 +3,7 @@ use crate::state::pools::PoolStage;
 use crate::state::{NodeState, Nodes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_engine::object::locations::{DriveLocation, Locations, Zone};
+use storage_object::locations::{DriveLocation, Locations, Zone};
 
 /// Describes the attached pools. `states` has the last known state of each node.
 pub fn locations(nodes: &Nodes, states: &BTreeMap<usize, Arc<NodeState>>) -> Locations {

@@ -2,9 +2,9 @@
 //!
 //! Such an upload would fail if one more node stopped, so those nodes are not ready until it has ended.
 use crate::state::Nodes;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_engine::sync::Mutex;
 use tokio::time::Instant;
 
 /// How long after a node has opened its drives new uploads may still leave it out.

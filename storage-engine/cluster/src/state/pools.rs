@@ -7,8 +7,8 @@ use crate::state::{NodeState, Nodes};
 use crate::{NodePool, NodeSet, Topology};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::object::pools::{PoolId, PoolState};
-use storage_engine::quorum::SetQuorum;
+use storage_model::quorum::SetQuorum;
+use storage_object::pools::{PoolId, PoolState};
 
 /// The version of the node protocol since which a node can have drives in several pools.
 const SHARED_NODES_PROTOCOL: u32 = 2;

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 use storage_cluster::admin::Command;
-use storage_engine::object::cluster::NodeRole;
+use storage_object::cluster::NodeRole;
 use storage_test_support::s3::Call;
 use tokio::time::timeout;
 
@@ -174,7 +174,7 @@ async fn nodes_that_return_empty_or_restored_are_rebuilt(nodes: usize) {
     cluster.kill(1).await;
     std::fs::remove_dir_all(&node).unwrap();
     std::fs::rename(copy, &node).unwrap();
-    let incarnation = || storage_engine::drive::folder::inspect(&node.join("d0")).unwrap().incarnation;
+    let incarnation = || storage_drive::folder::inspect(&node.join("d0")).unwrap().incarnation;
     let restored = incarnation();
     cluster.start(1).await;
     cluster.until_healthy().await;

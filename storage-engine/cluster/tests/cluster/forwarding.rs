@@ -2,7 +2,7 @@
 use crate::rig::{Cluster, NODES, content, send};
 use serde_json::json;
 use storage_cluster::admin::Command;
-use storage_engine::config::AuditBucket;
+use storage_services::config::AuditBucket;
 use storage_test_support::s3::{Call, PLAIN_KEY};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -4,9 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 use std::cell::RefCell;
-use storage_engine::object::{Objects, Versioning};
-use storage_engine::version::Version;
-use storage_object::execute_recovery_window;
+use storage_model::version::Version;
+use storage_object::{Objects, Versioning, execute_recovery_window};
 use storage_test_support::s3::Call;
 
 /// Sends a request about the ordered feed to the primary.

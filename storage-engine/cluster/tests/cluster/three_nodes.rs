@@ -2,7 +2,7 @@
 use crate::rig::{Cluster, answered, content};
 use crate::setup::put_on_one_machine;
 use storage_cluster::admin::Command;
-use storage_engine::object::cluster::NodeRole;
+use storage_object::cluster::NodeRole;
 use storage_test_support::s3::Call;
 
 async fn put(cluster: &Cluster, node: usize, key: &str) {
@@ -75,7 +75,7 @@ async fn a_store_whose_nodes_have_lost_their_raft_state_is_recovered() {
     }
     cluster.wipe(0);
     for drive in &cluster.configurations[1].store.drives {
-        std::fs::remove_dir_all(drive.join(storage_engine::drive::folder::CLUSTER)).unwrap();
+        std::fs::remove_dir_all(drive.join(storage_drive::folder::CLUSTER)).unwrap();
     }
     cluster.start_all().await;
     cluster.until_reported(2, "isthmus storage recover").await;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 use storage_cluster::admin::Command;
-use storage_engine::config::RateLimit;
+use storage_services::config::RateLimit;
 use storage_test_support::s3::{Answer, Call, Payload, etag};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

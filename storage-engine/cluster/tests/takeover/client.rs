@@ -5,9 +5,9 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use storage_engine::feed::Cursor;
-use storage_engine::object::{Conditions, Error, ListQuery, NewObject, Objects};
-use storage_engine::version::VersionId;
+use storage_core::feed::Cursor;
+use storage_model::version::VersionId;
+use storage_object::{Conditions, Error, ListQuery, NewObject, Objects};
 
 pub const VERSIONED: &str = "versioned";
 pub const UNVERSIONED: &str = "unversioned";

@@ -10,11 +10,11 @@ use futures::FutureExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use storage_engine::clock::{Clock, SystemClock};
-use storage_engine::drive::interface::DriveMirror;
-use storage_engine::drive::memory::Loss;
-use storage_engine::object::{ListQuery, Versioning};
-use storage_engine::quorum::withdrawal::MARK;
+use storage_core::clock::{Clock, SystemClock};
+use storage_drive::interface::DriveMirror;
+use storage_drive::memory::Loss;
+use storage_model::quorum::withdrawal::MARK;
+use storage_object::{ListQuery, Versioning};
 
 const KEY: Key = (VERSIONED, "key");
 const NULL_KEY: Key = (UNVERSIONED, "key");
@@ -220,7 +220,7 @@ macro_rules! finds {
             simulate($schedule).unwrap();
             #[cfg(debug_assertions)]
             {
-                use storage_engine::drive::planted::{Planted, plant};
+                use storage_drive::planted::{Planted, plant};
                 plant(Some(Planted::$bug));
                 let verdict = simulate($schedule);
                 plant(None);

@@ -1,14 +1,14 @@
 //! A network of in-memory pipes. Like TCP, a pipe delays frames or breaks, but never skips or reorders them.
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::drives::{DriveHost, DriveNetwork};
-use storage_engine::listen::Stream;
-use storage_engine::quorum::withdrawal::MARK;
-use storage_engine::sync::Mutex;
-use storage_engine::wire::plain::Plain;
+use storage_core::listen::Stream;
+use storage_model::quorum::withdrawal::MARK;
+use storage_model::wire::plain::Plain;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};

@@ -5,11 +5,11 @@ use crate::network::{OBSERVER, Path, Step};
 use crate::{DEADLINE, Verdict, Violation, simulate, within};
 use bytes::Bytes;
 use std::sync::Arc;
-use storage_engine::drive::DroppedBlob;
-use storage_engine::drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
-use storage_engine::drive::memory::{Loss, MemoryDisk};
-use storage_engine::drive::slot::SlotState;
-use storage_engine::record::BucketId;
+use storage_drive::DroppedBlob;
+use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
+use storage_drive::memory::{Loss, MemoryDisk};
+use storage_drive::slot::SlotState;
+use storage_model::record::BucketId;
 use uuid::Uuid;
 
 /// An object whose shards are files, and one whose shards are inside its records.
@@ -232,7 +232,7 @@ async fn free_a_rebuilt_file_in_an_ended_term() -> Verdict {
 /// Runs a schedule as it is, and returns the verdict of a second run on nodes that obey a deposed primary.
 #[cfg(debug_assertions)]
 fn verdict_without_the_fence(schedule: impl AsyncFn() -> Verdict) -> Verdict {
-    use storage_engine::drive::planted::{InjectedBug, inject};
+    use storage_drive::planted::{InjectedBug, inject};
     simulate(schedule()).unwrap();
     inject(Some(InjectedBug::UnfencedOrders));
     let verdict = simulate(schedule());

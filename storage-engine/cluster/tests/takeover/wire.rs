@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use storage_cluster::drives::reencode;
-use storage_engine::wire::plain::put_sized;
+use storage_model::wire::plain::put_sized;
 
 const GREETINGS: &[(&str, &str)] = &[("read", "00"), ("lead", "01 ac02 83 01"), ("join", "02 ID")];
 

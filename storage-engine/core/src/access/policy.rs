@@ -40,7 +40,6 @@ pub struct Policy {
     /// The point-in-time view of a bucket to which the policy limits an access key, if it does.
     pub(super) view: Option<View>,
     /// Set if the store has derived the policy from a BucketAccess.
-    #[doc(hidden)]
     pub team_scope: Option<TeamScope>,
 }
 

@@ -42,7 +42,6 @@ pub struct User {
 
 impl User {
     /// Returns the view to which the user's key or session is limited.
-    #[doc(hidden)]
     pub fn view(&self) -> Option<&View> {
         self.session.as_ref()?.policy.view.as_ref()
     }
@@ -114,7 +113,6 @@ impl Users {
         resolve_users(declared).map_err(|problems| problems.into_iter().map(|(_, message)| message).collect())
     }
 
-    #[doc(hidden)]
     pub fn policy(&self, name: &str) -> Option<&Arc<NamedPolicy>> {
         self.policies.get(name)
     }

@@ -1,10 +1,10 @@
 //! Records which buckets have changed, so that a replicator can watch all of them with one request.
 //!
 //! The log is in memory and holds only names. A reader that has missed a part of it is told to check every bucket.
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use tokio::sync::Notify;
 
@@ -16,7 +16,6 @@ const ENTRIES_MAX: usize = 1 << 16;
 /// The buckets that may have changed since an earlier response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Activity {
     /// The opaque position to pass with the next request.
     pub token: String,

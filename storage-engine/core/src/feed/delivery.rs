@@ -61,7 +61,6 @@ pub struct Selection {
 }
 
 impl Selection {
-    #[doc(hidden)]
     pub fn contains(&self, version: &Version) -> bool {
         self.filter.matches(version) && !self.excluded.iter().any(|filter| filter.matches(version))
     }

@@ -27,7 +27,6 @@ pub struct Reach<'a> {
 
 impl Reach<'_> {
     /// Returns the timestamp before which all changes have been processed, once the logs are processed up to `places`.
-    #[doc(hidden)]
     pub fn through(&self, tails: &[DriveTail], places: &BTreeMap<usize, Lsn>) -> Hlc {
         let end = |tail: &DriveTail| {
             let place = places.get(&tail.slot).copied().unwrap_or(0);

@@ -26,12 +26,12 @@ pub(super) async fn reload_periodically<F>(
         let outcome = worker.pass(async { reload().await.inspect_err(|error| worker::fail_quietly(error)) }).await;
         match last.change_to_log(outcome) {
             None => {}
-            Some(ReloadNews::Reloaded) => crate::info!(%file, "The certificate was reloaded."),
+            Some(ReloadNews::Reloaded) => tracing::info!(%file, "The certificate was reloaded."),
             Some(ReloadNews::Restored) => {
-                crate::info!(%file, "The certificate files are valid again and match the certificate in use.")
+                tracing::info!(%file, "The certificate files are valid again and match the certificate in use.")
             }
             Some(ReloadNews::Broken(error)) => {
-                crate::warn!(%file, error, "Cannot reload the certificate. The previous certificate stays in use.");
+                tracing::warn!(%file, error, "Cannot reload the certificate. The previous certificate stays in use.");
             }
         }
     }

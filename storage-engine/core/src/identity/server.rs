@@ -3,13 +3,13 @@
 //! It is loaded from files and reloaded when they change. Every handshake uses the latest certificate.
 use super::{Error, certificates, fresh, malformed, read, unusable, validity_millis};
 use crate::worker::Worker;
+use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage_drive::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 /// The protocol inside TLS; the S3 listener does not support HTTP/2.

@@ -4,11 +4,11 @@
 //! follows a commit, such as clearing a cache or writing the audit line. The handler continues in the connection's task, so
 //! it still counts against the listener's limits.
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 
 /// How long a request may continue without its client. The slowest admin commands take two minutes.
 const FINISH_MAX: Duration = Duration::from_secs(150);

@@ -67,7 +67,7 @@ impl<L: ListeningSocket> Acceptor<L> {
                         let slot = slots.take(client.ip()).await;
                         return Accepted { stream, client, slot };
                     }
-                    Err(error) => crate::warn!(listener = *name, %error, "Failed to accept a connection."),
+                    Err(error) => tracing::warn!(listener = *name, %error, "Failed to accept a connection."),
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -97,7 +97,7 @@ impl<L: ListeningSocket> Acceptor<L> {
         };
         if tokio::time::timeout(DRAIN_MAX, all).await.is_err() {
             let open = connections.len();
-            crate::warn!(
+            tracing::warn!(
                 listener = name,
                 connections = open,
                 "Cancelled requests that outlasted the shutdown timeout."

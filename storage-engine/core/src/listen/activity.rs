@@ -65,7 +65,6 @@ impl Activity {
     }
 
     /// Whether the next successful flush ends a response.
-    #[doc(hidden)]
     pub fn is_flushing(&self) -> bool {
         self.is_flushing.load(Relaxed)
     }
@@ -99,7 +98,6 @@ impl Activity {
     }
 
     /// Stops counting stall time, if it is being counted.
-    #[doc(hidden)]
     pub fn end_wait(&self) {
         let since = self.waiting_since_micros.load(Relaxed);
         if since != NOT_WAITING {
@@ -109,7 +107,6 @@ impl Activity {
     }
 
     /// Counts bytes of a request body or a response.
-    #[doc(hidden)]
     pub fn transferred(&self, bytes: usize) {
         let total = self.transferred_bytes.load(Relaxed) + bytes as u64;
         if total < PROGRESS_BYTES {
@@ -121,7 +118,6 @@ impl Activity {
     }
 
     /// Returns for how long the connection has stalled, or zero if it is not waiting now.
-    #[doc(hidden)]
     pub fn stalled_for(&self, now: Instant) -> Duration {
         match self.waiting_since_micros.load(Relaxed) {
             NOT_WAITING => Duration::ZERO,
@@ -130,12 +126,10 @@ impl Activity {
     }
 
     /// Closes the connection by cancelling its task.
-    #[doc(hidden)]
     pub fn close(&self) {
         self.task.abort();
     }
 
-    #[doc(hidden)]
     pub fn is_closing(&self) -> bool {
         self.task.is_aborted()
     }

@@ -6,11 +6,11 @@
 use super::Activity;
 use futures::future::{AbortHandle, AbortRegistration, Abortable};
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -124,7 +124,6 @@ impl ConnectionSlot {
     }
 
     /// Returns the client address that this connection is counted under.
-    #[doc(hidden)]
     pub fn client(&self) -> IpAddr {
         self.entry.address
     }

@@ -1,6 +1,6 @@
 //! [`FilterCounts`]: request and byte counters for the key prefixes in each bucket's request metrics configurations.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use storage_drive::sync::Mutex;
 
 /// The counters of one request metrics filter.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,7 +19,6 @@ pub type ByFilter = BTreeMap<(String, String), FilterCount>;
 pub struct FilterCounts(Mutex<ByFilter>);
 
 impl FilterCounts {
-    #[doc(hidden)]
     pub fn count(&self, bucket: &str, filter: &str, operation: &str, status: u16, (up, down): (u64, u64)) {
         let mut all = self.0.lock();
         let count = all.entry((bucket.to_owned(), filter.to_owned())).or_default();
@@ -29,7 +28,6 @@ impl FilterCounts {
     }
 
     /// Drops the counts of one filter, or of all filters of the bucket.
-    #[doc(hidden)]
     pub fn forget(&self, bucket: &str, filter: Option<&str>) {
         self.0.lock().retain(|(of, id), _| of != bucket || filter.is_some_and(|filter| filter != id));
     }

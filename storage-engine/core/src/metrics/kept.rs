@@ -1,7 +1,7 @@
 //! [`KeptShards`]: the amount of deleted data that cannot be freed yet, grouped by the reason for keeping it.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Add;
-use storage_drive::sync::Mutex;
 
 /// The size of unreferenced shards that cannot be freed yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

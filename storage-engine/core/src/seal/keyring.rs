@@ -2,10 +2,10 @@
 use super::block::{DataKey, KEY_BYTES};
 use super::key_file::MasterKey;
 use super::service::KeyService;
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock, RwLockReadGuard};
-use storage_drive::sync::RwLock;
+use std::sync::{Arc, OnceLock};
 use storage_model::record::Seal;
 
 const NOT_LOADED: &str = "the master keys have not been loaded yet";

@@ -12,7 +12,6 @@ pub const OPERATION: &str = "ShareBuckets";
 /// A request about shared buckets. It is safe to repeat or to cancel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Request {
     /// Replaces what this site shares with each peer. The store forgets the peers that are not named.
     Configure { peers: BTreeMap<String, Vec<Scope>> },
@@ -55,7 +54,6 @@ pub enum Request {
 /// The response to a [`Request`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Response {
     Done,
     /// The store has restarted, or does not know the peer. Send [`Request::Configure`], and repeat the request.

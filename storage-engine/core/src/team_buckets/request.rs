@@ -10,7 +10,6 @@ pub const OPERATION: &str = "TeamBuckets";
 /// A request about the buckets of teams. It is safe to repeat or to cancel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Request {
     /// Binds these claims, leaves those in `kept` as they are, and unbinds all others. Earlier claims have priority.
     Apply {

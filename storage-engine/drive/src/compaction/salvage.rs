@@ -15,8 +15,6 @@ use storage_model::erasure::{self, Slice, block::ShardId};
 use storage_model::record::Blob;
 use uuid::Uuid;
 
-const LOG_TARGET: &str = "storage_engine::drive::compaction::salvage";
-
 impl LocalDrive {
     /// Compacts a damaged segment. The caller holds the lock that admits one compaction at a time.
     ///
@@ -39,7 +37,7 @@ impl LocalDrive {
             return Err(damage);
         }
         Compaction::complete(Some(Compaction { drive: self.clone(), segment, last, next: Step::Checkpoint })).await?;
-        tracing::warn!(target: LOG_TARGET, %damage, "Moved the contents of a damaged log segment.");
+        tracing::warn!(%damage, "Moved the contents of a damaged log segment.");
         Ok(())
     }
 }

@@ -8,8 +8,8 @@ use crate::disk::{Directory, Disk};
 use crate::folder::{LOCK, lock};
 use crate::progress::Progress;
 use crate::superblock::Superblock;
-use crate::sync::Mutex;
 use crate::{OpenError, entropy, mounts};
+use parking_lot::Mutex;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
@@ -17,8 +17,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The target of this module's log lines: its public path.
-const LOG_TARGET: &str = "storage_engine::drive::index::home";
 /// The file on the drive that holds its token, followed by the path of the directory with its index.
 const POINTER: &str = "index/elsewhere";
 /// The file beside the index that holds two tokens, of which the drive has one. They differ only while the token is
@@ -80,7 +78,7 @@ impl<'a> IndexHome<'a> {
             None => Some(self.drive),
         };
         if current.is_none() && !fresh {
-            tracing::info!(target: LOG_TARGET, drive = %self.drive.display(), "Rebuilding the drive's index, which is missing or outdated.");
+            tracing::info!(drive = %self.drive.display(), "Rebuilding the drive's index, which is missing or outdated.");
         }
         fs::create_dir_all(self.dir.join(FOLDER))?;
         if current != Some(self.dir.as_path()) {
@@ -103,7 +101,7 @@ impl<'a> IndexHome<'a> {
     fn move_from(&self, from: &Path) -> io::Result<()> {
         let (files, mut progress) = (Directory::new(from).list(FOLDER)?, Progress::new(self.drive));
         if !files.is_empty() {
-            tracing::info!(target: LOG_TARGET, from = %from.display(), to = %self.dir.display(), "Moving a drive's index.");
+            tracing::info!(from = %from.display(), to = %self.dir.display(), "Moving a drive's index.");
         }
         for (done, name) in (0..).zip(files.iter().map(|file| format!("{FOLDER}/{file}")).filter(|name| name != OWNER))
         {

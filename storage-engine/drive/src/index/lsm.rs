@@ -25,12 +25,12 @@ pub use sstable::{FOLDER, set_cache_bytes};
 use super::table::{RowChanges, RowTable, SeeRow};
 use super::{Error, rows};
 use crate::disk::Disk;
-use crate::sync::Mutex;
 use filter::StemHash;
 use memtable::{Memtable, MemtablePage};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use run::{Merged, Run, Wanted};
 use sstable::SsTables;
-use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use writer::IndexWriter;
@@ -194,11 +194,13 @@ impl LsmTree {
 
 impl SharedRows {
     /// Waits for the state to change. With `for_a_moment`, it waits at most [`RECHECK_AFTER`].
-    fn wait<'a>(&self, state: MutexGuard<'a, RowState>, for_a_moment: bool) -> MutexGuard<'a, RowState> {
-        match for_a_moment {
-            true => self.changed.wait_timeout(state, RECHECK_AFTER).unwrap_or_else(PoisonError::into_inner).0,
-            false => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+    fn wait<'a>(&self, mut state: MutexGuard<'a, RowState>, for_a_moment: bool) -> MutexGuard<'a, RowState> {
+        if for_a_moment {
+            self.changed.wait_for(&mut state, RECHECK_AFTER);
+        } else {
+            self.changed.wait(&mut state);
         }
+        state
     }
 
     fn fail(&self, error: Error) {

@@ -1,7 +1,7 @@
 //! The [`RowTable`] trait, an ordered key-value map with atomic write batches, and its in-memory implementation. Keys
 //! and values are opaque to it.
 use crate::disk::is_full;
-use crate::sync::RwLock;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -75,7 +75,6 @@ pub trait RowTable: Send + Sync + 'static {
     }
     /// Removes the replaced and deleted rows from the table's files, in the background. Call it without a ticket, and then with
     /// each one that it returns, until there is none. An in-memory table has no such rows.
-    #[doc(hidden)]
     fn drop_replaced_rows(&self, _ticket: Option<u64>) -> Result<Option<u64>, Error> {
         Ok(None)
     }

@@ -2,7 +2,7 @@
 //! most space.
 use super::Lsn;
 use super::segment::{HEADER, LogEntry};
-use crate::sync::Mutex;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;

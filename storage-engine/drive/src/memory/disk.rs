@@ -1,11 +1,10 @@
 //! [`MemoryDisk`]: an in-memory file system for one drive. It can lose unsynced data, tear writes, flip bits, return
 //! errors, add latency and hang.
 use crate::disk::Disk;
-use crate::sync::Mutex;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// One operation on the disk.
@@ -148,13 +147,13 @@ impl MemoryDisk {
     fn respond(&self, is_write: bool) -> MutexGuard<'_, MemoryFiles> {
         let mut files = self.files.lock();
         if let slow @ Response::Slow(latency) = files.response {
-            let waited = self.response_changed.wait_timeout_while(files, latency, |files| files.response == slow);
-            files = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.response_changed.wait_while_for(&mut files, |files| files.response == slow, latency);
         }
         let blocks = |files: &mut MemoryFiles| {
             files.response == Response::Hung || (is_write && files.response == Response::Frozen)
         };
-        self.response_changed.wait_while(files, blocks).unwrap_or_else(PoisonError::into_inner)
+        self.response_changed.wait_while(&mut files, blocks);
+        files
     }
     fn do_step(&self, step: DiskStep) -> io::Result<()> {
         let mut files = self.respond(true);

@@ -11,7 +11,6 @@ const UPLOAD_KEY: &str = "key";
 
 /// The keys of an erasure, as a drive needs to know them.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ErasedKeys {
     pub keys: Vec<String>,
     pub are_prefixes: bool,
@@ -42,7 +41,6 @@ impl ErasedKeys {
 }
 
 impl Birth {
-    #[doc(hidden)]
     pub fn remove_description(&mut self) {
         self.headers.clear();
         self.metadata.clear();
@@ -50,14 +48,12 @@ impl Birth {
 }
 
 impl Version {
-    #[doc(hidden)]
     pub fn has_description(&self) -> bool {
         self.birth.as_ref().is_some_and(|birth| !birth.headers.is_empty() || !birth.metadata.is_empty())
             || self.tags.as_ref().is_some_and(|tags| !tags.set.is_empty())
     }
 
     /// Removes the description. The empty tags get the next timestamp, so that no merge brings the old ones back.
-    #[doc(hidden)]
     pub fn erase_description(&mut self) {
         self.birth.iter_mut().for_each(Birth::remove_description);
         if let Some(tags) = self.tags.as_mut().filter(|tags| !tags.set.is_empty()) {
@@ -69,13 +65,11 @@ impl Version {
 
 impl Record {
     /// Whether the version has a description. A kept record has that of the removed version in the place of its ACL.
-    #[doc(hidden)]
     pub fn has_description(&self) -> bool {
         let has_list = self.version.access.as_ref().is_some_and(|access| !access.text.is_empty());
         self.version.has_description() || (self.bucket.is_shadow() && has_list)
     }
 
-    #[doc(hidden)]
     pub fn without_description(&self) -> Record {
         let mut record = self.clone();
         record.version.erase_description();

@@ -176,7 +176,6 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
 
 /// The fields that identify the write attempt of a short-form record. Reading them allocates nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordSummary<'a> {
     pub bucket: BucketId,
     pub key: &'a str,

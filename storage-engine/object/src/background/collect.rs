@@ -19,12 +19,12 @@ use crate::request::read::list::pass_deleted_keys;
 use crate::request::replica::pieces::{clean_applied, clean_pieces};
 use crate::set::ErasureSet;
 use futures::FutureExt;
+use parking_lot::Mutex;
 use shards::ShardCollector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use storage_drive::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -28,6 +28,7 @@ use forget::Forgetting;
 use futures::FutureExt;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
+use parking_lot::Mutex;
 use repair::Repairer;
 use round::Retry;
 use std::collections::BTreeMap;
@@ -37,7 +38,6 @@ use std::time::Duration;
 use storage_core::worker::{self, Worker};
 use storage_drive::interface::{DriveMirror, RequestError, StoreDrive};
 use storage_drive::slot::{JoinPlan, SlotState};
-use storage_drive::sync::Mutex;
 use storage_drive::{Count, DriveSlot, HealingStage, Membership, OpenError, REST_MAX, entropy};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::record::BucketId;
@@ -45,8 +45,6 @@ use storage_model::version::{Ballot, Hlc};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-
-const LOG_TARGET: &str = "storage_engine::object::heal";
 
 /// How often a slot without a drive is checked for one.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -151,7 +149,7 @@ impl Healer {
         let worker = Worker::start(format!("drive-check/{}", self.set.drive_number(slot.slot())));
         // The checks below log only changes.
         if let SlotState::Nobody { why } = slot.state() {
-            tracing::warn!(target: LOG_TARGET, drive = self.set.drive_number(slot.slot()), why, "Drive is unavailable.");
+            tracing::warn!(drive = self.set.drive_number(slot.slot()), why, "Drive is unavailable.");
         }
         loop {
             let begun = Instant::now();
@@ -274,15 +272,15 @@ impl Healer {
         let state = SlotState::of(opened);
         match &state {
             SlotState::Voting { .. } => {
-                tracing::info!(target: LOG_TARGET, drive = self.set.drive_number(slot.slot()), "Drive is back online.")
+                tracing::info!(drive = self.set.drive_number(slot.slot()), "Drive is back online.")
             }
             SlotState::Joining { .. } => {
-                tracing::info!(target: LOG_TARGET, drive = self.set.drive_number(slot.slot()), "Drive rebuild started.");
+                tracing::info!(drive = self.set.drive_number(slot.slot()), "Drive rebuild started.");
                 self.joined.notify_one();
             }
             SlotState::Nobody { why } => {
                 if !matches!(slot.state(), SlotState::Nobody { why: before } if before == *why) {
-                    tracing::warn!(target: LOG_TARGET, drive = self.set.drive_number(slot.slot()), why, "Drive is unavailable.");
+                    tracing::warn!(drive = self.set.drive_number(slot.slot()), why, "Drive is unavailable.");
                 }
             }
         }

@@ -36,19 +36,17 @@ use crate::pool::Sets;
 use crate::request::writer::VersionWriter;
 use crate::{Bucket, DocumentKind, Error};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use removal::Remover;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::lifecycle::{Due, Lifecycle};
 use storage_core::worker::{self, Worker};
-use storage_drive::sync::Mutex;
 use storage_model::version::{Origin, Stamp};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use walk::BucketRules;
-
-const LOG_TARGET: &str = "storage_engine::object::lifecycle";
 
 /// How often the buckets are checked for lifecycle work.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -329,7 +327,7 @@ impl Expirer {
         let uploads = match self.lifecycles.operations.uploads(&bucket.name, "").await {
             // An upload that this release cannot decode must not keep objects from expiring.
             Err(Error::Corrupt(why)) => {
-                tracing::warn!(target: LOG_TARGET, bucket = bucket.name, why, "Lifecycle cannot abort incomplete multipart uploads.");
+                tracing::warn!(bucket = bucket.name, why, "Lifecycle cannot abort incomplete multipart uploads.");
                 worker::fail_quietly(format_args!("cannot list the uploads of bucket {}: {why}", bucket.name));
                 pass.postponed += 1;
                 return Ok(());

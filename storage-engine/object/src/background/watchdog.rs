@@ -18,8 +18,6 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use verdict::{DriveRecord, Sample};
 
-const LOG_TARGET: &str = "storage_engine::object::watchdog";
-
 /// The unit of all drive deadlines.
 const TICK: Duration = Duration::from_millis(100);
 const WORKER: &str = "drive-deadlines";
@@ -132,14 +130,14 @@ impl WatchedSlot {
             self.slot.note_miss(HealingStage::CatchingUp);
             match &new.hung {
                 Some(why) => {
-                    tracing::error!(target: LOG_TARGET, drive, why, "Drive is offline until it responds again.")
+                    tracing::error!(drive, why, "Drive is offline until it responds again.")
                 }
-                None => tracing::info!(target: LOG_TARGET, drive, "Drive responds again and is back online."),
+                None => tracing::info!(drive, "Drive responds again and is back online."),
             }
         }
         match (&old.slow, &new.slow) {
-            (None, Some(why)) => tracing::warn!(target: LOG_TARGET, drive, why, "Drive is slow."),
-            (Some(_), None) => tracing::info!(target: LOG_TARGET, drive, "Drive is no longer slow."),
+            (None, Some(why)) => tracing::warn!(drive, why, "Drive is slow."),
+            (Some(_), None) => tracing::info!(drive, "Drive is no longer slow."),
             _ => {}
         }
         watched.monitor().set(new);

@@ -4,10 +4,10 @@
 //! only here, and a restart lifts it. The others follow from the durable state of a failover group or a migration.
 //! Replicas and the store's own writes do not pass the gate.
 use crate::Error;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -2,11 +2,11 @@
 pub mod deletes;
 
 use deletes::{DeleteAuthor, DeleteLog};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use storage_core::clock::HlcClock;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 
 tokio::task_local! {
     static CHANGES: RequestChanges;
@@ -15,7 +15,6 @@ tokio::task_local! {
 /// An audit line about something other than a request to the S3 endpoint. No field may contain a secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AuditEntry {
     /// When the operation began.
     pub time: String,

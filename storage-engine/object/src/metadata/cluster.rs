@@ -1,12 +1,12 @@
 //! What the object layer knows about the nodes of a store that spans several.
 use super::locations::{DriveLocation, Locations};
 use crate::pool::Sets;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use storage_drive::sync::Mutex;
 
 /// The nodes of a store, as this node sees them now.
 pub trait ClusterView: Send + Sync + 'static {

@@ -14,8 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use storage_core::feed::Cursor;
 
-const LOG_TARGET: &str = "storage_engine::object::replica::completeness";
-
 const KEY: &str = "completeness";
 /// The field of the system object that holds the state, as JSON.
 const FIELD: &str = "state";
@@ -111,7 +109,7 @@ impl CompletenessState {
         }
         self.save_completeness(state).await?;
         self.publish_completeness(state);
-        tracing::info!(target: LOG_TARGET, ?state, "The replicator has checked the store for data loss.");
+        tracing::info!(?state, "The replicator has checked the store for data loss.");
         Ok(())
     }
 

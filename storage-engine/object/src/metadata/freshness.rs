@@ -1,13 +1,12 @@
 //! Keeps the replicator's verdict on whether the store has caught up with its peers.
 //!
 //! The verdict is deliberately not saved: a store that starts cannot know what was written elsewhere while it was down.
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 
 /// Whether a store has what its peers have written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Freshness {
     /// No replicator has given a verdict since the store started.
     #[default]
@@ -19,7 +18,6 @@ pub enum Freshness {
 
 /// A verdict on one run of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Verdict {
     /// Changes when the store restarts or gets another primary.
     pub session: u64,

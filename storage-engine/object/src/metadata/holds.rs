@@ -19,7 +19,6 @@ pub type Holds = BTreeMap<String, String>;
 /// A replicator's request about its holds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Request {
     /// Returns one hold, if it exists.
     Get { name: String },

@@ -7,10 +7,10 @@ use super::system::SystemObjects;
 use super::system::document::{DocumentContent, SystemDocument, is_race};
 use super::system::secret::{fields_of, text_of};
 use crate::Error;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use storage_model::record::JOURNAL;
 use tokio::time::Instant;
 
@@ -27,7 +27,6 @@ const LISTED_MAX: usize = 32;
 /// A request for the journal. Its answer is a list of texts, which is empty unless the variant says otherwise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum JournalRequest {
     /// Fences all earlier owners, and returns the head. That is empty if none was committed.
     Take { owner: String },

@@ -1,5 +1,5 @@
 //! [`Leftovers`]: the queue through which requests pass finished uploads and transfers to the garbage collector.
-use storage_drive::sync::Mutex;
+use parking_lot::Mutex;
 use storage_model::record::BucketId;
 use storage_model::version::VersionId;
 

@@ -8,7 +8,6 @@ pub const OPERATION: &str = "Locations";
 /// Where the drives of a store are.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Locations {
     /// The drives of the store.
     pub drives: Vec<DriveLocation>,
@@ -21,7 +20,6 @@ pub struct Locations {
 /// The node and directory of one drive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DriveLocation {
     pub drive: u32,
     /// Empty on one machine.
@@ -35,7 +33,6 @@ pub struct DriveLocation {
 /// What the loss of a zone does to a store whose redundancy is full. Nodes whose zone is unknown count as part of it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Zone {
     pub name: String,
     pub data_survives: bool,

@@ -3,12 +3,10 @@ mod last_errors;
 
 pub(crate) use last_errors::LastErrors;
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::metrics::Metrics;
-use storage_drive::sync::Mutex;
-
-const LOG_TARGET: &str = "storage_engine::object::problems";
 
 /// The current problems with accounts, notification targets and inventory reports.
 pub struct Problems {
@@ -54,14 +52,13 @@ impl Problems {
         }
         match (before, why) {
             (false, Some(why)) => tracing::warn!(
-                target: LOG_TARGET,
                 receiver,
                 bucket,
                 why,
                 "A notification target is not accepting events. They stay queued."
             ),
             (true, None) if !refuses(&held) => {
-                tracing::info!(target: LOG_TARGET, receiver, "The notification target is accepting events again.")
+                tracing::info!(receiver, "The notification target is accepting events again.")
             }
             _ => {}
         }

@@ -166,7 +166,7 @@ fn worst(sets: &[Redundancy]) -> Redundancy {
 
 /// Checks on demand that the slots' directories still hold their drives. A drive notices by itself only after seconds.
 #[derive(Default)]
-pub struct Directories(storage_drive::sync::Mutex<BTreeMap<SetId, Vec<CheckedSlot>>>);
+pub struct Directories(parking_lot::Mutex<BTreeMap<SetId, Vec<CheckedSlot>>>);
 
 type CheckedSlot = (Arc<DriveSlot>, Arc<Mutex<()>>);
 

@@ -34,8 +34,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
 
-const LOG_TARGET: &str = "storage_engine::object::site_roles";
-
 /// The name of the operation in the private API.
 pub const OPERATION: &str = "FailoverRoles";
 /// The name of the operation that carries an [`Amendment`].
@@ -85,7 +83,7 @@ pub struct FailoverRoles {
     /// Whether the groups have been read, and none of them refuses or holds reads.
     serves_reads: AtomicBool,
     /// When the process last ran, or `None` while nothing watches for pauses. It is locked before `saved`.
-    last_beat: storage_drive::sync::Mutex<Option<pause::Beat>>,
+    last_beat: parking_lot::Mutex<Option<pause::Beat>>,
 }
 
 impl FailoverRoles {
@@ -380,7 +378,7 @@ impl FailoverRoles {
         let role = group.role(now);
         let term = group.term.number;
         if self.group(&name).is_none_or(|old| (old.role(now), old.term.number) != (role, term)) {
-            tracing::info!(target: LOG_TARGET, group = name, role = role.name(), term, "The site's role has changed.");
+            tracing::info!(group = name, role = role.name(), term, "The site's role has changed.");
         }
 
         self.publish(|all| {

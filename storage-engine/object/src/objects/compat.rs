@@ -30,7 +30,6 @@ use storage_model::record::BucketId;
 use storage_model::version::guard::Retention;
 use storage_model::version::{Hlc, Order, Version, VersionId};
 
-#[doc(hidden)]
 #[deprecated(note = "internal to isthmus")]
 impl Objects {
     forward! { buckets:

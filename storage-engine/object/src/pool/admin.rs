@@ -10,8 +10,6 @@ use std::time::Duration;
 use storage_drive::OpenedStore;
 use tokio::time::{Instant, sleep};
 
-const LOG_TARGET: &str = "storage_engine::object::pools::admin";
-
 /// How long removing a pool waits for the downloads and uploads that began in it.
 const TRANSFERS_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -116,7 +114,7 @@ impl Sets {
             let local = set.drives.iter().filter(|_| !set.spans_nodes()).filter_map(|drive| drive.maintenance());
             join_all(local.map(|drive| drive.close()).collect::<Vec<_>>()).await;
         }
-        tracing::info!(target: LOG_TARGET, pool = id, "The pool was removed.");
+        tracing::info!(pool = id, "The pool was removed.");
         Ok(())
     }
 }

@@ -16,8 +16,6 @@ use storage_model::record::{BucketId, MOVED, POOL_MAP, Record, SPARES};
 use storage_model::version::{Version, VersionId, merge};
 use tokio::sync::{Mutex, MutexGuard};
 
-const LOG_TARGET: &str = "storage_engine::object::pools::relocate";
-
 /// The number of locks that the versions share.
 const LOCKS: usize = 4_096;
 const CHANGED: &str = "version unchanged since it was read for a move";
@@ -134,7 +132,7 @@ impl<'a> VersionAt<'a> {
     /// Consolidates after a write that is committed either way. If that fails, the version is queued for a retry.
     pub(super) async fn consolidate_or_queue(self, queue: &SplitVersions) {
         if let Err(error) = Box::pin(self.consolidate()).await {
-            tracing::debug!(target: LOG_TARGET, key = self.key, %error, "Cannot free a replaced version in another pool yet.");
+            tracing::debug!(key = self.key, %error, "Cannot free a replaced version in another pool yet.");
             queue.push((self.bucket, self.key.to_owned(), self.id));
         }
     }

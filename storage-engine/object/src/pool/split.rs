@@ -2,8 +2,8 @@
 use super::Sets;
 use super::relocate::VersionAt;
 use crate::Error;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use storage_model::version::VersionId;
 

@@ -1,8 +1,8 @@
 //! Passes requests to replicators by long polling, because a store never connects to a replicator.
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 

@@ -20,8 +20,6 @@ use storage_model::quorum::participant::later_components;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, Origin, Stamp, Version, VersionId, merge};
 
-const LOG_TARGET: &str = "storage_engine::object::operation::writer";
-
 /// Commits new versions, and changes to existing ones, to an erasure set.
 pub struct VersionWriter {
     pub(crate) sets: Arc<Sets>,
@@ -163,7 +161,6 @@ impl VersionWriter {
     pub(crate) fn report_void_purge(&self, version: &Version) {
         self.sets.metrics.purge_voided();
         tracing::warn!(
-            target: LOG_TARGET,
             key = version.key,
             version_id = %version.id,
             "A permanent delete was cancelled by a retention period or legal hold that was set concurrently. The \

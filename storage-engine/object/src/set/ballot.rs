@@ -487,7 +487,7 @@ async fn insert_where_refused(
         match drive.call(DriveRequest { epoch, bucket: record.bucket, key: record.key().to_owned(), op }).await {
             Ok(reply) => inserted |= u64::from(reply.verdict == DriveVerdict::Ok) << drive.slot(),
             Err(err) => {
-                storage_core::debug!(drive = drive.slot(), %err, "Cannot copy a committed record to a drive. Healing will copy it later.")
+                tracing::debug!(drive = drive.slot(), %err, "Cannot copy a committed record to a drive. Healing will copy it later.")
             }
         }
     }
@@ -522,7 +522,7 @@ impl Fanout {
         let (slot, answer) = self.calls.next().await?;
         let reply = match answer {
             Ok(reply) if self.refuse_held && matches!(reply.verdict, DriveVerdict::Held { acked: true }) => {
-                storage_core::error!(
+                tracing::error!(
                     drive = slot,
                     "A drive refused to abort a write that was already acknowledged. This indicates a bug; \
                      please report it."

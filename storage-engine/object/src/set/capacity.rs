@@ -1,9 +1,9 @@
 //! How much object data an erasure set can hold.
 use super::ErasureSet;
+use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_drive::Space;
-use storage_drive::sync::Mutex;
 use storage_model::quorum::SetQuorum;
 use tokio::time::Instant;
 

@@ -3,9 +3,9 @@
 //! A version has one entry in a drive's change feed, and a change moves that entry to the end. The healer reads up to a
 //! fixed position, so it would skip a version that changes before the healer reaches it. The same holds for a new record that
 //! takes over the data of another one, such as a completed upload.
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use storage_model::version::VersionId;
 

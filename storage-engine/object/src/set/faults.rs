@@ -1,8 +1,8 @@
 //! [`Faults`]: the queue through which reads report missing and corrupt shards to the healer.
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_drive::sync::Mutex;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::VersionId;
 use tokio::sync::Notify;

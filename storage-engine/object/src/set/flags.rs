@@ -6,9 +6,9 @@
 //!
 //! A delete is remembered for longer if a drive has stored it and missed its flag. If the other drives fail before that one is
 //! healed, the delete would be in doubt, and listings would show the deleted object (commit protocol rule 34).
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_drive::sync::Mutex;
 use storage_model::quorum::participant::KeyView;
 use storage_model::record::{BucketId, EncodedRecord};
 use storage_model::version::Ballot;

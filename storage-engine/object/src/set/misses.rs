@@ -2,13 +2,13 @@
 //!
 //! Every operation that sends records to the drives is registered here before its first request. When it finishes, the
 //! drives that lack any part of it are scheduled for healing.
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_drive::HealingStage;
 use storage_drive::interface::StoreDrive;
 use storage_drive::planted::{self, Planted};
-use storage_drive::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 /// How long the slowest drives get to finish a write.

@@ -1,7 +1,7 @@
 //! [`Pins`]: the blobs that are being read or written, which garbage collection must not free.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_drive::sync::Mutex;
 use storage_model::record::Blob;
 use uuid::Uuid;
 

@@ -3,11 +3,11 @@
 //! Listings skip deleted keys with it, and lifecycle skips keys that are not due. One process coordinates all writes, and sends
 //! the drives a flag after each commit and before any client learns of it. Every such request drops the ranges that contain its
 //! key, and shortens those that are being scanned.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
 use storage_drive::planted::{self, InjectedBug};
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use storage_model::version::Hlc;
 

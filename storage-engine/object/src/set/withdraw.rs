@@ -2,9 +2,9 @@
 //! return (commit protocol rules 31 and 32). `quorum/withdrawal.rs` explains why that is safe.
 use super::ErasureSet;
 use crate::Error;
-use std::sync::{Arc, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use storage_drive::planted::{self, Planted};
-use storage_drive::sync::Mutex;
 use storage_model::quorum::participant::{DriveOp, DriveVerdict};
 use storage_model::quorum::withdrawal::{MARK, Outcomes};
 use storage_model::record::{BucketId, Record};

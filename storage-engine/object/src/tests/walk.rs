@@ -13,13 +13,13 @@ use crate::{Error, Objects};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use storage_core::clock::{Clock, HlcClock};
-use storage_drive::sync::Mutex;
 use storage_drive::{self as drive, Drive, Logged, Lsn, ShardSink};
 use storage_model::quorum::participant::{
     DriveContext, DriveOp, DriveReply, DriveRequest, DriveVerdict, Effect, KeyView, decide,

@@ -1,10 +1,10 @@
 //! Counts the S3 requests of the last hour, for operators who have no Prometheus. Admin requests are not counted.
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::time::Instant;
 
 const STEP_SECONDS: u64 = 10;
@@ -18,7 +18,6 @@ const CODE_CHARS_MAX: usize = 64;
 /// The S3 requests of the last hour. Counting begins when the store starts, or when another node becomes its primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RequestHistory {
     /// The time that the steps cover.
     pub seconds: u64,
@@ -32,7 +31,6 @@ pub struct RequestHistory {
 /// The requests that ended in one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RequestCounts {
     pub requests: u64,
     /// The requests with a 4xx status, except for 404, 412 and 416, which are ordinary answers.
@@ -48,7 +46,6 @@ pub struct RequestCounts {
 /// The requests of one operation that failed in the same way.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FailedRequests {
     /// The S3 operation, or `none` if the request was refused before that was known.
     pub operation: String,

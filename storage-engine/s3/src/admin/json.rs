@@ -13,7 +13,6 @@ const COPIES: usize = 3;
 
 /// What a JSON body holds, which decides how much memory it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum JsonLimit {
     /// One command or policy.
     Document,
@@ -24,7 +23,6 @@ pub enum JsonLimit {
 /// A JSON text would take too much memory.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the JSON has too many objects and values; split it into smaller documents")]
-#[non_exhaustive]
 pub struct TooManyValues;
 
 impl JsonLimit {

@@ -4,13 +4,13 @@
 //! several replicators, the one with the lowest name gets all commands, because a drill or a comparison is known only to the
 //! process that started it.
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 use storage_object::long_poll::{OnDrop, Presence, poll};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};

@@ -86,7 +86,7 @@ impl BucketSharing {
                     // One unreadable bucket must not stop the exchange. The peer asks again later.
                     match Box::pin(leftovers::answer(&self.rounds, &peer, asked)).await {
                         Ok(purges) => answer.purges = purges,
-                        Err(error) => storage_core::warn!(peer, %error, "Cannot read a deleted bucket's tombstones."),
+                        Err(error) => tracing::warn!(peer, %error, "Cannot read a deleted bucket's tombstones."),
                     }
                 }
                 Ok(response)

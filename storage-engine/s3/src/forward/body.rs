@@ -1,11 +1,11 @@
 //! Verifies a body on its way to the old store, and frames it as aws-chunked if its checksum is known only at its end.
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use s3s::crypto::{Checksum as _, Md5};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
-use storage_drive::sync::Mutex;
 use storage_object::digest::{Checksums, verify};
 use storage_object::{Body, BodyClaims, Error};
 

@@ -10,9 +10,9 @@ use hyper::body::Frame;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
 use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 use std::sync::Arc;
-use storage_drive::sync::Mutex;
 use storage_object::migration::{ForwardError, OldRequest, Payload, Reply, Upstream};
 
 /// The response headers that describe a version, even in an error.

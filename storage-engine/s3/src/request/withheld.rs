@@ -13,11 +13,11 @@ use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::http::Extensions;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
+use parking_lot::Mutex;
 use s3s::{Body, S3Error, s3_error};
 use sha2::{Digest, Sha256};
 use std::io;
 use std::sync::Arc;
-use storage_drive::sync::Mutex;
 use storage_object::Body as Bytestream;
 
 /// A request body whose size is known only at its end. It is stored in the request's extensions and can be taken once.

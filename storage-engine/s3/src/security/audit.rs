@@ -14,6 +14,7 @@ use super::auth::RequestLabels;
 use crate::request::text::{date, query_pairs};
 use hyper::Uri;
 use hyper::http::Extensions;
+use parking_lot::Mutex;
 use s3s::HttpResponse;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -22,7 +23,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::percent;
-use storage_drive::sync::Mutex;
 use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::audit::{AuditEntry, AuditSink, RequestChanges};
 use storage_services::account::Accounts;
@@ -191,7 +191,7 @@ impl AuditLog {
         match written {
             Ok(()) => self.is_broken.store(false, Ordering::Relaxed),
             Err(err) if !self.is_broken.swap(true, Ordering::Relaxed) => {
-                storage_core::error!(folder = %self.folder.display(), %err, "Writing the audit log failed; entries are lost until it succeeds again.");
+                tracing::error!(folder = %self.folder.display(), %err, "Writing the audit log failed; entries are lost until it succeeds again.");
             }
             Err(_) => {}
         }

@@ -3,10 +3,10 @@
 //! After too many failures, further invalid signatures from that pair are answered with a delay until the window ends.
 //! Valid signatures are never delayed, so one client with an outdated secret cannot lock out others at the same
 //! address. The counts are kept in memory and reset by a restart.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::time::Instant;
 
 /// The delay for responses to invalid signatures, once a client has had too many failures.

@@ -3,6 +3,7 @@
 use crate::bucket::named;
 use crate::request::text::from_xml;
 use crate::server::drill_client;
+use parking_lot::Mutex;
 use s3s::dto::PublicAccessBlockConfiguration;
 use s3s::{S3Result, s3_error};
 use serde_json::Value;
@@ -10,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::access::{Acl, Lists, Owner, Ownership, Policy, Terms, User, acl};
 use storage_core::team_buckets::Team;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use storage_object::bucket::CACHED_BUCKETS_MAX;
 use storage_object::bucket::document::EditText;
@@ -175,7 +175,7 @@ impl KnownRules {
             None => HeldPolicy::None,
             Some(Ok(policy)) => HeldPolicy::Policy(policy),
             Some(Err(why)) => {
-                storage_core::warn!(
+                tracing::warn!(
                     bucket = name,
                     why = why.to_string(),
                     "The stored bucket policy is invalid. Replace it."
@@ -254,7 +254,7 @@ impl KnownRules {
         drop(known);
         if before.as_ref() != Some(&warnings) {
             for warning in warnings {
-                storage_core::warn!(bucket, warning, "A bucket policy may not work as intended.");
+                tracing::warn!(bucket, warning, "A bucket policy may not work as intended.");
             }
         }
     }

@@ -20,6 +20,7 @@ use super::rates::Throttle;
 use futures::{StreamExt, TryStreamExt, stream};
 use ledger::Class;
 use output::PendingOutput;
+use parking_lot::Mutex;
 use s3s::{S3Error, s3_error};
 use std::io;
 use std::net::IpAddr;
@@ -28,7 +29,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::{Context, Poll};
 use storage_core::listen::Activity;
-use storage_drive::sync::Mutex;
 use storage_object::{Body, with_upload_memory};
 use storage_services::config::Limits;
 

@@ -51,10 +51,8 @@ use tokio::time::{Instant, sleep};
 #[derive(Clone)]
 pub struct RequestGate {
     pub(crate) codec: S3Service,
-    #[doc(hidden)]
     pub admin: Arc<AdminGate>,
     /// The connections of clients in this process, which the listener serves.
-    #[doc(hidden)]
     pub local: LocalConnector,
     pub(crate) forms: Arc<FormHandler>,
     pub(crate) minio: Arc<MinioEndpoints>,
@@ -63,12 +61,10 @@ pub struct RequestGate {
     pub(crate) proxies: TrustedProxies,
     /// The service that describes and creates buckets for the replicator. It shares its cache of bucket policies with the S3
     /// operations.
-    #[doc(hidden)]
     pub provisioner: Arc<Provisioner>,
     pub(crate) region: Arc<str>,
     pub(crate) domains: Domains,
     pub(crate) failures: Arc<Failures>,
-    #[doc(hidden)]
     pub rates: Arc<RateLimiter>,
     /// The directories of this machine's drives, in which slow uploads are spooled.
     pub(crate) drive_paths: Arc<[PathBuf]>,

@@ -73,7 +73,6 @@ impl S3Listener {
     }
 
     /// Serves like [`run`](Self::run) on a store of `drives` drives. With `routed`, its router answers instead of the gate.
-    #[doc(hidden)]
     pub async fn serve(
         self: Arc<Self>,
         listener: TcpListener,
@@ -147,7 +146,7 @@ impl S3Listener {
     /// Sends 503 to a client with too many connections, if its socket takes the response at once. Over TLS the connection is
     /// only closed, because a response would need the handshake that the limit is meant to save.
     fn refuse(&self, stream: &TcpStream, client: SocketAddr) {
-        storage_core::debug!(%client, "Refused an S3 connection: the address has reached connections_per_address_max.");
+        tracing::debug!(%client, "Refused an S3 connection: the address has reached connections_per_address_max.");
         if self.certificate.is_some() {
             return;
         }
@@ -169,7 +168,7 @@ impl Session {
         // Boxed, because each future that wraps another one would otherwise hold a copy of its state.
         if slot.run(self.account.clone().scope(Box::pin(self.serve(stream)))).await.is_none() {
             self.listener.metrics.memory.stalled_connections_closed.fetch_add(1, Relaxed);
-            storage_core::debug!(client = %self.client, "Closed a stalled S3 connection to serve another client.");
+            tracing::debug!(client = %self.client, "Closed a stalled S3 connection to serve another client.");
         }
     }
 
@@ -185,7 +184,7 @@ impl Session {
             Some(Ok(stream)) => self.serve_http(Box::new(stream) as Box<dyn Stream>, true).await,
             Some(Err(error)) => {
                 self.listener.metrics.handshake_failed();
-                storage_core::debug!(client = %self.client, %error, "TLS handshake with an S3 client failed.");
+                tracing::debug!(client = %self.client, %error, "TLS handshake with an S3 client failed.");
             }
             None => {}
         }
@@ -213,7 +212,7 @@ impl Session {
             }
         };
         if let Err(error) = ended {
-            storage_core::debug!(client = %self.client, %error, "S3 connection failed.");
+            tracing::debug!(client = %self.client, %error, "S3 connection failed.");
         }
         // A write that still waits for a primary must not start later, when it could overwrite the client's next one.
         if self.account.has_begun_write() {

@@ -67,7 +67,7 @@ pub async fn of_answer(objects: &Objects, origins: &[String], parts: &Parts, pat
         }
         Ok(None) => HeaderMap::new(),
         Err(err) => {
-            storage_core::debug!(%err, "Cannot read a bucket's CORS configuration. The response is sent without CORS headers.");
+            tracing::debug!(%err, "Cannot read a bucket's CORS configuration. The response is sent without CORS headers.");
             HeaderMap::new()
         }
     }

@@ -10,6 +10,7 @@ use crate::error;
 use allowance::{Allowance, AllowanceRequest, Credit};
 use futures::{StreamExt, TryStreamExt};
 use meters::{Exceeded, Meters};
+use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, s3_error};
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +19,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::metrics::{Metrics, note_rate_limited};
 use storage_core::worker;
-use storage_drive::sync::Mutex;
 use storage_object::{self as object, Body};
 use storage_services::config::{RateLimits, ReadRateLimits};
 use tokio::time::{Instant, sleep};
@@ -56,7 +56,7 @@ impl RateLimiter {
                 self.has_limits.store(limits != RateLimits::default(), Relaxed);
                 let (users, buckets) = (limits.users.len(), limits.buckets.len());
                 if self.meters.lock().configure(limits, self.started.elapsed()) {
-                    storage_core::info!(users, buckets, "Applied the rate limits.");
+                    tracing::info!(users, buckets, "Applied the rate limits.");
                 }
             }
             // The task that reloads the accounts logs the errors in the file.

@@ -26,7 +26,6 @@ impl Accounts {
     }
 
     /// Loads the accounts created at run time, and writes nothing.
-    #[doc(hidden)]
     pub async fn load(&self) -> Result<(), Error> {
         let _turn = self.changing.lock().await;
         let is_known = {

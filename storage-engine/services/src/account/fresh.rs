@@ -52,10 +52,10 @@ pub async fn read_again(accounts: &Accounts, read: ReadAgain) {
     }
     let before = accounts.record_rejection(taken.as_ref().err().cloned());
     match taken {
-        Ok(true) => storage_core::info!("Reloaded users, groups and policies from the configuration."),
-        Ok(false) if before.is_some() => storage_core::info!("The accounts in the configuration are valid again."),
+        Ok(true) => tracing::info!("Reloaded users, groups and policies from the configuration."),
+        Ok(false) if before.is_some() => tracing::info!("The accounts in the configuration are valid again."),
         Err(why) if before.as_ref() != Some(&why) => {
-            storage_core::warn!(
+            tracing::warn!(
                 error = why,
                 "Cannot reload the accounts from the configuration; the previous ones stay active."
             );

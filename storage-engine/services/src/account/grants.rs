@@ -22,11 +22,11 @@ pub use revocation::{BucketKeys, Revocations};
 use super::table::{Draft, Table};
 use super::transaction::Checks;
 use super::{ACCOUNTS_CAPACITY_BYTES, Accounts, Declaration, NewKey, Roster, Secret, blocking};
+use parking_lot::Mutex;
 use registry::{Context, GrantId, Registry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 use storage_object::{Error, ObjectServices};
 
 /// The size of the accounts from which no grant is added, which leaves the rest to the administrator.

@@ -129,7 +129,7 @@ impl IssuerKeys {
                 Ok(keys) => (known.keys, known.read_millis, known.error) = (keys, now_millis, None),
                 Err(error) => {
                     let why = error.to_string();
-                    storage_core::warn!(
+                    tracing::warn!(
                         issuer = issuer.name,
                         error = why,
                         "Cannot read the signing keys of a web identity issuer."

@@ -16,7 +16,6 @@ fn issuers(key: &ManagedKey) -> BTreeSet<String> {
     key.unknown.get(ISSUERS).and_then(|it| serde_json::from_value(it.clone()).ok()).unwrap_or_default()
 }
 
-#[doc(hidden)]
 impl Accounts {
     /// Like [`Accounts::transact`], and records the signer as the issuer of every new secret key.
     ///
@@ -47,7 +46,6 @@ impl Accounts {
     }
 }
 
-#[doc(hidden)]
 impl Transaction<'_> {
     /// Disables a leaked key, which need not exist any more, and the keys issued through it. Returns their access keys.
     pub fn revoke_leaked(&mut self, leaked: &str) -> Vec<String> {

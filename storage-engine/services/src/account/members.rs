@@ -15,13 +15,13 @@ use super::table::Table;
 use super::transaction::Checks;
 use exchange::Inbox;
 pub use exchange::{Poll, Update};
+use parking_lot::Mutex;
 pub use progress::MemberStatus;
 use progress::{PROBLEMS_MAX, Progress};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 use storage_object::Error;
 
 /// How long a poll waits for a change.
@@ -32,7 +32,6 @@ const RESOURCE: &str = "a SiteReplication resource";
 /// A replicator's request to its store. Members are named by their site IDs.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Request {
     /// Names the members whose changes this site accepts, and those that may have its accounts. It also publishes
     /// changes of the configuration file, so it must be repeated.
@@ -50,7 +49,6 @@ pub enum Request {
 /// The response to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Response {
     Done,
     /// The update needs another poll.

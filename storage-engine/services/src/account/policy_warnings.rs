@@ -12,5 +12,5 @@ pub(super) fn log_one(users: &Users, name: &str) {
 }
 
 fn warn(policy: &str, warning: &str) {
-    storage_core::warn!(policy, warning, "A policy may not work as intended.");
+    tracing::warn!(policy, warning, "A policy may not work as intended.");
 }

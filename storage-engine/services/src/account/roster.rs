@@ -116,7 +116,6 @@ pub struct Roster {
     pub(super) shared_mints: SharedMints,
     /// Messages about the managed accounts that are invalid or conflict with the configuration.
     pub misfits: Vec<String>,
-    #[doc(hidden)]
     pub recreated: Arc<RecreatedUsers>,
     disabled: RedBlackTreeSetSync<String>,
     groups: RedBlackTreeMapSync<String, Vec<Arc<NamedPolicy>>>,

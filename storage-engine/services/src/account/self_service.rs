@@ -17,7 +17,6 @@ impl ManagedKey {
     }
 }
 
-#[doc(hidden)]
 impl Accounts {
     /// The start of every temporary access key.
     pub const SESSION_KEY_PREFIX: &str = session::PREFIX;
@@ -42,7 +41,6 @@ impl Accounts {
     }
 }
 
-#[doc(hidden)]
 impl Transaction<'_> {
     /// Counts the keys of a managed user, including expired ones.
     pub fn count_keys(&self, user: &str) -> usize {

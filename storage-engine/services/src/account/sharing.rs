@@ -16,13 +16,13 @@ use super::table::Table;
 use super::{AccountRequest, Accounts, ManagedAccounts, grants, members};
 use freshness::Freshness;
 use offer::Offers;
+use parking_lot::Mutex;
 use partitions::Partitions;
 pub use partitions::{Poll, Update};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 use storage_object::Error;
 use tokio::time::Instant;
 
@@ -32,7 +32,6 @@ pub const OPERATION: &str = "ShareAccounts";
 /// A replicator's request to its store.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Request {
     /// Names the peers whose accounts this site takes, and those that it gives its own to.
     Expect { takes: Vec<String>, gives: Vec<String> },
@@ -65,7 +64,6 @@ pub enum Request {
 /// The response to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Response {
     Done,
     /// The local copy is still incomplete, so the peer must be polled again.

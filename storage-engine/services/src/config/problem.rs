@@ -4,7 +4,6 @@ use storage_core::access::Definition;
 
 /// One mistake in a store's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
     /// The top-level setting that has the mistake, such as `users`. `None` if it is reported for the settings as a whole.
     pub setting: Option<&'static str>,

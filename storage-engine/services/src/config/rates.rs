@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 /// The rate limits of a store. The name `*` applies separately to each user or bucket that has no entry of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RateLimits {
     pub users: BTreeMap<String, RateLimit>,
     pub buckets: BTreeMap<String, RateLimit>,
@@ -15,7 +14,6 @@ pub struct RateLimits {
 
 /// The limits of one user or bucket. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RateLimit {
     pub requests_per_second: Option<NonZeroU64>,
     /// The object data of uploads and downloads together.

@@ -199,7 +199,7 @@ impl Listener {
             }
             Scope::Store(scan) => {
                 if let Err(error) = scan.run(&self.shared, &mut self.feeds).await {
-                    storage_core::debug!(%error, "Cannot list buckets for an event listener; retrying.");
+                    tracing::debug!(%error, "Cannot list buckets for an event listener; retrying.");
                 }
                 true
             }

@@ -9,13 +9,13 @@ use super::minio::RecordFormat;
 use super::{Notifications, consumer_of};
 use async_trait::async_trait;
 use futures::stream::{self, StreamExt};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::feed::{Cursor, FeedEvent};
 use storage_core::worker::{self, Worker};
-use storage_drive::sync::Mutex;
 use storage_model::version::Version;
 use storage_object::{Bucket, Error, ObjectServices, Objects, Versioning};
 use tokio::sync::watch;
@@ -127,7 +127,7 @@ impl Sender {
                 Err(Error::NoSuchBucket(_)) => return,
                 Err(Error::Expired) => {
                     let (bucket, receiver) = (&self.bucket.name, &self.receiver.name);
-                    storage_core::warn!(
+                    tracing::warn!(
                         bucket,
                         receiver,
                         "The change feed position is no longer valid because the drives were replaced. Event delivery resumes at the newest change."

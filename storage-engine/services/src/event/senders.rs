@@ -130,7 +130,7 @@ impl EventSenders {
             rules.receivers().into_iter().partition(|name| self.receivers.contains_key(*name));
         if !unknown.is_empty() {
             let receivers = unknown.into_iter().collect::<Vec<_>>().join(", ");
-            storage_core::warn!(
+            tracing::warn!(
                 bucket = name,
                 receivers,
                 "The bucket uses notification targets that are not in store.event_receivers. Its events for them are discarded."
@@ -139,7 +139,7 @@ impl EventSenders {
         let (wanted, denied): (BTreeSet<&str>, BTreeSet<&str>) =
             known.into_iter().partition(|target| self.book.allowed.borrow().allows(target, name));
         for receiver in denied {
-            storage_core::warn!(
+            tracing::warn!(
                 bucket = name,
                 receiver,
                 "The bucket is not in allowed_buckets of a notification target that it uses. Its events for that target are discarded."

@@ -3,11 +3,11 @@ use crate::harness::rng::Rng;
 use crate::harness::servers::Endpoint;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::Method;
-use isthmus::store::s3::rest::Rest;
+use isthmus_backend::s3::rest::Rest;
 use regex::Regex;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use storage_engine::percent::encode_path;
+use storage_core::percent::encode_path;
 
 pub const KEYS: [&str; 8] =
     ["report", "/report", "/uploads//a.jpg", "uploads/a.jpg", "ü +%&=?.txt", "folder/", "a\\b", "<x>"];
@@ -176,14 +176,14 @@ fn fields(xml: &str) -> BTreeMap<String, String> {
         .collect()
 }
 
-async fn exchange(rest: &Rest, request: &Request, id: Option<&str>) -> isthmus::store::s3::rest::Response {
+async fn exchange(rest: &Rest, request: &Request, id: Option<&str>) -> isthmus_backend::s3::rest::Response {
     let Request { number, bucket, key, .. } = request;
     let object = |method| id.into_iter().fold(rest.object(method, bucket, key), |it, id| it.query("versionId", id));
     let new = |method| {
         let typed = object(method).header("content-type", "text/plain");
         request.options.iter().fold(typed, |it, (name, value)| it.header(*name, *value))
     };
-    let with_document = |it: isthmus::store::s3::rest::Request, xml: String| {
+    let with_document = |it: isthmus_backend::s3::rest::Request, xml: String| {
         it.header("content-md5", BASE64_STANDARD.encode(fast_md5::digest(xml.as_bytes()))).bytes(xml.into())
     };
     let data = if key.ends_with('/') { String::new() } else { format!("the data of request {number}") };

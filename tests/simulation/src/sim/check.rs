@@ -3,9 +3,9 @@ use super::nulls::{has_arrived, is_null_key};
 use super::oracle::covers;
 use super::site::Run;
 use super::world::World;
-use isthmus::link::{RowState, Settings, includes, to_send};
-use isthmus::store::Cursor;
-use storage_engine::version::Version;
+use isthmus_backend::Cursor;
+use isthmus_link::{RowState, Settings, includes, to_send};
+use storage_model::version::Version;
 
 /// A link may exceed its bound by the batch that was being read.
 const BATCH: u64 = 16;
@@ -30,7 +30,7 @@ impl World {
     pub fn check_checkpoint(&self, site: usize, peer: usize) -> Result<(), String> {
         let Some(journaled) = self.sites[site].journal.get(&peer) else { return Ok(()) };
         let is_ahead =
-            |r: &isthmus::link::Row| r.state == RowState::Parked && r.reason == isthmus::link::Reason::ClockAhead;
+            |r: &isthmus_link::Row| r.state == RowState::Parked && r.reason == isthmus_link::Reason::ClockAhead;
         if let Some(row) = journaled.rows.values().find(|r| is_ahead(r)) {
             return Err(format!("{site}→{peer}: {row:?} is parked though it only waits for its time"));
         }

@@ -6,14 +6,14 @@ use super::nulls::is_null_key;
 use super::options::PREFIXES;
 use super::site::Run;
 use super::world::{Answer, Scheduled, World};
-use isthmus::link::token_bucket::Class;
-use isthmus::rule::allow::may_apply;
-use isthmus::rule::{Grant, PeerDoc};
-use isthmus::store::Applied;
+use isthmus_backend::Applied;
 use isthmus_link::order::Mode;
+use isthmus_link::token_bucket::Class;
 use isthmus_link::{Event, Failure, Outcome, PushId, Reason, Why, is_delete, to_send};
+use isthmus_rule::allow::may_apply;
+use isthmus_rule::{Grant, PeerDoc};
 use std::sync::Arc;
-use storage_engine::version::{Hlc, Version, VersionId, merge};
+use storage_model::version::{Hlc, Version, VersionId, merge};
 
 /// A version stamped further ahead than this must wait, as at peers of earlier releases.
 const AHEAD_MS: u64 = 60_000;

@@ -1,7 +1,7 @@
 //! All parameters of a run, generated from its seed. The same options and operations give the same run.
 use super::Bug;
 use super::rng::Rng;
-use isthmus::link::BrakeTerms;
+use isthmus_link::BrakeTerms;
 
 /// Which site sends to which.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

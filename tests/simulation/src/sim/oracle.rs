@@ -4,7 +4,7 @@ use super::nulls::is_null_key;
 use super::options::{Edge, Options};
 use super::site::Site;
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::version::{Guards, Origin, Purges, Stamp, Version, VersionId, VersionKind, merge};
+use storage_model::version::{Guards, Origin, Purges, Stamp, Version, VersionId, VersionKind, merge};
 
 /// Two versions of a key created without knowledge of each other: key, later, earlier.
 pub type Pair = (String, VersionId, VersionId);

@@ -5,14 +5,16 @@
 use super::Planted;
 use super::rng::Rng;
 use anyhow::{Result, bail, ensure};
-use isthmus::store::{Applied, Cursor};
+use isthmus_backend::{Applied, Cursor};
 use isthmus_link::memory::MemoryStore;
 use isthmus_link::order::Mode;
-use isthmus_link::{Action, BrakeTerms, Change, Checkpoint, Event, Failure, Machine, Outcome, PushId, Reason, Record};
-use isthmus_link::{Options, RetryRequest, Row, Settings, Why, fixture, planted};
+use isthmus_link::{
+    Action, BrakeTerms, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record,
+    RetryRequest, Row, Settings, Why, fixture, planted,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_engine::version::{Origin, Version, VersionId, VersionKind};
+use storage_model::version::{Origin, Version, VersionId, VersionKind};
 use storage_object::publication::queue::{Admission, Queue};
 use storage_object::publication::{Poll, Progress, Slot};
 

@@ -1,5 +1,5 @@
 //! The simulation's only random number generator (SplitMix64), so that a seed determines the whole run.
-use storage_engine::version::VersionId;
+use storage_model::version::VersionId;
 
 /// A stream of numbers that depends on nothing but its seed.
 #[derive(Clone, Debug)]

@@ -6,12 +6,12 @@ use super::options::PREFIXES;
 use super::oracle::Pair;
 use super::survey::Reading;
 use super::world::{Scheduled, World};
-use isthmus::link::token_bucket::TokenBucket;
-use isthmus::store::Cursor;
-use isthmus::store::memory::MemoryStore;
+use isthmus_backend::Cursor;
+use isthmus_link::memory::MemoryStore;
+use isthmus_link::token_bucket::TokenBucket;
 use isthmus_link::{Action, Checkpoint, Event, Machine, Options, Record, Row, Settings};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::version::{Hlc, Origin, VersionId};
+use storage_model::version::{Hlc, Origin, VersionId};
 
 /// A replaced owner continues to send for this long at most, until its claim ends by its own clock.
 const CLAIM_MS: u64 = 15_000;
@@ -200,7 +200,7 @@ impl World {
         let now = self.local(run.site);
         let Some(running) = self.runs.get_mut(&run) else { return Ok(()) };
         let is_down = event == Event::PeerDown;
-        let rows = |s: &isthmus::link::LinkFigures| s.retry_versions + s.parked_versions;
+        let rows = |s: &isthmus_link::LinkFigures| s.retry_versions + s.parked_versions;
         let before = if is_down { rows(&running.link.shown(now)) } else { 0 };
         let actions = running.link.step(now, event);
         if is_down && rows(&running.link.shown(now)) > before {

@@ -7,12 +7,12 @@ use super::nulls::is_null_key;
 use super::options::Topology;
 use super::site::Run;
 use super::world::{Scheduled, World};
-use isthmus::link::project::Projection;
-use isthmus::link::reconcile::{Descent, Difference, Digest, Item, KeyRange, RangeQuestion, between};
-use isthmus::store::Cursor;
+use isthmus_backend::Cursor;
+use isthmus_link::project::Projection;
+use isthmus_link::reconcile::{Descent, Difference, Digest, Item, KeyRange, RangeQuestion, between};
 use isthmus_link::{BackfillScan, Change, Event};
 use std::sync::Arc;
-use storage_engine::version::{Tags, Version, VersionId};
+use storage_model::version::{Tags, Version, VersionId};
 
 /// Changes per read of the feed, and items per compared page: small, so that several are needed.
 const BATCH: usize = 16;

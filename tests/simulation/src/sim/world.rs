@@ -9,14 +9,14 @@ use super::site::{Run, Running, Site};
 use super::survey::SurveyAnswer;
 use super::trace::Trace;
 use super::{Options, Report};
-use isthmus::link::reconcile::RangeQuestion;
-use isthmus::link::token_bucket::TokenBucket;
-use isthmus::store::memory::MemoryStore;
-use isthmus::store::{Cursor, Interest};
+use isthmus_backend::{Cursor, Interest};
+use isthmus_link::memory::MemoryStore;
+use isthmus_link::reconcile::RangeQuestion;
+use isthmus_link::token_bucket::TokenBucket;
 use isthmus_link::{Change, Event, Failure, Outcome, PushId, Record, RetryRequest, RowState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_engine::version::{Hlc, Origin, Version};
+use storage_model::version::{Hlc, Origin, Version};
 
 /// When every run begins, Unix milliseconds.
 pub const START: u64 = 1_700_000_000_000;
@@ -593,7 +593,7 @@ impl World {
             return self.step(run, Event::CaughtUp);
         }
         self.work += 1;
-        let change = |e: storage_engine::feed::FeedEvent| Change {
+        let change = |e: storage_core::feed::FeedEvent| Change {
             version: Arc::new(e.version),
             pending_since: e.pending_since,
             traceparent: None,

@@ -26,8 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use storage_engine::object::coordination::RoleView;
-use storage_engine::version::{Birth, Version, VersionId};
+use storage_model::version::{Birth, Version, VersionId};
+use storage_object::coordination::RoleView;
 use turmoil::Sim;
 
 /// How long the stores get to learn their options before clients write. Until then a store decides for itself.

@@ -2,11 +2,11 @@
 //! to each other.
 use super::net::PORT;
 use super::store::BUCKET;
-use isthmus::certificate;
-use isthmus::rule::refs::Refs;
-use isthmus::rule::watch_directory::{self, Snapshot};
+use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::refs::Refs;
+use isthmus_support::certificate;
 use std::path::{Path, PathBuf};
-use storage_engine::identity::IdentityFiles;
+use storage_core::identity::IdentityFiles;
 
 const TRUST: &str = "wire.example";
 const HEAD: &str = "apiVersion: replication.isthmus.dev/v1alpha1\n";
@@ -38,7 +38,7 @@ impl Ground {
 
     /// The documents of a site in a group of `count`.
     pub fn documents(&self, count: usize, site: &str) -> Snapshot {
-        watch_directory::read(&self.folder(count, site), None).snapshot
+        isthmus_rule::compat::snapshot::read(&self.folder(count, site), None).snapshot
     }
 
     pub fn refs(&self) -> Refs {

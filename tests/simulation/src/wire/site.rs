@@ -8,19 +8,19 @@ use super::rng::Rng;
 use super::store::SiteStore;
 use super::storm::Host;
 use async_trait::async_trait;
-use isthmus::peer::frame::bucket::BucketAsk;
-use isthmus::peer::frame::reconcile::{Answer, Question};
-use isthmus::peer::server::Settings;
-use isthmus::peer::{Ack, Incoming, Receiver};
-use isthmus::replicator::Replicator;
-use isthmus::replicator::receive::SiteReceiver;
-use isthmus::rule::watch_directory::Snapshot;
+use isthmus_peer::frame::bucket::BucketAsk;
+use isthmus_peer::frame::reconcile::{Answer, Question};
+use isthmus_peer::server::Settings;
+use isthmus_peer::{Ack, Incoming, Receiver};
+use isthmus_replicator::Replicator;
+use isthmus_replicator::compat::receiver::SiteReceiver;
+use isthmus_rule::compat::snapshot::Snapshot;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use storage_engine::clock::Clock;
-use storage_engine::version::{Version, VersionKind};
+use storage_core::clock::Clock;
+use storage_model::version::{Version, VersionKind};
 use tokio::sync::watch;
 
 /// How many keys clients write: few, so that sites write the same ones.

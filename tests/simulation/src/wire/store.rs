@@ -4,15 +4,14 @@ use super::locked;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use isthmus::store::memory::MemoryStore;
-use isthmus::store::{
-    Activity, Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch,
-};
+use isthmus_backend::compat::Store;
+use isthmus_backend::{Activity, Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
+use isthmus_link::memory::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use storage_engine::clock::Clock;
-use storage_engine::version::{Origin, Version, VersionId, VersionKind, merge};
+use storage_core::clock::Clock;
+use storage_model::version::{Origin, Version, VersionId, VersionKind, merge};
 use tokio::sync::Notify;
 
 /// The only bucket of every site.

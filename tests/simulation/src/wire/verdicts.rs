@@ -18,7 +18,7 @@ use faults::Faults;
 use oracle::Oracle;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_engine::clock::Clock;
+use storage_core::clock::Clock;
 
 /// The verdicts do not depend on the size of objects, and small ones make a run cheaper.
 const OBJECT_BYTES_MAX: u64 = 1_000;

@@ -63,7 +63,7 @@ async fn download(visit: &Visit<'_>, selection: Selection) -> Result<Reply> {
     let chunks = futures::stream::try_unfold(archive, |mut archive| async move {
         let chunk = archive.next_chunk().await;
         if let Err(error) = &chunk {
-            storage_core::warn!(bucket = archive.bucket, error = format!("{error:#}"), "Aborted a ZIP download.");
+            tracing::warn!(bucket = archive.bucket, error = format!("{error:#}"), "Aborted a ZIP download.");
         }
         chunk.map(|chunk| chunk.map(|chunk| (chunk, archive)))
     });

@@ -44,7 +44,7 @@ impl Joining<'_> {
                 Attempt::Over => return worker.finish(),
                 Attempt::Expired => return worker.give_up(),
                 Attempt::Failed(why) if attempt != last => {
-                    storage_core::warn!(why, file = %file.display(), "Cannot join the other site yet; retrying.");
+                    tracing::warn!(why, file = %file.display(), "Cannot join the other site yet; retrying.");
                 }
                 _ => {}
             }
@@ -69,11 +69,11 @@ impl Joining<'_> {
         }
         match self.join(&text, None).await {
             Ok(joined) => {
-                storage_core::info!(peer = joined.peer, reached_at = joined.reached_at, "Joined another site.");
+                tracing::info!(peer = joined.peer, reached_at = joined.reached_at, "Joined another site.");
                 Attempt::Over
             }
             Err(error) if self.local.clock.now_millis() > token.until_millis => {
-                storage_core::error!(why = error.to_string(), file = %file.display(), "Cannot join: the token has expired. Create a new one with `isthmus peer invite`, then restart.");
+                tracing::error!(why = error.to_string(), file = %file.display(), "Cannot join: the token has expired. Create a new one with `isthmus peer invite`, then restart.");
                 Attempt::Expired
             }
             Err(error) => Attempt::Failed(error.to_string()),

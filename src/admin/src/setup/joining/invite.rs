@@ -193,7 +193,7 @@ impl Joining<'_> {
             files.extend(self.local.site_replication().replicate_site(&request).await?.files);
             self.keep(&site, &invitation)?;
         }
-        storage_core::info!(site, endpoint, "Another site joined as a peer.");
+        tracing::info!(site, endpoint, "Another site joined as a peer.");
         let proof = prove(&invitation.secret, HOST, &visitor.channel);
         Ok(Answer::Welcome { proof, me, you_at: endpoint, files })
     }

@@ -161,7 +161,7 @@ impl Replication<'_> {
         files.extend(relays.files);
         files.dedup();
         for why in relays.problems {
-            storage_core::warn!(bucket, why, "Cannot relay a bucket between two peers.");
+            tracing::warn!(bucket, why, "Cannot relay a bucket between two peers.");
         }
     }
 }

@@ -280,7 +280,7 @@ impl Introductions {
         }
         line.changes.push(local.site_replication().write_group(&resource).await?);
         line.finish(200, "");
-        storage_core::info!(site, peer = introducer, "A member introduced another site.");
+        tracing::info!(site, peer = introducer, "A member introduced another site.");
         Ok(())
     }
 

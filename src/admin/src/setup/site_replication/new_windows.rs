@@ -17,7 +17,7 @@ impl SiteReplication<'_> {
                 match self.adopt_for(&name).await {
                     Ok(()) => break,
                     Err(error) if attempt == ATTEMPTS_MAX => {
-                        storage_core::warn!(
+                        tracing::warn!(
                             %error,
                             "Earlier rules do not use the new recovery window; set recoveryWindow: inherit in each of them."
                         );
@@ -40,7 +40,7 @@ impl SiteReplication<'_> {
         let Some(group) = group(&self.local.rules.borrow()) else { return Ok(()) };
         let adoption = self.plan_adoption(&self.windows(), &|bucket| group.selects(bucket)).await?;
         for note in &adoption.notes {
-            storage_core::info!(note = note.message, "Applying the new recovery window to earlier rules.");
+            tracing::info!(note = note.message, "Applying the new recovery window to earlier rules.");
         }
         self.adopt(&adoption).await.map(drop)
     }

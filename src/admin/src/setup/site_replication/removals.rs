@@ -138,7 +138,7 @@ impl SiteReplication<'_> {
             }
         }
         if let Err(error) = self.record_common_removals(heard).await {
-            storage_core::debug!(%error, "Cannot record the sites that all members have removed.");
+            tracing::debug!(%error, "Cannot record the sites that all members have removed.");
         }
         let disputed = self.missing_links(heard).into_iter().filter(|link| !link.is_agreed);
         conditions.extend(disputed.map(|link| condition(&link.via, link.message)));
@@ -168,7 +168,7 @@ impl SiteReplication<'_> {
         }
         // The directory may be read-only. The change is then applied again, which has no effect.
         if let Err(error) = self.edit_ledger(|ledger| ledger.merge(site, dates, recipients)).await {
-            storage_core::debug!(site, %error, "Cannot record a change of the members.");
+            tracing::debug!(site, %error, "Cannot record a change of the members.");
         }
         Ok(())
     }
@@ -191,7 +191,7 @@ impl SiteReplication<'_> {
             line.changes.extend(self.local.joining().forget(&doc).await?);
         }
         line.finish(200, "");
-        storage_core::info!(site = site_id, peer = sender.peer, "A member removed another site.");
+        tracing::info!(site = site_id, peer = sender.peer, "A member removed another site.");
         Ok(())
     }
 

@@ -124,7 +124,7 @@ pub(super) async fn maintain(
             Ok((sender, mut running)) => {
                 (pauses, number) = (backoff(), number + 1);
                 connection.send_replace(Line::Up { number, sender: sender.clone() });
-                storage_core::info!(endpoint = target.endpoint, "Connected to the store.");
+                tracing::info!(endpoint = target.endpoint, "Connected to the store.");
                 let ended = tokio::select! {
                     () = stop.cancelled() => break,
                     () = tokio::time::sleep(RENEW) => {
@@ -138,7 +138,7 @@ pub(super) async fn maintain(
                     Ok(Err(err)) => err.to_string(),
                     Err(err) => err.to_string(),
                 };
-                storage_core::warn!(
+                tracing::warn!(
                     endpoint = target.endpoint,
                     reason = why,
                     "The connection to the store closed; reconnecting."
@@ -148,7 +148,7 @@ pub(super) async fn maintain(
             Err(error) => {
                 let why = error.to_string();
                 if !matches!(&*connection.borrow(), Line::Down(before) if *before == why) {
-                    storage_core::warn!(
+                    tracing::warn!(
                         endpoint = target.endpoint,
                         error = why,
                         "Cannot reach the store; replication is paused."

@@ -142,7 +142,7 @@ impl Events {
                 recent.retain(|_, at| at.elapsed() < TAKES_EFFECT_AFTER);
                 recent.insert(bucket.into(), Instant::now());
             }
-            Err(error) => storage_core::warn!(
+            Err(error) => tracing::warn!(
                 bucket,
                 %error,
                 "Cannot subscribe a new bucket to the queue; allow s3:PutBucketNotification, and check the queue's policy."

@@ -349,7 +349,7 @@ impl<'a> KeyWriter<'a> {
         for (version, copy) in self.select(&is_spare).await? {
             // Credentials that may not delete versions leave a harmless duplicate.
             if let Err(error) = self.delete(&version, &copy).await {
-                storage_core::warn!(bucket = self.bucket, key = self.key, %error, "Cannot delete a duplicate of a version.");
+                tracing::warn!(bucket = self.bucket, key = self.key, %error, "Cannot delete a duplicate of a version.");
             }
         }
         Ok(())

@@ -29,7 +29,7 @@ pub(super) async fn apply(writer: &mut KeyWriter<'_>, version: Version, body: Op
     let mut whole = merge_records(&held, &version);
     if whole.is_live() && !is_stored && version.birth.is_none() {
         // A lock has cancelled a delete, but the data is gone. Without its birth, comparisons show the version as missing.
-        storage_core::warn!(key = whole.key, version_id = %id, "A peer has locked a version that is already deleted here.");
+        tracing::warn!(key = whole.key, version_id = %id, "A peer has locked a version that is already deleted here.");
         whole.birth = None;
     }
     check_lock(writer, &whole)?;

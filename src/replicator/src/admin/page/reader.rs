@@ -44,7 +44,7 @@ impl Door {
             Door::Token(file) => file,
         };
         let expected = tokio::fs::read_to_string(&**file).await.map_err(|e| {
-            storage_core::warn!(file = %file.display(), error = %e, "Cannot read the status page token file.");
+            tracing::warn!(file = %file.display(), error = %e, "Cannot read the status page token file.");
             (StatusCode::SERVICE_UNAVAILABLE, "cannot read page_token_file; see the log for details\n").into_response()
         })?;
         let expected = expected.trim();

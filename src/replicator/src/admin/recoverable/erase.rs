@@ -164,7 +164,7 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, mut asked: Removal)
     if begins_erasure {
         let peer = caller.peer;
         let bucket = asked.bucket.clone();
-        storage_core::warn!(peer, bucket, "Erasing objects at the request of a peer's administrator.");
+        tracing::warn!(peer, bucket, "Erasing objects at the request of a peer's administrator.");
     }
     match erase_here(&replicator, asked).await {
         Ok(step) => Ok(RemovalStep { needs_administrator: permission != Permission::Erase, ..step }),

@@ -25,7 +25,7 @@ impl Collect for Fetcher {
         let rules: Vec<Sending> = match channel::call_on(&connection, RULES_TOPIC, &None::<String>, PEER_TIMEOUT).await
         {
             Err(CallError::TooOld) => {
-                storage_core::warn!(peer, "A survivor runs an older release, so only what it relays is collected.");
+                tracing::warn!(peer, "A survivor runs an older release, so only what it relays is collected.");
                 return Ok(());
             }
             rules => rules?,

@@ -116,7 +116,7 @@ impl Fetcher {
         let fetched = AtomicU64::new(0);
         let count = |_| _ = fetched.fetch_add(1, Ordering::Relaxed);
         if let Err(error) = self.fetch(&source, Reach::Own, &count).boxed().await {
-            storage_core::debug!(bucket = source.bucket, peer = source.peer, %error, "A repair cannot fetch from the peer.");
+            tracing::debug!(bucket = source.bucket, peer = source.peer, %error, "A repair cannot fetch from the peer.");
         }
         fetched.into_inner()
     }
@@ -297,12 +297,7 @@ impl Fetch<'_> {
                 match fetched {
                     Err(FetchError::Interrupted(why)) => bail!(why),
                     Err(FetchError::Skipped(why)) if first_skipped.is_none() => {
-                        storage_core::warn!(
-                            bucket = sides.bucket,
-                            key,
-                            error = why,
-                            "Cannot fetch a version from a peer."
-                        );
+                        tracing::warn!(bucket = sides.bucket, key, error = why, "Cannot fetch a version from a peer.");
                         first_skipped = Some(why);
                     }
                     Ok(()) | Err(FetchError::Skipped(_)) => {}

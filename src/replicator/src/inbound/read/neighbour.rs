@@ -83,7 +83,7 @@ impl Neighbour for Neighbours {
                 }
                 Ok(Ok(ReadAnswer::Nothing)) => _ = unasked.remove(&site),
                 Ok(Ok(ReadAnswer::Refused(reason) | ReadAnswer::Unavailable(reason))) => {
-                    storage_core::debug!(
+                    tracing::debug!(
                         site,
                         reason,
                         "A peer declined a proxied read of a version that has not replicated here yet."

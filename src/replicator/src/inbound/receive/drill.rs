@@ -10,7 +10,7 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
     let refused = |why: String| {
         let labels = RefusedLabels { peer: peer.into(), reason: "drill".into() };
         receive.metrics.frames_refused.get_or_create(&labels).inc();
-        storage_core::warn!(peer, drill = ask.id, why, "Rejected a drill step requested by a peer.");
+        tracing::warn!(peer, drill = ask.id, why, "Rejected a drill step requested by a peer.");
         Answer::Refused(why)
     };
     let doc = receive.rules.borrow().rules.peers.get(peer).map(|doc| doc.without_grants());

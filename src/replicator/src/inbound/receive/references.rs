@@ -64,5 +64,5 @@ impl SiteReceiver {
 }
 
 fn ok_or_log<T>(result: Result<T, Error>) -> Option<T> {
-    result.map_err(|error| storage_core::debug!(%error, "Cannot copy a replica from local data.")).ok()
+    result.map_err(|error| tracing::debug!(%error, "Cannot copy a replica from local data.")).ok()
 }

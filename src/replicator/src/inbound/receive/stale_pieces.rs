@@ -44,7 +44,7 @@ pub(crate) async fn run(store: Arc<dyn Store>, rules: Snapshots, clock: Arc<dyn 
                 match chunks.forget_pieces(&bucket, before).await {
                     // A grant may name a bucket that does not exist yet.
                     Ok(0) | Err(Error::NoSuchBucket(_)) => {}
-                    Ok(count) => storage_core::info!(bucket, count, "Removed stale chunks of incomplete transfers."),
+                    Ok(count) => tracing::info!(bucket, count, "Removed stale chunks of incomplete transfers."),
                     Err(e) => worker::fail(
                         "Cannot remove stale chunks of incomplete transfers; will retry.",
                         format_args!("bucket {bucket}: {e}"),

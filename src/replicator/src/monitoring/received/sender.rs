@@ -106,10 +106,7 @@ impl Sender {
 
         let has_duplicate = instances.has_duplicate();
         if has_duplicate && !was_known {
-            storage_core::warn!(
-                peer,
-                "Two processes connect with the identity of one site; the writes of both arrive."
-            );
+            tracing::warn!(peer, "Two processes connect with the identity of one site; the writes of both arrive.");
         }
         has_duplicate
     }

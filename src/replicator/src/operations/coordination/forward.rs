@@ -44,7 +44,7 @@ impl Coordination {
             let number = proposal.number;
             let outcome = self.forward(proposal, data).await.unwrap_or_else(|e| Outcome::Failed(e.to_string()));
             if let Err(error) = self.store.coordinate(Request::Resolve { number, outcome }, None).await {
-                storage_core::warn!(%error, "Cannot return the outcome of a conditional write to the store.");
+                tracing::warn!(%error, "Cannot return the outcome of a conditional write to the store.");
             }
         };
         stream::repeat(()).filter_map(|()| next()).for_each_concurrent(AT_ONCE, forward).await;

@@ -199,7 +199,7 @@ impl Failover {
                 self.peers.start(name, plan, skipped).await
             };
             if let Err(error) = Box::pin(start).await {
-                storage_core::warn!(group = name, site, %error, "Cannot start the switch that a standby has asked for.");
+                tracing::warn!(group = name, site, %error, "Cannot start the switch that a standby has asked for.");
             }
         }
         if is_awaited && reply.obstacle.is_none() && reply.state.is_some_and(|theirs| theirs.term >= own.term) {

@@ -146,7 +146,7 @@ impl Fencing {
         self.with(bucket, |it| {
             // No group reports on a bucket that has left them all.
             if let (Some(error), None) = (&error, &it.error) {
-                storage_core::warn!(bucket, %error, "Cannot apply the site's role to a bucket; will retry.");
+                tracing::warn!(bucket, %error, "Cannot apply the site's role to a bucket; will retry.");
             }
             it.reached = error.is_none().then(|| goal.clone());
             it.error = error.map(|error| format!("cannot apply the role to bucket {bucket}: {error}"));

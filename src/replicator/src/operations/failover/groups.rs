@@ -389,7 +389,7 @@ impl Groups {
     /// Adds a member's incidents. A failure must not hold up the roles, and the next exchange brings them again.
     pub(super) async fn hear_incidents(&self, name: &str, incidents: &Incidents) {
         if let Err(error) = self.add_incidents(name, incidents).await {
-            storage_core::debug!(group = name, %error, "Cannot save a member's record of late writes.");
+            tracing::debug!(group = name, %error, "Cannot save a member's record of late writes.");
         }
     }
 

@@ -107,7 +107,7 @@ impl Late {
     async fn amend(&self, case: Case<'_>, change: impl FnOnce(&mut Incident)) -> Result<(), AdminError> {
         let mut incident = case.incident.clone();
         change(&mut incident);
-        self.groups.add_incidents(case.group, &storage_core::build!(Incidents { all: vec![incident] })).await
+        self.groups.add_incidents(case.group, &Incidents { all: vec![incident], ..Default::default() }).await
     }
 }
 

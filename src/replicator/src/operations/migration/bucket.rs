@@ -260,7 +260,7 @@ impl BucketTask {
             let result = Box::pin(self.cut_over(doc, desired, import)).await;
             self.report.phase = phase;
             self.report.cutover = Some(result.inspect_err(|_| self.request.failed_cutovers += 1)?);
-            storage_core::info!(bucket = self.id.bucket, "Migration cut over; the bucket is now served locally.");
+            tracing::info!(bucket = self.id.bucket, "Migration cut over; the bucket is now served locally.");
             return self.finish(doc, Phase::Completed).await;
         }
         unless_early(failure)?;

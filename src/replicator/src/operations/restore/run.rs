@@ -85,7 +85,7 @@ impl Run {
             }
 
             while let Err(error) = self.jobs.save_restore(&self.report).await {
-                storage_core::warn!(%error, "Cannot save the state of a restore in the journal; will retry.");
+                tracing::warn!(%error, "Cannot save the state of a restore in the journal; will retry.");
                 sleep(RETRY_PAUSE).await;
             }
         }

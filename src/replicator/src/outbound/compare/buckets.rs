@@ -235,7 +235,7 @@ impl BucketWatcher {
             route.losses.take_is_new();
         }
         if let Err(e) = self.refill.follow(route, there).await {
-            storage_core::debug!(bucket = link.bucket, error = %e, "Cannot start the link's resync after data loss; will retry.");
+            tracing::debug!(bucket = link.bucket, error = %e, "Cannot start the link's resync after data loss; will retry.");
         }
         let has_compared = self.refill.compared(&consumer_name(&route.id)).there >= there;
         (!has_compared || news.is_refilled).then(|| {

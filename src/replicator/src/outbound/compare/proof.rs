@@ -235,7 +235,7 @@ impl Proof {
                 && self.show.borrow().as_ref().is_none_or(|shown| shown.last_error != last_error)
             {
                 let LinkLabels { rule, peer, .. } = &self.labels;
-                storage_core::warn!(%rule, %peer, error, "Background verification of the peer failed; will retry.");
+                tracing::warn!(%rule, %peer, error, "Background verification of the peer failed; will retry.");
             }
             self.update(|shown| shown.last_error = last_error);
         }
@@ -284,7 +284,7 @@ impl Proof {
             let repaired = tally.repaired;
             let remaining = tally.faults();
             let LinkLabels { rule, bucket, peer } = &self.labels;
-            storage_core::warn!(%rule, %peer, %bucket, repaired, remaining, "Background verification found current objects that differ between this site and the peer.");
+            tracing::warn!(%rule, %peer, %bucket, repaired, remaining, "Background verification found current objects that differ between this site and the peer.");
             pass.is_proven &= remaining == 0;
             self.add_differences(repaired + remaining, repaired);
         }
@@ -327,7 +327,7 @@ impl Proof {
         let is_repaired = reason.is_none();
         let (key, version_id) = difference.place();
         let LinkLabels { rule, bucket, peer } = &self.labels;
-        storage_core::error!(%rule, %peer, %bucket, key, %version_id, kind, is_repaired, reason, "Background verification found a version that differs between this site and the peer.");
+        tracing::error!(%rule, %peer, %bucket, key, %version_id, kind, is_repaired, reason, "Background verification found a version that differs between this site and the peer.");
         self.add_differences(1, is_repaired.into());
         is_repaired
     }

@@ -193,13 +193,13 @@ impl Comparison {
         let mut excluded = None;
         if error.is_none() {
             excluded = self.count_excluded(&sides).await.unwrap_or_else(|error| {
-                storage_core::warn!(peer = self.peer, bucket = self.bucket, %error, "Cannot count versions excluded by the rule.");
+                tracing::warn!(peer = self.peer, bucket = self.bucket, %error, "Cannot count versions excluded by the rule.");
                 None
             });
             let mut is_equal = false;
             update(&mut |report| is_equal = report.differences() + report.pending == 0);
             if is_equal && let Err(error) = Box::pin(self.note_verified()).await {
-                storage_core::warn!(peer = self.peer, bucket = self.bucket, %error, "Cannot record that the bucket was verified.");
+                tracing::warn!(peer = self.peer, bucket = self.bucket, %error, "Cannot record that the bucket was verified.");
             }
         }
 
@@ -208,7 +208,7 @@ impl Comparison {
             count(report, &sides, self.clock.now_millis().saturating_sub(began));
             report.held = self.hold_reason();
             report.conclude(error.as_ref().map(Error::to_string));
-            storage_core::info!(
+            tracing::info!(
                 peer = report.peer,
                 bucket = report.bucket,
                 verdict = report.verdict,
@@ -254,7 +254,7 @@ impl Comparison {
 
             match (ended, pauses.next()) {
                 (Err(error), Some(pause)) if error.is_transient() => {
-                    storage_core::warn!(peer = self.peer, bucket = self.bucket, %error, "The comparison failed; will restart it.");
+                    tracing::warn!(peer = self.peer, bucket = self.bucket, %error, "The comparison failed; will restart it.");
                     tokio::time::sleep(pause).await;
                 }
                 (ended, _) => return ended,

@@ -128,7 +128,7 @@ impl Gate {
     fn publish(&self, view: &LinkView, problem: Option<Problem>) {
         let (problem, condition) = problem.map(|problem| (problem.failure, problem.condition)).unzip();
         if let Some(problem) = problem.as_ref().filter(|_| *self.failure.borrow() != problem) {
-            storage_core::warn!(rule = %view.rule.name, peer = view.peer.name(), error = problem.message, "Cannot import from the external bucket; will retry.");
+            tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), error = problem.message, "Cannot import from the external bucket; will retry.");
         }
         self.failure.send_replace(problem.clone());
         self.unfit.send_replace(Vec::from_iter(condition.flatten()));

@@ -27,11 +27,7 @@ impl Refill {
         let is_told = link.heard.borrow().as_ref().is_some_and(|(heard, _)| heard.includes(losses));
         if !is_told {
             let head = route.head().await?;
-            storage_core::warn!(
-                bucket = route.bucket,
-                link = name,
-                "One side of the link lost data; comparing all keys."
-            );
+            tracing::warn!(bucket = route.bucket, link = name, "One side of the link lost data; comparing all keys.");
             link.heard.send_replace(Some((losses, head)));
         }
         Ok(())
@@ -43,11 +39,7 @@ impl Refill {
     /// Fails if the end of the local change feed cannot be read. The call can be retried.
     pub(crate) async fn compare_again(&self, route: &Route, site: &str) -> Result<(), store::Error> {
         let head = route.head().await?;
-        storage_core::warn!(
-            bucket = route.bucket,
-            peer = site,
-            "The destination bucket was recreated; comparing all keys."
-        );
+        tracing::warn!(bucket = route.bucket, peer = site, "The destination bucket was recreated; comparing all keys.");
         route.losses.heard.send_replace(Some((self.losses(site), head)));
         Ok(())
     }

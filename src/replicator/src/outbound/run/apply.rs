@@ -34,7 +34,7 @@ impl RunningLink<'_> {
 
         let event = match input {
             LinkInput::LeaseLost => {
-                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Lost the lease on the link; this process stops sending.");
                 return Err(Ended::Lost);
             }
             LinkInput::CalledBack => self.start_draining(Ended::CalledBack),
@@ -107,7 +107,7 @@ impl RunningLink<'_> {
             }
             Pushed::Failed(failure) => self.push_failed(id, failure, refusal),
             Pushed::Fenced { highest } => {
-                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, highest, "The peer reports a newer owner of this link; this process stops sending.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, highest, "The peer reports a newer owner of this link; this process stops sending.");
                 Err(Ended::Fenced { highest })
             }
         }
@@ -130,7 +130,7 @@ impl RunningLink<'_> {
     /// Ends the link because the peer has replaced its run with another process's, such as that of a copy of this site.
     /// The link then restarts with a higher epoch, which outranks any run regardless of clocks.
     pub(super) fn replaced(&self) -> Ended {
-        storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Another process has sent to the peer as this link; the link starts again.");
+        tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, "Another process has sent to the peer as this link; the link starts again.");
         Ended::Fenced { highest: self.route.claim.epoch }
     }
 
@@ -153,7 +153,7 @@ impl RunningLink<'_> {
             }
             Err(journal::Error::Fenced { current, .. }) => Err(Ended::Fenced { highest: current }),
             Err(e) => {
-                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Cannot write a checkpoint to the journal; reading of the change feed is paused.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Cannot write a checkpoint to the journal; reading of the change feed is paused.");
                 self.errors.journal = Some(e.to_string());
                 self.errors.journal_failure.send_replace(e.failure());
                 Ok(Event::RecordFailed { seq })
@@ -187,12 +187,12 @@ impl RunningLink<'_> {
                 Event::Tick
             }
             FeedError::PlaceLost { head } => {
-                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The link's position in the change feed is no longer available; comparing all keys with the peer.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, bucket = %self.route.bucket, "The link's position in the change feed is no longer available; comparing all keys with the peer.");
                 self.place.pause = Duration::ZERO;
                 Event::Expired { head }
             }
             FeedError::Error(e) => {
-                storage_core::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
+                tracing::warn!(bucket = %self.route.bucket, error = %e, "Cannot read the change feed of the local store; will retry.");
                 // The store may come back in another release.
                 if self.settings.commit_order {
                     self.order.want(Mark::Set);
@@ -217,7 +217,7 @@ impl RunningLink<'_> {
             }
             Err(BackfillError::Compare(e)) => {
                 let e = existing::Error::Compare(e);
-                storage_core::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Failed to compare a page of keys with the peer; will retry.");
+                tracing::warn!(peer = %self.labels.peer, rule = %self.labels.rule, error = %e, "Failed to compare a page of keys with the peer; will retry.");
                 self.errors.backfill = Some(e.to_string());
                 self.restart_backfill(COMPARE_PAUSE);
                 Event::Tick

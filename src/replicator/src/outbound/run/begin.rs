@@ -227,7 +227,7 @@ async fn position_without_checkpoint(
 
     let (cursor, reach, committed_through) = match floor {
         Some(floor) if wants_existing => {
-            storage_core::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The journal has no checkpoint for a link that ran before; comparing all keys with the peer.");
+            tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The journal has no checkpoint for a link that ran before; comparing all keys with the peer.");
             let pass = ExistingPass { cursor: None, until: floor.clone(), except: None, compares: true };
             (floor, Reach { covered: Some(scope), since: None, existing: Some(pass) }, 0)
         }

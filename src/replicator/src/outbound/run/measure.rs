@@ -154,7 +154,7 @@ impl BacklogQuestion {
     async fn backlog(&self, cursor: Option<&Cursor>, interest: &Interest) -> Option<Backlog> {
         let backlog = self.route.source.backlog(&self.route.bucket, cursor, interest).await;
         if let Err(e) = &backlog {
-            storage_core::debug!(bucket = %self.route.bucket, error = %e, "Cannot measure the replication backlog.");
+            tracing::debug!(bucket = %self.route.bucket, error = %e, "Cannot measure the replication backlog.");
         }
         backlog.ok()
     }

@@ -81,7 +81,7 @@ pub(super) async fn unless_deleted(route: &Route, version: &Version, transfer: i
     tokio::select! {
         pushed = transfer => pushed,
         () = deleted => {
-            storage_core::warn!(
+            tracing::warn!(
                 bucket = %route.bucket,
                 "Gave up the transfer of a deleted version. The replica is not consistent until it has caught up."
             );
@@ -119,7 +119,7 @@ impl RunningLink<'_> {
 
     pub(super) fn warn_of_skipped(&self, skipped: usize) {
         if skipped > 0 {
-            storage_core::warn!(
+            tracing::warn!(
                 peer = %self.labels.peer,
                 rule = %self.labels.rule,
                 skipped,

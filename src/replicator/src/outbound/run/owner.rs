@@ -269,20 +269,20 @@ async fn release(
         Ended::Removed => {
             removal::abort_uploads(destination, claim.epoch).await;
             if let Err(e) = removal::forget(shared, &labels.bucket, id, claim.epoch).await {
-                storage_core::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "Cannot delete the saved position of a removed link.");
+                tracing::warn!(rule = %labels.rule, peer = %labels.peer, error = %e, "Cannot delete the saved position of a removed link.");
             }
             shared.claims.free(id, claim).await;
             return Next::Stop;
         }
         Ended::BucketGone => {
             shared.claims.free(id, claim).await;
-            storage_core::warn!(rule = %labels.rule, peer = %labels.peer, bucket = %labels.bucket, "The source bucket was deleted; the link will restart if the bucket is recreated.");
+            tracing::warn!(rule = %labels.rule, peer = %labels.peer, bucket = %labels.bucket, "The source bucket was deleted; the link will restart if the bucket is recreated.");
             return Next::Restart;
         }
         Ended::CalledBack => shared.claims.free(id, claim).await,
         Ended::Lost | Ended::Fenced { .. } => shared.claims.forget(id, claim.epoch),
     }
-    storage_core::info!(rule = %labels.rule, peer = %labels.peer, ?ended, "This process stopped running the link.");
+    tracing::info!(rule = %labels.rule, peer = %labels.peer, ?ended, "This process stopped running the link.");
     Next::StandBy
 }
 
@@ -290,7 +290,7 @@ async fn release(
 fn report_blocked(labels: &LinkLabels, now: u64, blocked: &Blocked, shown: &watch::Sender<LinkReport>) -> LinkReport {
     let reason = blocked.to_string();
     if shown.borrow().last_error.as_ref() != Some(&reason) {
-        storage_core::warn!(rule = %labels.rule, peer = %labels.peer, reason, "Cannot start the replication link.");
+        tracing::warn!(rule = %labels.rule, peer = %labels.peer, reason, "Cannot start the replication link.");
     }
     LinkReport::blocked(labels, now, reason, blocked.cause().map(ConditionCause::word))
 }

@@ -224,7 +224,7 @@ impl RunningLink<'_> {
                 match count::measure(&*route.source, &route.bucket, objects_wanted).await {
                     Ok(size) => return size,
                     Err(e) => {
-                        storage_core::warn!(bucket = %route.bucket, error = %e, "Cannot count the bucket's versions for the mass-delete brake; deletes wait until the count succeeds.");
+                        tracing::warn!(bucket = %route.bucket, error = %e, "Cannot count the bucket's versions for the mass-delete brake; deletes wait until the count succeeds.");
                         tokio::time::sleep(PAUSE).await;
                     }
                 }

@@ -192,7 +192,7 @@ async fn send(
             Ok(()) => Outcome::Accepted(progress),
             Err(store::Error::Invalid(_)) => Outcome::Unsupported,
             Err(e) => {
-                storage_core::debug!(bucket, error = %e, "The store did not accept the link's progress; will retry.");
+                tracing::debug!(bucket, error = %e, "The store did not accept the link's progress; will retry.");
                 Outcome::Failed(place.clone().filter(|_| !matches!(e, store::Error::Expired)))
             }
         };
@@ -204,6 +204,6 @@ async fn send(
         && let Some((cursor, floor)) = place
         && let Err(e) = route.source.commit(bucket, &consumer, &cursor, &floor).await
     {
-        storage_core::debug!(bucket, error = %e, "Cannot save the link's change feed position in the store; will retry.");
+        tracing::debug!(bucket, error = %e, "Cannot save the link's change feed position in the store; will retry.");
     }
 }

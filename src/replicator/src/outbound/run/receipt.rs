@@ -18,6 +18,6 @@ pub(super) async fn report(route: &Route, settings: &Settings, far_end: &FarEnd,
     let has_birth = sent.birth.take().is_some();
     let receipt = Receipt { bucket: route.bucket.clone(), destination, has_birth, version: Box::new(sent) };
     if let Err(error) = route.store.coordinate(Request::Receipt(Box::new(receipt)), None).await {
-        storage_core::debug!(bucket = route.bucket, %error, "Cannot report a replicated change to the store.");
+        tracing::debug!(bucket = route.bucket, %error, "Cannot report a replicated change to the store.");
     }
 }

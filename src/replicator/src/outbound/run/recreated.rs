@@ -70,12 +70,12 @@ pub(crate) async fn begin(
     let contents = shared.store.backlog(bucket, None, &Interest::default()).await?;
     let (scope, at) = (view.settings().scope(), shared.clock.now_millis());
     Ok(if contents.versions == 0 && floor.is_none() {
-        storage_core::info!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The bucket was deleted and recreated, and is empty; replication continues with the new bucket.");
+        tracing::info!(bucket, rule = %view.rule.name, peer = view.peer.name(), "The bucket was deleted and recreated, and is empty; replication continues with the new bucket.");
         Checkpoint { reach: Some(Reach { covered: Some(scope), ..Reach::default() }), ..Checkpoint::default() }
     } else {
         let cursor = floor.unwrap_or(head);
         shared.store.commit(bucket, &consumer_name(id), &cursor, &cursor).await?;
-        storage_core::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), versions = contents.versions, "The bucket was deleted and recreated; its existing objects are not replicated until an operator requests a backfill.");
+        tracing::warn!(bucket, rule = %view.rule.name, peer = view.peer.name(), versions = contents.versions, "The bucket was deleted and recreated; its existing objects are not replicated until an operator requests a backfill.");
         let since = Since { at, scope, remade: Some(view.rule.generation) };
         let reach = Some(Reach { since: Some(since), ..Reach::default() });
         Checkpoint { cursor: Some(cursor.clone()), floor: Some(cursor), committed_through: at, reach, brake: None }
@@ -87,7 +87,7 @@ pub(crate) async fn begin(
 pub(super) async fn retire(shared: &SiteResources, bucket: &str, gone: Vec<LinkId>) {
     for id in gone {
         if let Err(e) = claim_and_forget(shared, bucket, &id).await {
-            storage_core::debug!(bucket = id.bucket, error = %e, "Cannot remove the link of a deleted bucket from the journal; will retry later.");
+            tracing::debug!(bucket = id.bucket, error = %e, "Cannot remove the link of a deleted bucket from the journal; will retry later.");
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn abort_uploads(destination: &Far, epoch: u64) {
     if let Some(FarEnd::S3(end)) = far
         && let Err(e) = foreign::give_up(&end, epoch).await
     {
-        storage_core::warn!(error = %e, "Cannot abort a removed link's multipart upload at the S3 target; use a lifecycle rule there to remove incomplete uploads.");
+        tracing::warn!(error = %e, "Cannot abort a removed link's multipart upload at the S3 target; use a lifecycle rule there to remove incomplete uploads.");
     }
 }
 
@@ -68,6 +68,6 @@ pub(super) async fn forget_stopped(shared: &SiteResources, view: &LinkView) {
         Ok::<_, Error>(())
     };
     if let Err(e) = forgotten.await {
-        storage_core::warn!(rule = %view.rule.name, peer = view.peer.name(), error = %e, "Cannot delete the saved position of a removed link.");
+        tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), error = %e, "Cannot delete the saved position of a removed link.");
     }
 }

@@ -185,7 +185,7 @@ impl Claims {
         lease.lost.cancel();
         self.forget(link, lease.epoch);
         if let Err(e) = self.journal.free(link, lease.epoch).await {
-            storage_core::debug!(error = %e, "Cannot release the lease on a link; it will expire on its own.");
+            tracing::debug!(error = %e, "Cannot release the lease on a link; it will expire on its own.");
         }
     }
 
@@ -248,7 +248,7 @@ impl Claims {
             worker.pass(renew).await;
         }
         if let Err(e) = self.journal.renew(&self.holder, 0, &[], self.terms.lease).await {
-            storage_core::debug!(error = %e, "Cannot deregister this process from the journal.");
+            tracing::debug!(error = %e, "Cannot deregister this process from the journal.");
         }
     }
 

@@ -126,7 +126,7 @@ pub async fn push(end: &End, route: &Route, settings: &Settings, version: &Versi
     match Box::pin(send_or_update(end, route, settings, version)).await {
         Ok(outcome) => Pushed::Done(outcome),
         Err(Failed::S3(e)) if e.is_of_target() => {
-            storage_core::debug!(key = version.key, error = %e, "A request to the S3 target failed; checking whether the target is available.");
+            tracing::debug!(key = version.key, error = %e, "A request to the S3 target failed; checking whether the target is available.");
             end.request_health_check(&e);
             match e {
                 // Perhaps only the answer for this version gets lost, every time. So it counts as an attempt.

@@ -74,7 +74,7 @@ async fn load<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>) -> Identi
                 let is_list = is_about_revocation_list(&line.files, &e);
                 let cause = if is_list { PeerCause::RevocationList } else { PeerCause::CertificateFile };
                 if publish(line, Failure::new(cause, format!("{}: {e}", unusable(&line.files, &e)))) {
-                    storage_core::error!(peer = line.peer, error = %e, "Cannot load the certificates for a peer; fix the certificate files.");
+                    tracing::error!(peer = line.peer, error = %e, "Cannot load the certificates for a peer; fix the certificate files.");
                 }
                 tokio::time::sleep(PAUSE_MAX).await;
             }
@@ -112,7 +112,7 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
                 // Once this task is stopped, `standing` may already hold the connection of its successor.
                 let own = Some(FarEnd::Site(connection.clone()));
                 standing.send_if_modified(|shown| (!stop.is_cancelled()).then(|| *shown = own).is_some());
-                storage_core::info!(peer, endpoint = PeerInfo::of(&connection).endpoint(), "Connected.");
+                tracing::info!(peer, endpoint = PeerInfo::of(&connection).endpoint(), "Connected.");
                 let ended = stop.run_until_cancelled(connection.closed()).await;
                 let is_own = |shown: &mut FarEnd| matches!(shown, FarEnd::Site(it) if Arc::ptr_eq(it, &connection));
                 standing.send_if_modified(|shown| shown.take_if(is_own).is_some());
@@ -120,9 +120,9 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
                 peak = Transport::of(&connection).peak_connections();
                 ended_at.send_replace(Some(Instant::now()));
                 if PeerInfo::of(&connection).ended_as_announced() {
-                    storage_core::info!(peer, endpoint = PeerInfo::of(&connection).endpoint(), reason = %ended, "The connection to the peer closed as planned; reconnecting.");
+                    tracing::info!(peer, endpoint = PeerInfo::of(&connection).endpoint(), reason = %ended, "The connection to the peer closed as planned; reconnecting.");
                 } else {
-                    storage_core::warn!(peer, endpoint = PeerInfo::of(&connection).endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
+                    tracing::warn!(peer, endpoint = PeerInfo::of(&connection).endpoint(), reason = %ended, "The connection to the peer closed; reconnecting.");
                 }
                 // If the cause lasts, the next attempt to connect names it.
                 publish(line, Failure::new(PeerCause::Unreachable, ended));
@@ -131,7 +131,7 @@ async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
                 let closed_for = ended_at.borrow().map_or(Duration::MAX, |at| at.elapsed());
                 let error = format!("{error}{}", port_advice(peak, closed_for, began.elapsed()).unwrap_or_default());
                 if publish(line, Failure::new(cause, &error)) {
-                    storage_core::warn!(peer, %error, "Cannot reach the peer; changes are queued in the change feed.");
+                    tracing::warn!(peer, %error, "Cannot reach the peer; changes are queued in the change feed.");
                 }
             }
         }

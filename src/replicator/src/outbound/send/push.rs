@@ -354,7 +354,7 @@ pub(crate) fn is_too_old_for(connection: &Connection, settings: &Settings, versi
 fn push_error(e: Error) -> Pushed {
     match e {
         e if e.is_peer_gone() => {
-            storage_core::debug!(error = %e, "Lost the connection to the peer while sending a version.");
+            tracing::debug!(error = %e, "Lost the connection to the peer while sending a version.");
             Pushed::Failed(Failure::PeerGone)
         }
         // The link's loop ends with the claim, so nobody counts this as an attempt.

@@ -20,7 +20,7 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
         (MemberState::Ready, _) if !is_listed => (MemberState::Starting, None),
         (state, _) => (state, contact.message.clone()),
     };
-    let mut report = storage_core::build!(MemberReport {
+    let mut report = MemberReport {
         peer: member.peer.clone(),
         site: member.site_id.clone(),
         resources: Vec::from_iter(Some(member.resource.clone()).filter(|name| !name.is_empty())),
@@ -32,7 +32,7 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
         compared_at: contact.compared_at,
         overridden: known.derivation.overridden.iter().cloned().collect(),
         ..MemberReport::default()
-    });
+    };
     let mut oldest = None;
     for (bucket, status) in known.buckets.iter().flat_map(|status| &status.buckets) {
         report.shared.extend(status.binding.as_ref().map(|_| bucket.clone()));
@@ -50,7 +50,7 @@ pub(super) fn member(member: &Member, known: &Known, store_error: Option<&str>, 
             BucketState::Conflict => &mut report.conflicts,
             BucketState::Declined | BucketState::Skipped => &mut report.skipped,
         };
-        list.push(storage_core::build!(BucketNote { bucket: bucket.clone(), message: status.detail.clone() }));
+        list.push(BucketNote { bucket: bucket.clone(), message: status.detail.clone(), ..Default::default() });
     }
     report.settings_lag_seconds = oldest.map(seconds_since).or((state == MemberState::Ready).then_some(0.0));
     if report.agreed().accounts {

@@ -29,7 +29,7 @@ impl Members {
 
     pub(crate) fn note_mass_delete(&self, bucket: &str) {
         if self.mass_deletes.lock().insert(bucket.into(), self.clock.now_millis()).is_none() {
-            storage_core::warn!(bucket, "Replicating a mass delete; `isthmus bucket restore` can undo it.");
+            tracing::warn!(bucket, "Replicating a mass delete; `isthmus bucket restore` can undo it.");
         }
     }
 

@@ -89,7 +89,7 @@ impl SuspensionStore {
         for (subject, copy) in copies {
             if copy.revision > known {
                 active.suspend(&*self.journal, subject.clone(), copy.suspended_at).await?;
-                storage_core::warn!(subject = subject.text(), "Restored a suspension that the journal had lost.");
+                tracing::warn!(subject = subject.text(), "Restored a suspension that the journal had lost.");
             }
         }
         let needs_copy = active.0.keys().any(|subject| !copies.contains_key(subject));

@@ -6,9 +6,9 @@ use crate::route::Route;
 use crate::shared::Shared;
 use async_trait::async_trait;
 use std::sync::Arc;
-use storage_engine::node::Standby;
-use storage_engine::object::Error;
-use storage_engine::s3::direct::{self, Allowance, AllowanceRequest, AllowanceSource};
+use storage_node::Standby;
+use storage_object::Error;
+use storage_s3::direct::{self, Allowance, AllowanceRequest, AllowanceSource};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

@@ -17,11 +17,11 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, EXPECT, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
+use parking_lot::Mutex;
 use std::io;
-use storage_engine::object::Objects;
-use storage_engine::object::direct::{WriteOrder, WrittenBody};
-use storage_engine::s3::direct;
-use storage_engine::sync::Mutex;
+use storage_object::Objects;
+use storage_object::direct::{WriteOrder, WrittenBody};
+use storage_s3::direct;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

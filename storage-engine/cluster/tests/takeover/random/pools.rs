@@ -6,8 +6,8 @@ use crate::{DEADLINE, Verdict, Violation, within};
 use futures::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_engine::drive::memory::MemoryDisk;
-use storage_engine::object::pools::{PoolId, PoolState};
+use storage_drive::memory::MemoryDisk;
+use storage_object::pools::{PoolId, PoolState};
 use tokio::time::{sleep, timeout};
 
 const FAULTS_PER_CHANGE: usize = 8;

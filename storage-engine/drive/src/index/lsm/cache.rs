@@ -1,7 +1,7 @@
 //! [`Cache`]: a set-associative cache of SSTable blocks and index pages. Each entry belongs to one small set, so no
 //! global LRU list is needed.
-use crate::sync::Mutex;
-use std::sync::{Arc, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// A cache key: the file number of an SSTable, and the number of a block or index page in that file.
 pub type PieceId = (u64, u64);

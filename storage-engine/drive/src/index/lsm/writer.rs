@@ -9,9 +9,6 @@ use crate::index::Error;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The target of this module's log lines: its public path.
-const LOG_TARGET: &str = "storage_engine::drive::index::lsm::writer";
-
 /// The number of sorted runs at which compaction takes priority and the committer waits, because every read searches
 /// every run.
 const RUNS_MAX: usize = 32;
@@ -155,7 +152,7 @@ impl IndexWriter {
             Err(damaged @ Error::Damaged(_)) => Err(damaged),
             // There may still be room for memtables, which matter more.
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "Index compaction failed and will be retried.");
+                tracing::warn!(%error, "Index compaction failed and will be retried.");
                 self.shared.state.lock().is_stuck = true;
                 Ok(())
             }

@@ -3,10 +3,10 @@ use super::{CapacityForecast, History, Sample};
 use crate::background::pools::PoolAdmin;
 use crate::background::pools::report::{PoolStatus, SetStatus};
 use crate::pool::PoolState;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use storage_drive::sync::Mutex;
 
 /// The time between two samples. The longest history then has 2,880 points.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);

@@ -21,8 +21,6 @@ use storage_drive::{DriveSlot, HealingStage};
 use storage_model::record::{Blob, BucketId, COLD_COPIES, Record};
 use tokio::time::{Instant, sleep, timeout};
 
-const LOG_TARGET: &str = "storage_engine::object::heal::repair";
-
 /// The number of versions that are repaired or reviewed at the same time.
 const VERSIONS_AT_ONCE: usize = 8;
 /// The shortest time between two reviews of the list, unless one is requested.
@@ -152,7 +150,7 @@ impl Repairer {
             let stripes = self.set().shard_repair().repair_shard(blob, record.missing, drive, damage).await?;
             if stripes > 0 {
                 let drive = self.set().drive_number(drive.slot());
-                tracing::warn!(target: LOG_TARGET, drive, key = record.key(), stripes, "Repaired a damaged shard.");
+                tracing::warn!(drive, key = record.key(), stripes, "Repaired a damaged shard.");
                 self.set().metrics.mended(stripes);
             }
         }
@@ -194,7 +192,6 @@ impl Repairer {
     async fn log_loss(&self, record: &Record) {
         let bucket = self.damage.bucket_names().await.ok().and_then(|mut names| names.remove(&record.bucket));
         tracing::error!(
-            target: LOG_TARGET,
             bucket,
             key = record.key(),
             version = %record.id(),
@@ -237,7 +234,7 @@ impl Repairer {
         };
         let unrepaired = self.repair(&record, &record.blobs, slots).await;
         if unrepaired == 0 {
-            tracing::info!(target: LOG_TARGET, key = record.key(), version = %record.id(), "A damaged version is intact again.");
+            tracing::info!(key = record.key(), version = %record.id(), "A damaged version is intact again.");
             return Ok(None);
         }
         let is_online = |slot: &Arc<DriveSlot>| slot.health().offline.is_none();
@@ -285,7 +282,7 @@ impl Repairer {
         }
         if self.distrusted.fetch_or(1 << slot, Ordering::AcqRel) & (1 << slot) == 0 {
             let (drive, key) = (self.set().drive_number(slot), record.key());
-            tracing::warn!(target: LOG_TARGET, drive, key, "A drive has lost a shard. All its shards will be checked.");
+            tracing::warn!(drive, key, "A drive has lost a shard. All its shards will be checked.");
         }
         self.set().misses.reset(slot);
         self.slots[slot].note_miss(HealingStage::CatchingUp);

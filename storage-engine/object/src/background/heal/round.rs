@@ -8,6 +8,7 @@ use crate::Error;
 use crate::set::misses::Lag;
 use anyhow::Context;
 use futures::future::{join_all, try_join_all};
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,14 +17,11 @@ use storage_core::worker;
 use storage_drive::interface::{DriveMirror, StoreDrive};
 use storage_drive::planted::{self, Planted};
 use storage_drive::slot::SlotState;
-use storage_drive::sync::Mutex;
 use storage_drive::{DriveSlot, FilledLog, Healing, HealingStage, LogPlaces, Lsn, Membership};
 use storage_model::record::BucketId;
 use storage_model::version::Ballot;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, timeout};
-
-const LOG_TARGET: &str = "storage_engine::object::heal::round";
 
 /// How often the progress of a drive is shown and saved.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
@@ -159,7 +157,7 @@ impl Healer {
         self.change_membership(&**drive, votes).await?;
         slot.set_state(SlotState::Voting { drive: drive.clone(), healing: Some(Healing::default()) });
         let drive = self.set.drive_number(slot.slot());
-        tracing::info!(target: LOG_TARGET, drive, "Drive rebuild finished; the drive counts towards quorum again.");
+        tracing::info!(drive, "Drive rebuild finished; the drive counts towards quorum again.");
         // This deletes many files and may hang, so healing continues beside it.
         drop(timeout(CONFIRM_MAX, slot.with_source(|source| source.clean())).await);
         Ok(())

@@ -17,8 +17,6 @@ use storage_drive::{self as drive, Count, DriveSlot, Lsn, Membership, OpenError,
 use storage_model::record::{BucketId, Record};
 use tokio::time::{Instant, sleep};
 
-const LOG_TARGET: &str = "storage_engine::object::heal::scrub";
-
 /// How often the scrubber checks whether the next part of a drive is due.
 const TURN: Duration = Duration::from_secs(10);
 /// A pass looks for new records this many times. Each look asks the drive about every bucket.
@@ -145,11 +143,11 @@ impl Healer {
         let number = self.set.drive_number(slot.slot());
         if !self.is_done() {
             let advice = "The drive will be rebuilt at its next scrub, once all other drives are healthy.";
-            tracing::error!(target: LOG_TARGET, drive = number, what, advice, "Scrub found a damaged drive.");
+            tracing::error!(drive = number, what, advice, "Scrub found a damaged drive.");
             return true;
         }
         let warning = "Scrub found a damaged drive. It will be rebuilt from the other drives.";
-        tracing::warn!(target: LOG_TARGET, drive = number, what, "{warning}");
+        tracing::warn!(drive = number, what, "{warning}");
         retire(slot, drive).await;
         let joined = self.join(slot).await;
         self.install_opened_drive(slot, joined.and_then(|drive| drive.ok_or(what).map_err(OpenError::Lost)));
@@ -256,7 +254,7 @@ impl Healer {
             match repaired {
                 Ok(0) => {}
                 Ok(pieces) => {
-                    tracing::warn!(target: LOG_TARGET, drive = number, key, pieces, "Scrub repaired a damaged shard.");
+                    tracing::warn!(drive = number, key, pieces, "Scrub repaired a damaged shard.");
                     self.set.metrics.mended(pieces);
                 }
                 Err(RebuildError::Target(error)) => return Err(error.into()),
@@ -265,7 +263,7 @@ impl Healer {
                     return Ok(());
                 }
                 Err(RebuildError::Source(error)) => {
-                    tracing::error!(target: LOG_TARGET, drive = number, key, %error, "Scrub found a damaged shard and cannot repair it now.");
+                    tracing::error!(drive = number, key, %error, "Scrub found a damaged shard and cannot repair it now.");
                     worker::fail_quietly(format_args!("cannot repair a shard of key {key:?}: {error}"));
                     self.set.metrics.shard_lost();
                     let listed = self.repairer.record_damage(record, std::slice::from_ref(blob), 1 << drive.slot());

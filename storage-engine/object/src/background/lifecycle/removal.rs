@@ -14,9 +14,9 @@ use crate::set::ballot::{NewId, RecordDraft, Test};
 use crate::set::blob::BlobSet;
 use crate::set::resolve::newest;
 use crate::{Bucket, Error, Versioning};
+use parking_lot::Mutex;
 use storage_core::lifecycle::{Due, Fate, Lifecycle, rule_applies};
 use storage_core::worker;
-use storage_drive::sync::Mutex;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Guards, Hlc, MadeBy, Order, Origin, Purges, Stamp, Version, VersionId};
 

@@ -4,8 +4,6 @@ use crate::Error;
 use crate::pool::map::PoolMap;
 use crate::pool::{PoolId, PoolState, View};
 
-const LOG_TARGET: &str = "storage_engine::object::pools::abandon";
-
 impl PoolMap {
     /// Returns the map without these pools, or `None` if none of them holds data.
     fn without(&self, lost: &[PoolId]) -> Result<Option<PoolMap>, Error> {
@@ -42,7 +40,7 @@ impl PoolAdmin {
             sets.change_map(|_| Ok(())).await
         };
         stored.await.inspect_err(|_| sets.publish(|view| View::new(view.attached.clone(), before)))?;
-        tracing::warn!(target: LOG_TARGET, pools = ?lost, "Pools were abandoned. Their objects are lost, unless a peer has them.");
+        tracing::warn!(pools = ?lost, "Pools were abandoned. Their objects are lost, unless a peer has them.");
         Ok(())
     }
 

@@ -10,8 +10,6 @@ use storage_core::worker::{self, Worker};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-const LOG_TARGET: &str = "storage_engine::object::pools::keeper";
-
 /// The shortest and the longest pause between two passes.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// How long a pool change waits for other readers. A node without a primary caches the map for a second, and a client
@@ -100,7 +98,7 @@ impl PoolKeeper {
                 Ok(())
             })
             .await?;
-            tracing::info!(target: LOG_TARGET, pool = id, "The pool was added, and takes new objects.");
+            tracing::info!(pool = id, "The pool was added, and takes new objects.");
         }
         Ok(())
     }
@@ -130,7 +128,7 @@ impl PoolKeeper {
             })
             .await?;
             if sets.view().state(id) == Some(PoolState::Drained) {
-                tracing::info!(target: LOG_TARGET, pool = id, "The pool is drained, and can be removed.");
+                tracing::info!(pool = id, "The pool is drained, and can be removed.");
             }
         }
         Ok(())

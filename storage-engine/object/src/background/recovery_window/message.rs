@@ -14,7 +14,6 @@ pub const OPERATION: &str = "recovery";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Request {
     History(HistoryQuery),
     Entry { bucket: String, key: String, id: [u8; 16] },
@@ -37,7 +36,6 @@ pub enum Request {
 /// The response to the [`Request`] of the same name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Response {
     History(HistoryPage),
     Entry(Option<Entry>),

@@ -4,8 +4,8 @@
 //! change. Updates are always checked against the drives, never against the cache.
 use super::state::StoredBucket;
 use crate::Bucket;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use storage_drive::sync::Mutex;
 use tokio::sync::watch;
 
 /// The maximum number of buckets in the bucket metadata cache and in each cache of bucket configurations. Further

@@ -2,8 +2,8 @@
 use super::{Buckets, CACHED_BUCKETS_MAX};
 use crate::metadata::system::SystemObjects;
 use crate::{Bucket, DocumentKind, Error};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use uuid::Uuid;
 

@@ -4,11 +4,11 @@
 //! client's next request waits for the rest. A listing shows many keys at once, so a batch also waits for running listings.
 use crate::metadata::system::SystemObjects;
 use crate::{Bucket, Error};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::BucketId;
 use tokio::sync::{OnceCell, OwnedRwLockReadGuard, RwLock, watch};

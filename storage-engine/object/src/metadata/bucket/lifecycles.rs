@@ -1,10 +1,10 @@
 //! A cache of each bucket's lifecycle rules, used to tell clients when an object expires. Deletion never relies on this
 //! cache.
 use super::CACHED_BUCKETS_MAX;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::lifecycle::Lifecycle;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 
 /// A cache of the buckets' lifecycle rules. Every change of the rules in this process invalidates it.

@@ -58,7 +58,6 @@ impl Migration {
     }
 
     /// Whether a change at this time was made before the cutover.
-    #[doc(hidden)]
     pub fn covers(&self, at: Hlc) -> bool {
         self.is_active() || self.ended_at.map_or(at.millis() <= self.since_millis, |end| at.bits() <= end)
     }

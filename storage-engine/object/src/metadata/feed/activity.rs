@@ -1,12 +1,12 @@
 //! Serves the list of changed buckets. It fails like the change feed does, so an empty list means that nothing has changed.
 use super::Feed;
 use crate::Error;
+use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::OnceLock;
 use std::time::Duration;
 use storage_core::feed::activity::Activity;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
@@ -37,7 +37,7 @@ impl Feed {
         let waited_millis = began.elapsed().as_millis() as u64;
         let (found, last) = log.read(after.unwrap_or(0));
         let is_complete = found.is_complete && after.is_some();
-        Ok(storage_core::build!(Activity { token: format!("{generation}{last}"), is_complete, waited_millis, ..found }))
+        Ok(Activity { token: format!("{generation}{last}"), is_complete, waited_millis, ..found })
     }
 
     /// Checks that enough drives answer, and returns a text that changes with the set of logs that make up the change feed.

@@ -11,6 +11,7 @@ use crate::metadata::system::document::DocumentContent;
 use crate::set::ErasureSet;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,6 @@ use storage_core::feed::delivery::{Destination, Destinations, Progress, Replicat
 use storage_core::feed::sets::StoreCursor;
 use storage_drive::Lsn;
 use storage_drive::interface::RequestError;
-use storage_drive::sync::Mutex;
 use storage_model::record::{BucketId, Record};
 use tokio::time::{Instant, timeout_at};
 

@@ -1,10 +1,10 @@
 //! [`RecentConsumers`]: a cache of the consumers of buckets, so that a delete need not list them on the drives.
 use super::consumer::Consumer;
 use crate::Error;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use tokio::time::Instant;
 

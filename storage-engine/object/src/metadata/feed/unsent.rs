@@ -13,9 +13,9 @@ use crate::metadata::system::turns::Turns;
 use crate::{Consumer, Error};
 use futures::future::{FutureExt, join_all};
 use notes::{Image, Note, Notes, has_passed};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_drive::LogPlaces;
-use storage_drive::sync::Mutex;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::{BucketId, UNSENT, reading};
 use storage_model::version::{Hlc, Version, VersionId};
@@ -181,7 +181,7 @@ impl Feed {
         if drops_slowest && !waiting.is_empty() {
             let (_, consumer) = waiting.remove(0);
             self.set_order_of(bucket, &consumer, Setting::Restarted).await?;
-            storage_core::warn!(
+            tracing::warn!(
                 %consumer,
                 "Too many versions were changed or deleted before they were replicated. Their earlier states are dropped, \
                  and the replica is not consistent until it has caught up."

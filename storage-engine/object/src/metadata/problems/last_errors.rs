@@ -1,8 +1,6 @@
 //! [`LastErrors`]: the last error of each tier or inventory report that is currently failing, for the store's health report.
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use storage_drive::sync::Mutex;
-
-const LOG_TARGET: &str = "storage_engine::object::problems::last_errors";
 
 /// The last error message of each failing tier or inventory report, by name.
 #[derive(Default)]
@@ -17,9 +15,9 @@ impl LastErrors {
         };
         match (before, why) {
             (None, Some(why)) => {
-                tracing::warn!(target: LOG_TARGET, name, why, "A background task failed and will be retried.")
+                tracing::warn!(name, why, "A background task failed and will be retried.")
             }
-            (Some(_), None) => tracing::info!(target: LOG_TARGET, name, "A background task has recovered."),
+            (Some(_), None) => tracing::info!(name, "A background task has recovered."),
             _ => {}
         }
     }

@@ -5,8 +5,8 @@
 use crate::Error;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::upload::size::{open_upload_size, open_upload_sizes};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};

@@ -124,7 +124,7 @@ impl Quotas {
             self.forget(before.id);
         }
         // The write is repeated after a conflict, and only its last attempt counts.
-        let changed = storage_drive::sync::Mutex::new(None);
+        let changed = parking_lot::Mutex::new(None);
         let set = |bucket: &mut Bucket| {
             let held = bucket.quota;
             write(bucket);

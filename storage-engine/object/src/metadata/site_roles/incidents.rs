@@ -17,7 +17,6 @@ const NAMED_BUCKETS_MAX: usize = 32;
 /// The incidents of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Incidents {
     /// All incidents of the group, oldest first.
     pub all: Vec<Incident>,
@@ -28,7 +27,6 @@ pub struct Incidents {
 /// One loss of a site, from the forced failover until the last decision about its late writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Incident {
     /// The lost site.
     pub site: String,
@@ -50,7 +48,6 @@ pub struct Incident {
 /// One key of a bucket, or all keys with a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Selection {
     pub bucket: String,
     pub prefix: String,
@@ -61,7 +58,6 @@ pub struct Selection {
 /// A count of the keys whose late writes wait for a decision. The greatest tally wins, compared field by field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Tally {
     pub serial: u64,
     /// The site that has counted.

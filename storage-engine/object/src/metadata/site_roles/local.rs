@@ -7,7 +7,6 @@ use std::time::Duration;
 /// What only this site knows about a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Local {
     /// Whether the site waits after each start or long pause until the members or an operator have confirmed its role.
     pub confirms_start: bool,
@@ -37,7 +36,6 @@ pub type Locals = BTreeMap<String, Local>;
 
 /// A replicator's change to the [`Local`] states. Repeating one is harmless.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Amendment {
     /// Names all groups whose role needs a confirmation after a start.
     ConfirmStart(BTreeSet<String>),

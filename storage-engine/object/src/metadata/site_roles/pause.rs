@@ -64,7 +64,7 @@ impl FailoverRoles {
         if confirms_start {
             self.publish(|all| all.values_mut().for_each(|saved| saved.wake(now.wall_millis)));
             let seconds = gap.as_secs();
-            tracing::warn!(target: super::LOG_TARGET, seconds, "The process was paused; confirming the site's role.");
+            tracing::warn!(seconds, "The process was paused; confirming the site's role.");
         }
     }
 

@@ -1,8 +1,8 @@
 //! Tests of the roles of the site `ams`, over drives in memory.
 use super::*;
+use parking_lot::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 
 /// The saved groups and the wall clock. They outlast a restart.
 #[derive(Clone, Default)]

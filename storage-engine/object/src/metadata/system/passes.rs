@@ -2,12 +2,12 @@
 use super::SystemObjects;
 use super::document::DocumentContent;
 use crate::Error;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::time::Instant;
 
 /// The operation of the private API that lists the store's passes.
@@ -28,7 +28,6 @@ pub enum PassKind {
 
 /// When a background pass last finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct PassStatus {
     /// `scrub`, `collection`, `lifecycle` or `verification`.
     pub kind: String,

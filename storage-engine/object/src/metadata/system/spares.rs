@@ -8,10 +8,10 @@ use crate::Error;
 use crate::set::ErasureSet;
 use crate::set::ballot::{NewId, RecordDraft};
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use storage_drive::sync::Mutex;
 use storage_model::record::{BucketId, RECOVERABLE, SPARES};
 use storage_model::version::{Order, Version};
 

@@ -4,10 +4,10 @@
 use super::{ColdCopy, ColdId, Restore, Tiers};
 use crate::metadata::system::document::{RACES_MAX, is_race};
 use crate::{BodyClaims, Error};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_core::lifecycle::midnight_after;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use tokio::sync::Notify;
 

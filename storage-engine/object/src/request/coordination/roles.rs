@@ -15,8 +15,6 @@ use storage_core::feed::delivery::Destinations;
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
 
-const LOG_TARGET: &str = "storage_engine::object::coordination::roles";
-
 /// The field of the system object that holds the durable state, as JSON.
 const FIELD: &str = "role";
 
@@ -91,11 +89,11 @@ impl Coordinator {
         }
         if let Some(term) = next.durable.term.as_ref().filter(|_| next.durable.term != loaded.role.durable.term) {
             loaded.adopted = self.links.mark();
-            tracing::info!(target: LOG_TARGET, bucket, prefix, site = term.site, term = term.number, "Adopted a new deciding site.");
+            tracing::info!(bucket, prefix, site = term.site, term = term.number, "Adopted a new deciding site.");
         }
         match (was_deciding, next.is_deciding) {
-            (false, true) => tracing::info!(target: LOG_TARGET, bucket, prefix, "Started deciding conditional writes."),
-            (true, false) => tracing::info!(target: LOG_TARGET, bucket, prefix, "Stopped deciding conditional writes."),
+            (false, true) => tracing::info!(bucket, prefix, "Started deciding conditional writes."),
+            (true, false) => tracing::info!(bucket, prefix, "Stopped deciding conditional writes."),
             _ => {}
         }
         loaded.role = next;

@@ -9,16 +9,14 @@ use super::message::{Receipt, SynchronousStatus};
 use super::planted::{self, Planted};
 use super::policy::{Change, Policy, Requirement, Target};
 use crate::Error;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::feed::delivery::Destinations;
-use storage_drive::sync::Mutex;
 use storage_model::version::{Version, VersionId, merge};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
-
-const LOG_TARGET: &str = "storage_engine::object::coordination::synchronous";
 
 /// The receipts that one write buffers. If more arrive for its key, a barrier confirms the write instead.
 const RECEIPTS_MAX: usize = 256;
@@ -204,7 +202,7 @@ impl Coordinator {
         let state = degraded.entry(name).or_default();
         state.last = state.last.max(committed);
         if !std::mem::replace(&mut state.is_bypassed, true) {
-            tracing::warn!(target: LOG_TARGET, bucket, rule, "Synchronous replication timed out; continuing asynchronously.");
+            tracing::warn!(bucket, rule, "Synchronous replication timed out; continuing asynchronously.");
         }
         Ok(())
     }
@@ -236,7 +234,7 @@ impl Coordinator {
                 let has_arrived = |last| requirement.is_met(|target| links.has_passed(&target.id, last));
                 if !state.is_bypassed && state.last.is_none_or(has_arrived) {
                     degraded.remove(&name);
-                    tracing::info!(target: LOG_TARGET, bucket = name.0, rule = name.1, "Replication is synchronous again.");
+                    tracing::info!(bucket = name.0, rule = name.1, "Replication is synchronous again.");
                 }
             }
             // Every barrier of this process covers all writes of the earlier ones.

@@ -32,7 +32,6 @@ pub struct OldRequest {
     pub headers: BTreeMap<String, String>,
 }
 
-#[doc(hidden)]
 impl OldRequest {
     pub fn new(method: Method, key: &str) -> OldRequest {
         OldRequest { method, key: key.to_owned(), query: BTreeMap::new(), headers: BTreeMap::new() }

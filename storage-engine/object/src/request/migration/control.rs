@@ -11,8 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-const LOG_TARGET: &str = "storage_engine::object::migration::control";
-
 impl Migrations {
     /// Sets the source of the clients for old stores. Only the first call has an effect.
     pub fn set_old_connector(&self, connector: Arc<dyn OldConnector>) {
@@ -63,7 +61,7 @@ impl Migrations {
             let secret = checked_secret(self, &old).await?;
             let migration = Migration::new(name, &old, secret, self.sets.clock.now_millis());
             Box::pin(self.bucket_admin.begin_migration(bucket, object_lock, migration)).await?;
-            tracing::info!(target: LOG_TARGET, bucket, "Migration started; requests for the bucket's objects go to the old store.");
+            tracing::info!(bucket, "Migration started; requests for the bucket's objects go to the old store.");
             Ok(find(self, bucket).await?.map(|upstream| status(&upstream, None)))
         })
     }

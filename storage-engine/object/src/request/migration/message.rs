@@ -93,7 +93,6 @@ pub const FORWARDING_OPERATION: &str = "forwarding";
 /// A request about forwarding that does not change the phase of a migration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ForwardingRequest {
     /// Reads the oldest receipts of a bucket's forwarded writes.
     Receipts { bucket: String },
@@ -106,7 +105,6 @@ pub enum ForwardingRequest {
 /// The answer to a [`ForwardingRequest`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ForwardingAnswer {
     pub batches: Vec<ReceiptBatch>,
     /// Whether [`ForwardingRequest::FromMinio`] has taken effect, which the configuration can prevent.
@@ -116,7 +114,6 @@ pub struct ForwardingAnswer {
 /// What the old store has answered to one write. It is stored as JSON, so a field must never be renamed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Receipt {
     pub key: String,
     /// The old store's version ID. It is empty for a null version.
@@ -133,7 +130,6 @@ pub struct Receipt {
 
 /// Receipts that are removed together, oldest first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReceiptBatch {
     pub id: String,
     pub receipts: Vec<Receipt>,

@@ -11,8 +11,8 @@ use super::xml;
 use crate::Error;
 use crate::metadata::system::document::DocumentContent;
 use hyper::Method;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use storage_drive::sync::Mutex;
 
 /// The size from which a batch is not extended, because each commit writes all of it.
 const BATCH_BYTES: usize = 8 << 10;

@@ -3,15 +3,13 @@ use super::client::OldClient;
 use super::message::WrittenKeys;
 use super::receipts::ReceiptLog;
 use crate::metadata::bucket::migration::{Migration, WriteMark};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 use tokio::time::Instant;
-
-const LOG_TARGET: &str = "storage_engine::object::migration::traffic";
 
 /// The most bytes of keys in a write log. Even if every byte is escaped and listed twice, they fit in one API message.
 const LOG_BYTES_MAX: usize = 512 << 10;
@@ -81,7 +79,7 @@ impl Traffic {
         let mut last = self.error.lock();
         let logged = last.as_ref().map(|last| last.2).filter(|logged| logged.elapsed() < ERROR_LIFETIME);
         if logged.is_none() {
-            tracing::warn!(target: LOG_TARGET, bucket, error, "Cannot forward a request to the old store of a migration.");
+            tracing::warn!(bucket, error, "Cannot forward a request to the old store of a migration.");
         }
         *last = Some((error.to_owned(), Instant::now(), logged.unwrap_or_else(Instant::now)));
     }

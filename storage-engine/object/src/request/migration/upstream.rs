@@ -10,14 +10,12 @@ use crate::{Body, Bucket, Error};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use hyper::Method;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use storage_model::record::BucketId;
 use tokio::time::{Instant, sleep};
-
-const LOG_TARGET: &str = "storage_engine::object::migration::upstream";
 
 /// The associated data with which the credentials are encrypted.
 pub(super) const SECRET_NAME: &str = "migration";
@@ -88,7 +86,7 @@ impl Upstream {
             Ok(())
         };
         self.migrations.buckets.change_bucket(&self.bucket, change).await?;
-        tracing::info!(target: LOG_TARGET, bucket = self.bucket, phase = ?next.phase, "Migration state saved.");
+        tracing::info!(bucket = self.bucket, phase = ?next.phase, "Migration state saved.");
         self.reload().await
     }
 

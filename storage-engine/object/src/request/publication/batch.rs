@@ -141,7 +141,7 @@ impl Batches {
             Err(Error::NoSuchBucket(_)) => Ok(()),
             // Waiting would not bring the data back, and the link has not been told that the batch is published.
             Err(error @ Error::Corrupt(_)) => {
-                storage_core::error!(bucket = target.name, %error, "Cannot complete a batch of replicated changes.");
+                tracing::error!(bucket = target.name, %error, "Cannot complete a batch of replicated changes.");
                 self.torn.note(&target.name);
                 Ok(())
             }

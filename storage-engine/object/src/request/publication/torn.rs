@@ -2,9 +2,9 @@
 //!
 //! The link then counts its replica as inconsistent until it has sent the batch again. If its site is lost, the replicator's
 //! own record says so.
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::time::Instant;
 
 /// How long a bucket stays listed after a link was told. The replicator asks every second.

@@ -47,7 +47,6 @@ pub struct ListEntry {
     cold_id: Option<ColdId>,
     /// The encryption that the bucket's default applied to a replica that arrived unencrypted. See
     /// [`Record::default_encryption`].
-    #[doc(hidden)]
     pub default_encryption: Option<Box<Encryption>>,
 }
 

@@ -14,8 +14,6 @@ use storage_core::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_model::record::BucketId;
 use storage_model::version::{Birth, Encryption, EncryptionMethod, Hlc, Version, VersionKind, merge};
 
-const LOG_TARGET: &str = "storage_engine::object::replica::apply";
-
 /// The outcome of applying a replica from another site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Applied {
@@ -184,7 +182,7 @@ impl Replicas {
         news.birth = None;
         let has_both = held.birth.is_some() && version.birth.is_some();
         if has_both && whole.purged().is_none() && held.birth != version.birth {
-            tracing::error!(target: LOG_TARGET, key = version.key, version_id = %version.id, "Two different versions have the same version ID.");
+            tracing::error!(key = version.key, version_id = %version.id, "Two different versions have the same version ID.");
         }
         let mut after = held.clone();
         let is_changed = merge::join(&mut after, &news).changed;

@@ -52,7 +52,6 @@ pub trait BodyDelegate: Send + Sync + 'static {
 pub struct ReadOrder {
     /// The encoded record, in hexadecimal.
     pub(crate) record: String,
-    #[doc(hidden)]
     pub range: Range<u64>,
     pub(crate) customer_key: Option<[u8; 32]>,
     /// The primary's slots in the record's set. Earlier releases omit them.
@@ -82,11 +81,9 @@ impl ReadLease {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct WriteOrder {
     pub(crate) blob: Uuid,
-    #[doc(hidden)]
     pub size_bytes: u64,
     pub(crate) md5: Option<[u8; 16]>,
     pub(crate) checksums: BTreeMap<String, Option<String>>,
-    #[doc(hidden)]
     pub has_trailer: bool,
     /// The data key, and whether the ciphertext needs a checksum.
     pub(crate) cipher: Option<(Vec<u8>, bool)>,

@@ -86,7 +86,7 @@ impl Order {
         let Some((outcome, lease)) = to.order(order.into()).await? else { return Ok(None) };
         match serde_json::from_slice(&outcome).unwrap_or_else(|error| Outcome::Declined(error.to_string())) {
             Outcome::Declined(why) => {
-                storage_core::debug!(drive = to.slot(), why, "A node has declined to work on a shard.");
+                tracing::debug!(drive = to.slot(), why, "A node has declined to work on a shard.");
                 Ok(None)
             }
             outcome => Ok(Some((outcome, lease))),
@@ -112,7 +112,6 @@ impl ShardSources {
 }
 
 /// The result of an order on the node that has carried it out.
-#[non_exhaustive]
 pub struct CarriedOut {
     /// The reply to the primary.
     pub outcome: Bytes,

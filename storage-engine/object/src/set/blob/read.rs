@@ -251,7 +251,7 @@ impl BlobReader {
                     self.faults.iter().for_each(|faults| faults.bad_shards(1 << slot));
                 }
                 if let RequestError::Failed(drive::Error::Corrupt { .. }) = &err {
-                    storage_core::warn!(
+                    tracing::warn!(
                         drive = slot,
                         stripe = slice.stripe,
                         "Corrupt block; reading from the other shards: {err:#}."

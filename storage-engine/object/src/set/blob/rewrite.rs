@@ -88,7 +88,7 @@ impl<'a> ShardRewrite<'a> {
     pub(crate) async fn finish(self, record: &Record) {
         let updates: Vec<_> = self.set.drives.iter().map(|drive| self.clear_missing(&**drive, record)).collect();
         for err in join_all(updates).await.into_iter().filter_map(Result::err) {
-            storage_core::debug!(error = %err, "Cannot tell a drive that shards were restored.");
+            tracing::debug!(error = %err, "Cannot tell a drive that shards were restored.");
         }
     }
 

@@ -425,7 +425,7 @@ impl<'a> BlobWriter<'a> {
                     if self.drives[slot].incarnation().is_none() => {}
                 Err(err) => {
                     self.is_full |= matches!(err, RequestError::Failed(drive::Error::Full { .. }));
-                    storage_core::warn!(blob = %self.blob.id, "Failed to write a shard; continuing without it: {err:#}.");
+                    tracing::warn!(blob = %self.blob.id, "Failed to write a shard; continuing without it: {err:#}.");
                 }
             }
         }

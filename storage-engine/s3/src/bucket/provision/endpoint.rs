@@ -19,7 +19,6 @@ const CA_BYTES_MAX: usize = 256 << 10;
 /// The settings of the S3 endpoint that a client's configuration must match. They are sent as JSON, so never rename a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct EndpointSettings {
     pub region: String,
     pub accepts_any_region: bool,

@@ -18,7 +18,6 @@ const TAGS_MAX: usize = 10;
 
 /// The rules that replace those which the S3 API has written for a bucket.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WantedRules {
     pub bucket: String,
     pub rules: Vec<WantedRule>,
@@ -26,7 +25,6 @@ pub struct WantedRules {
 
 /// One rule of a replication configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WantedRule {
     /// The name of the peer, or `None` for the site's only peer.
     pub peer: Option<String>,

@@ -247,6 +247,6 @@ async fn try_assign(handler: &S3Handler, name: &str, team: Option<&Team>) -> Res
 }
 
 fn audit_change(handler: &S3Handler, namespace: &str, claim: &str, change: String) {
-    storage_core::info!(namespace, claim, change, "Applied a Bucket resource.");
+    tracing::info!(namespace, claim, change, "Applied a Bucket resource.");
     handler.objects.audit_changes(&format!("Bucket {namespace}/{claim}"), vec![change]);
 }

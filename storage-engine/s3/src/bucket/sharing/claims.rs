@@ -111,7 +111,7 @@ impl Claims {
                 some.iter().map(|(name, is_gone)| bind::unbind(&self.rounds.handler, name, *is_gone)).collect();
             // The response shows such a bucket as still bound, and the other claims need not wait for it.
             for error in join_all(work).await.into_iter().filter_map(Result::err) {
-                storage_core::warn!(%error, "Cannot unbind a team's bucket; will retry.");
+                tracing::warn!(%error, "Cannot unbind a team's bucket; will retry.");
             }
         }
         if ended.is_empty() { Ok(inventory) } else { self.inventory().await }
@@ -163,7 +163,7 @@ impl Claims {
                 match result {
                     Ok(()) => _ = self.private.insert(name.clone()),
                     Err(error) => {
-                        storage_core::warn!(bucket = %name, %error, "Cannot make a team's bucket private; will retry.");
+                        tracing::warn!(bucket = %name, %error, "Cannot make a team's bucket private; will retry.");
                         errors.insert(name.clone(), error.to_string());
                     }
                 }

@@ -401,6 +401,6 @@ async fn has_versions(handler: &S3Handler, name: &str) -> Result<bool, Error> {
 }
 
 fn record(handler: &S3Handler, peer: &str, change: String) {
-    storage_core::info!(peer, change, "Applied a peer's change to a bucket.");
+    tracing::info!(peer, change, "Applied a peer's change to a bucket.");
     handler.objects.audit_changes(&format!("peer {peer}"), vec![change]);
 }

@@ -90,7 +90,7 @@ pub async fn take(rounds: &Rounds, peer: &str, purges: &[String]) {
     let Some(Asked { bucket, local_id, page }) = asked else { return };
     let applied = async { apply(&rounds.handler.objects, &bucket, &local_id, page?, purges).await }.await;
     if let Some(error) = applied.as_ref().err().filter(|error| !matches!(error, Error::NoSuchBucket(_))) {
-        storage_core::warn!(peer, bucket, %error, "Cannot empty a bucket that a peer has deleted; will retry.");
+        tracing::warn!(peer, bucket, %error, "Cannot empty a bucket that a peer has deleted; will retry.");
     }
     let state = &mut *rounds.state.lock();
     let sweep = state.peers.get_mut(peer).and_then(|it| it.sweeps.get_mut(&bucket));

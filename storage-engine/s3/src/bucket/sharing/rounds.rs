@@ -7,6 +7,7 @@ use super::state::{Peer, State};
 use super::{classes, values};
 use crate::handler::S3Handler;
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,6 @@ use storage_core::shared_buckets::stream::{Exchange, PAGE_NOTICES};
 use storage_core::shared_buckets::{Message, Response, Scope, Windows};
 use storage_core::team_buckets::Classes;
 use storage_drive::entropy;
-use storage_drive::sync::Mutex;
 use storage_object::bucket::name;
 use storage_object::{Error, ObjectServices};
 use storage_services::account::Roster;
@@ -332,7 +332,7 @@ impl Rounds {
             let windows = Windows::clone(&self.state.lock().windows);
             match Box::pin(selection::save(&self.handler.objects, Selection { scopes, windows })).await {
                 Ok(()) => self.state.lock().unsaved_selection = None,
-                Err(error) => storage_core::warn!(%error, "Cannot save which new buckets need versioning; will retry."),
+                Err(error) => tracing::warn!(%error, "Cannot save which new buckets need versioning; will retry."),
             }
         }
         let mut writes = Vec::new();
@@ -346,7 +346,7 @@ impl Rounds {
         }
         match join_all(writes).await.into_iter().collect::<Result<(), Error>>() {
             Ok(()) => self.state.lock().unsaved.clear(),
-            Err(error) => storage_core::warn!(%error, "Cannot save which buckets are shared with peers; will retry."),
+            Err(error) => tracing::warn!(%error, "Cannot save which buckets are shared with peers; will retry."),
         }
     }
 }

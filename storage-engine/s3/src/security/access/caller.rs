@@ -6,13 +6,13 @@ use crate::security::auth::{self, RequestLabels, SessionToken};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use hyper::HeaderMap;
+use parking_lot::Mutex;
 use s3s::{Body, S3Request, S3Result, s3_error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::access::{self, AccessRequest, Terms, User, action, policy_folders};
-use storage_drive::sync::Mutex;
 use storage_object::Error;
 use storage_services::account::{Credentials, Secret, credentials_of, holder_of};
 
@@ -24,7 +24,6 @@ pub struct Caller {
     pub access_key: String,
     /// The key that signed the request. MinIO's clients also encrypt with it.
     pub secret_key: Secret,
-    #[doc(hidden)]
     pub credentials: Credentials,
     facts: Facts,
     labels: RequestLabels,

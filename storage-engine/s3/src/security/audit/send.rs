@@ -154,8 +154,8 @@ mod tests {
         let lines = read_complete_lines(dir.path(), &Place { file: log.current_file(), offset: 0 }).await.unwrap();
         assert_eq!(lines.len(), long + 1);
     }
+    use parking_lot::Mutex;
     use std::sync::atomic::{AtomicBool, Ordering};
-    use storage_drive::sync::Mutex;
 
     /// Takes lines unless it is told not to.
     #[derive(Default)]

@@ -5,13 +5,13 @@
 //! stalled clients, so for a while the newest request is served first (adaptive LIFO) and does not wait behind them all.
 use super::ledger::{Claim, Class, Ledger};
 use super::{Account, Need, NoMemory};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use storage_core::listen::Activity;
 use storage_core::metrics::Metrics;
-use storage_drive::sync::Mutex;
 use storage_object::long_poll::OnDrop;
 use storage_object::{Pressure, SpoolDirectories};
 use tokio::sync::{Notify, oneshot};

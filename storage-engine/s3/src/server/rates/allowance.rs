@@ -107,8 +107,8 @@ mod tests {
     }
 
     fn primary_with(bytes_per_second: u64) -> Primary {
-        let limit = storage_core::build!(RateLimit { bytes_per_second: NonZeroU64::new(bytes_per_second) });
-        let limits = storage_core::build!(RateLimits { users: [("ann".to_owned(), limit)].into() });
+        let limit = RateLimit { bytes_per_second: NonZeroU64::new(bytes_per_second), ..Default::default() };
+        let limits = RateLimits { users: [("ann".to_owned(), limit)].into(), ..Default::default() };
         let limiter = RateLimiter::new(Arc::default());
         limiter.meters.lock().configure(limits, Duration::ZERO);
         Primary(limiter, Arc::default())

@@ -110,16 +110,18 @@ mod tests {
 
     fn meters(users: &[(&str, u64, u64)], buckets: &[(&str, u64, u64)]) -> Meters {
         let limit = |&(name, requests, bytes): &(&str, u64, u64)| {
-            let limit = storage_core::build!(RateLimit {
+            let limit = RateLimit {
                 requests_per_second: NonZeroU64::new(requests),
-                bytes_per_second: NonZeroU64::new(bytes)
-            });
+                bytes_per_second: NonZeroU64::new(bytes),
+                ..Default::default()
+            };
             (name.to_owned(), limit)
         };
-        let limits = storage_core::build!(RateLimits {
+        let limits = RateLimits {
             users: users.iter().map(limit).collect(),
-            buckets: buckets.iter().map(limit).collect()
-        });
+            buckets: buckets.iter().map(limit).collect(),
+            ..Default::default()
+        };
         Meters { limits, ..Meters::default() }
     }
 

@@ -160,7 +160,7 @@ async fn a_web_identity_gets_the_policies_of_its_subject_and_its_claim() {
     let objects = Set::new().start();
     let accounts = accounts(&objects).await;
     let ((first, first_public), (second, second_public)) = (signing_key("1"), signing_key("2"));
-    let published = Arc::new(storage_drive::sync::Mutex::new(vec![first_public]));
+    let published = Arc::new(parking_lot::Mutex::new(vec![first_public]));
     let readings = Arc::new(AtomicUsize::new(0));
     let (shown, count) = (published.clone(), readings.clone());
     let read: ReadUrl = Arc::new(move |_| {

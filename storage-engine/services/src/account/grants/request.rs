@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A request about teams' access. It is safe to repeat or to cancel. Peers have the names of their Peer resources.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Request {
     /// Issues, changes and revokes this site's grants, and returns [`Response::Applied`].
     Apply(Desired),
@@ -29,7 +28,6 @@ pub enum Request {
 /// The response to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Response {
     Done,
     Applied(Applied),
@@ -122,7 +120,6 @@ pub struct Granted {
 /// Why a BucketAccess was not applied completely. Permissions that it no longer lists are withdrawn all the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Refusal {
     #[error("a Bucket in spec.buckets is not bound to this namespace; check its status")]
     BucketNotReady,

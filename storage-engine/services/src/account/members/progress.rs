@@ -11,7 +11,6 @@ const PROBLEM_CHARS_MAX: usize = 600;
 /// The state of the accounts that are shared with one member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemberStatus {
     /// The age of the oldest change here that the member has not confirmed, if there is one.
     pub lag_millis: Option<u64>,

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage_engine::object::{Body, BodyClaims, Conditions, Error, NewObject, Objects, PartRef};
-use storage_engine::version::{Birth, Version, VersionId};
+use storage_model::version::{Birth, Version, VersionId};
+use storage_object::{Body, BodyClaims, Conditions, Error, NewObject, Objects, PartRef};
 use tokio::time::{sleep, timeout};
 
 /// The keys that only get conditional writes.

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::drive::{Count, Drive, Error, Heads, Logged, Lsn, OlderVersions, ShardSink};
-use storage_engine::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use storage_engine::record::BucketId;
-use storage_engine::version::{Hlc, VersionId};
+use storage_drive::memory::MemoryDrive;
+use storage_drive::{Count, Drive, Error, Heads, Logged, Lsn, OlderVersions, ShardSink};
+use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
+use storage_model::record::BucketId;
+use storage_model::version::{Hlc, VersionId};
 use tokio::sync::watch;
 use uuid::Uuid;
 

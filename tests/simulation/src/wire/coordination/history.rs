@@ -1,7 +1,7 @@
 //! The record of a run: every conditional write with its result, the terms of the role, and what clients found wrong.
 use std::collections::{BTreeMap, BTreeSet};
-use storage_engine::object::coordination::RoleTerm;
-use storage_engine::version::{Order, VersionId};
+use storage_model::version::{Order, VersionId};
+use storage_object::coordination::RoleTerm;
 
 /// A position in the sequence of all requests and responses. The hosts run on one thread, so this is real-time order.
 pub type Moment = u64;

@@ -3,7 +3,7 @@
 //! The versions that all sites hold at the end show which writes took effect, and in which order. So the check needs no
 //! search, and it also fails if the sites converge on another order than the one that the clients observed.
 use super::history::{Latest, Moment, Outcome, Write};
-use storage_engine::version::Order;
+use storage_model::version::Order;
 
 /// A version of the key at the end of a run.
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ pub fn check_acknowledged(writes: &[&Write], versions: &[Stored]) -> Result<(), 
 mod tests {
     use super::super::history::Condition;
     use super::*;
-    use storage_engine::version::{Hlc, Origin, VersionId};
+    use storage_model::version::{Hlc, Origin, VersionId};
 
     /// The object that the write with this `began` creates. Its ETag is the same number.
     fn object(began: u8) -> Stored {

@@ -8,19 +8,19 @@ use crate::wire::process::Launcher;
 use crate::wire::rng::Rng;
 use crate::wire::store::BUCKET;
 use crate::wire::storm::Host;
-use isthmus::rule::watch_directory::{self, LoadedFolder, Snapshot};
-use isthmus::store::bundled::BundledStore;
+use isthmus_backend::bundled::BundledStore;
+use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use storage_engine::clock::Clock;
-use storage_engine::drive::Drive;
-use storage_engine::drive::memory::MemoryDrive;
-use storage_engine::object::coordination::{Reply, Request, RoleView};
-use storage_engine::object::{Objects, Versioning};
-use storage_engine::record::BucketId;
-use storage_engine::version::{Origin, Version, VersionId, merge};
+use storage_core::clock::Clock;
+use storage_drive::Drive;
+use storage_drive::memory::MemoryDrive;
+use storage_model::record::BucketId;
+use storage_model::version::{Origin, Version, VersionId, merge};
+use storage_object::coordination::{Reply, Request, RoleView};
+use storage_object::{Objects, Versioning};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -117,7 +117,8 @@ impl Site {
         ground::write_resources(self.folder.path(), self.count, self.name, &lines)
             .map_err(|error| format!("cannot write the resources: {error}"))?;
         let mut resources = locked(&self.resources);
-        let loaded = watch_directory::read(self.folder.path(), resources.as_ref().map(|(_, loaded)| loaded));
+        let loaded =
+            isthmus_rule::compat::snapshot::read(self.folder.path(), resources.as_ref().map(|(_, loaded)| loaded));
         if !loaded.snapshot.problems.is_empty() {
             return Err(format!("the resources of {} are invalid: {:?}", self.name, loaded.snapshot.problems));
         }

@@ -3,7 +3,7 @@
 use crate::wire::rng::Rng;
 use crate::wire::site::Site;
 use crate::wire::store::{BUCKET, StoreFault};
-use isthmus::rule::Rule;
+use isthmus_rule::Rule;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

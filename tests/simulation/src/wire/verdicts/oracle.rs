@@ -4,10 +4,10 @@ use super::faults::NARROW_PREFIX;
 use crate::wire::locked;
 use crate::wire::site::Site;
 use crate::wire::store::BUCKET;
-use isthmus::rule::Rule;
+use isthmus_rule::Rule;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use storage_engine::version::{Version, merge};
+use storage_model::version::{Version, merge};
 
 /// The ground truth for the verdicts of one site. It survives restarts of the site.
 pub struct Oracle {

@@ -4,15 +4,15 @@ use super::oracle::{Oracle, is_delivered};
 use crate::wire::rng::Rng;
 use crate::wire::site::{KEYS, Site};
 use crate::wire::store::BUCKET;
-use isthmus::cli::{explain, lag, verify};
-use isthmus::controller::status::replication::View;
-use isthmus::exit;
-use isthmus::replicator::Replicator;
-use isthmus::report::link::MEASUREMENT_VALID_MS;
-use isthmus::rule::watch_kube::Object;
+use isthmus_cli::rule::{lag, verify};
+use isthmus_controller::status::replication::View;
+use isthmus_replicator::Replicator;
+use isthmus_report::link::MEASUREMENT_VALID_MS;
+use isthmus_rule::watch_kube::Object;
+use isthmus_support::exit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use storage_engine::version::Version;
+use storage_model::version::Version;
 use tokio::time::{sleep, timeout};
 
 /// The longest pause between two requests for the same verdict.
@@ -71,7 +71,9 @@ async fn probe_lag(oracle: &Oracle, replicator: &Replicator, _: &mut Rng) {
             }
         }
         let connection = report.peers.iter().find(|connection| connection.peer == peer.name);
-        if connection.is_some_and(|connection| explain::peer_verdict(connection, &links).1 == exit::OK) {
+        if connection
+            .is_some_and(|connection| isthmus_cli::object::locate::peer_verdict(connection, &links).1 == exit::OK)
+        {
             oracle.check_delivered("lag in explain --peer", &rule, peer, asked_at);
         }
     }
@@ -87,7 +89,7 @@ async fn probe_explain(oracle: &Oracle, replicator: &Replicator, rng: &mut Rng) 
     };
     let deleted: Vec<_> = oracle.peers.iter().map(|peer| deleted_at(peer)).collect();
     let Ok(explained) = replicator.explain(BUCKET, &key, None).await else { return };
-    let is_positive = explain::verdict(&explained).1 == exit::OK;
+    let is_positive = isthmus_cli::object::locate::verdict(&explained).1 == exit::OK;
     for (version, shown) in versions.iter().zip(&explained.versions) {
         assert_eq!(version.id.to_string(), shown.version_id, "the store did not change before it was read");
         let own = Version {

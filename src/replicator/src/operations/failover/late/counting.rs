@@ -167,7 +167,7 @@ impl Late {
     async fn tally(&self, case: Case<'_>, is_complete: bool) -> Result<Tally, AdminError> {
         let incident = case.incident;
         let began = self.groups.clock.now_millis();
-        let mut tally = storage_core::build!(Tally { site: case.own.site.clone(), is_complete });
+        let mut tally = Tally { site: case.own.site.clone(), is_complete, ..Default::default() };
         for bucket in self.buckets_of(case.own).await? {
             if !incident.may_have_pending(&bucket) {
                 continue;

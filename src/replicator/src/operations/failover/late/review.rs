@@ -197,7 +197,7 @@ impl Late {
         for case in cases {
             let mut incident = case.incident.clone();
             incident.undone.insert(bucket.clone());
-            marked.merge(&storage_core::build!(Incidents { all: vec![incident] }));
+            marked.merge(&Incidents { all: vec![incident], ..Default::default() });
         }
         if !review.is_dry_run {
             self.groups.add_incidents(query.group, &marked).await?;

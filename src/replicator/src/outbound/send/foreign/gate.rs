@@ -90,7 +90,7 @@ impl<E> Gate<E> {
             let last_error = match self.open(&options).await {
                 Ok((settings, end)) => {
                     let rule = self.view.borrow().rule.name.clone();
-                    storage_core::info!(
+                    tracing::info!(
                         rule,
                         peer = settings.doc.name,
                         bucket = settings.bucket,
@@ -114,7 +114,7 @@ impl<E> Gate<E> {
             let failure = Some(Failure::new(cause_of(&last_error), &text).into());
             if *self.trouble.borrow() != failure {
                 let view = self.view.borrow();
-                storage_core::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
+                tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
             }
             self.trouble.send_replace(failure);
             self.unfit.send_replace(condition_of(&last_error).into_iter().collect());

@@ -91,7 +91,7 @@ impl PartSender<'_> {
                 }
                 // A server that refuses a part before its end may reset the connection.
                 Err(Failed::S3(error @ (Error::Busy(_) | Error::Unreachable(_)))) if running_max > 1 => {
-                    storage_core::debug!(key = self.version.key, part = part.number, %error, "A part failed; will send it again.");
+                    tracing::debug!(key = self.version.key, part = part.number, %error, "A part failed; will send it again.");
                     running_max = running.len().clamp(1, running_max - 1);
                     waiting.push_front((part, offset));
                 }

@@ -93,9 +93,9 @@ impl Importer {
             Leftover::Catalog(_deletion) => external.forget(&self.source_bucket).await,
         };
         if let Err(error) = removed {
-            storage_core::warn!(bucket = self.source_bucket, %error, "Cannot delete the catalog of a removed import; will retry at the next start.");
+            tracing::warn!(bucket = self.source_bucket, %error, "Cannot delete the catalog of a removed import; will retry at the next start.");
         } else {
-            storage_core::info!(bucket = self.bucket, "Removed an import; its objects are kept.");
+            tracing::info!(bucket = self.bucket, "Removed an import; its objects are kept.");
         }
     }
 }

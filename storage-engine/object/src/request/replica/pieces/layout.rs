@@ -16,7 +16,6 @@ pub struct PieceLayout {
     /// Whether the store must encrypt the version, and therefore its chunks.
     pub is_encrypted: bool,
     /// The hash of the object's key. Without it, the chunks may have to be copied to the key's erasure set.
-    #[doc(hidden)]
     pub key_hash: Option<KeyHash>,
 }
 

@@ -45,7 +45,6 @@ const SHOWN_PARAMETERS: &[&str] = &[
 /// An S3 request whose response has begun.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WatchedRequest {
     /// When the request arrived, in Unix milliseconds.
     pub time_millis: u64,

@@ -2,12 +2,12 @@
 //!
 //! The threads take their jobs from a queue. With a semaphore, each job would first have to wait for its task to be scheduled
 //! again, which takes long among a thousand busy connections.
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -100,7 +100,7 @@ impl Directory {
         if let Err(error) = &result
             && !self.is_avoided()
         {
-            storage_core::warn!(drive = %self.path.display(), %error, "Cannot spool slow uploads on a drive; avoiding it for a minute.");
+            tracing::warn!(drive = %self.path.display(), %error, "Cannot spool slow uploads on a drive; avoiding it for a minute.");
             self.state.lock().failed_at = Some(Instant::now());
         }
         result
