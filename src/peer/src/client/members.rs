@@ -167,7 +167,7 @@ impl Controller {
                     };
                     self.sizing.update(measurement);
                     let Snapshot { members, resent_bytes, .. } = pool;
-                    storage_core::log_at!(TRACE, members, resent_bytes, ?measurement, "Measured a connection pool.");
+                    tracing::trace!(members, resent_bytes, ?measurement, "Measured a connection pool.");
                     self.phase = if self.sizing.members() > wanted { Phase::Growing { since: now } } else { measuring };
                 }
             }

@@ -113,7 +113,6 @@ impl BucketSharing {
             Request::Clear { peer, buckets, is_sending, wait_millis } => {
                 self.clear(&peer, &buckets, is_sending, wait_millis).await
             }
-            _ => Err(Error::Invalid("this store does not know the request".into())),
         }
     }
 

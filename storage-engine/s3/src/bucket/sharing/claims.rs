@@ -47,7 +47,6 @@ impl Claims {
                     self.assign(&bucket, Some(Team { class, namespace, site: site.clone(), is_shared: false })).await?;
                 }
                 Request::Unassign { bucket } => self.assign(&bucket, None).await?,
-                _ => return Err(Error::Invalid("this store does not know the request".into())),
             }
             let inventory = self.inventory().await?;
             Ok(Response { outcomes, buckets: inventory.into_values().flatten().collect(), site, maybe_public })
