@@ -5,9 +5,9 @@
 //! demand, so only hashing, comparison and mutual TLS on loopback are measured. The run on drives (4 drives, 2+2, fsync
 //! on) adds read time. Targets: a million equal versions in 30 s, and ten differences found with 2 MB of traffic.
 use futures::{StreamExt, TryStreamExt};
-use isthmus_backend::Body;
 use isthmus_backend::bundled::BundledStore;
-use isthmus_backend::compat::Store;
+use isthmus_backend::fixture::complete;
+use isthmus_backend::{Body, Store};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,13 +40,14 @@ async fn main() {
         load.trim()
     );
     let all = Numbered { count: versions, ..Numbered::default() };
-    measure("made by number, equal", versions, Arc::new(all.clone()), Arc::new(all.clone()), 0).await;
+    measure("made by number, equal", versions, complete(Arc::new(all.clone())), complete(Arc::new(all.clone())), 0)
+        .await;
     let missing = (0..10).map(|n| n * (versions / 10) + 3).collect();
     measure(
         "made by number, 10 differ",
         versions,
-        Arc::new(all),
-        Arc::new(Numbered { count: versions, missing, ..Numbered::default() }),
+        complete(Arc::new(all)),
+        complete(Arc::new(Numbered { count: versions, missing, ..Numbered::default() })),
         10,
     )
     .await;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use isthmus_backend::bundled::BundledStore;
-use isthmus_backend::compat::Store;
+use isthmus_journal::Journal;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_peer::client::{Connection, PeerClient, Target};
 use isthmus_peer::frame::bucket::BucketAsk;
@@ -11,10 +11,11 @@ use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
 use isthmus_peer::{Ack, Outgoing};
-use isthmus_replicator::compat::receiver::SiteReceiver;
-use isthmus_replicator::outbound::refill::Refill;
+use isthmus_replicator::Replicator;
+use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::SiteReport;
 use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::refs::Refs;
 use isthmus_support::certificate;
 use isthmus_telemetry::metrics::Metrics;
 use std::path::Path;
@@ -26,6 +27,7 @@ use storage_drive::Drive;
 use storage_drive::memory::MemoryDrive;
 use storage_model::version::{Hlc, Order, Origin, Part, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_object::{BucketDocument, DocumentKind, ListQuery, NewObject, Objects, Versioning};
+use test_support::pair;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -64,30 +66,23 @@ impl World {
             store.create_bucket(bucket, Versioning::Enabled).await.unwrap();
         }
         let rules = rules(&dir.path().join("rules"));
+        let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
+        let claims = pair::claims("ams", &journal);
         let metrics = Arc::new(Metrics::of("ams"));
-        let store: Arc<dyn Store> = Arc::new(BundledStore(ams.clone()));
-        let (journal, clock) = (Arc::new(MemoryJournal::default()), Arc::new(SystemClock));
-        let receive = SiteReceiver {
-            site_id: "ams".into(),
-            rules: rules.subscribe(),
-            store: store.clone(),
-            journal: journal.clone(),
-            clock: clock.clone(),
-            metrics: metrics.clone(),
-            drills: Default::default(),
-            refill: Arc::new(Refill::new(store, journal, clock)),
-            epochs: Default::default(),
-            conflicts: 0.into(),
-            refused: 0.into(),
-        };
+        let mut shared = pair::shared(Arc::new(BundledStore(ams.clone())), journal, claims, Pace::default());
+        shared.metrics = metrics.clone();
         let own = IdentityFiles::in_folder(&secrets.join("ams"));
+        let identity = Arc::new(Identity::load(own.clone()).await.unwrap());
+        let site = rules.borrow().rules.sites["ams"].clone();
+        let replicator =
+            Replicator::new(&site, shared, Refs::new(dir.path()), identity.clone(), rules.subscribe().into(), None);
         let known = KnownPeer { site: "fra".into(), peer: "fra".into(), authority: own.authorities[0].clone() };
         let counters = Arc::new(Counters::default());
         let server = Server {
             site: "ams".into(),
-            identity: Arc::new(Identity::load(own).await.unwrap()),
+            identity,
             resolver: Arc::new(move |uri| (uri == certificate::spiffe_id(TRUST, "fra")).then(|| known.clone())),
-            receiver: Arc::new(receive),
+            receiver: replicator.receiver(),
             clock: Arc::new(SystemClock),
             settings: Settings::default(),
             counters: counters.clone(),

@@ -12,7 +12,6 @@ use isthmus_peer::frame::bucket::BucketAsk;
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::send::claim::{Claims, Terms};
 use isthmus_report::job::JobRequest;
@@ -43,7 +42,7 @@ type OpenJournal = Arc<dyn Fn() -> BoxFuture<'static, Arc<dyn Journal>> + Send +
 
 /// Everything that arrives at the receiving site, in order: link and epoch.
 struct Spy {
-    inner: Arc<SiteReceiver>,
+    inner: Arc<dyn Receiver>,
     heard: Mutex<Vec<(String, u64)>>,
     /// The answer to every version while it is set.
     answer: Mutex<Option<Ack>>,

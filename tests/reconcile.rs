@@ -1,9 +1,10 @@
 //! Tests comparisons over real TLS: the differences found, the traffic used, and what a peer is allowed to see.
 use crate::wait;
+use isthmus_backend::fixture::complete;
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{KeyRange, RangeQuestion};
 use isthmus_peer::frame::reconcile::{Answer, Question};
-use isthmus_replicator::compat::compare::answer;
+use isthmus_replicator::outbound::compare::answer::answer;
 use isthmus_replicator::outbound::compare::reconcile::Error;
 use isthmus_rule::PeerDoc;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use test_support::comparison::{self, Numbered, Rig, key, number, peer, projectio
 
 /// Both sites with numbered versions.
 async fn rig(here: Numbered, there: Numbered) -> Rig {
-    comparison::rig(Arc::new(here), Arc::new(there)).await
+    comparison::rig(complete(Arc::new(here)), complete(Arc::new(there))).await
 }
 
 /// Ten differences spread over `count` versions: seven missing there, three here.
@@ -104,7 +105,7 @@ fn ask_all(projection: Projection, bucket: &str) -> Question {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_is_told_within_its_grant_only() {
-    let store = Arc::new(Numbered { count: 4, foreign: [1, 2].into(), ..Numbered::default() });
+    let store = complete(Arc::new(Numbered { count: 4, foreign: [1, 2].into(), ..Numbered::default() }));
     let ask = async |peer: Option<PeerDoc>, question: Question| answer(store.clone(), "fra", peer, question).await;
     let relay = Projection { forward_all: true, ..projection() };
     let Answer::Items { items, is_last: true } = ask(Some(peer("logs", "")), ask_all(relay, "logs")).await else {
@@ -128,7 +129,7 @@ async fn a_peer_is_told_within_its_grant_only() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ranges_that_descend_are_refused() {
-    let store = Arc::new(Numbered { count: 4, ..Numbered::default() });
+    let store = complete(Arc::new(Numbered { count: 4, ..Numbered::default() }));
     let ranges = vec![KeyRange { after: Some(key(2)), upto: None }, KeyRange { after: None, upto: Some(key(1)) }];
     let question = Question { ask: RangeQuestion::Digests(ranges), ..ask_all(projection(), "logs") };
     assert!(matches!(answer(store, "fra", Some(peer("logs", "")), question).await, Answer::Refused(_)));

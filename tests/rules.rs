@@ -15,7 +15,6 @@ use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::ordered::Slot;
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::cause::DestinationCause;
 use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot};
@@ -40,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The receiving end, which answers only while its gate is open.
 struct Gate {
-    inner: Arc<SiteReceiver>,
+    inner: Arc<dyn Receiver>,
     heard: AtomicUsize,
     open: watch::Sender<bool>,
     /// Whether it stages changes, unlike an earlier release.

@@ -5,8 +5,10 @@ use crate::wait;
 use anyhow::Context;
 use async_trait::async_trait;
 use isthmus_backend::bundled::BundledStore;
-use isthmus_backend::compat::Store;
-use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
+use isthmus_backend::fixture::{MinimalStore, complete};
+use isthmus_backend::{
+    Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, ObjectOperations, Store, Stretch,
+};
 use isthmus_journal::Journal;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_replicator::Replicator;
@@ -46,7 +48,7 @@ struct Forgetful {
 }
 
 #[async_trait]
-impl Store for Forgetful {
+impl MinimalStore for Forgetful {
     async fn changes(&self, bucket: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         let mut batch = self.inner.changes(bucket, cursor, limit).await?;
         if self.is_silent.load(Ordering::Relaxed) {
@@ -195,7 +197,7 @@ impl World {
         let loses = AtomicBool::new(setup.loses);
         let [has_expired, is_silent] = [(); 2].map(|()| AtomicBool::new(false));
         let store = Arc::new(Forgetful { inner: BundledStore(fra.clone()), loses, has_expired, is_silent });
-        let sending = replicator(&folder, "fra", store.clone(), &at_fra, setup.pace).await;
+        let sending = replicator(&folder, "fra", complete(store.clone()), &at_fra, setup.pace).await;
         let rules = [at_fra, at_ams];
         let mut world =
             World { folder, fra, healer, ams, ams_drives, store, replicator: sending, running: None, rules };
@@ -220,7 +222,7 @@ impl World {
     async fn lose_the_journal(&mut self) {
         self.stop().await;
         let pace = Setup::default().pace;
-        self.replicator = replicator(&self.folder, "fra", self.store.clone(), &self.rules[0], pace).await;
+        self.replicator = replicator(&self.folder, "fra", complete(self.store.clone()), &self.rules[0], pace).await;
         self.run();
     }
 
@@ -616,7 +618,7 @@ async fn a_long_pass_resumes_in_another_process_and_takes_recent_changes_first()
     let mut passes: Vec<(u64, u64)> = Vec::new();
     for _ in 0..2 {
         world.stop().await;
-        let shared = pair::shared(world.store.clone(), journal.clone(), pair::claims("fra", &journal), pace);
+        let shared = pair::shared(complete(world.store.clone()), journal.clone(), pair::claims("fra", &journal), pace);
         world.replicator = world.folder.replicator("fra", shared, world.rules[0].subscribe()).await;
         world.run();
         let least = passes.last().map_or(3, |(_, reached)| reached + 3);

@@ -8,6 +8,7 @@ mod pair;
 mod synthetic;
 
 use anyhow::{Context, ensure};
+use isthmus_backend::fixture::complete;
 use pair::{Pair, until};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -54,7 +55,7 @@ async fn start(dir: &Path, state: LineState) -> anyhow::Result<(Pair, Arc<Synthe
     let source = Arc::new(SyntheticStore::new());
     let destination = Arc::new(SyntheticStore::new());
     let sink = destination.sink.clone();
-    let pair = Pair::start(dir, source.clone(), destination, state).await?;
+    let pair = Pair::start(dir, complete(source.clone()), complete(destination), state).await?;
     Ok((pair, source, sink))
 }
 

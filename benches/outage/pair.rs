@@ -1,6 +1,6 @@
 //! A fixture with two replicators in one process. `fra` replicates to `ams` over mutual TLS through a [`Wire`], with a
 //! SQLite journal as in production.
-use isthmus_backend::compat::Store;
+use isthmus_backend::Store;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_rule::compat::snapshot::Snapshot;

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
-use isthmus_backend::compat::Store;
+use isthmus_backend::fixture::MinimalStore;
 use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,7 +72,7 @@ fn unsupported<T>() -> Result<T, Error> {
 }
 
 #[async_trait]
-impl Store for SyntheticStore {
+impl MinimalStore for SyntheticStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         Ok(BucketInfo { id: "0".repeat(32), name: name.into(), versioned: true, ..BucketInfo::default() })
     }

@@ -87,7 +87,7 @@ fn open(settings: Settings, journal: &Arc<dyn Journal>, clock: Arc<dyn Clock>) -
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn a_peer_hears_only_of_changed_buckets_until_the_replicator_restarts() {
-    use isthmus_backend::compat::Store;
+    use isthmus_backend::ObjectOperations;
     let minio = Minio::start().await.expect("MinIO is installed");
     let f = Fixture::new(&minio.endpoint, false).await;
     f.store.forget_settings("earlier");

@@ -4,9 +4,8 @@ mod matrix;
 
 use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, Seen};
 use fixture::{Local, SECRET, add_accounts, as_user, assert_findings, ok, rest, send};
-use isthmus_backend::AccountRequest;
-use isthmus_backend::compat::{Administration, import_accounts as import, release_accounts as release};
-use isthmus_backend::migration::accounts::EXPORT_BYTES_MAX;
+use isthmus_backend::migration::accounts::{EXPORT_BYTES_MAX, import, release};
+use isthmus_backend::{AccountRequest, Administration};
 use serde_json::{Value, json};
 
 fn allow(action: &str, resource: &str) -> Value {

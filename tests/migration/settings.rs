@@ -3,9 +3,8 @@ use crate::harness::servers::{Endpoint, Fault, Minio, Proxy, Seen, ceph, moto, u
 use crate::migration::accounts::fixture::{
     Local, MASTER_KEY, SECRET, add_accounts, as_user, assert_findings, ok, rest, send,
 };
-use isthmus_backend::compat::{apply_settings as apply, check_settings as check};
 use isthmus_backend::migration::plan::{Plan, plan};
-use isthmus_backend::migration::settings::read;
+use isthmus_backend::migration::settings::{apply, check, read};
 use isthmus_backend::s3::rest::Rest;
 use serde_json::json;
 use storage_object::{DocumentKind, Versioning};

@@ -1,10 +1,10 @@
 //! A site that is starting does not know yet whether it has lost data, or which peers hold a copy.
 use super::{LOGS, World, replicator};
 use crate::wait::until;
+use isthmus_replicator::Replicator;
 use isthmus_replicator::inbound::read::neighbour::Neighbours;
 use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_replicator::sharing::site_sync::SiteSync;
-use isthmus_replicator::{Replicator, declare_loss};
 use std::sync::Arc;
 use storage_object::{Error, Objects};
 use test_support::pair::{document, objects_with};
@@ -60,7 +60,7 @@ async fn read_after_loss(world: &World) -> Error {
     let (published, written) = watch::channel(rules.borrow().clone().into());
     let _never_run = SiteSync::new("fra".into(), written, published, replicator.members.clone());
     replicator.store_ended_at(store.end());
-    declare_loss(&replicator, DeclaredLoss::Drives);
+    replicator.declare_loss(DeclaredLoss::Drives);
 
     let _running = run(&replicator, &neighbours_of(&store)).await;
     read_absent_key(&store, UNNAMED).await

@@ -54,7 +54,6 @@ pub use digest::Digester;
 pub(crate) use failed_keys::FailedKeys;
 pub use freshness::Freshness;
 pub use merge::version_id_of;
-pub use observer::Observer;
 pub use problem::{Cause, Problem};
 pub use read::Opened;
 pub use row::is_provisional;
@@ -255,7 +254,7 @@ impl ExternalStore {
 
     /// Sets the buckets that [`ExternalStore::run`] keeps current.
     pub fn watch(&self, buckets: BTreeSet<String>) {
-        Observer(self).watch_prefixes(buckets.into_iter().map(|bucket| (bucket, String::new())));
+        self.watch_prefixes(buckets.into_iter().map(|bucket| (bucket, String::new())));
     }
 
     fn prefixes(&self, bucket: &str) -> Prefixes {
@@ -284,7 +283,7 @@ impl ExternalStore {
 
     /// Scans a whole bucket now. On success, the catalog has every change that was made before the call.
     pub async fn scan(&self, bucket: &str, depth: Depth) -> Result<(), Error> {
-        all_readable(Observer(self).scan_readable(bucket, depth).await?)
+        all_readable(self.scan_readable(bucket, depth).await?)
     }
 
     fn new_scan(&self, bucket: &str, reads_attributes: bool) -> Scan {
@@ -298,7 +297,7 @@ impl ExternalStore {
 
     /// Updates these keys now, including their tags and locks.
     pub async fn refresh(&self, bucket: &str, keys: &[String]) -> Result<(), Error> {
-        all_readable(Observer(self).refresh_readable(bucket, keys).await?)
+        all_readable(self.refresh_readable(bucket, keys).await?)
     }
 
     async fn refresh_key(&self, bucket: &Bucket<'_>, key: &str) -> Result<(), Error> {
@@ -315,7 +314,7 @@ impl ExternalStore {
         let scanned = self.catalog(bucket).await?.note(&COMPLETE).unwrap_or_default();
         let keys = watched.hints.keys();
         if watched.hints.needs_scan_after(scanned.started_millis) {
-            Observer(self).scan_readable(bucket, Depth::Listing).await?;
+            self.scan_readable(bucket, Depth::Listing).await?;
         }
         self.refresh(bucket, &keys).await
     }
@@ -372,7 +371,7 @@ impl ExternalStore {
     pub async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         // Waiting is limited, because the callers would otherwise fail one after the other while the store is down.
         let _turn = tokio::time::timeout(SETTINGS_TTL, self.settings_reads.of(name).lock_owned()).await;
-        let (id, ttl) = (self.bucket_id(name).await?, Observer(self).probe_interval(name, SETTINGS_TTL));
+        let (id, ttl) = (self.bucket_id(name).await?, self.probe_interval(name, SETTINGS_TTL));
         if let Some((info, _)) =
             self.bucket_settings.lock().get(name).filter(|it| it.0.id == id && it.1.elapsed() < ttl)
         {

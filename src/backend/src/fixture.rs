@@ -1,4 +1,6 @@
-//! A bundled store in memory, for the tests of this crate and of the replicator.
+//! Stores for tests: a bundled one in memory, and the base of those that tests write themselves.
+mod minimal;
+
 use crate::Body;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -9,6 +11,8 @@ use storage_drive::Drive;
 use storage_drive::memory::MemoryDrive;
 use storage_model::version::Origin;
 use storage_object::{Objects, Versioning};
+
+pub use minimal::{MinimalStore, complete};
 
 pub const BUCKET: &str = "orders";
 

@@ -5,7 +5,6 @@ pub mod audit;
 pub mod audit_bucket;
 pub mod bundled;
 pub mod commands;
-pub mod compat;
 pub mod external;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;

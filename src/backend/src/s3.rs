@@ -32,10 +32,9 @@ pub(crate) mod vendor;
 pub use cloud::cloud_name;
 pub use connect::{Endpoint, Keys};
 pub use dialect::Dialect;
-pub use error::{Error, UnfitCause, is_about_credentials};
+pub use error::{Error, UnfitCause};
 pub use identity::Identity;
 
-use crate::s3::rest::distance_of;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::client::customize::CustomizableOperation;
 use aws_smithy_runtime_api::client::orchestrator::HttpRequest;
@@ -146,26 +145,26 @@ impl Target {
     fn extra(&self, ask: Ask, version: &Version) -> Extra {
         self.dialect.extra(ask, version)
     }
-}
 
-/// Whether the round trips to the target are long enough to need parallel requests.
-pub fn is_distant(target: &Target) -> bool {
-    distance_of(&target.rest).is_distant()
-}
-
-/// Returns how many large uploads should run at once. Above the minimum, the target switches to streamed bodies.
-pub fn plan_uploads(target: &Target) -> usize {
-    if target.signing.is_required() {
-        return distance::CONNECTIONS_MIN;
+    /// Whether the round trips to the target are long enough to need parallel requests.
+    pub fn is_distant(&self) -> bool {
+        self.rest.distance().is_distant()
     }
-    let connections = distance_of(&target.rest).connections();
-    target.has_widened.fetch_or(connections > distance::CONNECTIONS_MIN, Ordering::Relaxed);
-    connections
-}
 
-/// Whether all but small bodies are streamed, and therefore unsigned.
-pub fn streams_bodies(target: &Target) -> bool {
-    target.has_widened.load(Ordering::Relaxed) && !target.signing.is_required()
+    /// Returns how many large uploads should run at once. Above the minimum, the target switches to streamed bodies.
+    pub fn plan_uploads(&self) -> usize {
+        if self.signing.is_required() {
+            return distance::CONNECTIONS_MIN;
+        }
+        let connections = self.rest.distance().connections();
+        self.has_widened.fetch_or(connections > distance::CONNECTIONS_MIN, Ordering::Relaxed);
+        connections
+    }
+
+    /// Whether all but small bodies are streamed, and therefore unsigned.
+    pub fn streams_bodies(&self) -> bool {
+        self.has_widened.load(Ordering::Relaxed) && !self.signing.is_required()
+    }
 }
 
 /// Adds query pairs and headers to a request before it is signed.

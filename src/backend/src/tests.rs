@@ -5,8 +5,8 @@ mod twin;
 use super::bundled::BundledStore;
 use super::bundled::network::tests::Served;
 use super::recovery_window::{RecoverableData, Setting};
-use super::{Applied, Cursor, Error, Interest, ObjectOperations, PieceLayout, Store, compat};
-use crate::fixture::{BUCKET, body, objects, within};
+use super::{Applied, Cursor, Error, Interest, ObjectOperations, PieceLayout, Store};
+use crate::fixture::{BUCKET, body, complete, objects, within};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -290,7 +290,7 @@ async fn errors_say_what_they_are(store: &dyn Store, expires: bool) {
 
 #[tokio::test]
 async fn the_ordered_feed_crosses_the_network_and_other_stores_refuse_it() {
-    let refused = RecoverableData(&compat::Adopted(&twin::StoreTwin::new(BUCKET)))
+    let refused = RecoverableData(&*complete(Arc::new(twin::StoreTwin::new(BUCKET))))
         .set_order(BUCKET, "rule/ams", Setting::Ordered)
         .await;
     assert!(matches!(refused, Err(Error::Invalid(_))), "{refused:?}");
@@ -312,7 +312,7 @@ async fn the_ordered_feed_crosses_the_network_and_other_stores_refuse_it() {
 
 #[tokio::test]
 async fn the_twin_in_memory_conforms() {
-    suite(compat::adopt(Arc::new(twin::StoreTwin::new(BUCKET))), false).await;
+    suite(complete(Arc::new(twin::StoreTwin::new(BUCKET))), false).await;
 }
 
 #[tokio::test]
@@ -324,16 +324,4 @@ async fn the_store_by_handle_conforms() {
 async fn the_store_by_network_conforms() {
     let served = Served::start().await;
     suite(served.connect().await, true).await;
-}
-
-#[tokio::test]
-async fn a_store_of_the_product_keeps_its_own_interface_across_the_released_one() {
-    let own: Arc<dyn Store> = Arc::new(BundledStore(objects("here").await));
-    assert!(Arc::ptr_eq(&compat::adopt(compat::expose(own.clone())), &own));
-}
-
-#[tokio::test]
-async fn a_store_that_a_program_wraps_conforms() {
-    let released = compat::expose(Arc::new(BundledStore(objects("here").await)));
-    suite(Arc::new(compat::Adopted(released)), true).await;
 }

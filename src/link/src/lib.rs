@@ -21,7 +21,6 @@ extern crate isthmus_support;
 
 mod action;
 mod brake;
-pub mod compat;
 pub mod current;
 mod event;
 mod existing;
@@ -57,19 +56,12 @@ pub use op::Op;
 pub use part::to_send;
 pub use reason::{Reason, Why};
 pub use retry::ROWS_MAX;
-pub use scope::{Filter, Scope, includes, scopes_meet, weight_of, why_not};
+pub use scope::{Filter, Scope, includes, weight_of, why_not};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::feed::Cursor;
 use storage_model::version::{Version, VersionId};
-
-/// The former name of [`VersionStatus`].
-#[deprecated(note = "use `VersionStatus`")]
-pub type Standing = VersionStatus;
-/// The former name of [`BackfillScan`].
-#[deprecated(note = "use `BackfillScan`")]
-pub type Survey = BackfillScan;
 
 /// Unix time in milliseconds, passed in with every event.
 pub type Millis = u64;
@@ -218,14 +210,16 @@ pub struct Checkpoint {
     pub brake: Option<BrakeState>,
 }
 
-/// Returns the cursor and the floor to commit to the store, or `None` if it should keep the earlier ones.
-///
-/// A checkpoint without a floor commits the beginning of the feed. During a backfill or a comparison, the earlier
-/// floor would let the store expire versions and pack tombstones that are still to be sent.
-pub fn positions_to_commit(checkpoint: &Checkpoint) -> Option<(Cursor, Cursor)> {
-    let cursor = checkpoint.cursor.clone()?;
-    let floor = checkpoint.floor.clone().or_else(|| cursor.rewound())?;
-    Some((cursor, floor))
+impl Checkpoint {
+    /// Returns the cursor and the floor to commit to the store, or `None` if it should keep the earlier ones.
+    ///
+    /// A checkpoint without a floor commits the beginning of the feed. During a backfill or a comparison, the earlier
+    /// floor would let the store expire versions and pack tombstones that are still to be sent.
+    pub fn positions_to_commit(&self) -> Option<(Cursor, Cursor)> {
+        let cursor = self.cursor.clone()?;
+        let floor = self.floor.clone().or_else(|| cursor.rewound())?;
+        Some((cursor, floor))
+    }
 }
 
 /// Which of the versions that predate a link's rule have been replicated, and the progress of the scan (backfill) for the rest.

@@ -14,7 +14,7 @@ use super::retry::Rows;
 use super::scope::{self, Item};
 use super::sequence::Sequence;
 use super::window::{Pacer, Queue};
-use super::{Action, Checkpoint, Event, Failure, MassDeletes, Millis, PushId, Reason, Record, RelayedDeletes};
+use super::{Action, Checkpoint, Event, Failure, Millis, PushId, Reason, Record, RelayedDeletes};
 use super::{Row, Settings, SkipCause, Why};
 use flight::{Flight, Load};
 use ordered::Ordering;
@@ -137,7 +137,7 @@ impl Machine {
             last_error: None,
         };
         if options.relayed_deletes == RelayedDeletes::Trusted {
-            machine.exempt_relayed_deletes();
+            machine.brake.only_from = Some(machine.settings.own_origin.clone());
         }
         machine
     }
@@ -156,7 +156,7 @@ impl Machine {
     }
 
     /// The part of a step that changes what is read, sent and saved.
-    pub(crate) fn advance(&mut self, now: Millis, event: Event) -> Vec<Action> {
+    fn advance(&mut self, now: Millis, event: Event) -> Vec<Action> {
         let mut out = Vec::new();
         if self.phase == Phase::Stopped {
             return out;
@@ -201,7 +201,7 @@ impl Machine {
             }
 
             Event::Counted { versions, objects } => self.brake.set_bucket_size(now, versions, objects),
-            Event::MassDeletes(treatment) => self.set_mass_deletes(treatment),
+            Event::MassDeletes(treatment) => self.brake.mass_deletes = treatment,
             Event::Release => {
                 if self.brake.release(now) {
                     self.on_released(out);
@@ -253,21 +253,13 @@ impl Machine {
         }
     }
 
-    pub(crate) fn exempt_relayed_deletes(&mut self) {
-        self.brake.only_from = Some(self.settings.own_origin.clone());
-    }
-
-    pub(crate) fn set_mass_deletes(&mut self, treatment: MassDeletes) {
-        self.brake.mass_deletes = treatment;
-    }
-
     /// Returns how many current objects an [`Action::Count`] needs to find at most.
-    pub(crate) fn objects_wanted(&self) -> u64 {
+    fn objects_wanted(&self) -> u64 {
         self.settings.brake.as_ref().map_or(0, |terms| self.brake.objects_wanted(terms))
     }
 
     /// Frees the memory that empty collections keep after use.
-    pub(crate) fn shrink(&mut self) {
+    fn shrink(&mut self) {
         if self.flights.is_empty() && self.queue.len() == 0 && self.pending.versions == 0 {
             (self.flights, self.queue, self.pending) = Default::default();
         }

@@ -56,12 +56,15 @@ impl Projection {
     /// The projection for finding the peer's copies of versions written at this site, regardless of the rule's current
     /// scope.
     pub fn of_own(settings: &Settings) -> Self {
-        of_origin(&settings.prefix, settings.own_origin.as_str(), settings.peer_origin.as_str())
+        Projection::of_origin(&settings.prefix, settings.own_origin.as_str(), settings.peer_origin.as_str())
     }
 
     /// Returns this projection without the rule's exclusions, so that it covers every version and change in the bucket.
     pub fn without_exclusions(&self) -> Self {
-        Projection { forward_all: self.forward_all, ..of_origin("", self.source.as_str(), self.target.as_str()) }
+        Projection {
+            forward_all: self.forward_all,
+            ..Projection::of_origin("", self.source.as_str(), self.target.as_str())
+        }
     }
 
     /// Returns the comparison item for the replicated parts of a version, or `None` if the rule does not cover it.
@@ -231,33 +234,33 @@ impl Projection {
         purges.retain(|stamp| self.sends_purge(stamp) && self.sends_from(&stamp.origin));
         purges
     }
-}
 
-/// The projection of everything that the site `source` wrote, for a comparison with the site `target`.
-pub fn of_origin(prefix: &str, source: &str, target: &str) -> Projection {
-    Projection {
-        prefix: prefix.into(),
-        tags: BTreeMap::new(),
-        yields_to: Vec::new(),
-        source: Origin::new(source),
-        target: Origin::new(target),
-        forward_all: false,
-        delete_markers: true,
-        version_deletes: true,
-        object_tags: true,
-        object_lock: true,
-        since: None,
+    /// The projection of everything that the site `source` wrote, for a comparison with the site `target`.
+    pub fn of_origin(prefix: &str, source: &str, target: &str) -> Projection {
+        Projection {
+            prefix: prefix.into(),
+            tags: BTreeMap::new(),
+            yields_to: Vec::new(),
+            source: Origin::new(source),
+            target: Origin::new(target),
+            forward_all: false,
+            delete_markers: true,
+            version_deletes: true,
+            object_tags: true,
+            object_lock: true,
+            since: None,
+        }
     }
-}
 
-/// Extends the projection to what any site wrote, for a restore. It names no target, so older releases refuse it.
-pub fn of_all_origins(projection: Projection) -> Projection {
-    Projection { target: Origin::default(), forward_all: true, ..projection }
-}
+    /// Extends the projection to what any site wrote, for a restore. It names no target, so older releases refuse it.
+    pub fn of_all_origins(self) -> Projection {
+        Projection { target: Origin::default(), forward_all: true, ..self }
+    }
 
-/// Whether the projection is one of [`of_all_origins`].
-pub fn has_all_origins(projection: &Projection) -> bool {
-    projection.forward_all && projection.target.as_str().is_empty()
+    /// Whether the projection is one of [`Projection::of_all_origins`].
+    pub fn has_all_origins(&self) -> bool {
+        self.forward_all && self.target.as_str().is_empty()
+    }
 }
 
 /// The first 128 bits of SHA-256: sums of them collide by chance once in 2^64 comparisons.

@@ -184,28 +184,28 @@ impl Item {
     fn unlike(&self, state: u128) -> Difference {
         Difference::Unlike { key: self.key.clone(), version_id: self.version_id, state }
     }
-}
 
-/// Whether an item from the peer describes a permanently deleted version.
-pub fn is_deleted(item: &Item) -> bool {
-    let Some(beside) = &item.beside else { return false };
-    let has_no_state = matches!(beside.core, Core::Settled | Core::Gone);
-    has_no_state && Version::from_bytes(&beside.gathered).is_ok_and(|gathered| !gathered.purges.is_empty())
-}
-
-/// Whether a local version is compared and not deleted, but was permanently deleted at the peer. `there` holds the peer's
-/// items, sorted by key and ID. Such a version is not a difference, because sending it again has no effect.
-pub fn is_deleted_in(item: &Item, there: &[Item]) -> bool {
-    let is_compared_and_live = item.hash.is_some() && item.purged_at.is_none();
-    if !is_compared_and_live {
-        return false;
+    /// Whether an item from the peer describes a permanently deleted version.
+    pub fn is_deleted(&self) -> bool {
+        let Some(beside) = &self.beside else { return false };
+        let has_no_state = matches!(beside.core, Core::Settled | Core::Gone);
+        has_no_state && Version::from_bytes(&beside.gathered).is_ok_and(|gathered| !gathered.purges.is_empty())
     }
 
-    // The peer can have the write under both of its IDs, and then must have deleted both.
-    let by_id = item.same_id_in(there).filter(|theirs| item.is_within(theirs));
-    let by_twin = item.twin_in(there).and(item.twin.as_deref()).and_then(|twin| twin.same_id_in(there));
-    let mut copies = by_id.into_iter().chain(by_twin).peekable();
-    copies.peek().is_some() && copies.all(is_deleted)
+    /// Whether a local version is compared and not deleted, but was permanently deleted at the peer. `there` holds the peer's
+    /// items, sorted by key and ID. Such a version is not a difference, because sending it again has no effect.
+    pub fn is_deleted_in(&self, there: &[Item]) -> bool {
+        let is_compared_and_live = self.hash.is_some() && self.purged_at.is_none();
+        if !is_compared_and_live {
+            return false;
+        }
+
+        // The peer can have the write under both of its IDs, and then must have deleted both.
+        let by_id = self.same_id_in(there).filter(|theirs| self.is_within(theirs));
+        let by_twin = self.twin_in(there).and(self.twin.as_deref()).and_then(|twin| twin.same_id_in(there));
+        let mut copies = by_id.into_iter().chain(by_twin).peekable();
+        copies.peek().is_some() && copies.all(Item::is_deleted)
+    }
 }
 
 impl KeyRange {
@@ -325,7 +325,7 @@ impl Descent {
             let there = std::mem::take(&mut self.there);
             let here = &self.here[leaf.from..leaf.to];
             compare(here, &there, &mut self.differences);
-            let deleted = here.iter().filter(|item| is_deleted_in(item, &there));
+            let deleted = here.iter().filter(|item| item.is_deleted_in(&there));
             self.deleted_there.extend(deleted.map(|item| (item.key.clone(), item.version_id)));
         } else if leaf.to - leaf.from > LEAF_ITEMS
             && self.there.len() > 2 * (leaf.to - leaf.from)

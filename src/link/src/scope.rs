@@ -120,14 +120,16 @@ impl Scope {
             && (self.object_tags || version.tags.is_none())
             && (self.object_lock || version.guards().is_empty())
     }
-}
 
-/// Whether an object could be in both scopes.
-pub fn scopes_meet(one: &Scope, other: &Scope) -> bool {
-    // Of two prefixes that meet, the longer one sorts last.
-    let prefix = one.filter.prefix.as_str().max(other.filter.prefix.as_str()).to_owned();
-    let both = Filter { prefix, tags: one.filter.tags.clone().into_iter().chain(other.filter.tags.clone()).collect() };
-    one.filter.meets(&other.filter) && !one.yields_to.iter().chain(&other.yields_to).any(|left| both.is_within(left))
+    /// Whether an object could be in both scopes.
+    pub fn meets(&self, other: &Scope) -> bool {
+        // Of two prefixes that meet, the longer one sorts last.
+        let prefix = self.filter.prefix.as_str().max(other.filter.prefix.as_str()).to_owned();
+        let both =
+            Filter { prefix, tags: self.filter.tags.clone().into_iter().chain(other.filter.tags.clone()).collect() };
+        self.filter.meets(&other.filter)
+            && !self.yields_to.iter().chain(&other.yields_to).any(|left| both.is_within(left))
+    }
 }
 
 /// Whether a link with these settings sends `version`.

@@ -60,9 +60,7 @@ pub(super) async fn serve(
     trace::at_site(&site);
     let drained = CancellationToken::new();
     let replication = replication.with_provisioning(store.clone());
-    replication
-        .run_on(store, Metrics::of(&site), clock, &TaskTracker::new(), stop, drained.clone(), Arc::default())
-        .await;
+    replication.run(store, Metrics::of(&site), clock, &TaskTracker::new(), stop, drained.clone(), Arc::default()).await;
     drained.cancel();
     tracing::info!("Stopped.");
     Ok(())

@@ -8,7 +8,6 @@ extern crate isthmus_support;
 mod admin_listener;
 mod audit_webhook;
 mod broker;
-mod compat;
 mod console;
 mod event_receivers;
 pub mod external;

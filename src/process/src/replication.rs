@@ -36,7 +36,7 @@ use isthmus_replicator::sharing::site_sync::SiteSync;
 use isthmus_replicator::sharing::team_keys::TeamKeys;
 use isthmus_replicator::state::store_users::UserStates;
 use isthmus_replicator::state::{accepted_documents, store_users};
-use isthmus_replicator::{Replicator, admin, declare_loss, having_had_peers};
+use isthmus_replicator::{Replicator, admin};
 use isthmus_report::OtherCertificates;
 use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
@@ -57,8 +57,6 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 /// A replicator whose resources, certificates and journal are loaded, but whose ports are not bound yet.
 pub struct Replication {
-    /// A copy of the settings in their released form.
-    pub settings: config::compat::Replicator,
     /// The Site resource that this process serves, as loaded at startup.
     pub site: SiteDoc,
     refs: Refs,
@@ -123,8 +121,7 @@ impl Replication {
             let identity = identity(&site, &refs).await.context("cannot read the site's certificate");
             (site, identity.map_err(Configuration)?, Source::Folder(Box::new(loaded)))
         };
-        let released = settings.clone().into();
-        Ok(Replication { settings: released, site, refs, source, identity, journal, workers, config: settings })
+        Ok(Replication { site, refs, source, identity, journal, workers, config: settings })
     }
 
     /// Returns the current resources.
@@ -256,7 +253,7 @@ impl Bound {
 
     /// Replicates until `stop` is cancelled, then drains the links. The health probes keep responding until `ended` is
     /// cancelled.
-    pub(crate) async fn run_on(
+    pub(crate) async fn run(
         self,
         store: Arc<dyn Store>,
         metrics: Metrics,
@@ -285,7 +282,7 @@ impl Bound {
             self;
         let Listeners { peers, admin: public, socket: local } = listeners;
         let owns_socket = matches!(local, Listener::Socket(_));
-        let Replication { config: settings, settings: _, site, refs, source, identity, journal, workers } = opened;
+        let Replication { config: settings, site, refs, source, identity, journal, workers } = opened;
         metrics.keep_link_records(settings.compact_metrics, clock.clone());
         metrics.collect(isthmus_telemetry::crashes::CrashMetrics);
         let counters = Arc::new(Counters::default());
@@ -321,16 +318,10 @@ impl Bound {
             tasks.spawn(workers.scope(ended.clone().run_until_cancelled_owned(external.run(store.clone()))));
         }
         let has_separate_store = store_end.is_none() && node.files.is_none() && site.external.is_none();
-        let replicator = isthmus_replicator::create(
-            &site,
-            shared,
-            refs.clone(),
-            identity.clone(),
-            rules.clone(),
-            provisioning.clone(),
-        );
+        let replicator =
+            Replicator::new(&site, shared, refs.clone(), identity.clone(), rules.clone(), provisioning.clone());
         let had_peers = matches!(&source, Source::Kubernetes(watching) if watching.has_seen_peers());
-        let replicator = Arc::new(having_had_peers(replicator.also_showing(other_certificates), had_peers));
+        let replicator = Arc::new(replicator.also_showing(other_certificates).having_had_peers(had_peers));
         let site_sync = SiteSync::new(site.name.clone(), as_written, with_derived, replicator.members.clone());
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(site_sync.run())));
         let sharing = SharedAccounts::serving(accounts.clone(), replicator.members.clone(), replicator.channel.clone());
@@ -345,7 +336,7 @@ impl Bound {
             replicator.store_ended_at(end);
         }
         if let Some(loss) = loss {
-            declare_loss(&replicator, loss);
+            replicator.declare_loss(loss);
         }
         let (served, serving) = (neighbours.clone(), replicator.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(async move { served.serve(serving).await }));
@@ -428,7 +419,7 @@ impl Bound {
             site: site.site_id,
             identity: identity.clone(),
             resolver: resolver(rules, refs),
-            receiver: isthmus_replicator::receiver_of(&replicator),
+            receiver: replicator.receiver(),
             clock: clock.clone(),
             settings: isthmus_peer::server::Settings::default(),
             counters,

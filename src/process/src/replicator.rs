@@ -131,6 +131,6 @@ impl RemoteStore {
         let replication =
             replication.with_accounts(store.clone()).with_provisioning(store.clone()).taking_commands(store.clone());
         let (metrics, clock) = (Metrics::of(site), Arc::new(SystemClock));
-        Box::pin(replication.run_on(store, metrics, clock, &self.tasks, stop, self.closed.clone(), Arc::default()))
+        Box::pin(replication.run(store, metrics, clock, &self.tasks, stop, self.closed.clone(), Arc::default()))
     }
 }

@@ -111,7 +111,7 @@ async fn serve(
 
     // Intake and links stop first, then the store below them. Whatever has not ended by the deadline is reported and
     // cut.
-    replication.run_on(bundled, metrics, clock, &tasks, stop, store_stop.clone(), neighbours).await;
+    replication.run(bundled, metrics, clock, &tasks, stop, store_stop.clone(), neighbours).await;
     store_stop.cancel();
     match tokio::time::timeout(shutdown::DEADLINE, store).await {
         Ok(Ok(Ok(()))) => {

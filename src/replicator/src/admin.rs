@@ -19,11 +19,6 @@ mod restores;
 pub mod sites;
 pub mod suspend;
 pub mod workers;
-/// The former name of [`commands`].
-#[deprecated(note = "use `commands`")]
-pub mod verbs {
-    pub use super::commands::*;
-}
 
 use super::Replicator;
 use crate::inbound::verifications::Scope;

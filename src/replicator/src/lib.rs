@@ -15,7 +15,6 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod admin;
-pub mod compat;
 pub mod drill;
 pub mod inbound;
 pub mod monitoring;
@@ -31,7 +30,7 @@ use inbound::completeness::CompletenessCheck;
 use inbound::lost_data::LostDataFetcher;
 use inbound::read::ReadSources;
 use inbound::read::neighbour::Neighbours;
-use inbound::receive::{SiteReceiver, SiteServices, stale_pieces};
+use inbound::receive::{SiteReceiver, stale_pieces};
 use inbound::verifications::Verifications;
 use isthmus_backend::{Cursor, Destinations, Provisioning, Store};
 use isthmus_journal as journal;
@@ -68,8 +67,8 @@ use state::health::Health;
 use state::readiness::{Phase, Readiness};
 use state::suspensions::SuspensionStore;
 use state::tasks::Tasks;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::identity::Identity;
 use storage_core::with_clones;
@@ -127,10 +126,6 @@ pub struct Replicator {
     copies: Arc<outbound::import::pull::CopyPulls>,
     completeness: CompletenessCheck,
     receive: Arc<SiteReceiver>,
-    /// The released form of `receive`, once a program has asked for it.
-    released_receiver: OnceLock<Arc<compat::receiver::SiteReceiver>>,
-    /// The released form of the store, once a program has asked for it.
-    released_store: OnceLock<Arc<dyn isthmus_backend::compat::Store>>,
     reads: Arc<ReadSources>,
     lost_data: LostDataFetcher,
     consumers: Consumers,
@@ -142,21 +137,9 @@ pub struct Replicator {
     explainer: Explainer,
 }
 
-/// Creates a replicator without starting any task. Without `provisioning`, it cannot create or list buckets.
-pub fn create(
-    doc: &SiteDoc,
-    shared: SiteResources,
-    refs: Refs,
-    listener: Arc<Identity>,
-    rules: Snapshots,
-    provisioning: Option<Arc<dyn Provisioning>>,
-) -> Replicator {
-    Replicator::assemble(doc, shared, refs, listener, rules, provisioning)
-}
-
 impl Replicator {
-    /// Creates the services, each after those that it uses.
-    fn assemble(
+    /// Creates a replicator without starting any task. Without `provisioning`, it cannot create or list buckets.
+    pub fn new(
         doc: &SiteDoc,
         shared: SiteResources,
         refs: Refs,
@@ -167,7 +150,7 @@ impl Replicator {
         let (site, site_id) = (doc.name.clone(), doc.site_id.clone());
         let SiteResources { store, journal, clock, metrics, .. } = shared.clone();
         let (tasks, replan, drills, health): (Tasks, Arc<Notify>, Arc<Drills>, Arc<Health>) = Default::default();
-        let refill = Arc::new(with_clones!(Refill::of(store, journal, clock)));
+        let refill = Arc::new(with_clones!(Refill::new(store, journal, clock)));
         let outages = refill.outages.clone();
         let comparer = with_clones!(Comparer { store, clock, refill });
         let connections =
@@ -226,13 +209,11 @@ impl Replicator {
             drills: drills.clone(),
             refill: refill.clone(),
             outages: outages.clone(),
-            site: Some(SiteServices {
-                channel: channel.clone(),
-                members: members.clone(),
-                figures: received.figures.clone(),
-            }),
-            epochs: Arc::default(),
-            counts: Arc::default(),
+            channel: channel.clone(),
+            members: members.clone(),
+            figures: received.figures.clone(),
+            epochs: Default::default(),
+            counts: Default::default(),
         });
         inbound::receive::ordered::serve(&receive, &channel);
         inbound::receive::history::serve(&receive, received.clone(), &channel);
@@ -301,8 +282,6 @@ impl Replicator {
             migrations,
             drills,
             grants,
-            released_receiver: OnceLock::new(),
-            released_store: OnceLock::new(),
             refill,
             health,
         }
@@ -318,6 +297,22 @@ impl Replicator {
     pub fn also_showing(mut self, others: OtherCertificates) -> Self {
         self.other_certificates = others;
         self
+    }
+
+    /// Records whether the site was connected to another site before this process started.
+    pub fn having_had_peers(mut self, had_peers: bool) -> Self {
+        self.completeness.had_peers = had_peers;
+        self
+    }
+
+    /// Begins a resync at the start, because an operator has said that the site has lost data.
+    pub fn declare_loss(&self, loss: outbound::refill::DeclaredLoss) {
+        self.refill.declare(loss);
+    }
+
+    /// Returns the handler to which the peer listener passes incoming requests.
+    pub fn receiver(&self) -> Arc<dyn isthmus_peer::Receiver> {
+        self.receive.clone()
     }
 
     /// Records the position at which the local change feed ended before this process accepted writes. Data loss is detected
@@ -594,16 +589,6 @@ impl Replicator {
         self.verifications.report(rule)
     }
 
-    /// Returns the request submitted for a job, or `None` if the job is unknown.
-    pub fn job_request(&self, job: &str) -> Option<JobRequest> {
-        self.jobs.request(job)
-    }
-
-    /// Counts the submitted jobs, other than `job`, that are not suspended.
-    pub fn other_jobs(&self, job: &str) -> usize {
-        self.jobs.count_others(job)
-    }
-
     /// Submits or updates a job for the site's replicators. An unchanged request is not written again.
     ///
     /// # Errors
@@ -647,22 +632,6 @@ impl Replicator {
         self.protection.mark_incomplete(&mut snapshot.report.links);
         snapshot
     }
-}
-
-/// Records whether the site was connected to another site before this process started.
-pub fn having_had_peers(mut replicator: Replicator, had_peers: bool) -> Replicator {
-    replicator.completeness.had_peers = had_peers;
-    replicator
-}
-
-/// Begins a resync at the start, because an operator has said that the site has lost data.
-pub fn declare_loss(replicator: &Replicator, loss: outbound::refill::DeclaredLoss) {
-    replicator.refill.declare(loss);
-}
-
-/// Returns the handler to which the peer listener passes a replicator's incoming requests.
-pub fn receiver_of(replicator: &Replicator) -> Arc<dyn isthmus_peer::Receiver> {
-    replicator.receive.clone()
 }
 
 impl Neighbours {

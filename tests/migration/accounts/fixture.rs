@@ -1,9 +1,9 @@
 //! A store in this process, and requests that set up MinIO through its admin API.
 use crate::harness::servers::{Endpoint, until};
 use base64::Engine;
+use isthmus_backend::ObjectOperations;
 use isthmus_backend::bundled::network::NetworkStore;
 use isthmus_backend::bundled::network::line::Target;
-use isthmus_backend::compat::Store;
 use isthmus_backend::migration::Finding;
 use isthmus_backend::s3::rest::{Request, Rest};
 use isthmus_support::certificate;

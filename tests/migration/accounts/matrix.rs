@@ -147,7 +147,7 @@ async fn a_translated_policy_allows_the_same_requests_as_at_minio() {
     fill(stores).await;
     let (of_bucket, of_users): (Vec<_>, Vec<_>) = cases().into_iter().partition(|(_, case)| case.is_of_bucket());
     add_accounts(&old, accounts_of(&of_users)).await;
-    isthmus_backend::compat::import_accounts(&old, None, &local.remote).await.unwrap();
+    isthmus_backend::migration::accounts::import(&old, None, &local.remote).await.unwrap();
 
     let mut wrong = Vec::new();
     for (name, case) in &of_users {
@@ -155,7 +155,7 @@ async fn a_translated_policy_allows_the_same_requests_as_at_minio() {
     }
     for (name, case) in &of_bucket {
         ok(&old, "PUT /data?policy=", case.policy().to_string()).await;
-        isthmus_backend::compat::apply_settings(
+        isthmus_backend::migration::settings::apply(
             &isthmus_backend::migration::settings::read(&old, "data").await.unwrap(),
             &local.remote,
         )

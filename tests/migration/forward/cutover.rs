@@ -4,7 +4,7 @@ use crate::harness::servers::{isthmus, until};
 use bytes::Bytes;
 use futures::StreamExt;
 use isthmus_backend::Error;
-use isthmus_backend::compat::Store;
+use isthmus_backend::{ObjectOperations, Store};
 use std::time::Duration;
 use storage_core::percent::encode_component;
 use storage_object::migration::{HOLD_MILLIS_MAX, MigrationPhase, MigrationRequest, MigrationStatus};

@@ -2,7 +2,7 @@
 use super::{Rig, text_of};
 use crate::harness::servers::{Endpoint, Fault};
 use isthmus_backend::Error;
-use isthmus_backend::compat::Store;
+use isthmus_backend::ObjectOperations;
 use storage_object::migration::MigrationRequest;
 
 #[tokio::test]

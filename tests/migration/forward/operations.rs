@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use isthmus_backend::compat::Store;
+use isthmus_backend::ObjectOperations;
 use std::time::Duration;
 
 #[tokio::test]

@@ -2,8 +2,8 @@
 //! responds. Versions are generated on demand, so a million of them need no memory.
 use async_trait::async_trait;
 use futures::StreamExt;
-use isthmus_backend::compat::Store;
-use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
+use isthmus_backend::fixture::MinimalStore;
+use isthmus_backend::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Store, Stretch};
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::Difference;
 use isthmus_link::{Reason, Why};
@@ -11,8 +11,8 @@ use isthmus_peer::client::{PeerClient, Target};
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
 use isthmus_peer::{Ack, Incoming, Receiver};
-use isthmus_replicator::compat::compare::{Sides, answer};
-use isthmus_replicator::outbound::compare::reconcile;
+use isthmus_replicator::outbound::compare::answer::answer;
+use isthmus_replicator::outbound::compare::reconcile::{self, Sides};
 use isthmus_replicator::outbound::send::far_end::FarEnd;
 use isthmus_rule::{Grant, PeerDoc};
 use isthmus_support::certificate;
@@ -65,7 +65,7 @@ pub fn version(number: u64, origin: &str) -> Version {
 }
 
 #[async_trait]
-impl Store for Numbered {
+impl MinimalStore for Numbered {
     async fn stretch(&self, _: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Stretch, Error> {
         // To read the rest of one key, the caller passes the whole key as the prefix.
         let first = after.map_or_else(|| number(prefix), |after| number(after) + 1);

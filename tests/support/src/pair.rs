@@ -2,13 +2,13 @@
 //! drives, certificates, resources and replicators.
 use bytes::Bytes;
 use futures::StreamExt;
-use isthmus_backend::compat::Store;
+use isthmus_backend::Store;
 use isthmus_journal::Journal;
 use isthmus_peer::Receiver;
 use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::stores::SiteResources;
 use isthmus_replicator::outbound::compare::proof::Pace;
+use isthmus_replicator::outbound::resources::SiteResources;
 use isthmus_replicator::outbound::send::claim::{Claims, Terms};
 use isthmus_report::LinkVerify;
 use isthmus_report::job::JobRequest;
@@ -147,7 +147,7 @@ impl Folder {
     ) -> Arc<Replicator> {
         let own = rules.borrow().rules.sites[site].clone();
         let identity = Identity::load(self.files(site)).await.unwrap();
-        Arc::new(Replicator::new(&own, shared, Refs::new(self.0.path()), Arc::new(identity), rules))
+        Arc::new(Replicator::new(&own, shared, Refs::new(self.0.path()), Arc::new(identity), rules.into(), None))
     }
 
     /// Site `ams` listens, to `fra` alone.

@@ -41,7 +41,7 @@ fn only_the_admin_handlers_know_the_replicator() {
     let names_it =
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));
     let mut sources = sources(DIRECTORY);
-    sources.retain(|file, _| file[0] != "lib" && file[0] != "compat");
+    sources.retain(|file, _| file[0] != "lib");
     let methods = sources.remove(&vec!["admin".to_owned(), "methods".to_owned()]).unwrap();
     // A method without a body is forwarded by `#[delegate]`.
     let written = methods.split(" fn ").skip(1).filter(|method| !method.lines().next().unwrap().ends_with(';'));

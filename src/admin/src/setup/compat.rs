@@ -5,7 +5,7 @@ use super::replication::Consents;
 use super::users::UserState;
 use super::{Documents, LocalSite, requests};
 use async_trait::async_trait;
-use isthmus_backend::compat::{Administration, Provisioning, Store, adopt, adopt_administration, adopt_provisioning};
+use isthmus_backend::{Administration, Provisioning, Store};
 use isthmus_peer::visit::{Reception, Visitor};
 use isthmus_report::SiteReport;
 use isthmus_rule::{compat::snapshot::Snapshot, refs::Refs};
@@ -69,9 +69,9 @@ fn convert<'a>(it: impl Deref<Target = Joining> + Clone + Send + Sync + 'a) -> L
         rules: it.rules.clone().into(),
         refs: it.refs.clone(),
         identity: it.identity.clone(),
-        store: adopt(it.store.clone()),
-        user_state: UserState::with_lock(it.accounts.clone().map(adopt_administration), comparing),
-        provisioning: it.provisioning.clone().map(adopt_provisioning),
+        store: it.store.clone(),
+        user_state: UserState::with_lock(it.accounts.clone(), comparing),
+        provisioning: it.provisioning.clone(),
         clock: it.clock.clone(),
         turn: Lock::Released(Box::new(it.clone()), |it| &it.turn),
         report: Box::new(move || (it.report)()),

@@ -21,8 +21,6 @@ mod failover;
 pub mod line;
 mod readers;
 
-pub use failover::send_command;
-
 use crate::audit::{OfferedEntry, log};
 use crate::external::ExternalStore;
 use crate::{Applied, Body, Client, DrillReply, DrillRequest, Error, ObjectOperations, Pieces, Readers, Store};

@@ -2,7 +2,7 @@
 //!
 //! With a shared journal, the leader holds a lease, and the others pass their calls to it as notes of a catalog. A call names
 //! its leader's term, so no other executes it. A new leader starts from the journal, like a restarted store.
-use super::{CALLS_CATALOG, ExternalStore, Observer, problem::journal_failed, roles::InJournal, write::sharing};
+use super::{CALLS_CATALOG, ExternalStore, problem::journal_failed, roles::InJournal, write::sharing};
 use crate::Error;
 use futures::{FutureExt, StreamExt, future, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -177,7 +177,7 @@ async fn lead(store: &ExternalStore, roles: Arc<FailoverRoles>, calls: i64, term
 async fn reply(store: &ExternalStore, roles: &FailoverRoles, calls: i64, name: String, call: Option<Call>) {
     if let Some(call) = call {
         let reply = match execute(store, roles, call).await {
-            Ok(value) => Reply::Done { value, listed_millis: Observer(store).buckets_listed_at() },
+            Ok(value) => Reply::Done { value, listed_millis: store.buckets_listed_at() },
             Err(Error::Conflict(why)) => Reply::Refused(why),
             Err(Error::Unavailable(why)) => Reply::Failed(why),
             Err(error) => Reply::Failed(error.to_string()),

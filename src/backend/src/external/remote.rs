@@ -9,7 +9,6 @@ use super::row::NULL;
 use super::xml::Element;
 use crate::s3::cloud::Cloud;
 use crate::s3::content::rehydration_advice;
-use crate::s3::is_about_credentials;
 use crate::s3::rest::{Request, Response, Rest};
 use crate::s3::vendor::Vendor;
 use crate::{Error, s3};
@@ -102,7 +101,7 @@ impl Remote {
         let pauses = ExponentialBuilder::default().with_min_delay(Duration::from_millis(50)).with_max_times(4);
         let result = Box::pin(attempt.retry(pauses.with_jitter()).when(is_transient)).await;
         let failure = result.as_ref().err().filter(|error| {
-            matches!(error, s3::Error::Unreachable(_) | s3::Error::Silent(_)) || is_about_credentials(error)
+            matches!(error, s3::Error::Unreachable(_) | s3::Error::Silent(_)) || error.is_about_credentials()
         });
         *self.server.failure.lock() = failure.map(ToString::to_string);
         result

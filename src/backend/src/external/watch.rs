@@ -9,7 +9,7 @@ use super::prefixes::Prefixes;
 use super::problem::{Cause, Problem, is_busy};
 use super::scan::{self, SCANNER};
 use super::schedule::{self, Feed};
-use super::{Depth, ExternalStore, Observer};
+use super::{Depth, ExternalStore};
 use crate::Error;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -117,8 +117,7 @@ pub async fn probe(store: &ExternalStore) {
         let since = Instant::now();
         sleep(TICK).await;
         let bucket = bucket.unwrap_or_default();
-        while store.unreachable().is_none() && since.elapsed() < Observer(store).probe_interval(&bucket, PROBE_INTERVAL)
-        {
+        while store.unreachable().is_none() && since.elapsed() < store.probe_interval(&bucket, PROBE_INTERVAL) {
             sleep(TICK).await;
         }
     }
@@ -260,7 +259,7 @@ impl Watched {
         let mut tried = (Instant::now(), Vec::<String>::new());
         loop {
             sleep(TICK * store.events.slowdown()).await;
-            let keys: Vec<String> = Observer(store).failed_keys(&self.bucket).into_keys().collect();
+            let keys: Vec<String> = store.failed_keys(&self.bucket).into_keys().collect();
             if keys != tried.1 {
                 failing_since = Instant::now();
             }

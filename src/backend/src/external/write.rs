@@ -72,9 +72,7 @@ async fn apply(store: &ExternalStore, bucket: &str, version: Version, body: Opti
 
 async fn can_store(store: &ExternalStore, bucket: &str, key: &str) -> Result<bool, Error> {
     let target = store.writer.targets.get(store, bucket).await?;
-    crate::s3::probe::can_store(&target, key, "", store.clock().now_millis())
-        .await
-        .map_err(|error| failed(bucket, error))
+    target.can_store(key, "", store.clock().now_millis()).await.map_err(|error| failed(bucket, error))
 }
 
 /// Tests a bucket again by writing and deleting a reserved key, which also causes events.

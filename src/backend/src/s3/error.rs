@@ -47,6 +47,11 @@ impl Error {
     pub(crate) fn is_refused_with(&self, status: u16) -> bool {
         matches!(self, Error::Refused(response) if response.starts_with(&format!("HTTP {status}")))
     }
+
+    /// Whether the credentials are missing, invalid or expired.
+    pub fn is_about_credentials(&self) -> bool {
+        UnfitCause::of(self).is_some_and(UnfitCause::is_about_credentials)
+    }
 }
 
 storage_core::word_enum! {
@@ -88,11 +93,6 @@ impl UnfitCause {
     fn is_about_credentials(self) -> bool {
         matches!(self, Self::CredentialsMissing | Self::CredentialsInvalid | Self::CredentialsExpired)
     }
-}
-
-/// Whether the credentials are missing, invalid or expired.
-pub fn is_about_credentials(error: &Error) -> bool {
-    UnfitCause::of(error).is_some_and(UnfitCause::is_about_credentials)
 }
 
 /// Converts an error of the SDK.
@@ -253,6 +253,6 @@ mod tests {
     fn missing_credentials_are_recognized_in_the_message_of_the_sdk() {
         assert!(is_about_credential_providers("dispatch failure: other: the credential provider was not enabled"));
         assert!(!is_about_credential_providers("dispatch failure: io error: Connection refused"));
-        assert!(is_about_credentials(&credentials_missing("no provider")));
+        assert!(credentials_missing("no provider").is_about_credentials());
     }
 }

@@ -164,17 +164,17 @@ impl Target {
         let request = request.customize().with(extra);
         self.limited(async { request.send().await.map_err(of) }).await
     }
-}
 
-/// Lists one page of the keys that have `prefix` and come after `after`. The flag says whether more keys may follow.
-///
-/// # Errors
-/// Any [`Error`]. A failed listing is never reported as an empty one.
-pub async fn keys_after(target: &Target, prefix: &str, after: &str) -> Result<(Vec<String>, bool), Error> {
-    // MinIO refuses a marker outside the prefix.
-    let key = if after.starts_with(prefix) { after.to_owned() } else { String::new() };
-    let (page, next) = target.page(prefix, &Marker { key, store_id: String::new() }).await?;
-    Ok((page.into_iter().map(|entry| entry.key).collect(), next.is_some()))
+    /// Lists one page of the keys that have `prefix` and come after `after`. The flag says whether more keys may follow.
+    ///
+    /// # Errors
+    /// Any [`Error`]. A failed listing is never reported as an empty one.
+    pub async fn keys_after(&self, prefix: &str, after: &str) -> Result<(Vec<String>, bool), Error> {
+        // MinIO refuses a marker outside the prefix.
+        let key = if after.starts_with(prefix) { after.to_owned() } else { String::new() };
+        let (page, next) = self.page(prefix, &Marker { key, store_id: String::new() }).await?;
+        Ok((page.into_iter().map(|entry| entry.key).collect(), next.is_some()))
+    }
 }
 
 /// Whether an error means that the requested version is a delete marker. S3 answers with 405 and no error code.

@@ -381,22 +381,23 @@ impl Target {
         );
         UnfitCause::AccessDenied.error(message)
     }
-}
 
-/// Whether the target can store a key. Any request for another key could change a different object. The first unusual
-/// key causes a probe below `prefix`.
-pub async fn can_store(target: &Target, key: &str, prefix: &str, now_millis: u64) -> Result<bool, Error> {
-    if let Some(cloud) = target.cloud {
-        return Ok(cloud.can_store(key));
+    /// Whether the target can store a key. Any request for another key could change a different object. The first unusual
+    /// key causes a probe below `prefix`.
+    pub async fn can_store(&self, key: &str, prefix: &str, now_millis: u64) -> Result<bool, Error> {
+        if let Some(cloud) = self.cloud {
+            return Ok(cloud.can_store(key));
+        }
+        if key::is_portable(key) {
+            return Ok(true);
+        }
+        if self.dialect.has_folders() || self.rest.vendor() == Some(Vendor::Minio) {
+            return Ok(false);
+        }
+        let canary =
+            Canary { prefix: prefix.into(), id: VersionId::from_uuid(storage_drive::entropy::id()), now_millis };
+        self.keeps_all_keys.get_or_try_init(|| Box::pin(self.try_unusual_key(&canary))).await.copied()
     }
-    if key::is_portable(key) {
-        return Ok(true);
-    }
-    if target.dialect.has_folders() || target.rest.vendor() == Some(Vendor::Minio) {
-        return Ok(false);
-    }
-    let canary = Canary { prefix: prefix.into(), id: VersionId::from_uuid(storage_drive::entropy::id()), now_millis };
-    target.keeps_all_keys.get_or_try_init(|| Box::pin(target.try_unusual_key(&canary))).await.copied()
 }
 
 fn versioning_denied_error(bucket: &str, said: &str) -> Error {

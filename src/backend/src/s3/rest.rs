@@ -156,11 +156,11 @@ impl Rest {
         *cached = Some((credentials.clone(), until));
         Ok(credentials)
     }
-}
 
-/// Returns what has been measured about the network path to the client's endpoint.
-pub fn distance_of(rest: &Rest) -> &Distance {
-    &rest.0.http.distance
+    /// Returns what has been measured about the network path to the client's endpoint.
+    pub fn distance(&self) -> &Distance {
+        &self.0.http.distance
+    }
 }
 
 fn now() -> SystemTime {

@@ -5,7 +5,7 @@ use super::encryption::METHOD;
 use super::error::of;
 use super::identity::Identity;
 use super::patience::PIECE_BYTES;
-use super::{Error, Target, WithExtra, azure, record, refusal, streams_bodies};
+use super::{Error, Target, WithExtra, azure, record, refusal};
 use crate::external::xml::Element;
 use aws_sdk_s3::error::SdkError;
 use aws_sdk_s3::primitives::{ByteStream, DateTime, SdkBody};
@@ -131,7 +131,7 @@ impl BodyReader {
 
 impl Target {
     pub(super) fn saves_memory(&self, size_bytes: u64) -> bool {
-        size_bytes > HASHED_BYTES_MAX && streams_bodies(self)
+        size_bytes > HASHED_BYTES_MAX && self.streams_bodies()
     }
 
     /// Handles the error of an upload with an unsigned body. A bucket policy can require signed bodies, so a refusal becomes a

@@ -1,6 +1,5 @@
-//! Adapts [`MemoryStore`] to the released [`Store`] trait, so that the simulator's store runs the same conformance suite as the
-//! real ones.
-use crate::compat::Store;
+//! Adapts [`MemoryStore`] to the store's interface, so that the simulator's store runs the same conformance suite as the real ones.
+use crate::fixture::MinimalStore;
 use crate::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -41,7 +40,7 @@ impl StoreTwin {
 }
 
 #[async_trait]
-impl Store for StoreTwin {
+impl MinimalStore for StoreTwin {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         drop(self.contents(name)?);
         Ok(BucketInfo { id: "0".repeat(32), name: name.into(), versioned: true, ..BucketInfo::default() })

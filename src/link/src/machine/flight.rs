@@ -39,7 +39,7 @@ impl Flight {
 
 impl Machine {
     /// Returns bytes to the bandwidth limit, because the peer took them from its own data.
-    pub(crate) fn refund(&mut self, bytes: u64) {
+    pub(super) fn refund(&mut self, bytes: u64) {
         if let Some(rate) = self.settings.bandwidth {
             self.pacer.refund(bytes, rate);
         }

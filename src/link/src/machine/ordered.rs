@@ -12,7 +12,6 @@ use crate::sequence::{Entry, Stage};
 use crate::{Action, Change, Failure, Machine, Millis, Outcome, PushId, Reason, RetryRequest, RowState};
 use crate::{SkipCause, Why};
 use storage_core::feed::Cursor;
-use storage_object::publication::Poll;
 
 /// The most unanswered polls in one run. A poll starts beside an unanswered one only to report a slot that stays empty.
 const POLLS_MAX: usize = 4;
@@ -84,7 +83,7 @@ impl Machine {
 
     /// Whether commit order was broken since the last call. The replica is then inconsistent until it has all changes
     /// made so far.
-    pub(crate) fn take_disturbance(&mut self) -> bool {
+    pub(super) fn take_disturbance(&mut self) -> bool {
         // The end of a disorder counts too: its last version was sent in its present state, which may be ahead of the order.
         let has_disorder = self.disorder().is_some();
         let has_begun_or_ended = std::mem::replace(&mut self.ordering.had_disorder, has_disorder) != has_disorder;
@@ -111,7 +110,7 @@ impl Machine {
     }
 
     /// Records whether the peer stages changes or applies them at once. A run cannot change its mode, so a new mode ends it.
-    pub(crate) fn set_peer_mode(&mut self, mode: Mode) {
+    pub(super) fn set_peer_mode(&mut self, mode: Mode) {
         // A peer that was rolled back after a crash shows half a batch, until that is sent again.
         let was_rolled_back = self.ordering.peer_mode == Some(Mode::Staged) && mode == Mode::Serial;
         self.ordering.was_disturbed |= was_rolled_back;
@@ -220,20 +219,12 @@ impl Machine {
         self.sequence.forget_failures(&id);
     }
 
+    /// Ends a push for which the peer had no room. It does not count as an attempt.
     pub(super) fn on_staging_full(&mut self, now: Millis, id: PushId, why: Why) {
         // A change that was skipped on its way has a retry row now, and fails like any other.
-        if self.number_of(id).is_none() {
-            return self.on_failed(now, id, Failure::Retryable(why));
-        }
-        self.defer(id);
-    }
-
-    /// Ends a push for which the peer had no room. It does not count as an attempt.
-    pub(crate) fn defer(&mut self, id: PushId) {
-        if let Some(number) = self.number_of(id) {
-            self.land(id);
-            self.sequence.defer(number);
-        }
+        let Some(number) = self.number_of(id) else { return self.on_failed(now, id, Failure::Retryable(why)) };
+        self.land(id);
+        self.sequence.defer(number);
     }
 
     /// Schedules another attempt with the same state of the version, because its present state belongs to a later change.
@@ -262,26 +253,19 @@ impl Machine {
 
     /// Keeps a poll open for as long as the run has unpublished changes.
     pub(super) fn start_poll(&mut self, out: &mut Vec<Action>) {
-        if self.sequence.open_polls >= POLLS_MAX {
+        // Beside an unanswered poll, another one is useful only if it reports new empty slots.
+        let would_repeat = self.sequence.open_polls > 0 && !self.sequence.has_omissions;
+        if self.sequence.mode() == Mode::Serial || would_repeat || self.sequence.open_polls >= POLLS_MAX {
             return;
         }
-        if let Some(poll) = self.next_poll(self.sequence.open_polls > 0) {
+
+        if let Some(poll) = self.sequence.poll() {
             self.sequence.open_polls += 1;
             out.push(Action::Poll(poll));
         }
     }
 
-    /// Returns the next poll that asks the peer what it has published. While another poll is unanswered, returns one
-    /// only if there are new empty slots to report.
-    pub(crate) fn next_poll(&mut self, is_polling: bool) -> Option<Poll> {
-        let would_repeat = is_polling && !self.sequence.has_omissions;
-        if self.sequence.mode() == Mode::Serial || would_repeat {
-            return None;
-        }
-        self.sequence.poll()
-    }
-
-    pub(crate) fn on_polled(&mut self, run: u64, answer: PollAnswer) {
+    pub(super) fn on_polled(&mut self, run: u64, answer: PollAnswer) {
         // The peer reports a partly published batch only once, so the report counts even in the answer to an earlier run.
         self.ordering.was_disturbed |= answer.problem == Some(PollProblem::BatchTorn);
 
@@ -317,7 +301,7 @@ impl Machine {
     }
 
     /// Lets later changes overtake those that an operator has selected, and returns their number.
-    pub(crate) fn skip_selected(&mut self, now: Millis, which: &RetryRequest) -> usize {
+    pub(super) fn skip_selected(&mut self, now: Millis, which: &RetryRequest) -> usize {
         let selected = self.sequence.entries().filter(|(number, entry)| self.is_selected(which, *number, entry));
         let numbers = selected.map(|(number, _)| number).collect();
         self.skip_all(now, numbers, SkipCause::Operator)

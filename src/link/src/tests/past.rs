@@ -256,7 +256,7 @@ fn the_committed_floor_follows_a_backfill_only_as_far_as_live_replication() {
         settle(link, out)
     };
     let floor =
-        |saved: Option<Checkpoint>| Some(Position::resume(&positions_to_commit(&saved?)?.1, logs()).unwrap().place(0));
+        |saved: Option<Checkpoint>| Some(Position::resume(&saved?.positions_to_commit()?.1, logs()).unwrap().place(0));
 
     let mut link = up(Settings { prefix: "key-1".into(), ..settings() });
     let live = Event::Changed { changes: vec![change(11, "here")], cursor: at(20), cuts: Vec::new() };

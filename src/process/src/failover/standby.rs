@@ -6,7 +6,7 @@ use axum::http::{Method, StatusCode, Uri, header};
 use axum::routing::get;
 use axum::{Json, Router};
 use isthmus_admin::api::{self as admin_api, ApiError};
-use isthmus_backend::bundled::network::{NetworkStore, send_command};
+use isthmus_backend::bundled::network::NetworkStore;
 use isthmus_backend::{ObjectOperations, Store};
 use isthmus_report::StoreReport;
 use isthmus_telemetry::metrics::CONTENT_TYPE;
@@ -24,7 +24,7 @@ fn unavailable(why: impl ToString) -> Refusal {
 
 /// Whether some replicator takes the store's commands.
 pub(super) async fn is_served(store: &NetworkStore) -> bool {
-    send_command(store, "GET", "/livez", "").await.is_ok()
+    store.send_command("GET", "/livez", "").await.is_ok()
 }
 
 /// Serves until `stop` is cancelled. `active` has the peer listener of the active replicator.
@@ -89,7 +89,7 @@ async fn command(
     uri: Uri,
     body: String,
 ) -> Result<String, Refusal> {
-    let (status, body) = send_command(&store, method.as_str(), &uri.to_string(), &body).await.map_err(unavailable)?;
+    let (status, body) = store.send_command(method.as_str(), &uri.to_string(), &body).await.map_err(unavailable)?;
     match StatusCode::from_u16(status).map_err(unavailable)? {
         StatusCode::OK => Ok(body),
         status => Err((status, serde_json::from_str::<ApiError>(&body).map_or(body, |error| error.message))),

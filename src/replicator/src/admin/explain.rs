@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, bail};
 use isthmus_backend::Error;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::project::Projection;
-use isthmus_link::reconcile::{Core, Item, KeyRange, RangeQuestion, is_deleted, is_deleted_in};
+use isthmus_link::reconcile::{Core, Item, KeyRange, RangeQuestion};
 use isthmus_link::{Reason, RowState, VersionStatus, why_not};
 use isthmus_peer::client::Connection;
 use isthmus_peer::frame::reconcile::{Answer, Question};
@@ -203,7 +203,7 @@ fn state_of_deleted(
         Err(reason) => return Some((VersionState::Unknown, reason.to_string())),
     };
     match items.binary_search_by_key(&id, |item| item.version_id) {
-        Ok(index) if is_deleted(&items[index]) => None,
+        Ok(index) if items[index].is_deleted() => None,
         Ok(_) => Some((VersionState::NotInScope, "the peer keeps the version".into())),
         Err(_) if is_own => None,
         Err(_) => Some((VersionState::Unknown, "the peer has not deleted the version, if it has it".into())),
@@ -229,12 +229,12 @@ fn state(
     let is_too_old = ours.is_some() && !is_sent;
     let is_there = |theirs: &Item| match &ours {
         Some(ours) => ours.is_within(theirs),
-        None if version.purged().is_some() => is_deleted(theirs),
+        None if version.purged().is_some() => theirs.is_deleted(),
         None => theirs.hash.is_none() && matches!(theirs.core(), Core::State(_)),
     };
     let peer_item = match at_peer {
         Ok(items) => {
-            if ours.as_ref().is_some_and(|ours| is_deleted_in(ours, items))
+            if ours.as_ref().is_some_and(|ours| ours.is_deleted_in(items))
                 && !planted::has(Planted::DeletedAtPeerIsThere)
             {
                 let state = if is_sent { VersionState::DeletedAtPeer } else { VersionState::NotInScope };

@@ -11,7 +11,6 @@ use isthmus_report::{ConsumerReport, LinkReport};
 use std::path::PathBuf;
 use std::sync::Arc;
 use storage_model::version::VersionId;
-use tokio_util::sync::CancellationToken;
 
 #[isthmus_macros::delegate(Ok(self.commands.METHOD(ARGS).await?))]
 impl Replicator {
@@ -113,20 +112,6 @@ impl Replicator {
     /// Lists the reports of the drills that this site ran, newest first.
     pub async fn drill_reports(&self) -> Vec<Report> {
         self.drill_runner.reports().await
-    }
-
-    /// The token that aborts this drill, if this process is running it.
-    pub fn drill_stop(&self, id: &str) -> Option<CancellationToken> {
-        self.drill_runner.abort_token(id)
-    }
-
-    /// Aborts the running drill. If none is running, cleans up a drill that an earlier process left behind, both at this site
-    /// and at the drill's peer.
-    ///
-    /// # Errors
-    /// [`Refused`]: there is no drill to end, or removing it failed.
-    pub async fn abort_drill(self: &Arc<Self>) -> Result<String, Refused> {
-        Ok(self.drill_runner.abort().await?)
     }
 }
 

@@ -81,21 +81,14 @@ pub(crate) struct SiteReceiver {
     pub refill: Arc<Refill>,
     /// The forced failovers, which decide about the late writes of a lost site.
     pub outages: Arc<Outages>,
-    /// `None` in a receiver that a program has built without a replicator.
-    pub site: Option<SiteServices>,
-    pub epochs: Arc<Epochs>,
-    pub counts: Arc<Counts>,
-}
-
-/// What the receiver needs for site replication and ordered links.
-#[derive(Clone)]
-pub(crate) struct SiteServices {
     /// Handles the requests that concern no single bucket. Each of its handlers checks the peer's permissions itself.
     pub channel: Arc<SiteChannel>,
     /// Knows which grants come from a SiteReplication.
     pub members: Arc<Members>,
     /// Records up to when each received bucket is consistent. A change that arrives out of commit order withdraws that claim.
     pub figures: Arc<Figures>,
+    pub epochs: Epochs,
+    pub counts: Counts,
 }
 
 /// For each incoming link: the highest epoch (ownership counter) seen, and the time in Unix milliseconds when the journal
@@ -121,7 +114,7 @@ impl Receiver for SiteReceiver {
         self.receive_traced(incoming, Some(slot)).await
     }
     fn publishes(&self) -> bool {
-        self.takes_pieces() && self.site.is_some()
+        self.takes_pieces()
     }
     fn capabilities(&self) -> &'static [Capability] {
         self.store.capabilities()
@@ -183,13 +176,10 @@ impl Receiver for SiteReceiver {
 
     async fn call(&self, site: &str, peer: &str, request: Fields) -> Fields {
         let is_suspended = self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend);
-        channel::response(match &self.site {
-            _ if is_suspended => Err(CallError::Unavailable(Refusal::Suspended.to_string())),
-            Some(SiteServices { channel, .. }) => {
-                channel.handle(Caller { site: site.into(), peer: peer.into() }, request).await
-            }
-            None => Err(CallError::TooOld),
-        })
+        if is_suspended {
+            return channel::response(Err(CallError::Unavailable(Refusal::Suspended.to_string())));
+        }
+        channel::response(self.channel.handle(Caller { site: site.into(), peer: peer.into() }, request).await)
     }
 
     async fn drill(&self, _site: &str, peer: &str, ask: DrillAsk) -> Answer {
@@ -198,10 +188,6 @@ impl Receiver for SiteReceiver {
 }
 
 impl SiteReceiver {
-    fn members(&self) -> Option<&Members> {
-        self.site.as_ref().map(|site| &*site.members)
-    }
-
     /// Calls `read` with the current resources and their index.
     fn read<T>(&self, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
         self.grants.read(&self.rules, read)

@@ -1,6 +1,6 @@
 //! Keeps a site's external store in step with its resources: the endpoint, the credentials and the buckets to watch.
 use crate::outbound::import;
-use isthmus_backend::external::{ENTRIES_CATALOG, ExternalStore, Observer, Settings, retain_catalogs};
+use isthmus_backend::external::{ENTRIES_CATALOG, ExternalStore, Settings, retain_catalogs};
 use isthmus_backend::{ProvisionRequest, Provisioning, Store};
 use isthmus_drill::is_canary;
 use isthmus_journal::Journal;
@@ -80,7 +80,7 @@ impl ExternalSite {
                 stable_since = Instant::now();
             }
             if buckets != watched {
-                Observer(store).watch_prefixes(buckets.iter().cloned());
+                store.watch_prefixes(buckets.iter().cloned());
                 watched = buckets;
             }
             let doc = doc.unwrap_or_else(|| self.applied.clone());

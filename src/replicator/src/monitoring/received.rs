@@ -17,7 +17,6 @@ use crate::state::tasks::Tasks;
 use catch_up::{Gap, Offer, Source};
 use contact::{Answer, Contact, Heard};
 use figures::Figures;
-use isthmus_backend::external::Observer;
 use isthmus_backend::{ProvisionRequest, Store};
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, SiteChannel};
@@ -290,7 +289,7 @@ impl Receipts {
             let is_current = stays || !(is_awaiting || catch_up::keeps_waiting(&sources, false));
             self.is_current.store(is_current, Ordering::Relaxed);
             // Outside a failover group, nothing says that a balancer sends clients here.
-            let serves = is_current && !self.is_sick() && Observer(store).is_active_member().await?;
+            let serves = is_current && !self.is_sick() && store.is_active_member().await?;
             return Ok(if serves { Offer::Serves } else { Offer::Refuses });
         }
         let Some(Serving { verdict: found, mut reads, writes, is_standby, owing, torn_buckets, .. }) =

@@ -1,6 +1,6 @@
 //! Reports on the external buckets that this site reads: those of its own store, and the sources of its imports.
 use crate::outbound::links::Links;
-use isthmus_backend::external::{BucketState, ExternalStore, Freshness, Observer, Problem};
+use isthmus_backend::external::{BucketState, ExternalStore, Freshness, Problem};
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
 use isthmus_report::scan::qualify_link;
@@ -71,7 +71,7 @@ pub(crate) fn qualify(store: &dyn Store, links: &Links, measured: Vec<LinkReport
 }
 
 fn unreadable_keys(store: &ExternalStore, bucket: &str) -> Option<ConditionReport> {
-    let failed = Observer(store).failed_keys(bucket);
+    let failed = store.failed_keys(bucket);
     let Problem { reason, message } = failed.values().next()?;
     // The status is shown to users who may not list the bucket.
     let keys = isthmus_support::words::count(failed.len(), "key");

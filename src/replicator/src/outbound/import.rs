@@ -20,7 +20,6 @@ use super::resources::SiteResources;
 use super::send::import::Importer;
 use super::send::link_watch::LinkWatch;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use isthmus_backend::external::Observer;
 use isthmus_backend::external::hidden::Suspects;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Cursor};
@@ -214,7 +213,7 @@ impl Import {
     /// Returns the keys at the source that may keep other keys out of its listings, as the key `a` hides `a/b` in MinIO.
     pub(crate) fn suspects(&self) -> Suspects {
         let external = self.importer.remote.current();
-        external.map(|external| Observer(&external).suspects(&self.importer.source_bucket)).unwrap_or_default()
+        external.map(|external| external.suspects(&self.importer.source_bucket)).unwrap_or_default()
     }
 
     /// Waits for this process's writes to the local bucket, and holds back new ones until the result is dropped.

@@ -441,14 +441,14 @@ impl Links {
         let buckets = BucketWatcher { show: show_conditions, refill: self.refill.clone() };
         let checks = state.bucket_checks.entry(name.peer.clone()).or_default().clone();
         let schedule = Schedule::new(self.activity.clone(), checks, &view.rule.bucket, &view.destination.bucket);
-        self.tasks.spawn_until(side_tasks.clone(), buckets.run_on(comparison.clone(), schedule));
+        self.tasks.spawn_until(side_tasks.clone(), buckets.run(comparison.clone(), schedule));
         let (pace, metrics) = (self.shared.pace, self.shared.metrics.clone());
         let pace = if matches!(view.peer, FarDoc::S3(_)) { pace.paid_by_request() } else { pace };
         let prover = Proof { labels: owner::labels(&view), pace, metrics, show: show_proof };
         // The periodic comparison of an import is the scan of its source.
         if importer.is_none() {
             let journal = Some(self.shared.journal.clone());
-            self.tasks.spawn_until(side_tasks.clone(), prover.run_in_turns(comparison, self.turns.clone(), journal));
+            self.tasks.spawn_until(side_tasks.clone(), prover.run(comparison, self.turns.clone(), journal));
         }
         let bucket = if importer.is_some() { BucketWatch::polling() } else { self.activity.watch(&view.rule.bucket) };
         let owner = Owner {
@@ -485,7 +485,7 @@ impl Links {
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
             Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: report_error, unfit };
-        self.tasks.spawn_until(stop, gate_task.check_forever(self.options.subscribe()));
+        self.tasks.spawn_until(stop, gate_task.run(self.options.subscribe()));
         Gateway { far_end, failure, gate, conditions }
     }
 }

@@ -130,7 +130,8 @@ pub fn has_open_loss(states: &[(String, String)]) -> bool {
 
 impl Refill {
     /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
-    pub(crate) fn of(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
+    /// Creates an empty tracker. [`Refill::learn`] loads the state from the journal.
+    pub(crate) fn new(store: Arc<dyn Store>, journal: Arc<dyn Journal>, clock: Arc<dyn Clock>) -> Self {
         let (memory, judging, is_started, last_loss) = Default::default();
         Refill {
             observations: Arc::default(),

@@ -5,7 +5,7 @@
 //! (`link/handover.rs`), in whichever process that is. Adding a backlog twice only repeats work.
 use isthmus_journal::{Error, Journal, LinkId};
 use isthmus_link::handover::Unfinished;
-use isthmus_link::{Checkpoint, Scope, scopes_meet};
+use isthmus_link::{Checkpoint, Scope};
 use isthmus_rule::RuleSet;
 use isthmus_rule::plan::{self, LinkName, LinkView};
 use serde::{Deserialize, Serialize};
@@ -34,9 +34,7 @@ impl Handover {
 
     /// Whether this link has to send the backlog.
     pub fn is_for(&self, view: &LinkView) -> bool {
-        self.rule == view.rule.uid
-            && self.destination == view.far_end()
-            && scopes_meet(&self.backlog.scope, &scope(view))
+        self.rule == view.rule.uid && self.destination == view.far_end() && self.backlog.scope.meets(&scope(view))
     }
 }
 
@@ -67,9 +65,7 @@ pub(crate) async fn save(
     let before = by_destination(before.into_values(), LinkView::far_end);
     successors.retain(|name, view| {
         let had_keys = |other: &LinkView| {
-            other.rule.uid != name.rule
-                && other.rule.bucket == view.rule.bucket
-                && scopes_meet(&scope(other), &scope(view))
+            other.rule.uid != name.rule && other.rule.bucket == view.rule.bucket && scope(other).meets(&scope(view))
         };
         let gains_keys = || before.get(&view.far_end()).is_some_and(|others| others.iter().any(had_keys));
         !view.rule.is_import() && (old.is_none() || gains_keys())

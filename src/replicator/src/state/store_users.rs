@@ -128,22 +128,26 @@ fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::bring;
     use isthmus_backend::{AccountAnswer, Error};
     use isthmus_rule::compat::snapshot::Snapshot;
     use parking_lot::Mutex;
+    use storage_services::account::sharing;
 
     /// Records the changes that it is asked for.
     #[derive(Default)]
     struct Asked(Mutex<Vec<AccountRequest>>);
 
     #[async_trait::async_trait]
-    impl isthmus_backend::compat::Administration for Asked {
+    impl Administration for Asked {
         async fn administer(&self, request: AccountRequest) -> Result<AccountAnswer, Error> {
             if matches!(request, AccountRequest::Replace { .. }) {
                 self.0.lock().push(request);
             }
             Ok(AccountAnswer::default())
+        }
+
+        async fn share(&self, _: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+            Ok(None)
         }
     }
 
@@ -152,9 +156,7 @@ mod tests {
         let wanted = read(&[], &Refs::new("refs".as_ref()));
         for (former_id, requests) in [(None, 0), (Some("of another store".into()), 1)] {
             let store = Asked::default();
-            apply(&wanted, false, &isthmus_backend::compat::Adopted(&store), &mut Some((wanted.clone(), former_id)))
-                .await
-                .unwrap();
+            apply(&wanted, false, &store, &mut Some((wanted.clone(), former_id))).await.unwrap();
             assert_eq!(store.0.lock().len(), requests);
         }
     }
@@ -181,7 +183,7 @@ mod tests {
         }
         let (tell, rules) = watch::channel(snapshot);
         let (store, stop) = (Arc::new(Asked::default()), CancellationToken::new());
-        let bringing = tokio::spawn(bring(rules, refs, store.clone(), stop.clone()));
+        let bringing = tokio::spawn(sync(rules.into(), refs, store.clone(), watch::Sender::default(), stop.clone()));
         let asked = async |n: usize| loop {
             if let Some(request) = store.0.lock().get(n) {
                 return request.clone();

@@ -3,10 +3,10 @@ use super::{Case, cases, differences, fill};
 use crate::harness::Site;
 use crate::harness::servers::{Endpoint, Minio};
 use crate::migration::accounts::fixture::{SECRET, add_accounts, ok, rest, send};
-use isthmus_backend::compat::Administration;
 use isthmus_backend::s3::rest::Rest;
-use isthmus_backend::{AccountAnswer, AccountRequest, Error};
+use isthmus_backend::{AccountAnswer, AccountRequest, Administration, Error};
 use serde_json::{Value, json};
+use storage_services::account::sharing;
 use tempfile::TempDir;
 use tokio::process::Command;
 
@@ -66,6 +66,10 @@ impl Administration for Stores {
         let response = post.bytes(json!(request).to_string().into()).send().await.unwrap();
         Ok(serde_json::from_slice(&response.bytes(1 << 20).await.unwrap()).unwrap())
     }
+
+    async fn share(&self, _: sharing::Request) -> Result<Option<sharing::Response>, Error> {
+        Ok(None)
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,8 +106,8 @@ async fn users_and_service_accounts_may_send_the_same_requests_as_at_minio() {
 #[ignore = "needs MinIO"]
 async fn imported_policies_read_back_as_written_and_creating_them_again_changes_nothing() {
     let stores = Stores::start().await;
-    isthmus_backend::compat::import_accounts(&rest(&stores.minio.endpoint).await, None, &stores).await.unwrap();
-    isthmus_backend::compat::release_accounts(&stores.minio.endpoint.url, &stores).await.unwrap();
+    isthmus_backend::migration::accounts::import(&rest(&stores.minio.endpoint).await, None, &stores).await.unwrap();
+    isthmus_backend::migration::accounts::release(&stores.minio.endpoint.url, &stores).await.unwrap();
     let imported = stores.administer(AccountRequest::List).await.unwrap();
     for (name, case) in &stores.cases {
         let mut written = case.policy();

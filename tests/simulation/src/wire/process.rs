@@ -2,12 +2,12 @@
 use super::ground::Ground;
 use super::net::{Caller, Wire};
 use super::rng::Rng;
-use isthmus_backend::compat::Store;
+use isthmus_backend::Store;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_peer::server::{Counters, KnownPeer, Resolver, Server, Settings};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::stores::SiteResources;
 use isthmus_replicator::outbound::compare::proof::Pace;
+use isthmus_replicator::outbound::resources::SiteResources;
 use isthmus_replicator::outbound::send::claim::{Claims, Terms};
 use isthmus_rule::compat::snapshot::Snapshot;
 use isthmus_rule::refs::Refs;
@@ -75,7 +75,8 @@ impl Launcher {
             pace: Pace::default(),
         };
         let own = rules.borrow().rules.sites[self.name].clone();
-        let replicator = Replicator::new(&own, shared, self.refs.clone(), identity.clone(), rules.subscribe());
+        let replicator =
+            Replicator::new(&own, shared, self.refs.clone(), identity.clone(), rules.subscribe().into(), None);
         let replicator = Arc::new(replicator.dialling(self.caller.clone()));
         let server = Server {
             reception: None,

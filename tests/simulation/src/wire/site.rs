@@ -8,12 +8,12 @@ use super::rng::Rng;
 use super::store::SiteStore;
 use super::storm::Host;
 use async_trait::async_trait;
+use isthmus_backend::fixture::complete;
 use isthmus_peer::frame::bucket::BucketAsk;
 use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::server::Settings;
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::Replicator;
-use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_rule::compat::snapshot::Snapshot;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,7 +49,7 @@ pub struct Site {
 
 /// Counts the versions handed to the receiver.
 struct CountingReceiver {
-    inner: Arc<SiteReceiver>,
+    inner: Arc<dyn Receiver>,
     received: Arc<AtomicU64>,
 }
 
@@ -103,7 +103,7 @@ impl Site {
     pub async fn live(self: Arc<Self>) -> turmoil::Result {
         // The process of an earlier start has ended.
         drop(locked(&self.process).take());
-        let (process, mut server) = self.launcher.prepare(Arc::new(self.store.clone()), &self.rules).await?;
+        let (process, mut server) = self.launcher.prepare(complete(Arc::new(self.store.clone())), &self.rules).await?;
         let inner = process.replicator.receiver();
         server.receiver = Arc::new(CountingReceiver { inner, received: self.received.clone() });
         let identity = server.identity.clone();

@@ -4,7 +4,7 @@ use super::locked;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use isthmus_backend::compat::Store;
+use isthmus_backend::fixture::MinimalStore;
 use isthmus_backend::{Activity, Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
 use isthmus_link::memory::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,7 +142,7 @@ impl SiteStore {
 }
 
 #[async_trait]
-impl Store for SiteStore {
+impl MinimalStore for SiteStore {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         drop(self.bucket_contents(name)?);
         Ok(BucketInfo { id: "0".repeat(32), name: name.into(), versioned: true, ..BucketInfo::default() })

@@ -25,15 +25,18 @@ impl JournalStore for NetworkStore {
     }
 }
 
-/// Runs a command in the replicator that takes the store's commands. Returns the status and body of the admin API's response.
-pub async fn send_command(store: &NetworkStore, method: &str, path: &str, body: &str) -> Result<(u16, String), Error> {
-    let (_, sender) = store.wait_for_connection(None, Instant::now() + BRIEF).await?;
-    let command = Full::new(framed(serde_json::json!([method, path, body]).to_string().as_bytes()));
-    // A command is sent only once, because it may not be safe to repeat.
-    let answered = exchange(sender, SEND_OPERATION, command.map_err(|never| match never {}).boxed_unsync()).await;
-    let answered = answered.map_err(|broken| Error::Unavailable(broken.0))?;
-    let (_, mut reader) = answered
-        .map_err(|error| if is_unknown_operation(SEND_OPERATION, &error) { store_too_old_error() } else { error })?;
-    serde_json::from_slice(&reader.message().await?.unwrap_or_default())
-        .map_err(|error| Error::Invalid(error.to_string()))
+impl NetworkStore {
+    /// Runs a command in the replicator that takes the store's commands. Returns the status and body of the admin API's response.
+    pub async fn send_command(&self, method: &str, path: &str, body: &str) -> Result<(u16, String), Error> {
+        let (_, sender) = self.wait_for_connection(None, Instant::now() + BRIEF).await?;
+        let command = Full::new(framed(serde_json::json!([method, path, body]).to_string().as_bytes()));
+        // A command is sent only once, because it may not be safe to repeat.
+        let answered = exchange(sender, SEND_OPERATION, command.map_err(|never| match never {}).boxed_unsync()).await;
+        let answered = answered.map_err(|broken| Error::Unavailable(broken.0))?;
+        let (_, mut reader) = answered.map_err(|error| {
+            if is_unknown_operation(SEND_OPERATION, &error) { store_too_old_error() } else { error }
+        })?;
+        serde_json::from_slice(&reader.message().await?.unwrap_or_default())
+            .map_err(|error| Error::Invalid(error.to_string()))
+    }
 }

@@ -18,7 +18,7 @@ use isthmus_link::Filter;
 use isthmus_link::current::{KeyState, Party, Terms};
 use isthmus_link::hiding::History;
 use isthmus_link::part::own_part;
-use isthmus_link::project::{Projection, has_all_origins, of_all_origins, of_origin};
+use isthmus_link::project::Projection;
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::CallError;
 use isthmus_peer::frame::read::{READ_BYTES_MAX, ReadAnswer, ReadRequest};
@@ -188,8 +188,8 @@ impl Fetcher {
 impl Fetch<'_> {
     async fn run(&self, is_only_received: bool) -> anyhow::Result<()> {
         if matches!(self.reach, Reach::Lost(_)) {
-            let own = of_origin(&self.source.prefix, &self.fetcher.site.id, &self.peer.site_id);
-            return self.versions(of_all_origins(own)).boxed().await;
+            let own = Projection::of_origin(&self.source.prefix, &self.fetcher.site.id, &self.peer.site_id);
+            return self.versions(own.of_all_origins()).boxed().await;
         }
         // The deletes come first, so that no deleted object is visible meanwhile.
         let mut sent = self.copy_delete_markers().boxed().await?;
@@ -204,10 +204,10 @@ impl Fetch<'_> {
     }
 
     async fn prefix(&self, prefix: &str) -> anyhow::Result<()> {
-        let own = of_origin(prefix, &self.fetcher.site.id, &self.peer.site_id);
+        let own = Projection::of_origin(prefix, &self.fetcher.site.id, &self.peer.site_id);
         let own_result = self.versions(own.clone()).boxed().await;
         if self.reach == Reach::All {
-            self.versions(of_all_origins(own)).boxed().await?;
+            self.versions(own.of_all_origins()).boxed().await?;
         }
         own_result
     }
@@ -275,7 +275,7 @@ impl Fetch<'_> {
     /// Fetches page after page. A version that cannot be fetched does not hold up the others.
     async fn versions(&self, projection: Projection) -> anyhow::Result<()> {
         let site = &self.fetcher.site;
-        let is_whole = has_all_origins(&projection);
+        let is_whole = projection.has_all_origins();
         let sides = Sides {
             store: site.comparer.store.clone(),
             bucket: self.source.bucket.clone(),

@@ -43,7 +43,7 @@ pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, chann
 /// Restores this site's own settings of a bucket as of a time, at a peer's request. The peer must be a member that may
 /// write the bucket, because only such a member can have recreated it.
 async fn revive_own_settings(site: Arc<SiteReceiver>, caller: Caller, bucket: String, as_of: u64) -> Result<(), Error> {
-    let grant = site.members().and_then(|all| all.with(&caller.peer, |it, _| it.grant(&bucket, None)));
+    let grant = site.members.with(&caller.peer, |it, _| it.grant(&bucket, None));
     if grant.flatten().is_none() {
         return Err(Error::Invalid(format!("bucket {bucket} is not shared with {}", caller.peer)));
     }
@@ -56,7 +56,7 @@ pub(super) async fn reader(site: &SiteReceiver, peer: &str, bucket: &str) -> Res
     if reader.has_access() {
         return Ok(reader);
     }
-    let member = site.members().and_then(|all| all.with(peer, |member, _| member.clone()));
+    let member = site.members.with(peer, |member, _| member.clone());
     let member = member.filter(|member| !member.is_suspended).ok_or_else(refusal)?;
     // A bucket that exists and is not shared may be another one of that name, so this site's own writes stay hidden.
     let shows_own = member.sends && matches!(site.store.bucket(bucket).await, Err(Error::NoSuchBucket(_)));

@@ -32,7 +32,7 @@ impl SiteReceiver {
     /// Stops reporting a bucket as consistent after a change out of commit order, because the sender may be lost before
     /// it reports that itself.
     pub(super) async fn note_disorder(&self, site: &str, bucket: &str) {
-        if let Some(saving) = self.site.as_ref().and_then(|services| services.figures.doubt(site, bucket)) {
+        if let Some(saving) = self.figures.doubt(site, bucket) {
             saving.await;
         }
     }

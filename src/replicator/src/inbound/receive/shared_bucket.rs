@@ -17,7 +17,7 @@ pub(super) fn postponed() -> Ack {
 impl SiteReceiver {
     /// Whether a SiteReplication at either site covers a link.
     pub(super) fn may_be_shared(&self, peer: &str, link: &str, bucket: &str) -> bool {
-        is_derived(link) || self.members().is_some_and(|members| members.expects(peer, link, bucket))
+        is_derived(link) || self.members.expects(peer, link, bucket)
     }
 
     /// Whether the peer has a grant for the bucket, or gets one within a moment.
@@ -29,7 +29,7 @@ impl SiteReceiver {
                 grant.is_some_and(|grant| !grant.is_pattern() || !is_derived(link))
             })
         };
-        let is_expected = self.members().is_some_and(|members| members.expects(peer, link, bucket));
+        let is_expected = self.members.expects(peer, link, bucket);
         let granted = async {
             while !is_granted() {
                 if rules.changed().await.is_err() {
@@ -43,13 +43,12 @@ impl SiteReceiver {
 
     /// Returns the name under which the store must take a link's versions, or `None` if written resources allow the link.
     pub(super) async fn admit(&self, peer: &str, link: &str, bucket: &str) -> Result<Option<String>, Ack> {
-        let members = &self.site.as_ref().ok_or_else(postponed)?.members;
         if !self.becomes_granted(peer, link, bucket).await {
             return Err(postponed());
         }
-        if !is_derived(link) && !members.has_granted(peer, bucket) {
+        if !is_derived(link) && !self.members.has_granted(peer, bucket) {
             return Ok(None);
         }
-        members.admit(peer, link, bucket).await.map(Some).ok_or_else(postponed)
+        self.members.admit(peer, link, bucket).await.map(Some).ok_or_else(postponed)
     }
 }

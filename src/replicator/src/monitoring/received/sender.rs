@@ -7,7 +7,6 @@ use crate::monitoring::link_status::LinkStatus;
 use crate::outbound::refill::Refill;
 use crate::sharing::members::Members;
 use isthmus_backend::Cursor;
-use isthmus_backend::external::Observer;
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::Caller;
 use isthmus_peer::frame::store::{StoreMark, StoreNews};
@@ -130,7 +129,7 @@ impl Sender {
 
     async fn summarize(&self) -> BTreeMap<String, Progress> {
         let now = self.status.clock.now_millis();
-        let listed_at = self.status.store.external().map_or(Some(now), |store| Observer(store).buckets_listed_at());
+        let listed_at = self.status.store.external().map_or(Some(now), |store| store.buckets_listed_at());
         let listed = timeout(MEASURE_TIMEOUT, self.members.listed()).await.ok().flatten();
         let is_listed = listed.is_some() && !self.members.is_loading();
         let members = listed.unwrap_or_else(|| self.members.report()).members;
@@ -147,8 +146,7 @@ impl Sender {
             let rule =
                 snapshot.rules.rules.get(&link.rule).filter(|rule| link.rule_generation == Some(rule.generation));
             let destination = rule.and_then(|rule| rule.destinations.iter().find(|to| to.peer == link.peer));
-            let reported =
-                self.status.store.external().map_or(Some(now), |store| Observer(store).reported_until(&link.bucket));
+            let reported = self.status.store.external().map_or(Some(now), |store| store.reported_until(&link.bucket));
             match rule.zip(destination) {
                 Some((rule, to)) => progress.add_link(link, rule, &to.bucket, reported, &replica),
                 None => progress.add_pending(&link.bucket),

@@ -5,7 +5,7 @@
 //! The health URLs pass again only when no bucket can have the statement.
 use futures::FutureExt;
 use futures::future::join_all;
-use isthmus_backend::external::{Depth, ExternalStore, Observer, PolicyFence};
+use isthmus_backend::external::{Depth, ExternalStore, PolicyFence};
 use isthmus_backend::{Cursor, Error};
 use isthmus_rule::resource::failover_group::Fence;
 use parking_lot::Mutex;
@@ -86,7 +86,7 @@ impl Fencing {
 
     /// Lists the buckets that have not reached their goal.
     pub fn pending(&self, store: &ExternalStore, roles: &Roles) -> Vec<(String, Goal)> {
-        let (watched, fenced) = (Observer(store).watched_names(), PolicyFence(store).buckets());
+        let (watched, fenced) = (store.watched_names(), PolicyFence(store).buckets());
         let mut all = self.0.lock();
         all.retain(|name, _| watched.contains(name) || fenced.contains(name));
 
@@ -173,7 +173,7 @@ impl Fencing {
 
     /// Searches the new changes of a standby's buckets for objects that its own clients have written. Cancel-safe.
     pub async fn find_strays(&self, store: &ExternalStore, roles: &Roles) {
-        for name in Observer(store).watched_names() {
+        for name in store.watched_names() {
             let group = roles.iter().find(|(own, _)| is_standby(own) && own.buckets().contains(&name));
             if let Some((own, _)) = group
                 && let Ok(Err(Error::Expired)) = timeout(GRACE, self.search(store, &name, own.term.at).boxed()).await

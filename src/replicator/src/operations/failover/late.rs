@@ -14,7 +14,6 @@ pub(crate) use review::{Query, Review};
 use super::groups::Groups;
 use super::votes::Votes;
 use crate::monitoring::received::Receipts;
-use isthmus_backend::external::Observer;
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
 use isthmus_report::consistency::ReplicaState;
@@ -96,7 +95,7 @@ impl Late {
     /// Lists the buckets of a group that have a change feed.
     async fn buckets_of(&self, own: &Group) -> Result<BTreeSet<String>, AdminError> {
         let mut names = match self.store().external() {
-            Some(store) => Observer(store).watched_names(),
+            Some(store) => store.watched_names(),
             None => self.votes.bucket_names(false).await?,
         };
         names.retain(|bucket| own.buckets().contains(bucket) && !is_canary(bucket));

@@ -5,7 +5,7 @@
 use super::reconcile::items::{ItemReader, Project};
 use isthmus_backend::external::Depth;
 use isthmus_backend::{Error, Store};
-use isthmus_link::project::{Projection, has_all_origins};
+use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{Digest, Item, KeyRange, RangeQuestion};
 use isthmus_peer::frame::reconcile::{Answer, ITEMS_MAX, Question, wants_scan};
 use isthmus_rule::allow::{Facts, Refusal, may};
@@ -27,7 +27,7 @@ pub async fn answer(store: Arc<dyn Store>, own_site: &str, peer: Option<PeerDoc>
     {
         return Answer::Unavailable(error.to_string());
     }
-    let reader = ItemReader::over(store, &question.bucket, &question.projection.prefix, project);
+    let reader = ItemReader::new(store, &question.bucket, &question.projection.prefix, project);
     let answered = match question.ask {
         RangeQuestion::Digests(ranges) => digests(reader, &ranges).await.map(Answer::Digests),
         RangeQuestion::Items { range, behind } => items(reader, &range, behind).await,
@@ -48,7 +48,7 @@ fn allowed(own_site: &str, peer: Option<PeerDoc>, question: &Question) -> Result
         return refuse("the receiving site no longer has a Peer resource for the sender".into());
     };
     let projection = question.projection.clone();
-    let is_for_here = projection.target.as_str() == own_site || has_all_origins(&projection);
+    let is_for_here = projection.target.as_str() == own_site || projection.has_all_origins();
     if projection.source.as_str() != peer.site_id || !is_for_here {
         return refuse(format!("site {} may only request comparisons from itself to this site", peer.site_id));
     }

@@ -63,7 +63,7 @@ struct Checked {
 
 impl BucketWatcher {
     /// Runs the checks on a schedule that the link shares with others.
-    pub(crate) async fn run_on(self, mut links: watch::Receiver<Arc<Comparison>>, schedule: Schedule) {
+    pub(crate) async fn run(self, mut links: watch::Receiver<Arc<Comparison>>, schedule: Schedule) {
         let name = {
             let link = links.borrow();
             format!("bucket-check/{}/{}", link.bucket, link.peer)

@@ -138,7 +138,7 @@ pub struct Proof {
 
 impl Proof {
     /// Verifies the link until the future is dropped, and shares its pace with the other users of `turns`.
-    pub(crate) async fn run_in_turns(
+    pub(crate) async fn run(
         self,
         mut links: watch::Receiver<Arc<Comparison>>,
         turns: Arc<Turns>,

@@ -185,7 +185,7 @@ impl Sides {
     fn versions(&self, items_max: usize) -> ComparedVersions {
         let projection = self.projection.clone();
         let project: Project = Arc::new(move |version| projection.item(version));
-        let reader = ItemReader::over(self.store.clone(), &self.bucket, &self.projection.prefix, project);
+        let reader = ItemReader::new(self.store.clone(), &self.bucket, &self.projection.prefix, project);
         ComparedVersions { reader, carried: None, items_max }
     }
 

@@ -3,7 +3,7 @@
 use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::foreign::gate::{cause_of, condition_of};
 use crate::outbound::send::import::Importer;
-use isthmus_backend::external::{ExternalStore, Observer};
+use isthmus_backend::external::ExternalStore;
 use isthmus_backend::s3::UnfitCause;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, s3};
@@ -95,9 +95,8 @@ impl Gate {
             let view = self.view.borrow_and_update().clone();
             let FarDoc::S3(doc) = &view.peer else { return };
             let is_recent = |at: &Instant| {
-                let interval = |source: Arc<ExternalStore>| {
-                    Observer(&source).probe_interval(&self.importer.source_bucket, Duration::ZERO)
-                };
+                let interval =
+                    |source: Arc<ExternalStore>| source.probe_interval(&self.importer.source_bucket, Duration::ZERO);
                 Duration::from_millis(doc.probe_interval_millis) == DEFAULT_INTERVAL
                     && self.importer.remote.current().is_some_and(|source| at.elapsed() < interval(source))
             };
@@ -143,11 +142,8 @@ impl Gate {
         let (rule, bucket) = (&view.rule, &self.importer.source_bucket);
         let external = self.importer.remote.open().await.map_err(Problem::of_catalog)?;
         if asks_source {
-            let status = Observer(&external)
-                .remote(bucket)
-                .versioning()
-                .await
-                .map_err(|error| Problem::of_request(&error, bucket))?;
+            let status =
+                external.remote(bucket).versioning().await.map_err(|error| Problem::of_request(&error, bucket))?;
             self.importer.is_unversioned.store(status.is_empty(), Ordering::Relaxed);
         }
         let has_versions = !self.importer.is_unversioned.load(Ordering::Relaxed);

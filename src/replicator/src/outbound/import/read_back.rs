@@ -3,7 +3,7 @@ use super::{Error, Import, KEYS_AT_ONCE};
 use futures::FutureExt;
 use futures::future::try_join_all;
 use isthmus_backend::external::row::NULL;
-use isthmus_backend::external::{Observer, problem, version_id_of};
+use isthmus_backend::external::{problem, version_id_of};
 use isthmus_backend::source::Source;
 use std::collections::BTreeMap;
 use storage_model::version::{Version, VersionId};
@@ -37,7 +37,7 @@ impl Import {
 
     async fn read_key_back(&self, key: &str, receipts: &[&Receipt]) -> Result<bool, Error> {
         let external = self.importer.remote.open().await.map_err(Error::Source)?;
-        let deletes = Observer(&external).known_deletes(&self.importer.source_bucket);
+        let deletes = external.known_deletes(&self.importer.source_bucket);
         let mut is_known = true;
         for receipt in receipts {
             if let Some((deletes, millis)) = deletes.as_ref().zip(receipt.deleted_at) {

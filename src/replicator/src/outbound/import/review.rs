@@ -2,7 +2,6 @@
 use super::{Error, Import};
 use crate::outbound::send::import::Kind;
 use crate::outbound::send::import::vanished::Search;
-use isthmus_backend::external::Observer;
 use std::collections::BTreeSet;
 
 /// How long after a listing has missed a version the event of its delete can still arrive.
@@ -26,7 +25,7 @@ impl Import {
     pub(crate) async fn review_vanished(&self) -> Result<(), Error> {
         let importer = &self.importer;
         let external = importer.remote.open().await.map_err(Error::Source)?;
-        let deletes = Observer(&external).known_deletes(&importer.source_bucket);
+        let deletes = external.known_deletes(&importer.source_bucket);
         let kept = importer.vanished.lock().kept.clone();
         for ((key, id), since) in kept {
             if deletes.as_ref().and_then(|deletes| deletes.time_of(&key, id))

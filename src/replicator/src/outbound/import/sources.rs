@@ -8,7 +8,7 @@ use crate::outbound::send::import::{Importer, Memory, Remote};
 use crate::state::tasks::Tasks;
 use anyhow::anyhow;
 use isthmus_backend as store;
-use isthmus_backend::external::{ExternalStore, Observer, Purpose, Settings, copy, retain_catalogs};
+use isthmus_backend::external::{ExternalStore, Purpose, Settings, copy, retain_catalogs};
 use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::s3::{Endpoint, UnfitCause};
 use isthmus_journal::Journal;
@@ -79,7 +79,7 @@ impl Sources {
         peers.retain(|name, peer| {
             peer.remote.readers.replace(readers.get(name).cloned().unwrap_or_default());
             if let Some(store) = peer.remote.current() {
-                peer.remote.readers.with_scanned(|scanned| Observer(&store).watch_prefixes(scanned.into_iter()));
+                peer.remote.readers.with_scanned(|scanned| store.watch_prefixes(scanned.into_iter()));
             }
             readers.contains_key(name)
         });
@@ -135,7 +135,7 @@ impl Loader {
             let doc = docs.borrow().clone();
             let loaded = self.load(doc).await;
             if let Ok((store, _)) = &loaded {
-                remote.readers.with_scanned(|scanned| Observer(store).watch_prefixes(scanned.into_iter()));
+                remote.readers.with_scanned(|scanned| store.watch_prefixes(scanned.into_iter()));
             }
             let was_open = std::mem::replace(&mut is_open, loaded.is_ok());
             if !was_open || !matches!(loaded, Ok((_, false))) {

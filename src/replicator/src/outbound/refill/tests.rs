@@ -8,7 +8,7 @@ use storage_core::clock::SystemClock;
 /// One run of a site over a store; what it learned before is in the journal.
 async fn start(store: &Arc<dyn Store>, journal: &MemoryJournal) -> Refill {
     let journal: Arc<dyn Journal> = Arc::new(journal.clone());
-    let refill = Refill::of(store.clone(), journal.clone(), Arc::new(SystemClock));
+    let refill = Refill::new(store.clone(), journal.clone(), Arc::new(SystemClock));
     refill.learn(&journal.verb_states().await.unwrap());
     refill
 }

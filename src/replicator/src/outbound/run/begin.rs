@@ -7,7 +7,7 @@ use crate::state::handovers;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Cursor, Interest};
 use isthmus_journal::{self as journal, LinkId};
-use isthmus_link::{BrakeState, Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since, positions_to_commit};
+use isthmus_link::{BrakeState, Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
 use isthmus_report::cause::ConditionCause;
 use isthmus_rule::FarDoc;
 use isthmus_rule::plan::LinkView;
@@ -145,7 +145,7 @@ async fn commit(
     checkpoint: &Checkpoint,
 ) -> Result<(), store::Error> {
     let positions = match checkpoint.cursor {
-        Some(_) => positions_to_commit(checkpoint),
+        Some(_) => checkpoint.positions_to_commit(),
         None => shared.store.head(bucket).await?.rewound().map(|start| (start.clone(), start)),
     };
     let Some((cursor, floor)) = positions else { return Ok(()) };

@@ -78,7 +78,7 @@ async fn compare(
     after: Option<String>,
 ) -> Result<Compared, Error> {
     let sides = Sides {
-        store: route.local_store(),
+        store: route.store.clone(),
         bucket: route.bucket.clone(),
         peer_bucket: route.peer_bucket.clone(),
         projection: Arc::new(Projection { since, ..Projection::of(settings) }),

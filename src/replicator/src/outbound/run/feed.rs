@@ -53,9 +53,7 @@ impl FeedError {
 /// Reads the next changes, in commit order if the rule asks for that and the store offers it.
 async fn read(route: &Route, settings: &Settings, cursor: Option<&Cursor>) -> Result<OrderedBatch, store::Error> {
     let read = if settings.commit_order && route.limits.order.keeps_unsent.load(Ordering::Relaxed) {
-        RecoverableData(&*route.local_store())
-            .ordered_changes(&route.bucket, &consumer_name(&route.id), cursor, BATCH)
-            .await?
+        RecoverableData(&*route.store).ordered_changes(&route.bucket, &consumer_name(&route.id), cursor, BATCH).await?
     } else {
         let batch = route.source.changes(&route.bucket, cursor, BATCH).await?;
         OrderedBatch { batch, cuts: Vec::new(), ordered_from: Hlc::ZERO }

@@ -146,7 +146,7 @@ pub(super) async fn send_mark(route: &Route, mark: Mark, is_ordered: bool) -> Re
         Mark::Set => Setting::Ordered,
         Mark::Restart => Setting::Restarted,
     };
-    RecoverableData(&*route.local_store()).set_order(&route.bucket, &consumer_name(&route.id), setting).await
+    RecoverableData(&*route.store).set_order(&route.bucket, &consumer_name(&route.id), setting).await
 }
 
 impl RunningLink<'_> {

@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, BucketInfo};
 use isthmus_journal::{Error, LinkId};
-use isthmus_link::{Holdback, Machine, Options, RelayedDeletes, positions_to_commit};
+use isthmus_link::{Checkpoint, Holdback, Machine, Options, RelayedDeletes};
 use isthmus_report::cause::{ConditionCause, Failure, JournalCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport};
@@ -360,7 +360,7 @@ async fn start<'a>(
     let reports = ProgressReports::new(path.refill.clone(), saved_brake);
     // The store's floor may still be the one from before a backfill or comparison.
     let rewound = checkpoint.as_ref().filter(|c| c.floor.is_none() && !view.rule.is_import());
-    if let Some(place) = rewound.and_then(positions_to_commit) {
+    if let Some(place) = rewound.and_then(Checkpoint::positions_to_commit) {
         reports.commit_first(place);
     }
     let mut seed = DefaultHasher::new();
@@ -369,7 +369,7 @@ async fn start<'a>(
     let recreated = reach.and_then(|reach| reach.since.as_ref()?.remade);
     let settings = recreated::settings(view, recreated);
     let peer_bucket = view.destination.bucket.clone();
-    let (store, mut limits) = (store::compat::expose(shared.store.clone()), path.limits.clone());
+    let mut limits = path.limits.clone();
     limits.order = Arc::default();
     // Nothing is sent until the loop has checked the conditions.
     let held = watch::Sender::new(Holdback { all: true, deletes: true });
@@ -378,7 +378,7 @@ async fn start<'a>(
         claim,
         bucket: bucket.name,
         peer_bucket,
-        store,
+        store: shared.store.clone(),
         source: path.source.clone(),
         is_import: view.rule.is_import(),
         limits,

@@ -11,7 +11,7 @@ use crate::outbound::send::push::{Pushed, Route, erasure};
 use futures::future::{BoxFuture, OptionFuture};
 use isthmus_journal as journal;
 use isthmus_link::order::Placement;
-use isthmus_link::{Action, Change, Failure, Op, Outcome, PushId, Record, Settings, positions_to_commit};
+use isthmus_link::{Action, Change, Failure, Op, Outcome, PushId, Record, Settings};
 use isthmus_peer::client::Priority;
 use isthmus_peer::ordered::Refusal;
 use std::sync::Arc;
@@ -193,7 +193,7 @@ impl RunningLink<'_> {
 
     /// Makes a record durable, then tells the store which changes it need not keep for this link.
     fn start_recording(&mut self, seq: u64, record: Record) -> Recording {
-        let commit = self.commit(positions_to_commit(&record.checkpoint));
+        let commit = self.commit(record.checkpoint.positions_to_commit());
         let is_restarting = self.settings.commit_order && self.order.is_restarting();
         let earlier_report = self.under_way.reporting.take();
         let (journal, route, metrics) = (self.journal.clone(), self.route.clone(), self.metrics.clone());

@@ -93,8 +93,7 @@ impl RunningLink<'_> {
         Box::pin(async move {
             let brake = brake.filter(|it| it.engaged_at.is_some() || saved.lock().is_some());
             let is_saved = *saved.lock() == brake;
-            let saving =
-                if is_saved { Ok(()) } else { saved_brake::save(&*route.local_store(), &route.id, brake).await };
+            let saving = if is_saved { Ok(()) } else { saved_brake::save(&*route.store, &route.id, brake).await };
             send(route, last.clone(), place, progress).await;
             match saving {
                 Ok(()) => *saved.lock() = brake,
@@ -175,7 +174,7 @@ async fn send(
     place: Option<(Cursor, Cursor)>,
     progress: Progress,
 ) {
-    let (store, bucket, consumer) = (route.local_store(), &route.bucket, consumer_name(&route.id));
+    let (store, bucket, consumer) = (route.store.clone(), &route.bucket, consumer_name(&route.id));
     let place = place.or_else(|| match &last.lock().as_ref()?.outcome {
         Outcome::Failed(place) => place.clone(),
         Outcome::Accepted(_) | Outcome::Unsupported => None,

@@ -27,8 +27,7 @@ pub use send::give_up;
 use super::push::{HEAD_BYTES, Pushed, Route};
 use futures::FutureExt;
 use isthmus_backend as store;
-use isthmus_backend::s3::probe::can_store;
-use isthmus_backend::s3::{self, Identity, Target, plan_uploads};
+use isthmus_backend::s3::{self, Identity, Target};
 use isthmus_journal::{self as journal, Journal, LinkId};
 use isthmus_link::project::Projection;
 use isthmus_link::{Failure, Outcome, Reason, Settings, Why, includes, to_send};
@@ -86,7 +85,7 @@ impl End {
     /// Adapts the link's window to the network path, and says whether it has changed. Many uploads fit in memory only if
     /// the store can read ranges.
     pub(crate) fn resize_window(&self, route: &Route) -> bool {
-        route.store.pieces().is_some() && self.window.resize(plan_uploads(&self.target))
+        route.store.pieces().is_some() && self.window.resize(self.target.plan_uploads())
     }
 
     /// Replaces the default window in a link's settings with the current one.
@@ -175,7 +174,7 @@ async fn send_or_update(end: &End, route: &Route, settings: &Settings, version: 
     if is_copy(version) {
         return Ok(Outcome::Superseded);
     }
-    if !can_store(&end.target, &version.key, &settings.prefix, end.clock.now_millis()).await? {
+    if !end.target.can_store(&version.key, &settings.prefix, end.clock.now_millis()).await? {
         if sends_birth(settings, version) && !version.is_delete_marker() {
             return Err(s3::Error::Refused(s3::key::UNSUPPORTED.into()).into());
         }

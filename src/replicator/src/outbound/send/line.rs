@@ -26,9 +26,6 @@ const NAT_HOLD: Duration = Duration::from_secs(300);
 
 /// The sending end of a watch channel that holds the connection to a peer, or `None` while it is disconnected.
 pub type ConnectionState = watch::Sender<Option<FarEnd>>;
-/// The former name of [`ConnectionState`].
-#[deprecated(note = "use `ConnectionState`")]
-pub type Standing = ConnectionState;
 
 /// Everything needed to keep the connection to one peer. `E` is the form in which errors are published.
 pub struct Line<E = String> {

@@ -13,7 +13,7 @@ use super::order::Passage;
 use isthmus_backend::external::Cause;
 use isthmus_backend::recovery_window::{RecoverableData, source_id};
 use isthmus_backend::source::Source;
-use isthmus_backend::{self as store, Body, Cursor, FeedBatch, Store, compat};
+use isthmus_backend::{self as store, Body, Cursor, FeedBatch, Store};
 use isthmus_journal::LinkId;
 use isthmus_link::{Failure, Holdback, Outcome, Reason, Scope, Settings, Why, to_send};
 use isthmus_peer::client::{Connection, Error, Transport};
@@ -44,8 +44,8 @@ pub struct Route {
     pub bucket: String,
     /// Name of the bucket at the peer.
     pub peer_bucket: String,
-    /// The local store. Programs share a route with its link, so this is the released interface.
-    pub store: Arc<dyn compat::Store>,
+    /// The local store.
+    pub store: Arc<dyn Store>,
     /// The side that the link reads: the local store or, for an import, the external bucket.
     pub source: Arc<dyn Source>,
     pub is_import: bool,
@@ -63,11 +63,6 @@ pub struct Route {
 }
 
 impl Route {
-    /// The local store, with the operations that the released interface lacks.
-    pub(crate) fn local_store(&self) -> Arc<dyn Store> {
-        compat::adopt(self.store.clone())
-    }
-
     /// Reads up to `limit` changes after `cursor` from the source bucket's change feed.
     ///
     /// # Errors
@@ -218,10 +213,7 @@ impl Route {
         // The link may have read the change before an erasure. Otherwise, reading its data finds that out.
         let needs_no_data = turn.may_refer(0..size) || (!has_bytes && version.has_description());
         if let Some(id) = live_id.filter(|_| needs_no_data && !self.is_import)
-            && matches!(
-                Box::pin(RecoverableData(&*self.local_store()).entry(&self.bucket, &version.key, id)).await,
-                Ok(None)
-            )
+            && matches!(Box::pin(RecoverableData(&*self.store).entry(&self.bucket, &version.key, id)).await, Ok(None))
         {
             return self.dropped();
         }
@@ -301,7 +293,7 @@ impl Route {
                 read => return read,
             }
         }
-        RecoverableData(&*self.local_store()).read(&self.bucket, &version.key, source_id(version), range).await
+        RecoverableData(&*self.store).read(&self.bucket, &version.key, source_id(version), range).await
     }
 
     /// Records that a transfer was abandoned because its version was deleted. The delete follows in the change feed.

@@ -31,7 +31,7 @@ pub struct ItemReader {
 
 impl ItemReader {
     /// Creates an iterator that starts at the first key with `prefix`.
-    pub(crate) fn over(store: Arc<dyn Store>, bucket: &str, prefix: &str, project: Project) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>, bucket: &str, prefix: &str, project: Project) -> Self {
         let (ready, through) = (VecDeque::new(), None);
         ItemReader { store, bucket: bucket.into(), prefix: prefix.into(), project, ready, through, is_over: false }
     }

@@ -92,7 +92,7 @@ impl Comparison {
         let rule = rule.clone();
         let wide = sides.projection.clone();
         let project: Project = Arc::new(move |version| wide.excluded_by(&rule, version));
-        let excluded = ItemReader::over(self.store.clone(), &self.bucket, &sides.projection.prefix, project);
+        let excluded = ItemReader::new(self.store.clone(), &self.bucket, &sides.projection.prefix, project);
 
         let mut pages = Walk::new(ExcludedVersions { link: self, sides, excluded }).pages();
         let mut count = 0;
@@ -125,7 +125,7 @@ impl Comparison {
             everything.item(version).filter(|item| is_outside && item.hash.is_some())
         });
 
-        let mut reader = ItemReader::over(self.store.clone(), &self.bucket, "", outside);
+        let mut reader = ItemReader::new(self.store.clone(), &self.bucket, "", outside);
         let mut count = 0;
         while reader.next(&KeyRange::default()).await?.is_some() {
             count += 1;

@@ -5,7 +5,7 @@ use super::End;
 use crate::outbound::send::endpoint::{dialect, endpoint};
 use crate::outbound::send::far_end::FarEnd;
 use isthmus_backend::s3::probe::{self, CANARY_MILLIS, Canary};
-use isthmus_backend::s3::{Endpoint, Error, UnfitCause, is_about_credentials};
+use isthmus_backend::s3::{Endpoint, Error, UnfitCause};
 use isthmus_backend::{self as store, Store};
 use isthmus_journal::{Journal, LinkId};
 use isthmus_report::ConditionReport;
@@ -70,7 +70,7 @@ pub(crate) fn condition_of(last_error: &Error) -> Option<ConditionReport> {
 pub fn cause_of(error: &Error) -> PeerCause {
     match (UnfitCause::of(error), error) {
         (Some(UnfitCause::AccessDenied), _) | (_, Error::Denied(_)) => PeerCause::AccessDenied,
-        _ if is_about_credentials(error) => PeerCause::AccessDenied,
+        _ if error.is_about_credentials() => PeerCause::AccessDenied,
         (Some(UnfitCause::TargetNotVersioned), _) => PeerCause::Unversioned,
         (Some(UnfitCause::ClockSkewed), _) => PeerCause::ClockSkewed,
         // The server or the AWS SDK worded these, and the released error has no other place for a cause.
@@ -82,7 +82,7 @@ pub fn cause_of(error: &Error) -> PeerCause {
 
 impl<E> Gate<E> {
     /// Runs the health checks until the future is dropped, and publishes errors with or without their cause.
-    pub(crate) async fn check_forever(mut self, options: watch::Receiver<OptionsByRule>)
+    pub(crate) async fn run(mut self, options: watch::Receiver<OptionsByRule>)
     where
         E: From<Failure<PeerCause>> + PartialEq,
     {
@@ -127,7 +127,7 @@ impl<E> Gate<E> {
     /// Waits until a failed health check may be retried. Returns `false` if the link is gone.
     async fn wait(&mut self, last_error: &Error, options: &watch::Receiver<OptionsByRule>) -> bool {
         let pause = match last_error {
-            _ if is_about_credentials(last_error) => REFUSED_PAUSE,
+            _ if last_error.is_about_credentials() => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
             _ if UnfitCause::AccessDenied.is_cause_of(last_error) => DENIED_PAUSE,
             _ => PAUSE,

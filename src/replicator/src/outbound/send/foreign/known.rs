@@ -8,7 +8,7 @@ use crate::outbound::send::push::Route;
 use isthmus_backend::Store;
 use isthmus_backend::external::version_id_of;
 use isthmus_backend::s3::Identity;
-use isthmus_backend::s3::list::{RemoteVersion, keys_after};
+use isthmus_backend::s3::list::RemoteVersion;
 use isthmus_backend::s3::send::NULL;
 use isthmus_journal::Mapped;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub struct Known<'a> {
 impl<'a> Known<'a> {
     /// Loads a key's entries from the journal's map of local to target version IDs.
     pub(crate) async fn load(end: &'a End, route: &Route, key: &str) -> Result<Known<'a>, Failed> {
-        Known::load_with_claim(end, route.claim.clone(), route.local_store(), &route.bucket, key).await
+        Known::load_with_claim(end, route.claim.clone(), route.store.clone(), &route.bucket, key).await
     }
 
     /// Creates the key's state from only its newest version at the target, which is enough to send the next version.
@@ -43,7 +43,7 @@ impl<'a> Known<'a> {
         Known {
             end,
             claim: route.claim.clone(),
-            store: route.local_store(),
+            store: route.store.clone(),
             bucket: route.bucket.clone(),
             key: newest.key.clone(),
             rows: BTreeMap::from([(newest.version_id, newest)]),
@@ -121,7 +121,7 @@ impl<'a> Known<'a> {
         if self.rows.is_empty() && !self.has_looked {
             let end = self.end;
             let lowest = end.keys.lowest_of_at_least(super::unused_keys::BUSY_KEYS);
-            let list = |after: String| async move { keys_after(&end.target, prefix, &after).await };
+            let list = |after: String| async move { end.target.keys_after(prefix, &after).await };
             self.has_looked = end.unused.contains(self.epoch(), prefix, &self.key, lowest, list).await;
         }
         self.refresh_from_target().await

@@ -10,7 +10,6 @@ use isthmus_backend as store;
 use isthmus_backend::s3;
 use isthmus_backend::s3::send::{NULL, PutOptions};
 use isthmus_backend::s3::upload::Parts;
-use isthmus_backend::s3::{is_distant, streams_bodies};
 use isthmus_journal::{Mapped, Upload};
 use isthmus_link::Settings;
 use storage_model::version::{Birth, Version, VersionKind};
@@ -101,7 +100,7 @@ async fn body(end: &End, route: &Route, version: &Version, birth: &Birth) -> Res
     if birth.size_bytes == 0 {
         return Ok(None);
     }
-    if birth.size_bytes > SLICE_BYTES && streams_bodies(&end.target) {
+    if birth.size_bytes > SLICE_BYTES && end.target.streams_bodies() {
         // A deleted version is skipped, and must not fail in the middle of its request.
         let current = route.store.stat(&route.bucket, &version.key, version.id).await?;
         current.filter(Version::is_live).ok_or(store::Error::NoSuchVersion)?;
@@ -136,7 +135,7 @@ async fn parts(
         (id, Parts::new())
     };
     let sender = PartSender { end, known, version, upload_id: &upload_id, held };
-    let sent = if is_distant(&end.target) && route.store.pieces().is_some() {
+    let sent = if end.target.is_distant() && route.store.pieces().is_some() {
         drop(body);
         sender.in_parallel(&birth.parts, route).await?
     } else {

@@ -11,7 +11,7 @@ pub(super) const SLICE_BYTES: u64 = 512 << 10;
 
 /// Streams a range of a version within the bandwidth limits. Each slice is read only when it is needed.
 pub(super) fn read_in_slices(route: &Route, version: &Version, range: Range<u64>) -> Body {
-    let source = (route.local_store(), route.bucket.clone(), version.key.clone());
+    let source = (route.store.clone(), route.bucket.clone(), version.key.clone());
     let id = version.id;
     let null_write = version.displaced_id();
     let end = range.end;

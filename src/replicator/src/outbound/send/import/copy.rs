@@ -8,9 +8,8 @@ use crate::outbound::send::limits::LinkLimits;
 use bytes::{Bytes, BytesMut};
 use crc_fast::CrcAlgorithm;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use isthmus_backend::external::{Digester, ExternalStore, Observer, Opened};
+use isthmus_backend::external::{Digester, ExternalStore, Opened};
 use isthmus_backend::s3::distance::{CONNECTIONS_MIN, Distance};
-use isthmus_backend::s3::rest::distance_of;
 use isthmus_backend::{self as store, Applied, Body, PieceLayout, Pieces};
 use isthmus_link::{Outcome, weight_of};
 use std::io;
@@ -133,7 +132,7 @@ impl Transfer {
                 let size = birth.size_bytes;
                 let layout = PieceLayout::about(size, PIECE_BYTES).filter(|_| size > WHOLE_BYTES_MAX);
                 let layout = layout.map(|layout| layout.for_key(&version.key));
-                let is_parallel = is_parallel(size, distance_of(&external.rest()));
+                let is_parallel = is_parallel(size, external.rest().distance());
                 let admission = async {
                     if layout.is_none() {
                         self.limits.pass(weight_of(wanted)).await;
@@ -161,8 +160,7 @@ impl Transfer {
     /// Whether the source lacks a local version without a known delete, so that the version must stay.
     fn has_vanished(&self, external: &ExternalStore, wanted: Option<&Version>, held: Option<&Version>) -> bool {
         let Importer { source_bucket, vanished, clock, .. } = &*self.importer;
-        let deleted_at =
-            Observer(external).known_deletes(source_bucket).and_then(|deletes| deletes.time_of(&self.key, self.id));
+        let deleted_at = external.known_deletes(source_bucket).and_then(|deletes| deletes.time_of(&self.key, self.id));
         let mut vanished = vanished.lock();
         let only_here = held.filter(|held| held.is_live() && live(wanted).is_none());
         let is_kept = only_here.is_some_and(|held| vanished.keeps(held, wanted, deleted_at, clock.now_millis()));
@@ -208,7 +206,7 @@ impl Transfer {
     ) -> Result<(Version, Data), Error> {
         let bucket = &self.importer.source_bucket;
         let described =
-            if is_parallel { Observer(external).describe(bucket, wanted).await.map_err(Error::Source)? } else { None };
+            if is_parallel { external.describe(bucket, wanted).await.map_err(Error::Source)? } else { None };
         let (opened, body) = if let Some(described) = described {
             (described, None)
         } else {

@@ -8,7 +8,6 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use isthmus_backend::external::ExternalStore;
 use isthmus_backend::s3::distance::Distance;
-use isthmus_backend::s3::rest::distance_of;
 use isthmus_backend::{self as store, Body};
 use std::io;
 use std::ops::Range;
@@ -114,7 +113,7 @@ impl Object {
                 budget.limits.pass(range.end - range.start).await;
                 memory = budget.memory.clone().acquire_many_owned(RANGE_BYTES as u32).await.ok();
             }
-            let connection = self.importer.connections.acquire(distance_of(&rest)).await;
+            let connection = self.importer.connections.acquire(rest.distance()).await;
             let download = AbortOnDropHandle::new(tokio::spawn(self.clone().download(range, connection)));
             if queue.send((download, memory)).is_err() {
                 return;

@@ -3,7 +3,7 @@
 use super::readers::{Leftover, Readers};
 use super::{Difference, Error as ImportError, Importer, Kind};
 use async_trait::async_trait;
-use isthmus_backend::external::{BucketState, Depth, ExternalStore, Observer};
+use isthmus_backend::external::{BucketState, Depth, ExternalStore};
 use isthmus_backend::s3::Dialect;
 use isthmus_backend::source::Source;
 use isthmus_backend::{Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
@@ -54,8 +54,8 @@ impl Importer {
         // A restore never changes the tags or locks of a version, so it saves the requests for them.
         let depth = if self.is_pull { Depth::Listing } else { Depth::Attributes };
         let failed = match keys {
-            Some(keys) => Observer(&external).refresh_readable(&self.source_bucket, keys).await,
-            None => Observer(&external).scan_readable(&self.source_bucket, depth).await,
+            Some(keys) => external.refresh_readable(&self.source_bucket, keys).await,
+            None => external.scan_readable(&self.source_bucket, depth).await,
         };
         let difference = |(key, problem)| {
             let what = format!("it cannot be read at the source: {problem}");
@@ -76,7 +76,7 @@ impl Importer {
             }
         }
         let external = self.remote.open().await?;
-        Observer(&external).refresh_among(&self.source_bucket, key, &ids).await
+        external.refresh_among(&self.source_bucket, key, &ids).await
     }
 
     /// Waits while a removed import deletes the catalog of the same bucket. Call it before the link starts.
