@@ -1,7 +1,7 @@
 //! Fetches from one bucket of a peer what this site lacks. It is cancel-safe, and skips what is already present.
 use super::site::{Site, Source};
 use crate::inbound::read::neighbour::while_answering;
-use crate::inbound::receive::{check_well_formed, deletes_data, too_early_ms};
+use crate::inbound::receive::validity::{check_well_formed, deletes_data, too_early_ms};
 use crate::outbound::compare::current::{self, Copies, Listing, PAUSES_MILLIS};
 use crate::outbound::compare::reconcile::Sides;
 use crate::outbound::compare::reconcile::lacking::{LackingVersions, VersionPlace};

@@ -1,5 +1,5 @@
 //! Serves a peer's requests about conditional writes: the exchange of views on the deciding site, and forwarded writes.
-use super::{SiteReceiver, ack_error, check_well_formed, retry};
+use super::{DISCONNECTED_BY_DRILL, Rejection, SiteReceiver, ack_error, retry};
 use crate::state::outages::Intake;
 use isthmus_backend::Error;
 use isthmus_link::{Reason, Why};
@@ -12,18 +12,20 @@ use storage_object::coordination::{Outcome, Reply, Request, RoleView, Terms};
 impl SiteReceiver {
     /// Passes a peer's views to the store, and returns this site's. A peer learns only of prefixes that it may write.
     pub(super) async fn exchange_roles(&self, site: &str, peer: &str, news: Vec<RoleNews>) -> Answer {
-        if self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend) {
+        if self.is_suspended(peer) {
             return Answer::Unavailable("the receiving site has suspended this peer".into());
         }
+
         let mut views = Vec::new();
         for RoleNews { link, bucket, prefix, view } in news {
             if self.drills.is_refused(peer, &link, &bucket) {
-                return Answer::Unavailable("disconnected by a failover drill".into());
+                return Answer::Unavailable(DISCONNECTED_BY_DRILL.into());
             }
+
             // A bucket whose grant is unknown gets no view, so that it does not hold up the others.
             let doc = self.peer_for(peer, &bucket).await.ok().flatten();
             let is_granted = doc.is_some_and(|doc| doc.inbound.iter().any(|grant| prefix.starts_with(&grant.prefix)));
-            let heard = if is_granted { self.exchange_view(site, (bucket, prefix), view).await } else { Ok(None) };
+            let heard = if is_granted { self.exchange_view(site, bucket, prefix, view).await } else { Ok(None) };
             match heard {
                 Ok(view) => views.push(view),
                 Err(error) => return Answer::Unavailable(error.to_string()),
@@ -35,10 +37,11 @@ impl SiteReceiver {
     async fn exchange_view(
         &self,
         site: &str,
-        scope: (String, String),
+        bucket: String,
+        prefix: String,
         view: RoleView,
     ) -> Result<Option<RoleView>, Error> {
-        let ((bucket, prefix), is_complete) = (scope, self.refill.is_complete_for(site));
+        let is_complete = self.refill.is_complete_for(site);
         let request = Request::Hear { bucket, prefix, site: site.into(), view: Some(view), is_complete };
         match self.store.coordinate(request, None).await {
             Ok((Reply::View(view), _)) => Ok(view),
@@ -51,20 +54,22 @@ impl SiteReceiver {
     /// Has the store decide a write that a peer forwards. It needs the same grant as a replicated version.
     pub(super) async fn decide_forwarded(&self, incoming: Incoming, terms: Terms) -> Ack {
         let Incoming { site, peer, link, bucket, version, mut body, traceparent, .. } = incoming;
-        if let Err(ack) = self.check(&peer, &link, &bucket, &version, false).await {
+        if let Err(ack) = self.check_write(&peer, &link, &bucket, &version, false).await {
             if let Ack::Refused(why) = &ack {
-                self.count_refused(&peer, &bucket, "grant", &why.message);
+                self.count_refused(&peer, &bucket, Rejection::Grant, &why.message);
             }
             return ack;
         }
-        if let Err(malformed) = check_well_formed(&version) {
-            let reason = malformed.to_string();
-            self.count_refused(&peer, &bucket, "malformed", &reason);
-            return Ack::Refused(Why::new(Reason::Rejected, reason));
+        if let Err(ack) = self.check_record(&peer, &bucket, &version) {
+            return ack;
         }
-        if !matches!(self.outages.intake(&*self.store, &site, &bucket).await, Ok(Intake::Take)) {
+
+        // A lost site's forwarded write would become current here, because no cover can come before it.
+        let is_sender_trusted = matches!(self.outages.intake(&*self.store, &site, &bucket).await, Ok(Intake::Take));
+        if !is_sender_trusted {
             return retry(Why::new(Reason::Unavailable, "a forced failover may have replaced the sender"));
         }
+
         if body.is_none() {
             body = self.read_referenced(&peer, &bucket, &version).await;
         }
@@ -79,11 +84,13 @@ impl SiteReceiver {
     /// Holds back the conditional writes of a site that has not learned of a forced takeover yet. An acknowledgement could
     /// make that site confirm a write to its client.
     pub(super) async fn check_not_deposed(&self, site: &str, bucket: &str, version: &Version) -> Result<(), Ack> {
+        let is_conditional = version.birth.as_ref().is_some_and(|birth| birth.is_conditional());
         let has_deciding_site =
             || self.read(|set, index| index.rules(set, bucket).any(|it| it.deciding_site.is_some()));
-        if !version.birth.as_ref().is_some_and(|birth| birth.is_conditional()) || !has_deciding_site() {
+        if !is_conditional || !has_deciding_site() {
             return Ok(());
         }
+
         let request = Request::IsDeposed { bucket: bucket.into(), key: version.key.clone(), site: site.into() };
         match self.store.coordinate(request, None).await {
             Ok((Reply::IsDeposed(true), _)) => {

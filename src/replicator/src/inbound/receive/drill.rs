@@ -13,6 +13,7 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
         tracing::warn!(peer, drill = ask.id, why, "Rejected a drill step requested by a peer.");
         Answer::Refused(why)
     };
+
     let doc = receive.rules.borrow().rules.peers.get(peer).map(|doc| doc.without_grants());
     let mut doc = match doc {
         Some(doc) if doc.suspend => return Answer::Unavailable(Refusal::Suspended.to_string()),
@@ -24,6 +25,8 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
         }
         None => return refused(format!("Peer {peer} no longer exists at the remote site")),
     };
+
+    // The handler checks the links of a drill against these grants.
     if let Act::Stage { links, .. } = &ask.act {
         for link in links {
             match receive.peer_for(peer, &link.to).await {
@@ -32,6 +35,7 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
             }
         }
     }
+
     let Some(handler) = receive.drills.handler() else {
         return refused("drills are not enabled in the remote replicator process".into());
     };

@@ -14,15 +14,18 @@ use std::sync::Arc;
 use storage_model::version::Birth;
 use storage_object::recovery_window::{Entry, HistoryPage, HistoryQuery, Position};
 
+/// Registers the handlers of a peer's requests for history.
 pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, channel: &SiteChannel) {
     let refusal = |error: Error| match error {
         Error::Invalid(_) | Error::NoSuchBucket(_) => CallError::Refused(error.to_string()),
         _ => CallError::Unavailable(error.to_string()),
     };
+
     let site = receiver.clone();
     channel.serve(PAGE_TOPIC, move |caller: Caller, query: HistoryQuery| {
         page(site.clone(), caller, query).map(move |page| page.map_err(refusal)).boxed()
     });
+
     let site = receiver.clone();
     channel.serve(OVERVIEW_TOPIC, move |caller: Caller, bucket: String| {
         let (site, received_until) = (site.clone(), received.until(&caller.peer, |name| name == bucket));
@@ -34,6 +37,7 @@ pub(crate) fn serve(receiver: &Arc<SiteReceiver>, received: Arc<Receipts>, chann
         };
         overview.map(move |overview| overview.map_err(refusal)).boxed()
     });
+
     let site = receiver.clone();
     channel.serve(OWN_SETTINGS_TOPIC, move |caller: Caller, (bucket, as_of): (String, u64)| {
         revive_own_settings(site.clone(), caller, bucket, as_of).map(move |done| done.map_err(refusal)).boxed()
@@ -50,25 +54,31 @@ async fn revive_own_settings(site: Arc<SiteReceiver>, caller: Caller, bucket: St
     RecoverableData(&*site.store).revive_own_settings(&bucket, as_of).await
 }
 
+/// Returns what a peer may read of a bucket's history.
 pub(super) async fn reader(site: &SiteReceiver, peer: &str, bucket: &str) -> Result<PeerReader, Error> {
     let refusal = || Error::Invalid(format!("bucket {bucket} is not replicated with {peer}"));
     let reader = site.reader(peer, bucket, false).await?.ok_or_else(refusal)?;
     if reader.has_access() {
         return Ok(reader);
     }
+
+    // A deleted bucket has no derived grant any more, so a member's grant is taken from its SiteReplication.
     let member = site.members.with(peer, |member, _| member.clone());
     let member = member.filter(|member| !member.is_suspended).ok_or_else(refusal)?;
+
     // A bucket that exists and is not shared may be another one of that name, so this site's own writes stay hidden.
     let shows_own = member.sends && matches!(site.store.bucket(bucket).await, Err(Error::NoSuchBucket(_)));
     Ok(reader.granting(member.grant(bucket, None).ok_or_else(refusal)?, shows_own))
 }
 
+/// Returns the next page of history that has entries which the peer may see.
 async fn page(site: Arc<SiteReceiver>, caller: Caller, mut query: HistoryQuery) -> Result<HistoryPage, Error> {
     let reader = reader(&site, &caller.peer, &query.bucket).await?;
     loop {
         let HistoryPage { entries, next } = RecoverableData(&*site.store).history(query.clone()).await?;
         let listed = |it: Entry| Some(Entry { version: reader.listable(&query.bucket, it.version)?, ..it });
         let entries = Vec::from_iter(entries.into_iter().filter_map(listed));
+
         // The position must not reveal a key that the peer may not know.
         match (next, entries.last().map(|last| last.version.key.clone())) {
             (Some(next), None) => query.after = Some(next),
@@ -85,9 +95,12 @@ pub(super) async fn read(site: &SiteReceiver, peer: &str, read: ReadRequest) -> 
     let ReadRequest { bucket, key, version_id: Some(id), offset, bytes, .. } = read else {
         return Ok(ReadAnswer::Nothing);
     };
-    let (reader, store) = (reader(site, peer, &bucket).await?, RecoverableData(&*site.store));
+
+    let reader = reader(site, peer, &bucket).await?;
+    let store = RecoverableData(&*site.store);
     let found = store.entry(&bucket, &key, id).await?.and_then(|entry| reader.listable(&bucket, entry.version));
     let Some(version) = found else { return Ok(ReadAnswer::Nothing) };
+
     let end = offset.saturating_add(bytes.into()).min(version.birth.as_ref().map_or(0, Birth::sent_bytes));
     let chunks: Vec<_> =
         store.read(&bucket, &key, id, offset.min(end)..end).await?.try_collect().await.map_err(Error::Body)?;

@@ -2,17 +2,34 @@
 //!
 //! Before the active site stores one, it adds a *cover*: a new version or delete marker that repeats the key's current state.
 //! The late write then sorts below the cover at every site. Nothing is removed, so this also works under Object Lock.
+use super::epochs::IncomingLink;
 use super::{SiteReceiver, retry};
 use crate::operations::failover::{Purpose, write_again};
 use crate::state::outages::Intake;
 use isthmus_backend::Error;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::Ack;
+use std::fmt;
 use storage_model::version::{Hlc, Order, Version, merge};
 use storage_object::recovery_window::source_id;
 
 /// The most attempts to cover a late write, while clients or other late writes keep changing its key.
 const ATTEMPTS_MAX: usize = 4;
+
+/// The name under which the store stages a link's changes. Its text is `SITE/LINK/TIME`.
+///
+/// A forced failover gives a lost site's links new names, so that what they staged before it is sent again, and gets its covers.
+pub(super) struct StagingName<'a> {
+    link: IncomingLink<'a>,
+    /// When a forced failover declared the link's site lost, in Unix milliseconds, or 0 if none did.
+    forced_at: u64,
+}
+
+impl fmt::Display for StagingName<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        write!(out, "{}/{}", self.link, self.forced_at)
+    }
+}
 
 fn order(version: &Version) -> Option<&Order> {
     version.birth.as_ref().map(|birth| &birth.order)
@@ -54,11 +71,9 @@ impl SiteReceiver {
         }
     }
 
-    /// Returns the name under which the store stages a link's changes. A forced failover gives a lost site's links new ones, so
-    /// that what they staged before it is sent again, and gets its covers.
-    pub(super) fn staging_name(&self, site: &str, link: &str, bucket: &str) -> String {
-        let forced = self.outages.find(bucket, |own| own.outages.contains_key(site));
-        format!("{site}/{link}/{}", forced.map_or(0, |it| it.own.outages[site].forced_at))
+    pub(super) fn staging_name<'a>(&self, link: IncomingLink<'a>, bucket: &str) -> StagingName<'a> {
+        let forced = self.outages.find(bucket, |own| own.outages.contains_key(link.site));
+        StagingName { link, forced_at: forced.map_or(0, |it| it.own.outages[link.site].forced_at) }
     }
 
     async fn cover(&self, bucket: &str, late: &Version, forced_at: u64) -> Result<(), Error> {

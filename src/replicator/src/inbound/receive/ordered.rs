@@ -1,5 +1,6 @@
 //! Passes the changes and polls of ordered links to the store, which stages and publishes them.
 use super::SiteReceiver;
+use super::epochs::IncomingLink;
 use futures::FutureExt;
 use isthmus_backend::{Applied, Body, Error};
 use isthmus_peer::Ack;
@@ -18,7 +19,9 @@ impl SiteReceiver {
     /// Stages a version that has passed all checks.
     pub(super) async fn take_staged(&self, stage: Stage, body: Option<Body>) -> Result<Ack, Error> {
         let chunked = stage.piece_bytes.map(|bytes| self.layout(&stage.version, bytes)).transpose()?;
-        let (bucket, id) = (stage.bucket.clone(), stage.version.id);
+        let bucket = stage.bucket.clone();
+        let id = stage.version.id;
+
         Ok(match (self.store.stage_replica(stage, body).await?, chunked) {
             (Applied::NeedsBody, Some((chunks, layout))) => {
                 Ack::NeedsPieces { held: chunks.held_pieces(&bucket, id, layout).await? }
@@ -37,29 +40,38 @@ impl SiteReceiver {
         }
     }
 
+    /// Tells the owner of an ordered link how many of its staged changes the store has published.
     async fn answer_poll(self: Arc<Self>, caller: Caller, poll: Poll) -> Result<Progress, CallError> {
         let unavailable = |error: Error| CallError::Unavailable(error.to_string());
-        let (link, bucket) = (format!("{}/{}", caller.site, poll.link), poll.bucket.clone());
+        let link = IncomingLink { site: &caller.site, name: &poll.link };
+        let bucket = poll.bucket.clone();
+
+        // A poll can publish staged changes, so it needs a grant and the current epoch, like a version.
         let peer = self.peer_for(&caller.peer, &bucket).await.map_err(unavailable)?;
         if peer.is_none_or(|peer| peer.inbound.is_empty()) {
             return Err(CallError::Unavailable(format!("the peer has no grant for bucket {bucket}")));
         }
-        let owned = self.check_epoch(link, poll.epoch).await;
-        if matches!(owned, Err(Ack::Fenced { .. })) {
-            return Err(CallError::Unavailable(Refusal::RunReplaced.message().into()));
+        match self.check_epoch(link, poll.epoch).await {
+            Ok(()) => {}
+            Err(Ack::Fenced { .. }) => return Err(CallError::Unavailable(Refusal::RunReplaced.message().into())),
+            Err(_) => {
+                return Err(CallError::Unavailable("the peer cannot confirm that this process owns the link".into()));
+            }
         }
-        if owned.is_err() {
-            return Err(CallError::Unavailable("the peer cannot confirm that this process owns the link".into()));
-        }
+
+        // The staging name depends on the forced failovers, which must therefore be known.
         if self.outages.is_loading.load(Ordering::SeqCst) {
             return Err(CallError::Unavailable("the peer has not read its failover groups yet".into()));
         }
+
         if poll.is_out_of_order {
             self.note_disorder(&caller.site, &bucket).await;
         }
-        let link = self.staging_name(&caller.site, &poll.link, &bucket);
+        let link = self.staging_name(link, &bucket).to_string();
         let polled = self.store.poll_publication(Poll { link, ..poll }).await.map_err(unavailable)?;
         let (progress, conflicts) = polled.ok_or(CallError::TooOld)?;
+
+        // A staged version can conflict only once it is published.
         for Conflicting(version) in conflicts {
             self.note_conflicts(&bucket, &version).await;
         }

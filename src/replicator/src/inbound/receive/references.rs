@@ -2,6 +2,7 @@
 //!
 //! The sender must be allowed to read the sources here, because it could read them through the copy. Whatever goes wrong, it is
 //! only asked for the data, and so learns nothing about a source that it may not read.
+use super::version::Delivery;
 use super::{SiteReceiver, history};
 use futures::{StreamExt, TryStreamExt, stream};
 use isthmus_backend::recovery_window::RecoverableData;
@@ -16,21 +17,24 @@ impl SiteReceiver {
     /// Stores a version or a chunk that came without data. Returns `None` if its references do not supply the data.
     pub(super) async fn take_referenced(
         &self,
-        peer: &str,
-        (bucket, target): (&str, &str),
+        delivery: &Delivery<'_>,
         version: &Version,
         portion: Portion,
         traceparent: Option<String>,
         ticket: Option<Ticket>,
     ) -> Option<Ack> {
+        let Delivery { peer, bucket, target, .. } = *delivery;
         let chunk = match portion {
             Portion::Whole => None,
             Portion::Piece { piece_bytes, number, crc64nvme } => Some(Chunk { piece_bytes, number, crc64nvme }),
             Portion::Assemble { .. } => return None,
         };
+
+        // Clients see neither a chunk nor a staged version, so neither can conflict yet.
         let is_hidden = chunk.is_some() || ticket.is_some();
         let copy =
             ReplicaCopy { bucket: target.into(), version: Box::new(version.clone()), chunk, traceparent, ticket };
+
         self.check_readable(peer, bucket, &copy.sources()?).await?;
         match ok_or_log(self.store.copy_replica(copy).await)? {
             Applied::NeedsBody => None,
@@ -43,7 +47,9 @@ impl SiteReceiver {
     pub(super) async fn read_referenced(&self, peer: &str, bucket: &str, version: &Version) -> Option<Body> {
         let sources = References::of(version).covering(0..version.birth.as_ref()?.sent_bytes())?;
         self.check_readable(peer, bucket, &sources).await?;
-        let (store, own) = (self.store.clone(), bucket.to_owned());
+
+        let store = self.store.clone();
+        let own = bucket.to_owned();
         let read = move |(Source { bucket, key, id }, range)| {
             let (store, bucket) = (store.clone(), bucket.unwrap_or_else(|| own.clone()));
             async move { RecoverableData(&*store).read(&bucket, &key, id, range).await.map_err(std::io::Error::other) }

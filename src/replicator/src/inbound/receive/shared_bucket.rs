@@ -22,6 +22,11 @@ impl SiteReceiver {
 
     /// Whether the peer has a grant for the bucket, or gets one within a moment.
     pub(super) async fn becomes_granted(&self, peer: &str, link: &str, bucket: &str) -> bool {
+        if !self.members.expects(peer, link, bucket) {
+            return false;
+        }
+
+        // A pattern does not admit the link of a shared bucket, which needs the grant that its SiteReplication derives.
         let mut rules = self.rules.clone();
         let is_granted = || {
             self.read(|set, index| {
@@ -29,7 +34,6 @@ impl SiteReceiver {
                 grant.is_some_and(|grant| !grant.is_pattern() || !is_derived(link))
             })
         };
-        let is_expected = self.members.expects(peer, link, bucket);
         let granted = async {
             while !is_granted() {
                 if rules.changed().await.is_err() {
@@ -38,7 +42,7 @@ impl SiteReceiver {
             }
             true
         };
-        is_expected && timeout(WAIT_MAX, granted).await == Ok(true)
+        timeout(WAIT_MAX, granted).await == Ok(true)
     }
 
     /// Returns the name under which the store must take a link's versions, or `None` if written resources allow the link.
@@ -46,7 +50,9 @@ impl SiteReceiver {
         if !self.becomes_granted(peer, link, bucket).await {
             return Err(postponed());
         }
-        if !is_derived(link) && !self.members.has_granted(peer, bucket) {
+
+        let is_allowed_by_written_resources = !is_derived(link) && !self.members.has_granted(peer, bucket);
+        if is_allowed_by_written_resources {
             return Ok(None);
         }
         self.members.admit(peer, link, bucket).await.map(Some).ok_or_else(postponed)

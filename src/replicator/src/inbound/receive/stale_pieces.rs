@@ -21,16 +21,8 @@ pub(crate) async fn run(store: Arc<dyn Store>, rules: Snapshots, clock: Arc<dyn 
     loop {
         tokio::time::sleep(EVERY).await;
         let Some(chunks) = store.pieces() else { return worker.finish() };
-        let inbound = |snapshot: &Snapshot| -> BTreeSet<String> {
-            let grants =
-                snapshot.rules.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
-            let imports = snapshot.rules.rules.values().filter(|rule| rule.is_import()).map(|rule| rule.bucket.clone());
-            let migrated = snapshot.rules.migrations.values().flat_map(|migration| migration.buckets.keys().cloned());
-            let copies = snapshot.rules.sites.keys().flat_map(|site| pull::copies(&snapshot.rules, site));
-            let restored = copies.map(|(rule, _)| rule.bucket.clone());
-            grants.map(|grant| grant.bucket.clone()).chain(imports).chain(migrated).chain(restored).collect()
-        };
-        let mut buckets = inbound(&rules.borrow());
+
+        let mut buckets = written_buckets(&rules.borrow());
         let has_patterns = rules.borrow().rules.peers.values().any(|peer| peer.has_patterns());
         let remove = async {
             if has_patterns {
@@ -39,6 +31,7 @@ pub(crate) async fn run(store: Arc<dyn Store>, rules: Snapshots, clock: Arc<dyn 
                     Err(e) => worker::fail("Cannot list the buckets to remove stale chunks; will retry.", e),
                 }
             }
+
             for bucket in buckets {
                 let before = clock.now_millis().saturating_sub(AGE_MAX_MS);
                 match chunks.forget_pieces(&bucket, before).await {
@@ -54,4 +47,14 @@ pub(crate) async fn run(store: Arc<dyn Store>, rules: Snapshots, clock: Arc<dyn 
         };
         worker.pass(remove).await;
     }
+}
+
+/// Lists the buckets that the resources name as the destination of a peer, an import, a migration or a restored copy.
+fn written_buckets(snapshot: &Snapshot) -> BTreeSet<String> {
+    let set = &snapshot.rules;
+    let grants = set.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
+    let imports = set.rules.values().filter(|rule| rule.is_import()).map(|rule| rule.bucket.clone());
+    let migrated = set.migrations.values().flat_map(|migration| migration.buckets.keys().cloned());
+    let restored = set.sites.keys().flat_map(|site| pull::copies(set, site)).map(|(rule, _)| rule.bucket.clone());
+    grants.map(|grant| grant.bucket.clone()).chain(imports).chain(migrated).chain(restored).collect()
 }
