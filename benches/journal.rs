@@ -4,14 +4,14 @@
 //! `cargo bench --bench journal [-- --dir DIR] [--rows N]`. It starts its own PostgreSQL server, with fsync on.
 use isthmus_journal::postgres::{PostgresJournal, Settings, Tls};
 use isthmus_journal::sqlite::SqliteJournal;
-use isthmus_journal::{Claim, ClaimTerms, Journal, LinkId};
+use isthmus_journal::{Claim, ClaimRequest, Journal, LinkId};
 use isthmus_link::{Checkpoint, Reason, Record, Row, RowState};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use storage_model::version::VersionId;
 use test_support::postgres;
 
-const TERMS: ClaimTerms = ClaimTerms { at_least: 0, lease: Duration::from_secs(3600), patience: Duration::ZERO };
+const TERMS: ClaimRequest = ClaimRequest { at_least: 0, lease: Duration::from_secs(3600), patience: Duration::ZERO };
 
 fn option<T: std::str::FromStr>(name: &str) -> Option<T> {
     let mut args = std::env::args().skip_while(|a| a != name);

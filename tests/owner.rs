@@ -13,7 +13,7 @@ use isthmus_peer::frame::reconcile::{Answer, Question};
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
 use isthmus_report::job::JobRequest;
 use isthmus_rule::compat::snapshot::Snapshot;
 use std::collections::BTreeMap;
@@ -31,8 +31,8 @@ use tokio_util::sync::CancellationToken;
 
 const BUCKETS: [&str; 2] = ["logs", "photos"];
 
-/// Terms in tenths of seconds, for what need not be shown with the real ones.
-const SHORT: Terms = Terms {
+/// Leases of tenths of seconds, for the tests that do not need the real durations.
+const SHORT: LeaseTiming = LeaseTiming {
     lease: Duration::from_millis(3_000),
     renew: Duration::from_millis(1_000),
     patience: Duration::from_millis(1_500),
@@ -179,7 +179,7 @@ impl World {
     }
 
     /// Starts a replicator of `fra`.
-    fn start(&self, name: &str, terms: Terms) -> Instance {
+    fn start(&self, name: &str, terms: LeaseTiming) -> Instance {
         let (store, folder, rules, journal) =
             (BundledStore(self.fra.clone()), self.folder.clone(), self.rules.subscribe(), self.journal.clone());
         let (kill, killed) = oneshot::channel::<()>();
@@ -266,8 +266,8 @@ fn in_memory() -> OpenJournal {
 #[ignore = "slow"]
 async fn a_replicator_knows_how_far_the_others_links_are() {
     let mut world = World::new(in_memory()).await;
-    let one = world.start("one", Terms::default());
-    let two = world.start("two", Terms::default());
+    let one = world.start("one", LeaseTiming::default());
+    let two = world.start("two", LeaseTiming::default());
     until(&mut world, "each owns one link", || one.owned() == 1 && two.owned() == 1).await;
     world.all_arrive().await;
     let known = async {
@@ -294,8 +294,8 @@ async fn a_replicator_knows_how_far_the_others_links_are() {
 #[ignore = "slow"]
 async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_there() {
     let mut world = World::new(in_memory()).await;
-    let one = world.start("one", Terms::default());
-    let _two = world.start("two", Terms::default());
+    let one = world.start("one", LeaseTiming::default());
+    let _two = world.start("two", LeaseTiming::default());
     world.spy.shows_buckets.store(true, Ordering::Relaxed);
     let other = || one.replicator.report().links.into_iter().find(|link| link.state == "standby");
     until(&mut world, "the other's link runs", || other().is_some_and(|link| link.is_running())).await;
@@ -311,7 +311,7 @@ async fn the_link_of_another_replicator_counts_as_running_only_while_it_runs_the
 #[ignore = "slow"]
 async fn a_rule_that_is_recreated_during_a_transfer_keeps_its_metrics() {
     let mut world = World::new(in_memory()).await;
-    let (one, spy) = (world.start("one", Terms::default()), world.spy.clone());
+    let (one, spy) = (world.start("one", LeaseTiming::default()), world.spy.clone());
     let journal = (world.journal)().await;
     let old_checkpoints = async || {
         let links = journal.links(None).await.unwrap();
@@ -365,7 +365,7 @@ async fn a_job_works_whoever_pushes_the_link_on_postgres() {
 async fn jobs_work_at_both_owners(open: OpenJournal) {
     const BEFORE: usize = 30;
     let mut world = World::with(open, "{existingObjects: Disabled}", BEFORE).await;
-    let (one, two) = (world.start("one", Terms::default()), world.start("two", Terms::default()));
+    let (one, two) = (world.start("one", LeaseTiming::default()), world.start("two", LeaseTiming::default()));
     // What is written before a link begins is left where it is too.
     wait::until("each owns one link", async || (one.owned(), two.owned()) == (1, 1)).await;
     world.write(5).await;
@@ -407,7 +407,7 @@ async fn the_part_of_a_killed_owner_is_carried_out_by_the_next() {
 #[ignore = "slow"]
 async fn a_suspended_job_waits_where_it_is() {
     let mut world = World::new(in_memory()).await;
-    let one = world.start("one", Terms::default());
+    let one = world.start("one", LeaseTiming::default());
     until(&mut world, "it owns both links", || one.owned() == 2).await;
     world.all_arrive().await;
     let asked = JobRequest { rule: BUCKETS[0].into(), ..JobRequest::default() };
@@ -435,8 +435,8 @@ async fn on_postgres() -> (Server, OpenJournal) {
 async fn links_of_a_killed_owner_move_within_20_s_without_loss() {
     let (_server, open) = on_postgres().await;
     let mut world = World::new(open).await;
-    let mut one = world.start("one", Terms::default());
-    let two = world.start("two", Terms::default());
+    let mut one = world.start("one", LeaseTiming::default());
+    let two = world.start("two", LeaseTiming::default());
     until(&mut world, "each owns one link", || one.owned() == 1 && two.owned() == 1).await;
     one.kill();
     let took = until(&mut world, "the other owns both", || two.owned() == 2).await;

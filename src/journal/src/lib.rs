@@ -134,13 +134,13 @@ pub enum Claim {
     /// The lease was granted, and the caller owns the link. `epoch` is the fencing token for its writes.
     Owned { epoch: u64 },
     /// The lease was not granted. Either the process named in `by` holds it, or `by` is `None` and the lease has been
-    /// free for less than [`ClaimTerms::patience`].
+    /// free for less than [`ClaimRequest::patience`].
     Held { by: Option<String> },
 }
 
 /// The parameters for acquiring a link's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClaimTerms {
+pub struct ClaimRequest {
     /// The lowest epoch (fencing token) to grant. It must exceed every epoch that the peer has seen for this link.
     pub at_least: u64,
     /// How long the lease lasts without a renewal.
@@ -171,7 +171,7 @@ type Lease<'a> = (i64, &'a str, &'a str);
 #[async_trait]
 pub trait Journal: Send + Sync + 'static {
     /// Acquires the lease on a link unless another process holds it. Each acquisition increases the link's epoch (fencing token).
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error>;
+    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error>;
     /// Renews a holder's leases, given as link and epoch. It also records that the holder is alive and can run
     /// `links_wanted` links, where 0 means that it is shutting down.
     async fn renew(

@@ -3,7 +3,7 @@
 use super::catalog::Catalogs;
 use super::catalog::memory::MemoryCatalogs;
 use super::sql::GROWING_TABLES;
-use super::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
+use super::{CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
 use isthmus_link::{Checkpoint, Record, Row, RowState};
 use isthmus_report::JournalReport;
@@ -81,7 +81,7 @@ impl State {
 
 #[async_trait]
 impl Journal for MemoryJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
+    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error> {
         let mut state = self.lock_for_write()?;
         let now = self.clock.now_millis();
         let entry = state.links.entry(link.clone()).or_insert(Link { expires: now, ..Link::default() });
@@ -316,8 +316,8 @@ mod tests {
         let journal = MemoryJournal::with_clock(clock.clone());
         let link = LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() };
         let lease = Duration::from_secs(10);
-        let hasty = ClaimTerms { at_least: 0, lease, patience: Duration::ZERO };
-        let patient = ClaimTerms { patience: Duration::from_secs(5), ..hasty };
+        let hasty = ClaimRequest { at_least: 0, lease, patience: Duration::ZERO };
+        let patient = ClaimRequest { patience: Duration::from_secs(5), ..hasty };
         assert_eq!(journal.claim(&link, "a", hasty).await.unwrap(), Claim::Owned { epoch: 1 });
         assert_eq!(journal.renew("a", 1, &[], lease).await.unwrap().holders, 1);
         clock.set(10_999);
@@ -333,7 +333,7 @@ mod tests {
     async fn a_full_journal_refuses_writes_and_still_reads() {
         let journal = MemoryJournal::default();
         let link = LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() };
-        let terms = ClaimTerms { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
+        let terms = ClaimRequest { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
         let Claim::Owned { epoch } = journal.claim(&link, "me", terms).await.unwrap() else { panic!("it is free") };
         journal.set_full(true);
         assert!(matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Unavailable(_))));

@@ -16,7 +16,7 @@ use super::catalog::Catalogs;
 use super::catalog::sql::PostgresCatalogs;
 use super::columns::uint;
 use super::sql::{self, code, int};
-use super::{Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, Lease, LinkId, Mapped, Renewed, Upload};
+use super::{Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, Lease, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
 use backon::{ExponentialBuilder, Retryable};
 use isthmus_link::{Checkpoint, Record, Row};
@@ -369,7 +369,7 @@ crate::statements::define!(
 #[async_trait]
 #[isthmus_macros::outline]
 impl Journal for PostgresJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
+    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error> {
         if terms.at_least > EPOCH_MAX {
             return Err(Error::EpochTooHigh { epoch: terms.at_least });
         }

@@ -11,7 +11,7 @@ use super::catalog::sql::SqliteCatalogs;
 use super::columns::{blob, uint};
 use super::sql::{self, int};
 use super::stored::Writer;
-use super::{Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
+use super::{Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
 use isthmus_link::{Checkpoint, Record, Row, RowState};
 use isthmus_report::JournalReport;
@@ -262,7 +262,7 @@ crate::statements::define!(
 #[async_trait]
 #[isthmus_macros::outline]
 impl Journal for SqliteJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Error> {
+    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error> {
         self.epochs.lock().remove(link);
         let epoch =
             self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: terms.at_least }).await?;

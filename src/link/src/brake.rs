@@ -21,7 +21,7 @@ const COUNT_AHEAD: u64 = 4;
 
 /// The thresholds at which the mass-delete brake engages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct BrakeThresholds {
     /// The threshold as a percentage of the bucket's versions, from 1 to 100. For delete markers, it also applies to the
     /// current objects.
     pub percent: u32,
@@ -30,7 +30,7 @@ pub struct Terms {
     pub versions_min: u64,
 }
 
-impl Terms {
+impl BrakeThresholds {
     /// Whether `deletes` deletes, `markers` of them delete markers, reach the brake's thresholds in a bucket of size `total`.
     fn is_mass_delete(&self, (deletes, markers): (u64, u64), total: &Total) -> bool {
         let reaches = |part: u64, whole: u64| {
@@ -218,7 +218,7 @@ impl Brake {
     }
 
     /// Returns the number of sent or queued deletes that were committed within the brake's time window ending at `now`.
-    pub(super) fn recent(&self, now: Millis, terms: &Terms) -> u64 {
+    pub(super) fn recent(&self, now: Millis, terms: &BrakeThresholds) -> u64 {
         let slot = slot(terms, now);
         self.sent.counts_in_window(slot).0 + self.waiting.slots.counts_in_window(slot).0
     }
@@ -250,14 +250,14 @@ impl Brake {
 
     /// Counts the deletes of a batch, and removes those that the brake holds. Returns whether this is the first batch of `reader`
     /// with a held delete. That batch must stay unfinished until a release, so that the reader's cursor does not pass it.
-    pub(super) fn remove_held(&mut self, terms: &Terms, reader: Reader, changes: &mut Vec<Change>) -> bool {
+    pub(super) fn remove_held(&mut self, terms: &BrakeThresholds, reader: Reader, changes: &mut Vec<Change>) -> bool {
         let before = changes.len();
         changes.retain(|change| !self.holds(terms, change));
         changes.len() < before && !std::mem::replace(&mut self.is_holding[reader as usize], true)
     }
 
     /// Counts a delete that the link has read, and returns whether it must be held.
-    pub(super) fn holds(&mut self, terms: &Terms, change: &Change) -> bool {
+    pub(super) fn holds(&mut self, terms: &BrakeThresholds, change: &Change) -> bool {
         let since = deleted_at(change);
         if !is_delete(&change.version) || self.is_released(since) || self.is_exempt(&change.version) {
             return false;
@@ -294,7 +294,7 @@ impl Brake {
     }
 
     /// Removes a delete from the count of queued deletes. Set `counts` if the delete was new to the peer, to count it as sent.
-    pub(super) fn land(&mut self, terms: &Terms, change: &Change, counts: bool) {
+    pub(super) fn land(&mut self, terms: &BrakeThresholds, change: &Change, counts: bool) {
         if self.is_released(deleted_at(change)) || self.is_exempt(&change.version) {
             return;
         }
@@ -323,7 +323,7 @@ impl Brake {
 
     /// Returns the number of current objects at which the outstanding count may stop. A count that stops there cannot engage
     /// the brake, and is repeated with a higher limit if the markers keep coming.
-    pub(super) fn objects_wanted(&self, terms: &Terms) -> u64 {
+    pub(super) fn objects_wanted(&self, terms: &BrakeThresholds) -> u64 {
         let (_, markers) = self.count_asked_at.unwrap_or_default();
         markers.saturating_mul(100 * COUNT_AHEAD) / u64::from(terms.percent.max(1))
     }
@@ -340,7 +340,7 @@ impl Brake {
     /// The count is requested once the deletes reach half of `versions_min`, so that they rarely have to wait for it. A
     /// count is valid for one time window. Only a count requested after the deletes reached the threshold can engage
     /// the brake, because the bucket may have grown since an earlier count.
-    pub(super) fn decide(&mut self, now: Millis, terms: &Terms) -> Decision {
+    pub(super) fn decide(&mut self, now: Millis, terms: &BrakeThresholds) -> Decision {
         let peak = self.peak;
         if self.engaged_at().is_some() || peak.0 < terms.versions_min.div_ceil(2) {
             return Decision::Nothing;
@@ -384,7 +384,7 @@ impl Brake {
     }
 }
 
-fn slot(terms: &Terms, since: Millis) -> u64 {
+fn slot(terms: &BrakeThresholds, since: Millis) -> u64 {
     since / (terms.window_millis / SLOTS).max(1)
 }
 

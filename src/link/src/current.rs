@@ -144,7 +144,7 @@ pub struct Party {
 
 /// What is compared, and what the two sites send each other.
 #[derive(Clone, Debug, Default)]
-pub struct Terms {
+pub struct ComparedPair {
     pub filter: Filter,
     /// The filters of the rules with a higher priority, whose objects are not compared.
     pub yields_to: Vec<Filter>,
@@ -215,7 +215,7 @@ impl End<'_> {
     }
 }
 
-impl Terms {
+impl ComparedPair {
     /// Compares one key. Returns `None` if clients read the same, or if the filters leave the key's newest object out.
     pub fn compare(&self, key: &str, here: &KeyState, there: &KeyState) -> Option<Mismatch> {
         let object = here.object().into_iter().chain(there.object()).max_by_key(|object| &object.order)?;

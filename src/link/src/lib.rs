@@ -49,7 +49,7 @@ pub mod token_bucket;
 mod window;
 
 pub use action::{Action, SkipCause};
-pub use brake::{BrakeState, MassDeletes, RelayedDeletes, Terms as BrakeTerms, is_delete};
+pub use brake::{BrakeState, BrakeThresholds, MassDeletes, RelayedDeletes, is_delete};
 pub use event::Event;
 pub use machine::{Machine, Options, VersionStatus};
 pub use op::Op;
@@ -165,7 +165,7 @@ pub struct Settings {
     /// The maximum number of bytes in flight. A single version may exceed it.
     pub window_bytes: u64,
     /// The thresholds of the mass-delete brake, or `None` to disable it.
-    pub brake: Option<BrakeTerms>,
+    pub brake: Option<BrakeThresholds>,
     /// The rule's `brakeRelease` counter. Increasing it releases the deletes held by the mass-delete brake.
     pub brake_release: u64,
     /// Whether the link is paused. It keeps its position in the change feed.

@@ -30,7 +30,7 @@ use isthmus_replicator::operations::{failover, migration, teams};
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::refill;
 use isthmus_replicator::outbound::resources::SiteResources;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
 use isthmus_replicator::sharing::shared_accounts::SharedAccounts;
 use isthmus_replicator::sharing::site_sync::SiteSync;
 use isthmus_replicator::sharing::team_keys::TeamKeys;
@@ -299,7 +299,7 @@ impl Bound {
         let holder = format!("{}-{}", site.site_id, storage_drive::entropy::id().as_simple());
         let shared = SiteResources {
             store: store.clone(),
-            claims: Arc::new(Claims::new(journal.clone(), holder.clone(), Terms::default())),
+            claims: Arc::new(Claims::new(journal.clone(), holder.clone(), LeaseTiming::default())),
             journal,
             clock: clock.clone(),
             metrics: Arc::new(metrics),

@@ -39,7 +39,7 @@ pub mod watch_directory;
 pub mod watch_kube;
 
 pub use import::Direction;
-pub use isthmus_link::{BrakeTerms as Brake, Filter};
+pub use isthmus_link::{BrakeThresholds as Brake, Filter};
 pub use resource::peer::Dialect;
 pub use storage_core::feed::delivery::Synchronous;
 

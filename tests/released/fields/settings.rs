@@ -20,7 +20,7 @@ use storage_services::config::Settings as StoreSettings;
 /// A field as `fields.txt` names it, a change in YAML, and the same change to the runtime settings.
 type Case<T> = (&'static str, &'static str, fn(&mut T));
 
-fn brake(settings: &mut isthmus_link::Settings) -> &mut isthmus_link::BrakeTerms {
+fn brake(settings: &mut isthmus_link::Settings) -> &mut isthmus_link::BrakeThresholds {
     settings.brake.as_mut().expect("every rule has a brake")
 }
 

@@ -9,7 +9,7 @@ use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::resources::SiteResources;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
 use isthmus_report::LinkVerify;
 use isthmus_report::job::JobRequest;
 use isthmus_rule::compat::snapshot::Snapshot;
@@ -72,7 +72,7 @@ pub fn document(kind: &str, name: &str, spec: &str) -> String {
 
 /// A journal that nobody else has.
 pub fn claims(site: &str, journal: &Arc<dyn Journal>) -> Arc<Claims> {
-    Arc::new(Claims::new(journal.clone(), site.into(), Terms::default()))
+    Arc::new(Claims::new(journal.clone(), site.into(), LeaseTiming::default()))
 }
 
 /// Everything a replicator shares between its links.

@@ -6,7 +6,7 @@
 use super::{Failure, link_query};
 use crate::columns::{link_of, uint};
 use crate::sql::int;
-use crate::{Claim, ClaimTerms, Error, LinkId, Renewed};
+use crate::{Claim, ClaimRequest, Error, LinkId, Renewed};
 use sqlx::postgres::{PgConnection, PgPool, PgRow};
 use sqlx::{Connection as _, Row as _};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ fn held_by_other(row: &PgRow, holder: &str) -> Result<Option<Claim>, sqlx::Error
 }
 
 /// Grants the link's lease if this holder already has it, or if the previous lease ended at least `patience` ago.
-pub async fn claim(pool: &PgPool, link: &LinkId, holder: &str, terms: ClaimTerms) -> Result<Claim, Failure> {
+pub async fn claim(pool: &PgPool, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Failure> {
     let mut connection = pool.acquire().await?;
     // A replicator that waits for a link asks often, so the question alone takes no lock.
     if let Some(row) = owner(&mut connection, link).await?

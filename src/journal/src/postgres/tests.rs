@@ -16,7 +16,7 @@ fn link() -> LinkId {
     LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() }
 }
 
-const TERMS: ClaimTerms = ClaimTerms { at_least: 0, lease: Duration::from_secs(600), patience: Duration::ZERO };
+const TERMS: ClaimRequest = ClaimRequest { at_least: 0, lease: Duration::from_secs(600), patience: Duration::ZERO };
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]

@@ -38,7 +38,7 @@ async fn a_fenced_write_does_not_fail_those_that_share_its_commit() {
     let dir = TempDir::new().unwrap();
     let journal = SqliteJournal::open(&dir.path().join("journal.sqlite")).await.unwrap();
     let links = ["a", "b", "c"].map(|rule| LinkId { rule: rule.into(), bucket: "b".into(), peer: "p".into() });
-    let terms = ClaimTerms { at_least: 5, lease: Duration::ZERO, patience: Duration::ZERO };
+    let terms = ClaimRequest { at_least: 5, lease: Duration::ZERO, patience: Duration::ZERO };
     futures::future::try_join_all(links.iter().map(|link| journal.claim(link, "here", terms))).await.unwrap();
     let record = Record::default();
     let writes = links.iter().zip([5, 4, 5]).map(|(link, epoch)| journal.record(link, epoch, &record));
@@ -180,7 +180,7 @@ async fn files_cut_at_every_frame_recover_to_what_was_committed() {
     let dir = TempDir::new().unwrap();
     let journal = SqliteJournal::open(&dir.path().join("journal.sqlite")).await.unwrap();
     let link = LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() };
-    let terms = ClaimTerms { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
+    let terms = ClaimRequest { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
     let Claim::Owned { epoch } = journal.claim(&link, "me", terms).await.unwrap() else { panic!("it is free") };
     let (mut before, mut earlier) = (Files::of(dir.path()), (0, Vec::new()));
     let (mut states, mut folds) = (0, 0);

@@ -4,7 +4,7 @@
 //! Each call to `open` reopens the same journal, as after a crash. Every write that returned `Ok` must still be there,
 //! even if the previous handle was never closed.
 use crate::sql::GROWING_TABLES;
-use crate::{CONFLICTS_MAX, Claim, ClaimTerms, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Upload};
+use crate::{CONFLICTS_MAX, Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, LinkId, Mapped, Upload};
 use bytes::Bytes;
 use isthmus_link::{BrakeState, Checkpoint, ExistingPass, Filter, Reach, Reason, Record, Row, RowState, Scope, Since};
 use std::collections::BTreeSet;
@@ -177,8 +177,8 @@ const LONG: Duration = Duration::from_secs(600);
 /// A lease that tests wait for.
 const SHORT: Duration = Duration::from_millis(400);
 
-fn terms(at_least: u64, lease: Duration) -> ClaimTerms {
-    ClaimTerms { at_least, lease, patience: Duration::ZERO }
+fn terms(at_least: u64, lease: Duration) -> ClaimRequest {
+    ClaimRequest { at_least, lease, patience: Duration::ZERO }
 }
 /// Claims as the only holder, so the claim is always granted.
 async fn own(j: &dyn Journal, link: &LinkId, at_least: u64) -> u64 {
@@ -188,7 +188,7 @@ async fn own(j: &dyn Journal, link: &LinkId, at_least: u64) -> u64 {
     }
 }
 /// Claims until it is granted.
-async fn wait_for(j: &dyn Journal, link: &LinkId, holder: &str, terms: ClaimTerms) -> u64 {
+async fn wait_for(j: &dyn Journal, link: &LinkId, holder: &str, terms: ClaimRequest) -> u64 {
     let granted = async {
         loop {
             match j.claim(link, holder, terms).await.unwrap() {
@@ -421,7 +421,7 @@ async fn a_renewed_claim_stands(j: &dyn Journal) {
 }
 
 async fn a_freed_link_is_claimed_at_once_but_by_the_patient(j: &dyn Journal) {
-    let (l, patient) = (link("freed"), ClaimTerms { patience: LONG, ..terms(0, LONG) });
+    let (l, patient) = (link("freed"), ClaimRequest { patience: LONG, ..terms(0, LONG) });
     assert_eq!(
         j.claim(&l, "two", patient).await.unwrap(),
         Claim::Held { by: None },
@@ -430,7 +430,7 @@ async fn a_freed_link_is_claimed_at_once_but_by_the_patient(j: &dyn Journal) {
     let first = own(j, &l, 0).await;
     j.free(&l, first).await.unwrap();
     assert_eq!(j.claim(&l, "two", patient).await.unwrap(), Claim::Held { by: None });
-    let brief = ClaimTerms { patience: SHORT, ..terms(0, LONG) };
+    let brief = ClaimRequest { patience: SHORT, ..terms(0, LONG) };
     let second = wait_for(j, &l, "two", brief).await;
     assert!(second > first);
     j.free(&l, second).await.unwrap();

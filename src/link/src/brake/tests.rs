@@ -7,7 +7,7 @@ use crate::{Action, Checkpoint, Event, Failure, Machine, Options, Reach, Setting
 use proptest::prelude::*;
 use storage_model::version::{Guards, Hlc, Origin, Purges, Stamp};
 
-const TERMS: Terms = Terms { percent: 10, window_millis: 64_000, versions_min: 20 };
+const TERMS: BrakeThresholds = BrakeThresholds { percent: 10, window_millis: 64_000, versions_min: 20 };
 const NOW: Millis = 1_000_000;
 /// Ten keys take turns, and one version of each is in flight at a time.
 const KEYS: usize = 10;
@@ -261,7 +261,7 @@ fn other_terms_count_anew() {
     while let Some(id) = in_flight.pop() {
         in_flight.extend(pushes(&link.step(NOW, applied(id))));
     }
-    let stricter = Terms { percent: 1, ..TERMS };
+    let stricter = BrakeThresholds { percent: 1, ..TERMS };
     link.step(NOW, Event::RuleAltered(Settings { brake: Some(stricter), window_versions: 1000, ..settings() }));
     assert_eq!(link.shown(NOW).braked_since, None);
     assert_eq!(pushes(&link.step(NOW, deletes(112..=120))).len(), 9);

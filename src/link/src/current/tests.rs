@@ -34,24 +34,24 @@ fn expired(version: &Version) -> Version {
     Version { purges: Stamp::new(Hlc::from_millis(30 * DAY), Origin::lifecycle()).into(), ..version.clone() }
 }
 
-fn members() -> Terms {
+fn members() -> ComparedPair {
     let rules = vec![Sending { delete_markers: true, relays: true, ..Sending::default() }];
     let [here, there] = ["fra", "ams"].map(|site| Party { site: Origin::new(site), rules: rules.clone() });
-    Terms { here, there, expiries_until: Some(Hlc::from_millis(DAY)), ..Terms::default() }
+    ComparedPair { here, there, expiries_until: Some(Hlc::from_millis(DAY)), ..ComparedPair::default() }
 }
 
-fn archive() -> Terms {
-    Terms { there: Party { site: Origin::new("ams"), rules: Vec::new() }, expiries_until: None, ..members() }
+fn archive() -> ComparedPair {
+    ComparedPair { there: Party { site: Origin::new("ams"), rules: Vec::new() }, expiries_until: None, ..members() }
 }
 
-fn mismatch(terms: &Terms, here: &[&Version], there: &[&Version]) -> Option<Mismatch> {
+fn mismatch(terms: &ComparedPair, here: &[&Version], there: &[&Version]) -> Option<Mismatch> {
     let [here, there] = [here, there].map(|versions| History::new(versions.iter().copied().cloned().collect()));
     let state = |own, other| KeyState::of(own, KeyState::of(other, None).current.as_ref());
     let sent = serde_json::to_string(&state(&there, &here)).unwrap();
     terms.compare("k", &state(&here, &there), &serde_json::from_str(&sent).unwrap())
 }
 
-fn cause(terms: &Terms, here: &[&Version], there: &[&Version]) -> Option<(Side, Cause)> {
+fn cause(terms: &ComparedPair, here: &[&Version], there: &[&Version]) -> Option<(Side, Cause)> {
     mismatch(terms, here, there).map(|it| (it.side, it.cause))
 }
 
@@ -126,7 +126,7 @@ fn an_expiry_reaches_only_the_sites_that_share_the_rules() {
     let expiry = Version::expiry_marker("k", &order(&data), Hlc::from_millis(DAY));
     for here in [[&data, &expiry], [&expired(&data), &expired(&expiry)]] {
         assert_eq!(mismatch(&members(), &here, &[&data]).unwrap().hiding.unwrap().marker("k"), expiry);
-        let rule_removed = Terms { expiries_until: Some(Hlc::from_millis(DAY - 1)), ..members() };
+        let rule_removed = ComparedPair { expiries_until: Some(Hlc::from_millis(DAY - 1)), ..members() };
         for terms in [archive(), rule_removed] {
             assert_eq!(cause(&terms, &here, &[&data]), Some((Side::There, Cause::Expired)));
         }

@@ -157,7 +157,7 @@ fn a_transfer_that_was_skipped_on_its_way_does_not_count_as_delivered() {
 
 #[test]
 fn the_brake_stops_publication_but_not_staging() {
-    let brake = Some(BrakeTerms { percent: 10, window_millis: 60_000, versions_min: 2 });
+    let brake = Some(BrakeThresholds { percent: 10, window_millis: 60_000, versions_min: 2 });
     let mut link = staging(Settings { brake, ..settings() });
     let read = || Event::Changed {
         changes: vec![delete(1), delete(2), change(3, "here")],
@@ -246,7 +246,7 @@ fn deletes_go_ahead_of_a_blocked_link_only_after_a_while_and_only_past_the_brake
             Stamp::new(Hlc::from_millis(number), Origin::new("here")).into();
         change
     };
-    let brake = Some(BrakeTerms { percent: 10, window_millis: 600_000, versions_min: 4 });
+    let brake = Some(BrakeThresholds { percent: 10, window_millis: 600_000, versions_min: 4 });
     let mut link = staging(Settings { version_deletes: true, brake, ..settings() });
     acknowledge(&mut link, 10, changed(1..=1), Some(0));
     assert!(link.blocking_error().is_some());

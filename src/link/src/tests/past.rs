@@ -167,7 +167,7 @@ fn a_comparison_waits_for_a_brake_that_holds_deletes() {
     let mut link = up(settings());
     let held = BrakeState { engaged_at: Some(1), released_through: 0, release: 0 };
     let recorded = Checkpoint { cursor: Some(cursor(20)), brake: Some(held), ..Checkpoint::default() };
-    let terms = BrakeTerms { percent: 10, window_millis: 60_000, versions_min: 10 };
+    let terms = BrakeThresholds { percent: 10, window_millis: 60_000, versions_min: 10 };
     let mut braked =
         Machine::new(Settings { brake: Some(terms), ..settings() }, Some(recorded), Vec::new(), Options::seeded(1));
     braked.step(1, Event::PeerUp(Mode::Serial));

@@ -9,7 +9,7 @@ use isthmus_backend::{Applied, Cursor};
 use isthmus_link::memory::MemoryStore;
 use isthmus_link::order::Mode;
 use isthmus_link::{
-    Action, BrakeTerms, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record,
+    Action, BrakeThresholds, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record,
     RetryRequest, Row, Settings, Why, fixture, planted,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,7 +159,11 @@ impl World {
                 forward_all: true,
                 commit_order: true,
                 window_versions: rng.range(1, 16) as usize,
-                brake: rng.chance(300).then_some(BrakeTerms { percent: 5, window_millis: 600_000, versions_min: 4 }),
+                brake: rng.chance(300).then_some(BrakeThresholds {
+                    percent: 5,
+                    window_millis: 600_000,
+                    versions_min: 4,
+                }),
                 ..fixture::settings()
             };
             let link = Machine::new(settings.clone(), None, Vec::new(), Options::seeded(seed));

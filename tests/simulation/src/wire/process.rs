@@ -8,7 +8,7 @@ use isthmus_peer::server::{Counters, KnownPeer, Resolver, Server, Settings};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::resources::SiteResources;
-use isthmus_replicator::outbound::send::claim::{Claims, Terms};
+use isthmus_replicator::outbound::send::claim::{Claims, LeaseTiming};
 use isthmus_rule::compat::snapshot::Snapshot;
 use isthmus_rule::refs::Refs;
 use isthmus_telemetry::metrics::Metrics;
@@ -68,7 +68,7 @@ impl Launcher {
         let holder = format!("{}-{}", self.name, self.starts.fetch_add(1, Ordering::Relaxed));
         let shared = SiteResources {
             store,
-            claims: Arc::new(Claims::new(journal.clone(), holder, Terms::default())),
+            claims: Arc::new(Claims::new(journal.clone(), holder, LeaseTiming::default())),
             journal,
             clock: self.clock.clone(),
             metrics: Arc::new(Metrics::of(self.name)),

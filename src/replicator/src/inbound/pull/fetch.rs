@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::Applied;
 use isthmus_link::Filter;
-use isthmus_link::current::{KeyState, Party, Terms};
+use isthmus_link::current::{ComparedPair, KeyState, Party};
 use isthmus_link::hiding::History;
 use isthmus_link::part::own_part;
 use isthmus_link::project::Projection;
@@ -131,7 +131,7 @@ impl Fetcher {
             connection: self.site.connection(&source.peer)?,
             bucket: source.bucket.clone(),
             peer_bucket: source.peer_bucket.clone(),
-            terms: Terms { filter, yields_to: Vec::new(), here, there, expiries_until: None },
+            terms: ComparedPair { filter, yields_to: Vec::new(), here, there, expiries_until: None },
             shares_expiry,
             pauses_millis: PAUSES_MILLIS,
             names_keys: false,

@@ -6,7 +6,7 @@ use crate::outbound::walk::{Policy, Records, Step, Walk};
 use async_trait::async_trait;
 use futures::TryStreamExt;
 use isthmus_backend::{self as store, Store};
-use isthmus_link::current::{Cause, Current, KeyState, Mismatch, Sending, Terms};
+use isthmus_link::current::{Cause, ComparedPair, Current, KeyState, Mismatch, Sending};
 use isthmus_link::hiding::History;
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::{self, CallError};
@@ -141,7 +141,7 @@ pub(crate) struct Copies {
     pub bucket: String,
     pub peer_bucket: String,
     /// What is compared, and the rules of both sites. Each answer updates the peer's rules.
-    pub terms: Terms,
+    pub terms: ComparedPair,
     /// Whether the bucket has the same expiry rules at both sites.
     pub shares_expiry: bool,
     /// The pauses that give changes in flight time to arrive. The list is emptied after they did not help, so that a

@@ -6,7 +6,7 @@
 //! a journal balance the links by releasing any above their fair share.
 mod standby;
 
-use isthmus_journal::{Claim, ClaimTerms, Error, Journal, LinkId};
+use isthmus_journal::{Claim, ClaimRequest, Error, Journal, LinkId};
 use parking_lot::Mutex;
 use standby::Standby;
 use std::collections::{BTreeMap, HashSet};
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The duration and renewal interval of link leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct LeaseTiming {
     /// How long a lease lasts after its last renewal.
     pub lease: Duration,
     /// Time between renewals: a third of the lease, so that two of them may fail.
@@ -29,11 +29,11 @@ pub struct Terms {
     pub patience: Duration,
 }
 
-impl Default for Terms {
+impl Default for LeaseTiming {
     /// The links of a killed process move to another one within 18 s: 15 s until their claims end, 2 s of patience,
     /// and up to 1 s until the next attempt to claim them.
     fn default() -> Self {
-        Terms { lease: Duration::from_secs(15), renew: Duration::from_secs(5), patience: Duration::from_secs(2) }
+        LeaseTiming { lease: Duration::from_secs(15), renew: Duration::from_secs(5), patience: Duration::from_secs(2) }
     }
 }
 
@@ -102,7 +102,7 @@ pub struct Claims {
     journal: Arc<dyn Journal>,
     /// The name of this process in the journal; no other process ever has the same.
     holder: String,
-    terms: Terms,
+    terms: LeaseTiming,
     began: Instant,
     state: Mutex<LeasesState>,
     standby: Standby,
@@ -136,7 +136,7 @@ impl Claims {
     }
 
     /// Creates an empty set of leases for `holder`.
-    pub fn new(journal: Arc<dyn Journal>, holder: String, terms: Terms) -> Self {
+    pub fn new(journal: Arc<dyn Journal>, holder: String, terms: LeaseTiming) -> Self {
         Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default(), standby: Standby::default() }
     }
 
@@ -164,7 +164,7 @@ impl Claims {
         let patience = if has_share { self.terms.patience } else { Duration::ZERO };
         // Measured before the request, so that the claim ends here before it ends in the journal.
         let asked_at = millis(self.began.elapsed());
-        let terms = ClaimTerms { at_least, lease: self.terms.lease, patience };
+        let terms = ClaimRequest { at_least, lease: self.terms.lease, patience };
         match self.journal.claim(link, &self.holder, terms).await? {
             Claim::Held { by } => Ok(Claimed::Elsewhere(by)),
             Claim::Owned { epoch } => {

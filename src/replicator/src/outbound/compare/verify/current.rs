@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use isthmus_backend::Applied;
 use isthmus_link::Outcome;
-use isthmus_link::current::{Cause, Mismatch, Party, Sending, Side, Terms};
+use isthmus_link::current::{Cause, ComparedPair, Mismatch, Party, Sending, Side};
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::CallError;
 use isthmus_peer::client::Connection;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 struct TargetObjects<'a> {
     link: &'a Comparison,
     target: &'a End,
-    terms: Terms,
+    terms: ComparedPair,
 }
 
 #[async_trait]
@@ -49,7 +49,7 @@ impl Policy for TargetObjects<'_> {
 }
 
 impl Comparison {
-    fn terms(&self) -> Terms {
+    fn terms(&self) -> ComparedPair {
         let (scope, report) = (self.settings.scope(), self.watch.report.borrow().clone());
         let rule = Sending {
             rule: report.rule,
@@ -64,7 +64,7 @@ impl Comparison {
         };
         let here = Party { site: self.settings.own_origin.clone(), rules: vec![rule] };
         let there = Party { site: self.settings.peer_origin.clone(), rules: Vec::new() };
-        Terms { filter: scope.filter, yields_to: scope.yields_to, here, there, expiries_until: None }
+        ComparedPair { filter: scope.filter, yields_to: scope.yields_to, here, there, expiries_until: None }
     }
 
     /// Returns the link's two buckets, for a comparison over this connection.

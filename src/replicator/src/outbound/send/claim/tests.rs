@@ -3,7 +3,7 @@ use super::*;
 use isthmus_journal::memory::MemoryJournal;
 
 /// Short terms, so that the tests wait for tenths of a second only.
-const TERMS: Terms = Terms {
+const TERMS: LeaseTiming = LeaseTiming {
     lease: Duration::from_millis(900),
     renew: Duration::from_millis(300),
     patience: Duration::from_millis(200),
@@ -106,7 +106,7 @@ async fn a_claim_that_is_not_renewed_ends_here_before_another_gets_it() {
     tokio::time::timeout(Duration::from_secs(60), lease.lost()).await.expect("it is lost with the journal away");
     assert!(!lease.is_held());
     journal.set_full(false);
-    let other = ClaimTerms { at_least: 0, lease: TERMS.lease, patience: Duration::ZERO };
+    let other = ClaimRequest { at_least: 0, lease: TERMS.lease, patience: Duration::ZERO };
     // The claim ends in the journal later than in the process itself, never earlier.
     if let Claim::Held { by } = journal.claim(&link(0), "b", other).await.unwrap() {
         assert!(by.is_none_or(|by| by == "a"));
@@ -117,7 +117,7 @@ async fn a_claim_that_is_not_renewed_ends_here_before_another_gets_it() {
 #[tokio::test]
 async fn a_process_that_leaves_in_good_order_is_followed_at_once() {
     let journal = MemoryJournal::default();
-    let long = Terms { lease: Duration::from_secs(600), ..TERMS };
+    let long = LeaseTiming { lease: Duration::from_secs(600), ..TERMS };
     let a = Arc::new(Claims::new(Arc::new(journal.clone()), "a".into(), long));
     let _wanted = a.want();
     let Ok(Claimed::Owned(lease)) = a.claim(&link(0), 7).await else { panic!("it is free") };

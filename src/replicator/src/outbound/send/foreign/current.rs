@@ -3,7 +3,7 @@
 use super::compare::{Error, PAGE_MAX};
 use super::{End, Failed, is_copy};
 use isthmus_backend::s3::list::RemoteVersion;
-use isthmus_link::current::{Cause, KeyState, Mismatch, Side, Terms};
+use isthmus_link::current::{Cause, ComparedPair, KeyState, Mismatch, Side};
 use isthmus_link::hiding::History;
 use isthmus_link::reconcile::KeyRange;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl Listing {
     }
 
     /// Compares one key. Its history must have been read after the listing.
-    pub fn compare(&self, end: &End, terms: &Terms, key: &str, history: &History) -> Option<Mismatch> {
+    pub fn compare(&self, end: &End, terms: &ComparedPair, key: &str, history: &History) -> Option<Mismatch> {
         if history.current().is_some_and(is_copy) {
             return None;
         }
