@@ -383,7 +383,7 @@ async fn every_document_of_no_form_is_refused_counted_named_and_not_kept() {
 
 #[tokio::test]
 async fn a_stopped_line_withdraws_its_own_connection_but_not_that_of_its_successor() {
-    use isthmus_replicator::outbound::send::line::{Line, keep};
+    use isthmus_replicator::outbound::send::line::{Line, maintain};
     let world = World::new().await;
     let (standing, mut shown) = watch::channel(None);
     let mut lines = Vec::new();
@@ -399,7 +399,7 @@ async fn a_stopped_line_withdraws_its_own_connection_but_not_that_of_its_success
             ended: Default::default(),
         };
         let stop = CancellationToken::new();
-        lines.push((tokio::spawn(keep(line, stop.clone())), stop));
+        lines.push((tokio::spawn(maintain(line, None, stop.clone())), stop));
         shown.changed().await.unwrap();
     }
     for ((task, stop), stays_connected) in lines.into_iter().zip([true, false]) {

@@ -345,8 +345,8 @@ async fn a_rule_that_is_recreated_during_a_transfer_keeps_its_metrics() {
 
 /// What the replicators of a site hold of jobs once all of them are over.
 async fn forgotten(at: &Instance) {
-    at.replicator.end_jobs(|_| false).await.unwrap();
-    assert_eq!(at.replicator.job_report("verify-logs"), None);
+    at.replicator.jobs.end(|_| false).await.unwrap();
+    assert!(at.replicator.jobs.report("verify-logs").is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -411,9 +411,9 @@ async fn a_suspended_job_waits_where_it_is() {
     until(&mut world, "it owns both links", || one.owned() == 2).await;
     world.all_arrive().await;
     let asked = JobRequest { rule: BUCKETS[0].into(), ..JobRequest::default() };
-    one.replicator.ask_for_job("u", JobRequest { is_suspended: true, ..asked.clone() }).await.unwrap();
+    one.replicator.jobs.submit("u", JobRequest { is_suspended: true, ..asked.clone() }).await.unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let waits = one.replicator.job_report("u").unwrap().unwrap();
+    let waits = one.replicator.jobs.report("u").unwrap().unwrap();
     assert!(waits.is_running() && waits.links[0].versions == 0, "{waits:?}");
     assert_eq!(job(&one.replicator, "u", asked).await.verdict, "equal");
 }

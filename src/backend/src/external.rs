@@ -52,7 +52,6 @@ pub(crate) mod xml;
 
 pub use digest::Digester;
 pub(crate) use failed_keys::FailedKeys;
-pub use freshness::Freshness;
 pub use merge::version_id_of;
 pub use problem::{Cause, Problem};
 pub use read::Opened;

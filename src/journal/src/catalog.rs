@@ -6,7 +6,6 @@ pub(super) mod memory;
 pub(super) mod sql;
 #[cfg(test)]
 pub(super) mod tests;
-pub(super) mod unsupported;
 
 use super::Error;
 use async_trait::async_trait;

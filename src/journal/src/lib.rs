@@ -259,10 +259,8 @@ pub trait Journal: Send + Sync + 'static {
         self.set_verb_state(subject, state).await.map(|()| true)
     }
 
-    /// Returns the catalogs of external buckets. By default there are none, and creating one fails with [`Error::Unusable`].
-    fn catalogs(&self) -> Arc<dyn catalog::Catalogs> {
-        Arc::new(catalog::unsupported::Unsupported)
-    }
+    /// Returns the catalogs of external buckets.
+    fn catalogs(&self) -> Arc<dyn catalog::Catalogs>;
     /// Returns the same catalogs for a few calls that must not wait behind a backlog.
     fn urgent_catalogs(&self) -> Arc<dyn catalog::Catalogs> {
         self.catalogs()

@@ -247,7 +247,7 @@ pub struct Descent {
     there: Vec<Item>,
     differences: Vec<Difference>,
     /// The local versions found so far that were permanently deleted at the peer.
-    pub(crate) deleted_there: Vec<(String, VersionId)>,
+    deleted_there: Vec<(String, VersionId)>,
 }
 
 #[derive(Clone, Debug)]

@@ -33,11 +33,9 @@ use inbound::read::neighbour::Neighbours;
 use inbound::receive::{SiteReceiver, stale_pieces};
 use inbound::verifications::Verifications;
 use isthmus_backend::{Cursor, Destinations, Provisioning, Store};
-use isthmus_journal as journal;
 use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::{Dial, PeerClient};
 use isthmus_report::cause::Causes;
-use isthmus_report::job::JobRequest;
 use isthmus_report::site_replication::replication_conditions;
 use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, SiteSnapshot, Validity, VerifyReport};
 use isthmus_rule::SiteDoc;
@@ -587,30 +585,6 @@ impl Replicator {
     /// Returns the report of a rule's last comparison with its peers, or the progress of a running one.
     pub fn verified(&self, rule: &str) -> Option<VerifyReport> {
         self.verifications.report(rule)
-    }
-
-    /// Submits or updates a job for the site's replicators. An unchanged request is not written again.
-    ///
-    /// # Errors
-    /// Returns the journal's errors; the request did not change then. Calling again is safe.
-    pub async fn ask_for_job(&self, job: &str, request: JobRequest) -> Result<(), journal::Error> {
-        self.jobs.submit(job, request).await
-    }
-
-    /// Merges the progress of all replicators on a job. Returns `None` if the job has not been submitted.
-    ///
-    /// # Errors
-    /// Returns a message that says why there is nothing to compare.
-    pub fn job_report(&self, job: &str) -> Option<Result<VerifyReport, String>> {
-        Some(self.jobs.report(job)?.map_err(|why| why.to_string()))
-    }
-
-    /// Stops every job for which `stays` returns false and deletes its progress. Completed repairs remain.
-    ///
-    /// # Errors
-    /// Returns the journal's errors; calling again is safe.
-    pub async fn end_jobs(&self, stays: impl Fn(&str) -> bool) -> Result<(), journal::Error> {
-        self.jobs.end(stays).await
     }
 
     /// Reports on the links that other processes own. Links whose state cannot be determined are omitted.

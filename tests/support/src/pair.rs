@@ -177,10 +177,10 @@ impl Folder {
 
 /// What a job finds of its one link: asked of one replicator of a site, carried out by whoever pushes the link.
 pub async fn job(at: &Replicator, uid: &str, asked: JobRequest) -> LinkVerify {
-    at.ask_for_job(uid, asked).await.unwrap();
+    at.jobs.submit(uid, asked).await.unwrap();
     let ended = async {
         loop {
-            let report = at.job_report(uid).expect("it is asked for").expect("there is a link");
+            let report = at.jobs.report(uid).expect("it is asked for").expect("there is a link");
             if !report.is_running() {
                 return report;
             }

@@ -55,9 +55,6 @@ pub struct Events {
     subscribed_at: parking_lot::Mutex<BTreeMap<String, Instant>>,
 }
 
-// This is part of the released API. The locks of the followers prevent its automatic implementation.
-impl std::panic::UnwindSafe for Events {}
-
 impl Events {
     /// Sets the store and the source of its events. Running feeds restart if either has changed.
     pub fn configure(&self, rest: Rest, settings: EventSettings) {

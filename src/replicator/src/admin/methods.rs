@@ -1,7 +1,6 @@
 //! The admin commands as public methods of [`Replicator`]. Each forwards to the service that does the work.
 use crate::Replicator;
 use crate::state::refused::Refused;
-use isthmus_backend::{LifecycleAnswer, LifecycleQuestion};
 use isthmus_drill::Plan;
 use isthmus_drill::report::Report;
 use isthmus_journal::Conflict;
@@ -68,14 +67,6 @@ impl Replicator {
         Ok(self.consumers.list().await?)
     }
 
-    /// Reports which versions a bucket's lifecycle rules apply to, and which replication rules and peers are delaying them.
-    ///
-    /// # Errors
-    /// The store does not answer, or there is no such bucket.
-    pub async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Refused> {
-        Ok(self.consumers.lifecycle(question).await?)
-    }
-
     /// Removes a change feed consumer permanently. If the consumer has a backlog, the caller must confirm by passing the
     /// bucket's name as `confirmed`.
     ///
@@ -117,9 +108,6 @@ impl Replicator {
 
 #[isthmus_macros::delegate(self.commands.METHOD(ARGS).await)]
 impl Replicator {
-    /// Lists up to `limit` failed versions per link, parked ones first.
-    pub async fn rows(&self, limit: usize) -> Vec<RowReport>;
-
     /// Lists up to `limit` of the newest parked versions on this process's links, querying at most `limit` links.
     pub async fn parked(&self, limit: usize) -> Vec<RowReport>;
 

@@ -1,6 +1,6 @@
 //! Reports on the external buckets that this site reads: those of its own store, and the sources of its imports.
 use crate::outbound::links::Links;
-use isthmus_backend::external::{BucketState, ExternalStore, Freshness, Problem};
+use isthmus_backend::external::{BucketState, ExternalStore, Problem};
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
 use isthmus_report::scan::qualify_link;
@@ -20,7 +20,7 @@ pub(crate) fn reports(store: &dyn Store, links: &Links) -> Vec<ScanReport> {
             let mut scan = report(source.clone(), store, state);
             if let Some(at) = scan.recreated_at.max(scan.rebuilt_at)
                 && let Some(peers) = readers.get(&(source.clone(), scan.bucket.clone()))
-                && peers.iter().all(|peer| Freshness(store).is_verified_since(&scan.bucket, peer, at))
+                && peers.iter().all(|peer| store.is_verified_since(&scan.bucket, peer, at))
             {
                 (scan.recreated_at, scan.rebuilt_at) = (None, None);
             }

@@ -33,7 +33,7 @@ use storage_model::version::Version;
 
 /// The most differences that a proof lists. It counts all of them.
 const DIFFERENCES_MAX: usize = 1_000;
-/// The most keys that [`Import::changed_since`] returns.
+/// The most keys whose versions [`Import::changes_since`] returns.
 const CHANGED_KEYS_MAX: usize = 10_000;
 const CHANGED_VERSIONS_MAX: usize = 100_000;
 /// The changes that are read from the feed at once.
@@ -185,13 +185,7 @@ impl Import {
         self.importer.head(&self.view.rule.bucket).await.map_err(Error::Source)
     }
 
-    /// Returns the keys at the source that are known to have changed after `mark`, or `None` if there are too many.
-    pub async fn changed_since(&self, mark: &Cursor) -> Result<Option<Vec<String>>, Error> {
-        let keys = |versions: Vec<Version>| versions.into_iter().map(|version| version.key).collect::<BTreeSet<_>>();
-        Ok(self.changes_since(mark).await?.map(keys).map(Vec::from_iter))
-    }
-
-    /// Like [`Import::changed_since`], with the versions that have changed.
+    /// Returns the versions at the source that are known to have changed after `mark`, or `None` if there are too many keys.
     pub(crate) async fn changes_since(&self, mark: &Cursor) -> Result<Option<Vec<Version>>, Error> {
         let mut versions = Vec::new();
         let end = self.mark().await?;

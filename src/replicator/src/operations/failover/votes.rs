@@ -8,7 +8,7 @@ use crate::monitoring::{measured_links, scans};
 use crate::sharing::members::{Members, Sharing};
 use anyhow::{Context, ensure};
 use isthmus_backend::ProvisionRequest;
-use isthmus_backend::external::{Freshness, PolicyFence};
+use isthmus_backend::external::PolicyFence;
 use isthmus_drill::is_canary;
 use isthmus_report::site_replication::MemberState;
 use isthmus_report::{LinkReport, ScanReport};
@@ -269,7 +269,7 @@ impl Votes {
         let outdated = scans.values().filter(|scan| scanning::is_outdated(scan, began));
         let names = Vec::from_iter(outdated.map(|scan| scan.bucket.as_str()));
         for name in &names {
-            Freshness(store).request_scan(name, began);
+            store.request_scan(name, began);
         }
         names
     }

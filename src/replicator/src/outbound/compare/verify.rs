@@ -21,7 +21,6 @@ use crate::outbound::walk;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use futures::StreamExt;
 use isthmus_backend::Store;
-use isthmus_backend::external::Freshness;
 use isthmus_link::Settings;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::project::Projection;
@@ -135,10 +134,10 @@ impl Comparison {
     async fn note_verified(&self) -> Result<(), isthmus_backend::Error> {
         if let Some(importer) = &self.watch.importer {
             let source = importer.remote.open().await?;
-            return Freshness(&source).note_verified(&importer.source_bucket, &self.peer).await;
+            return source.note_verified(&importer.source_bucket, &self.peer).await;
         }
         let Some(store) = self.store.external() else { return Ok(()) };
-        Freshness(store).note_verified(&self.bucket, &self.peer).await
+        store.note_verified(&self.bucket, &self.peer).await
     }
 
     /// Tells the link that the peer holds everything in scope, old versions included, so that it need not send them.

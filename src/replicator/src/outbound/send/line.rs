@@ -27,8 +27,8 @@ const NAT_HOLD: Duration = Duration::from_secs(300);
 /// The sending end of a watch channel that holds the connection to a peer, or `None` while it is disconnected.
 pub type ConnectionState = watch::Sender<Option<FarEnd>>;
 
-/// Everything needed to keep the connection to one peer. `E` is the form in which errors are published.
-pub struct Line<E = String> {
+/// Everything needed to keep the connection to one peer.
+pub struct Line {
     pub peer: String,
     pub target: Target,
     pub dial: Arc<dyn Dial>,
@@ -38,22 +38,13 @@ pub struct Line<E = String> {
     pub tasks: TaskTracker,
     pub standing: Arc<ConnectionState>,
     /// Publishes the error that explains why the peer is not connected.
-    pub trouble: watch::Sender<Option<E>>,
+    pub trouble: watch::Sender<Option<Failure<PeerCause>>>,
     /// When the last connection ended.
     pub ended: watch::Sender<Option<Instant>>,
 }
 
-/// Keeps the connection open until `stop`. Dropping the future closes it.
-pub async fn keep(connection: Line, stop: CancellationToken) {
-    maintain(connection, None, stop).await;
-}
-
-/// Keeps the connection open like [`keep`], and publishes errors with or without their cause. `limit` counts its pool too.
-pub(crate) async fn maintain<E: From<Failure<PeerCause>> + PartialEq>(
-    connection: Line<E>,
-    limit: Option<usize>,
-    stop: CancellationToken,
-) {
+/// Keeps the connection open until `stop`. Dropping the future closes it. `limit` counts the connections of its pool too.
+pub async fn maintain(connection: Line, limit: Option<usize>, stop: CancellationToken) {
     if let Some(identity) = stop.run_until_cancelled(load(&connection)).await {
         let identity = Arc::new(identity);
         let worker = Worker::start_temporary(format!("certificate/peer/{}", connection.peer));
@@ -63,7 +54,7 @@ pub(crate) async fn maintain<E: From<Failure<PeerCause>> + PartialEq>(
 }
 
 /// Reads the certificates, repeatedly until they are usable.
-async fn load<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>) -> Identity {
+async fn load(line: &Line) -> Identity {
     loop {
         match Identity::load(line.files.clone()).await {
             Ok(identity) => return identity,
@@ -79,12 +70,7 @@ async fn load<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>) -> Identi
     }
 }
 
-async fn dial<E: From<Failure<PeerCause>> + PartialEq>(
-    line: &Line<E>,
-    identity: &Arc<Identity>,
-    limit: Option<usize>,
-    stop: &CancellationToken,
-) {
+async fn dial(line: &Line, identity: &Arc<Identity>, limit: Option<usize>, stop: &CancellationToken) {
     let Line { peer, target, tasks, standing, trouble, ended: ended_at, .. } = line;
     let mut pauses = backoff();
     let mut peak = 0;
@@ -154,8 +140,8 @@ fn modified(files: &IdentityFiles) -> Vec<Option<SystemTime>> {
 }
 
 /// Publishes why the peer is not connected. Returns whether that has changed, so that each error is logged once.
-fn publish<E: From<Failure<PeerCause>> + PartialEq>(connection: &Line<E>, failure: Failure<PeerCause>) -> bool {
-    let before = connection.trouble.send_replace(Some(failure.into()));
+fn publish(connection: &Line, failure: Failure<PeerCause>) -> bool {
+    let before = connection.trouble.send_replace(Some(failure));
     before != *connection.trouble.borrow()
 }
 

@@ -34,9 +34,8 @@ const DENIED_EVERY: Duration = Duration::from_secs(10);
 /// Number of requests that checking a bucket takes; its time limit is that of a probe times this.
 const REQUESTS: u32 = 12;
 
-/// The task that health-checks a link's target bucket and allows or pauses sending. `E` is the form in which errors
-/// are published.
-pub struct Gate<E = String> {
+/// The task that health-checks a link's target bucket and allows or pauses sending.
+pub struct Gate {
     pub store: Arc<dyn Store>,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
@@ -44,7 +43,7 @@ pub struct Gate<E = String> {
     /// The link's current configuration.
     pub view: watch::Receiver<LinkView>,
     pub far: watch::Sender<Option<FarEnd>>,
-    pub trouble: watch::Sender<Option<E>>,
+    pub trouble: watch::Sender<Option<Failure<PeerCause>>>,
     /// Conditions that an operator must fix.
     pub unfit: watch::Sender<Vec<ConditionReport>>,
 }
@@ -80,12 +79,9 @@ pub fn cause_of(error: &Error) -> PeerCause {
     }
 }
 
-impl<E> Gate<E> {
-    /// Runs the health checks until the future is dropped, and publishes errors with or without their cause.
-    pub(crate) async fn run(mut self, options: watch::Receiver<OptionsByRule>)
-    where
-        E: From<Failure<PeerCause>> + PartialEq,
-    {
+impl Gate {
+    /// Runs the health checks until the future is dropped.
+    pub(crate) async fn run(mut self, options: watch::Receiver<OptionsByRule>) {
         loop {
             let last_error = match self.open(&options).await {
                 Ok((settings, end)) => {
