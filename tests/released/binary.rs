@@ -11,7 +11,7 @@ use std::process::Command;
 const LEFT_OUT: [&str; 5] = [
     "isthmus_journal::catalog::memory::",
     "isthmus_journal::memory::",
-    "isthmus_link::memory::",
+    "test_doubles::",
     "isthmus_telemetry::dashboard::",
     "storage_drive::memory::",
 ];

@@ -2,6 +2,7 @@
 //!
 //! Rows change by compare-and-swap. The commits of one catalog are serialized, so change feed positions become visible in
 //! order and a reader never skips one.
+#[cfg(any(test, feature = "fixtures"))]
 pub(super) mod memory;
 pub(super) mod sql;
 #[cfg(test)]

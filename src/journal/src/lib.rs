@@ -10,6 +10,7 @@ mod brake;
 pub mod catalog;
 mod columns;
 mod id_map;
+#[cfg(any(test, feature = "fixtures"))]
 pub mod memory;
 pub mod postgres;
 pub mod reach;

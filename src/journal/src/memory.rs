@@ -1,5 +1,8 @@
 //! An in-memory journal for tests and simulations. Clones share their state, so a test simulates a crash by dropping
 //! the replicator and giving a clone to a new one.
+//!
+//! Only builds for tests contain it. It cannot live in a test crate, because this crate's unit tests run the conformance suite on
+//! it, and they would see another copy of the trait.
 use super::catalog::Catalogs;
 use super::catalog::memory::MemoryCatalogs;
 use super::sql::GROWING_TABLES;

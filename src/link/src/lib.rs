@@ -30,7 +30,6 @@ pub mod handover;
 pub mod hiding;
 mod lag;
 mod machine;
-pub mod memory;
 mod op;
 pub mod order;
 pub mod part;

@@ -4,10 +4,10 @@ use crate::{Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Intere
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use isthmus_link::memory::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use storage_model::version::{Origin, Version, VersionId, VersionKind, merge};
+use test_doubles::MemoryStore;
 use tokio::sync::Notify;
 
 /// One bucket in memory, with the bytes of its objects.

@@ -1,9 +1,9 @@
 //! Tests filters, scopes and the reasons reported for not replicating a version.
 use super::*;
-use crate::memory::MemoryStore;
 use crate::tests::{change, delete, settings};
 use proptest::prelude::*;
 use storage_model::version::{Guards, Hlc, Origin, Stamp, VersionId};
+use test_doubles::MemoryStore;
 
 fn any_filter() -> impl Strategy<Value = Filter> {
     let tag = (0..2usize, 0..2usize);

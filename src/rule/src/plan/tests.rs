@@ -3,9 +3,9 @@ use super::*;
 use crate::validate::derive_uid;
 use crate::{Brake, PeerDoc, Replicate};
 use isthmus_link::includes;
-use isthmus_link::memory::MemoryStore;
 use proptest::prelude::*;
 use storage_model::version::{Origin, Version, VersionId, VersionKind};
+use test_doubles::MemoryStore;
 
 pub(crate) fn site() -> SiteDoc {
     SiteDoc {

@@ -213,7 +213,7 @@ impl World {
         self.lose_store(site, 0);
         let generation = self.store_generations;
         let here = &mut self.sites[site];
-        here.store = isthmus_link::memory::MemoryStore::new(here.origin.clone());
+        here.store = test_doubles::MemoryStore::new(here.origin.clone());
         here.store.expire_cursors(generation);
         here.journal.clear();
         self.at(self.now + 1_000, Scheduled::Restart { site });
@@ -254,7 +254,7 @@ impl World {
 
 /// A delete marker that no client wrote.
 fn forged(key: &str, id: VersionId, origin: Origin, now: u64) -> Version {
-    let mut store = isthmus_link::memory::MemoryStore::new(origin.clone());
+    let mut store = test_doubles::MemoryStore::new(origin.clone());
     let mut version = store.put(now, key, id, VersionKind::DeleteMarker, 0);
     debug_assert!(is_delete(&version), "a marker is small and quickly refused");
     if let Some(birth) = &mut version.birth {

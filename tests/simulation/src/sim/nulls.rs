@@ -9,9 +9,9 @@ use super::oracle::covers;
 use super::rng::Rng;
 use super::site::Site;
 use super::world::World;
-use isthmus_link::memory::MemoryStore;
 use std::collections::BTreeMap;
 use storage_model::version::{Hlc, Origin, Version, VersionId, VersionKind};
+use test_doubles::MemoryStore;
 
 const NAME: &str = "null-";
 /// Few keys, so that the sites write the same ones.

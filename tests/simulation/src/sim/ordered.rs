@@ -6,7 +6,6 @@ use super::Planted;
 use super::rng::Rng;
 use anyhow::{Result, bail, ensure};
 use isthmus_backend::{Applied, Cursor};
-use isthmus_link::memory::MemoryStore;
 use isthmus_link::order::Mode;
 use isthmus_link::{
     Action, BrakeThresholds, Change, Checkpoint, Event, Failure, Machine, Options, Outcome, PushId, Reason, Record,
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use storage_model::version::{Origin, Version, VersionId, VersionKind};
 use storage_object::publication::queue::{Admission, Queue};
 use storage_object::publication::{Poll, Progress, Slot};
+use test_doubles::MemoryStore;
 
 const WRITES: usize = 60;
 const FAULTY_STEPS: u64 = 1_500;

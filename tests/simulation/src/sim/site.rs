@@ -7,11 +7,11 @@ use super::oracle::Pair;
 use super::survey::Reading;
 use super::world::{Scheduled, World};
 use isthmus_backend::Cursor;
-use isthmus_link::memory::MemoryStore;
 use isthmus_link::token_bucket::TokenBucket;
 use isthmus_link::{Action, Checkpoint, Event, Machine, Options, Record, Row, Settings};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_model::version::{Hlc, Origin, VersionId};
+use test_doubles::MemoryStore;
 
 /// A replaced owner continues to send for this long at most, until its claim ends by its own clock.
 const CLAIM_MS: u64 = 15_000;

@@ -10,13 +10,13 @@ use super::survey::SurveyAnswer;
 use super::trace::Trace;
 use super::{Options, Report};
 use isthmus_backend::{Cursor, Interest};
-use isthmus_link::memory::MemoryStore;
 use isthmus_link::reconcile::RangeQuestion;
 use isthmus_link::token_bucket::TokenBucket;
 use isthmus_link::{Change, Event, Failure, Outcome, PushId, Record, RetryRequest, RowState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_model::version::{Hlc, Origin, Version};
+use test_doubles::MemoryStore;
 
 /// When every run begins, Unix milliseconds.
 pub const START: u64 = 1_700_000_000_000;

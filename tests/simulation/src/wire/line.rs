@@ -12,7 +12,6 @@ use super::store::{body_of, bytes_of};
 use super::{Failure, LOOK_EVERY, Log, Options, Report};
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt};
-use isthmus_link::memory::MemoryStore;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::client::{Connection, Dial, Target};
 use isthmus_peer::server::{Counters, KnownPeer, Server, Settings};
@@ -24,6 +23,7 @@ use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::identity::Identity;
 use storage_model::version::{Origin, Version, VersionId, VersionKind};
+use test_doubles::MemoryStore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

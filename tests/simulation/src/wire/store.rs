@@ -6,12 +6,12 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use isthmus_backend::fixture::MinimalStore;
 use isthmus_backend::{Activity, Applied, Backlog, Body, BucketInfo, Cursor, Error, FeedBatch, Interest, Stretch};
-use isthmus_link::memory::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_model::version::{Origin, Version, VersionId, VersionKind, merge};
+use test_doubles::MemoryStore;
 use tokio::sync::Notify;
 
 /// The only bucket of every site.

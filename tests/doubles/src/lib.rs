@@ -2,8 +2,8 @@
 //!
 //! It merges versions with the engine's own CRDT rules. As in the real store, its change feed has one entry per
 //! version, at the position of the latest change. Callers supply times and IDs, and feed entries are never deleted.
-use crate::planted::{self, Planted};
 use bytes::Bytes;
+use isthmus_link::planted::{self, Planted};
 use std::collections::BTreeMap;
 use storage_core::feed::{Backlog, Cursor, FeedEvent, Interest};
 use storage_model::version::guard::Retention;
