@@ -12,6 +12,7 @@ mod columns;
 mod id_map;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod memory;
+mod pool_queue;
 pub mod postgres;
 pub mod reach;
 mod sql;

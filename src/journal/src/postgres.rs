@@ -7,7 +7,6 @@
 mod failover;
 mod owner;
 mod pooler;
-pub(super) mod queue;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -15,6 +14,7 @@ mod tests;
 use super::catalog::Catalogs;
 use super::catalog::sql::PostgresCatalogs;
 use super::columns::uint;
+use super::pool_queue::{CONNECT_WAIT, Queue};
 use super::sql::{self, code, int};
 use super::{Claim, ClaimRequest, Conflict, EPOCH_MAX, Error, Journal, Lease, LinkId, Mapped, Renewed, Upload};
 use async_trait::async_trait;
@@ -22,7 +22,6 @@ use backon::{ExponentialBuilder, Retryable};
 use isthmus_link::{Checkpoint, Record, Row};
 use isthmus_report::JournalReport;
 use parking_lot::Mutex;
-use queue::Queue;
 use sqlx::migrate::MigrateError;
 use sqlx::postgres::{PgArguments, PgConnectOptions, PgConnection, PgPool, PgPoolOptions, PgSslMode};
 use sqlx::query::Query;
@@ -44,8 +43,6 @@ pub(super) const MIGRATIONS: [(&str, &str); 5] = [
     ("0011_reason", include_str!("../migrations/postgres/0011_reason.sql")),
 ];
 
-/// How long a call waits for its turn, and then again for a connection.
-const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// How long a start waits for a database that does not answer yet.
 const START_WAIT: Duration = Duration::from_secs(30);
 /// How long the tables must be missing before they are created again. Every link lease of the lost database has expired by

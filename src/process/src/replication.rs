@@ -3,7 +3,8 @@
 use super::Failed;
 use super::Failed::{Configuration, Internal};
 use super::listener::{Listener, Listeners};
-use super::site_node::hooks::NodeHooks;
+use super::node_hooks::NodeHooks;
+use super::own_site::{identity, own_site};
 use super::watching::Watching;
 use anyhow::{Context, anyhow};
 use isthmus_admin::api as admin_api;
@@ -464,25 +465,6 @@ impl Bound {
             let _ = std::fs::remove_file(settings.admin_socket);
         }
     }
-}
-
-pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyhow::Result<SiteDoc> {
-    let problems: Vec<_> = first.problems.iter().map(ToString::to_string).collect();
-    let site = first.rules.own_site(settings.site_name.as_deref());
-    site.cloned().map_err(|why| {
-        let found = if problems.is_empty() { String::new() } else { format!("; {}", problems.join("; ")) };
-        match &settings.kubernetes {
-            Some(_) => anyhow!("{why}{found}"),
-            None => anyhow!("{}: {why}{found}", watch_directory::shown(&settings.rules_dir)),
-        }
-    })
-}
-
-/// Loads the peer listener's certificate. The replicator adds the peers' CAs later, because they change with the Peer
-/// resources.
-pub(super) async fn identity(site: &SiteDoc, refs: &Refs) -> anyhow::Result<Arc<Identity>> {
-    isthmus_config::setup::peer_key::finish(&refs.folder(true, &site.tls_secret)?)?;
-    Ok(Arc::new(Identity::load(refs.identity(&site.tls_secret)?).await?))
 }
 
 /// Finds the Peer that a certificate belongs to, under the present documents.

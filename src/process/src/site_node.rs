@@ -3,7 +3,6 @@
 //! - `primary` runs the replicator for one term, and `sharing` keeps each node's files in step with the site's.
 //! - `routing` takes the connections of peers and commands to wherever the replicator runs, and `paused` answers without one.
 //! - `host` is what these share, `message` what they send, and `hooks` what they add to the replicator.
-pub(super) mod hooks;
 mod host;
 mod message;
 mod paused;

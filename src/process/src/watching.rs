@@ -3,7 +3,7 @@
 //! `process/replication.rs`.
 use super::Failed;
 use super::Failed::{Configuration, Unprepared};
-use super::replication::{identity, own_site};
+use super::own_site::{identity, own_site};
 use anyhow::Context;
 use isthmus_config as config;
 use isthmus_controller::lease::{Election, Terms, announcing, journal_kind};

@@ -30,11 +30,9 @@ const PURE: &[&str] = &[
 
 /// The top-level modules that are still in a cycle, by crate. Do not add to these.
 const CYCLES: &[(&str, &str)] = &[
-    ("src/backend/src", "external s3"),
     ("src/drill/src", "endpoint report trend"),
-    ("src/journal/src", "catalog postgres sqlite stored"),
+    ("src/journal/src", "catalog sqlite stored"),
     ("src/peer/src", "server visit"),
-    ("src/process/src", "external failover replication replicator site_node watching"),
     (
         "src/rule/src",
         "accept active bucket_class changes claims failover_group judge kinds migration refs site_replication \

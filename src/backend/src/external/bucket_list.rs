@@ -1,8 +1,8 @@
 //! Lists the buckets of an external store.
-use super::headers::millis;
 use super::remote::Remote;
-use super::xml::Element;
 use crate::s3::Error;
+use crate::s3::headers::millis;
+use crate::s3::xml::Element;
 use hyper::Method;
 use std::collections::BTreeMap;
 

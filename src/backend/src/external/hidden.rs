@@ -2,7 +2,7 @@
 //!
 //! MinIO lists nothing below `a/` while `a` has any version or delete marker, and no request shows whether something is
 //! there. Any key can hide others, so only those are named that look like directories.
-use super::listing::Entry;
+use crate::s3::listing::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,11 +1,11 @@
 //! Exclusive access to one key, for the code that writes to an external store.
 use super::bucket::Bucket;
 use super::catalog::Snapshot;
-use super::listing::Entry;
 use super::locks::Lock;
 use super::observe::{LOCK_WAIT, refresh_locked};
 use super::row::{Rows, is_provisional};
 use super::{Depth, read};
+use crate::s3::listing::Entry;
 use crate::{Body, Error};
 use storage_model::version::VersionId;
 

@@ -1,5 +1,5 @@
 //! Removes MinIO's extensions from lifecycle rules. A converted rule never deletes more, or earlier, than the original. Pure.
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use storage_object::DocumentKind;
 use storage_s3::check_document;
 

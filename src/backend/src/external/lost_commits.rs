@@ -2,38 +2,14 @@
 //!
 //! An intact catalog takes every unexpected entry for a client's write, and dates it by its arrival. A replica that is
 //! dated in that way covers the later versions of its key at all sites.
-use super::listing::Entry;
 use super::row::{DOUBT_MILLIS, NULL, Row, Rows};
 use super::write::plan::newest;
 use crate::s3::Identity;
+use crate::s3::headers::{DESTINATION, Destination};
+use crate::s3::listing::Entry;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use storage_model::version::VersionId;
-
-/// The user metadata that says where a replica was written. CopyObject copies it, so a copy elsewhere is recognised.
-pub const DESTINATION: &str = "isthmus-source-to";
-
-/// Where an object's metadata says that it was written.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Destination {
-    #[default]
-    Unnamed,
-    /// The metadata names no destination, perhaps because the object's own metadata left no space for it.
-    Omitted,
-    /// The result of [`destination_of`].
-    Named(String),
-}
-
-impl Destination {
-    /// Reads the destination from the value of [`DESTINATION`] and the size of all user metadata.
-    pub fn new(value: Option<&str>, metadata_bytes: usize) -> Destination {
-        match value {
-            Some(name) => Destination::Named(name.into()),
-            None if Identity::may_be_in_tag(metadata_bytes) => Destination::Omitted,
-            None => Destination::Unnamed,
-        }
-    }
-}
 
 /// Returns a short name for a key of a bucket.
 pub fn destination_of(bucket: &str, key: &str) -> String {

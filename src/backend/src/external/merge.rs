@@ -1,11 +1,12 @@
 //! Merges what an external store lists for one key into the key's catalog rows. This module does no I/O.
 //!
 //! A birth depends only on what the store shows, so a catalog that is built again contains the same versions.
-use super::listing::Entry;
 use super::lost_commits::{LostCommits, row_of};
-use super::row::{Attributes, DOUBT_MILLIS, Intent, NULL, Row, Rows, StoredCopy, is_provisional, order_of};
+use super::row::{DOUBT_MILLIS, Intent, NULL, Row, Rows, StoredCopy, is_provisional, order_of};
 use super::write::plan::hidden;
 use crate::s3::Identity;
+use crate::s3::headers::Attributes;
+use crate::s3::listing::Entry;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::clock::DATE_AHEAD_MAX_MILLIS;

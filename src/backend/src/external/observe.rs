@@ -1,8 +1,6 @@
 //! Brings the rows of one key up to date: asks the store what a listing leaves open, merges, and expires tombstones.
 use super::bucket::Bucket;
 use super::catalog::{POLL, Snapshot};
-use super::headers::Details;
-use super::listing::Entry;
 use super::lost_commits::{LostCommits, destination_of};
 use super::merge::{self, Context};
 use super::notes::{LISTED, REBUILT, RESTARTED, REWOUND};
@@ -12,6 +10,8 @@ use super::row::{Row, Rows, StoredCopy, order_of};
 use super::{Depth, Purpose};
 use crate::Error;
 use crate::s3::Dialect;
+use crate::s3::headers::Details;
+use crate::s3::listing::Entry;
 use crate::s3::probe::CANARY;
 use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};

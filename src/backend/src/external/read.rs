@@ -2,13 +2,13 @@
 use super::bucket::Bucket;
 use super::catalog::{POLL, Snapshot};
 use super::digest::{Digester, layout, part_count};
-use super::headers::{Conventions, Headers};
-use super::listing::LOST_TIME;
 use super::observe::{LOCK_WAIT, refresh};
 use super::problem::{Cause, busy, is_busy, unavailable};
 use super::row::{NULL, Row, StoredCopy, is_provisional, order_of};
 use super::{Depth, Purpose};
 use crate::s3::cloud::Cloud;
+use crate::s3::headers::{Conventions, Headers};
+use crate::s3::listing::LOST_TIME;
 use crate::s3::{self, Identity};
 use crate::{Body, Error};
 use bytes::Bytes;

@@ -2,15 +2,15 @@
 use super::bucket_list;
 mod cloud;
 
-use super::headers::{Details, Headers, LEGAL_HOLD, LOCK_DATE, LOCK_MODE};
-use super::listing::{self, Entry, Marker, Page};
 use super::problem::{Cause, Problem, failed, unavailable};
 use super::row::NULL;
-use super::xml::Element;
 use crate::s3::cloud::Cloud;
 use crate::s3::content::rehydration_advice;
+use crate::s3::headers::{Details, Headers, LEGAL_HOLD, LOCK_DATE, LOCK_MODE};
+use crate::s3::listing::{self, Entry, Marker, Page};
 use crate::s3::rest::{Request, Response, Rest};
 use crate::s3::vendor::Vendor;
+use crate::s3::xml::Element;
 use crate::{Error, s3};
 use backon::{ExponentialBuilder, Retryable};
 use bytes::Bytes;

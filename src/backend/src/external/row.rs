@@ -1,5 +1,6 @@
 //! A catalog row: one version, and what the external store holds of it. This module does no I/O.
-use super::headers::MetadataDigest;
+use crate::s3::headers::{Attributes, MetadataDigest};
+use crate::s3::listing::{Entry, LOST_TIME};
 use minicbor::bytes::ByteVec;
 use std::collections::BTreeMap;
 use storage_model::version::guard::{Retention, RetentionMode};
@@ -47,12 +48,21 @@ pub struct Fingerprint {
     pub etag: String,
 }
 
-/// The parts of a version that clients can change.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Attributes {
-    pub tags: BTreeMap<String, String>,
-    pub retention: Option<Retention>,
-    pub is_held: bool,
+impl Entry {
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        Fingerprint { modified_millis: self.modified_millis, etag: self.etag.clone() }
+    }
+
+    /// Whether this entry has overwritten `copy`, which has the same ID in the store.
+    pub(super) fn replaces(&self, copy: &StoredCopy) -> bool {
+        let Some(listed) = copy.listed.as_ref().filter(|_| self.store_id == NULL) else { return false };
+        let modified_millis = if self.modified_millis == LOST_TIME || self.is_time_guessed {
+            listed.modified_millis
+        } else {
+            self.modified_millis
+        };
+        *listed != Fingerprint { modified_millis, ..self.fingerprint() }
+    }
 }
 
 /// A copy that is about to be created. It is saved first, so that the copy is recognised after a crash.

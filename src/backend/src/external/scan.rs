@@ -1,13 +1,13 @@
 //! One pass over a bucket: compares its listing with the catalog page by page, and saves how far it has come.
 use super::bucket::Bucket;
 use super::catalog::{Snapshot, successor};
-use super::listing::{Entry, Marker, Page, normalize};
 use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILURE, LISTED, LISTED_PREFIXES, RUNNING, Scan};
 use super::observe::{LOCK_WAIT, is_reserved, lacks_marker, observe, refresh, unlisted};
 use super::problem::{Problem, affects_one_key, is_busy};
 use super::remote::{KEY_VERSIONS_MAX, PAGE_ENTRIES};
 use super::{Depth, Purpose};
 use crate::Error;
+use crate::s3::listing::{Entry, Marker, Page, normalize};
 use crate::s3::vendor::Vendor;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
 //! Tests of the parsers, the merge and the digester. `tests/external_stores/catalog.rs` tests with real servers.
 use super::digest::{Digester, layout};
-use super::headers::{Conventions, Details, Headers};
-use super::listing::{self, Entry};
-use super::lost_commits::{Destination, LostCommits};
+use super::lost_commits::LostCommits;
 use super::merge::{Context, merge};
 use super::row::{Intent, Row, Rows, order_of};
 use super::write::plan::doubtful_twin;
 use crate::s3::Identity;
+use crate::s3::headers::{Conventions, Destination, Details, Headers};
+use crate::s3::listing::{self, Entry};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use storage_model::version::{Birth, Hlc, Origin};
@@ -175,7 +175,7 @@ fn a_doubtful_marker_is_recognised_by_the_id_that_it_has_in_the_store() {
 
 #[test]
 fn a_retention_until_the_last_day_of_9999_keeps_its_date() {
-    assert_eq!(super::headers::millis("9999-12-31T23:59:59.999Z"), Some(253_402_300_799_999));
+    assert_eq!(crate::s3::headers::millis("9999-12-31T23:59:59.999Z"), Some(253_402_300_799_999));
 }
 
 #[test]

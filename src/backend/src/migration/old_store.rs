@@ -2,10 +2,10 @@
 use super::cause_of;
 use super::error::Error;
 use crate::external::remote::Remote;
-use crate::external::xml::Element;
 use crate::s3;
 use crate::s3::rest::{Request, Rest};
 use crate::s3::vendor::Vendor;
+use crate::s3::xml::Element;
 use bytes::Bytes;
 use hyper::Method;
 use isthmus_report::cause::MigrationCause;

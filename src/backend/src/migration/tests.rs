@@ -3,7 +3,7 @@ use super::accounts::convert;
 use super::accounts::export::{Export, Root};
 use super::settings::fetch::{self, Fetched};
 use super::{policy, settings};
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};

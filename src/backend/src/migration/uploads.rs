@@ -1,9 +1,9 @@
 //! Finds the multipart uploads that are open at the old store, and when each was last used.
 use super::error::Error;
 use super::old_store::{DOCUMENT_BYTES_MAX, body, retry};
-use crate::external::xml::Element;
 use crate::s3;
 use crate::s3::rest::{Request, Rest};
+use crate::s3::xml::Element;
 use hyper::Method;
 use storage_core::percent::decode_query;
 

@@ -4,8 +4,8 @@
 //! an MD5 nor change tags.
 use super::list::RemoteVersion;
 use super::{Error, Keys, UnfitCause};
-use crate::external::listing::Marker;
-use crate::external::xml::Element;
+use crate::s3::listing::Marker;
+use crate::s3::xml::Element;
 use aws_sdk_s3::primitives::SdkBody;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

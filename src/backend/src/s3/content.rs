@@ -2,7 +2,7 @@
 use super::dialect::Ask;
 use super::refusal::{Protection, protection};
 use super::{Error, Target, azure, description};
-use crate::external::headers::Headers;
+use crate::s3::headers::Headers;
 use hyper::Method;
 use storage_model::version::Version;
 use storage_object::Body;

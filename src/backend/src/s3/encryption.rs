@@ -1,7 +1,7 @@
 //! Chooses how a target encrypts a replica. A header in the request overrides the bucket's default, so a replica must not
 //! ask for less than that.
 use super::{Error, Target};
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use hyper::Method;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::dialect::Ask;
 use super::error::of;
 use super::identity::Identity;
 use super::{Error, Target, WithExtra, azure};
-use crate::external::listing::{self, Entry, Marker};
+use crate::s3::listing::{self, Entry, Marker};
 use aws_sdk_s3::operation::head_object::HeadObjectOutput;
 use hyper::Method;
 use std::sync::atomic::Ordering;

@@ -6,7 +6,7 @@ use super::error::of;
 use super::identity::Identity;
 use super::patience::PIECE_BYTES;
 use super::{Error, Target, WithExtra, azure, record, refusal};
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use aws_sdk_s3::error::SdkError;
 use aws_sdk_s3::primitives::{ByteStream, DateTime, SdkBody};
 use aws_sdk_s3::types::{

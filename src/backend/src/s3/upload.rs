@@ -6,7 +6,7 @@ use super::error::of;
 use super::patience::ASSEMBLY_MAX;
 use super::send::{BodyReader, PutOptions, content_md5, with_encryption_advice};
 use super::{Error, Target, WithExtra, azure};
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use aws_sdk_s3::config::Builder;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};

@@ -1,7 +1,7 @@
 //! The catalogs in SQLite and PostgreSQL. Both run the same statements. A macro generates the two implementations,
 //! because code that is generic over sqlx's databases needs a bound for every type that it binds.
 use super::{CatalogInfo, Catalogs, Change, Counters, Error, RowMap, Scope, StoredRow, apply};
-use crate::postgres::queue::Queue;
+use crate::pool_queue::Queue;
 use crate::sql::{int, uint};
 use crate::stored::Writer;
 use async_trait::async_trait;

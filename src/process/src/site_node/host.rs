@@ -1,10 +1,10 @@
 //! [`Host`]: one node as a place where the site's replicator can run.
-use super::hooks::NodeHooks;
 use super::message::Port;
 use crate::Failed;
 use crate::listener::{Client, Listener, Listeners};
+use crate::node_hooks::NodeHooks;
+use crate::remote_store::RemoteStore;
 use crate::replication::Replication;
-use crate::replicator::RemoteStore;
 use isthmus_admin::site_files::active::ActiveFiles;
 use isthmus_admin::site_files::{Files, copies};
 use isthmus_config as config;

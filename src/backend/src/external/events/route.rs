@@ -1,5 +1,5 @@
 //! Reads from a bucket's notification configuration whether its events reach the replicator. Pure.
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use quick_xml::escape::escape;
 
 /// The events to which a new bucket is subscribed.

@@ -4,8 +4,8 @@
 //! because Ceph refuses writes once the queue of a persistent topic is full.
 use super::followers::Follower;
 use super::{RETRY_AFTER, record_pass};
-use crate::external::xml::Element;
 use crate::s3::rest::Rest;
+use crate::s3::xml::Element;
 use anyhow::{Context, Result, ensure};
 use hyper::Method;
 use sha2::{Digest, Sha256};

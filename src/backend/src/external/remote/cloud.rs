@@ -1,13 +1,13 @@
 //! Reads a copy in Azure or Google Cloud Storage as if it were an unversioned S3 bucket.
 use super::{Remote, parse_tags};
 use crate::Error;
-use crate::external::headers::{Details, Headers, METADATA};
-use crate::external::listing::{Entry, Marker, Page};
 use crate::external::problem::failed;
 use crate::external::row::NULL;
-use crate::external::xml::Element;
 use crate::s3::cloud::Cloud;
+use crate::s3::headers::{Details, Headers, METADATA};
 use crate::s3::list::RemoteVersion;
+use crate::s3::listing::{Entry, Marker, Page};
+use crate::s3::xml::Element;
 use crate::s3::{self, azure};
 use hyper::{HeaderMap, Method};
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! Describes and creates the buckets of an external store, for `isthmus replicate` and drills.
 use super::failed;
-use crate::external::headers::Headers;
-use crate::external::xml::Element;
 use crate::external::{ExternalStore, bucket_list};
+use crate::s3::headers::Headers;
 use crate::s3::rest::Request;
+use crate::s3::xml::Element;
 use crate::{Error, ProvisionAnswer, ProvisionRequest, Provisioning, s3};
 use async_trait::async_trait;
 use base64::Engine;

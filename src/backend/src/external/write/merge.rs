@@ -2,8 +2,9 @@
 use super::copies::KeyWriter;
 use super::plan;
 use crate::external::notes::REBUILT;
-use crate::external::row::{Attributes, Row, Rows, order_of};
+use crate::external::row::{Row, Rows, order_of};
 use crate::external::{Depth, is_provisional};
+use crate::s3::headers::Attributes;
 use crate::{Applied, Body, Error};
 use isthmus_link::planted::{self, Planted};
 use storage_core::clock::SKEW_MAX_MILLIS;

@@ -1,7 +1,8 @@
 //! The decisions of the write side, as pure functions of a key's rows and its listing.
-use crate::external::listing::Entry;
 use crate::external::merge::{doubtful_id, version_id_of};
-use crate::external::row::{Attributes, Row, Rows, StoredCopy, order_of};
+use crate::external::row::{Row, Rows, StoredCopy, order_of};
+use crate::s3::headers::Attributes;
+use crate::s3::listing::Entry;
 use storage_model::version::guard::RetentionMode;
 use storage_model::version::{Order, Origin, Version, VersionId};
 

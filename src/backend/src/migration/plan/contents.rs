@@ -2,11 +2,11 @@
 use super::Size;
 use super::sample::{ListedVersion, Sample};
 use crate::external::hidden::Suspects;
-use crate::external::listing::{Entry, Marker};
 use crate::external::remote::{KEY_VERSIONS_MAX, PAGE_ENTRIES, Remote};
 use crate::migration::error::Error;
 use crate::migration::finding::{Finding, quoted};
 use crate::s3;
+use crate::s3::listing::{Entry, Marker};
 use crate::s3::rest::Rest;
 use isthmus_support::words::count;
 use std::collections::{BTreeMap, BTreeSet};

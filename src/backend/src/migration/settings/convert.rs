@@ -2,10 +2,10 @@
 use super::Settings;
 use super::fetch::{self, Fetched};
 use crate::external::lifecycle;
-use crate::external::xml::Element;
 use crate::migration::error::Error;
 use crate::migration::finding::{Finding, quoted};
 use crate::migration::policy;
+use crate::s3::xml::Element;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,10 @@
 //! Reads the configurations of a bucket. One counts as absent only if the old store says so with the S3 error code for
 //! it, or does not implement the operation.
-use crate::external::xml::Element;
 use crate::migration::error::Error;
 use crate::migration::old_store::{ADMIN_UNSUPPORTED, DOCUMENT_BYTES_MAX, QUOTA_PATH, body, retry};
 use crate::s3;
 use crate::s3::rest::Rest;
+use crate::s3::xml::Element;
 use bytes::Bytes;
 use hyper::Method;
 use serde::Deserialize;

@@ -3,9 +3,9 @@
 //! A mirror has one canary key, whose object is overwritten or read again. In a versioned bucket every write adds a
 //! version, so the probe writes a new canary only if no earlier one is left.
 use super::{CANARY, Canary, LEFTOVER_CANARIES_MAX, canary_id, drops_metadata};
-use crate::external::listing::Marker;
 use crate::s3::dialect::uuid;
 use crate::s3::list::{Head, RemoteVersion};
+use crate::s3::listing::Marker;
 use crate::s3::refusal::{is_bad_digest, protection};
 use crate::s3::send::PutOptions;
 use crate::s3::{Dialect, Error, Target};

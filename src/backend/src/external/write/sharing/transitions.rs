@@ -1,7 +1,7 @@
 //! Separates the lifecycle rules of an external store into expiry, which sites share, and transitions, which stay there. Pure.
 //!
 //! This works on the XML, because the rules of other stores can have elements that S3 does not define.
-use crate::external::xml::Element;
+use crate::s3::xml::Element;
 use std::collections::BTreeSet;
 
 const TRANSITIONS: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];

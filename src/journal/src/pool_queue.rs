@@ -1,11 +1,14 @@
-//! The queue in front of the connection pool.
+//! The queue in front of the pool of connections to PostgreSQL.
 //!
 //! The pool has one timeout for waiting and for logging in, and serves the oldest call first. Under overload, that call
 //! has almost no time left, so every login would be cancelled and a lost connection never replaced. Calls therefore wait
 //! here, and reach the pool with its whole timeout.
-use super::CONNECT_WAIT;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// How long a call waits for its turn, and then again for a connection.
+pub(crate) const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
 /// Admits as many calls at once as the pool has connections.
 #[derive(Clone)]

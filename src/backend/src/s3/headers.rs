@@ -1,6 +1,4 @@
 //! Interprets the headers of an object in an external store. This module does no I/O.
-use super::lost_commits::{DESTINATION, Destination};
-use super::row::Attributes;
 use crate::s3::encryption::{KEY, METHOD, SSE_S3};
 use crate::s3::{Error, Identity, azure};
 use hyper::HeaderMap;
@@ -16,6 +14,39 @@ pub const METADATA: &str = "x-amz-meta-";
 pub const LOCK_MODE: &str = "x-amz-object-lock-mode";
 pub const LOCK_DATE: &str = "x-amz-object-lock-retain-until-date";
 pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+
+/// The user metadata that says where a replica was written. CopyObject copies it, so a copy elsewhere is recognised.
+pub const DESTINATION: &str = "isthmus-source-to";
+
+/// Where an object's metadata says that it was written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Destination {
+    #[default]
+    Unnamed,
+    /// The metadata names no destination, perhaps because the object's own metadata left no space for it.
+    Omitted,
+    /// A short name for a key of a bucket.
+    Named(String),
+}
+
+impl Destination {
+    /// Reads the destination from the value of [`DESTINATION`] and the size of all user metadata.
+    pub fn new(value: Option<&str>, metadata_bytes: usize) -> Destination {
+        match value {
+            Some(name) => Destination::Named(name.into()),
+            None if Identity::may_be_in_tag(metadata_bytes) => Destination::Omitted,
+            None => Destination::Unnamed,
+        }
+    }
+}
+
+/// The parts of a version that clients can change.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attributes {
+    pub tags: BTreeMap<String, String>,
+    pub retention: Option<Retention>,
+    pub is_held: bool,
+}
 
 /// What the catalog needs to know about an object beyond a plain listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,7 +106,7 @@ impl Headers {
     }
 
     /// Fails if the response is a web page, as that of a store's console.
-    pub(super) fn refuse_html(&self) -> Result<(), Error> {
+    pub(crate) fn refuse_html(&self) -> Result<(), Error> {
         if self.get("content-type").is_some_and(|kind| kind.starts_with("text/html")) {
             return Err(Error::Unreadable("it is HTML; check that the URL is that of the S3 API".into()));
         }

@@ -1,6 +1,6 @@
 //! Parses the pages of ListObjectVersions and ListObjectsV2. This module does no I/O.
 use super::headers::{Details, Headers, millis};
-use super::row::{Fingerprint, NULL, StoredCopy};
+use super::send::NULL;
 use super::xml::Element;
 use crate::s3::Error;
 use std::cmp::Reverse;
@@ -10,7 +10,7 @@ use storage_core::percent::decode_query;
 /// The root element of a listing without versions.
 const OBJECTS: &str = "ListBucketResult";
 /// The time that Ceph reports for an object after its tags were deleted.
-pub(super) const LOST_TIME: u64 = 0;
+pub(crate) const LOST_TIME: u64 = 0;
 
 /// One object version or delete marker in an external store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct Entry {
     pub has_customer_key: bool,
     pub kms_key: String,
     /// The object's details, if the listing includes them as MinIO's does. Other stores need further requests.
-    pub(super) details: Option<Details>,
+    pub(crate) details: Option<Details>,
 }
 
 /// A position in a listing.
@@ -47,23 +47,6 @@ pub struct Page {
     pub entries: Vec<Entry>,
     /// Where the next page starts, or `None` if this is the last.
     pub next: Option<Marker>,
-}
-
-impl Entry {
-    pub(super) fn fingerprint(&self) -> Fingerprint {
-        Fingerprint { modified_millis: self.modified_millis, etag: self.etag.clone() }
-    }
-
-    /// Whether this entry has overwritten `copy`, which has the same ID in the store.
-    pub(super) fn replaces(&self, copy: &StoredCopy) -> bool {
-        let Some(listed) = copy.listed.as_ref().filter(|_| self.store_id == NULL) else { return false };
-        let modified_millis = if self.modified_millis == LOST_TIME || self.is_time_guessed {
-            listed.modified_millis
-        } else {
-            self.modified_millis
-        };
-        *listed != Fingerprint { modified_millis, ..self.fingerprint() }
-    }
 }
 
 /// Parses a response. Anything but a complete listing is an error.

@@ -17,7 +17,7 @@ use storage_cluster::replicator::ReplicatorNode;
 
 #[derive(Clone, Default)]
 pub(crate) struct NodeHooks {
-    pub(super) handle: Option<ClusterHandle>,
+    pub handle: Option<ClusterHandle>,
     /// The site's files, which must be in the store before a change to them is reported.
     pub files: Option<Arc<ActiveFiles>>,
 }
