@@ -554,7 +554,13 @@ impl ExternalStore {
     }
 
     /// Finishes interrupted writes to a key and corrects its order in the store, if that is needed.
-    async fn settle(&self, bucket: &str, key: &str, rows: &row::Rows, entries: &[listing::Entry]) -> Result<(), Error> {
+    async fn settle(
+        &self,
+        bucket: &str,
+        key: &str,
+        rows: &row::Rows,
+        entries: &[crate::s3::listing::Entry],
+    ) -> Result<(), Error> {
         if self.purpose == Purpose::Import || !merge::is_unsettled(rows, entries, self.clock.now_millis()) {
             return Ok(());
         }

@@ -173,7 +173,7 @@ type Lease<'a> = (i64, &'a str, &'a str);
 #[async_trait]
 pub trait Journal: Send + Sync + 'static {
     /// Acquires the lease on a link unless another process holds it. Each acquisition increases the link's epoch (fencing token).
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error>;
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error>;
     /// Renews a holder's leases, given as link and epoch. It also records that the holder is alive and can run
     /// `links_wanted` links, where 0 means that it is shutting down.
     async fn renew(

@@ -84,17 +84,17 @@ impl State {
 
 #[async_trait]
 impl Journal for MemoryJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error> {
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error> {
         let mut state = self.lock_for_write()?;
         let now = self.clock.now_millis();
         let entry = state.links.entry(link.clone()).or_insert(Link { expires: now, ..Link::default() });
-        if entry.holder != holder && now < entry.expires + millis(terms.patience) {
+        if entry.holder != holder && now < entry.expires + millis(request.patience) {
             let is_held = now < entry.expires && !entry.holder.is_empty();
             return Ok(Claim::Held { by: is_held.then(|| entry.holder.clone()) });
         }
-        entry.epoch = super::next_epoch(entry.epoch, terms.at_least)?;
+        entry.epoch = super::next_epoch(entry.epoch, request.at_least)?;
         entry.holder = holder.into();
-        entry.expires = now + millis(terms.lease);
+        entry.expires = now + millis(request.lease);
         Ok(Claim::Owned { epoch: entry.epoch })
     }
     async fn renew(
@@ -336,8 +336,8 @@ mod tests {
     async fn a_full_journal_refuses_writes_and_still_reads() {
         let journal = MemoryJournal::default();
         let link = LinkId { rule: "r".into(), bucket: "b".into(), peer: "p".into() };
-        let terms = ClaimRequest { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
-        let Claim::Owned { epoch } = journal.claim(&link, "me", terms).await.unwrap() else { panic!("it is free") };
+        let request = ClaimRequest { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
+        let Claim::Owned { epoch } = journal.claim(&link, "me", request).await.unwrap() else { panic!("it is free") };
         journal.set_full(true);
         assert!(matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Unavailable(_))));
         assert_eq!(journal.load(&link, 10).await.unwrap(), (None, vec![]));

@@ -366,11 +366,11 @@ crate::statements::define!(
 #[async_trait]
 #[isthmus_macros::outline]
 impl Journal for PostgresJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error> {
-        if terms.at_least > EPOCH_MAX {
-            return Err(Error::EpochTooHigh { epoch: terms.at_least });
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error> {
+        if request.at_least > EPOCH_MAX {
+            return Err(Error::EpochTooHigh { epoch: request.at_least });
         }
-        self.attempt(|| owner::claim(&self.pool, link, holder, terms)).await
+        self.attempt(|| owner::claim(&self.pool, link, holder, request)).await
     }
 
     async fn renew(

@@ -262,10 +262,10 @@ crate::statements::define!(
 #[async_trait]
 #[isthmus_macros::outline]
 impl Journal for SqliteJournal {
-    async fn claim(&self, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Error> {
+    async fn claim(&self, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Error> {
         self.epochs.lock().remove(link);
         let epoch =
-            self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: terms.at_least }).await?;
+            self.write(Write::Claim { link: link.clone(), holder: holder.into(), at_least: request.at_least }).await?;
         self.epochs.lock().entry(link.clone()).and_modify(|known| *known = epoch.max(*known)).or_insert(epoch);
         Ok(Claim::Owned { epoch })
     }

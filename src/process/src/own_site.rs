@@ -4,7 +4,7 @@ use isthmus_config as config;
 use isthmus_rule::SiteDoc;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::snapshot::Snapshot;
-use isthmus_rule::watch_directory::{self};
+use isthmus_rule::watch_directory;
 use std::sync::Arc;
 use storage_core::identity::Identity;
 

@@ -31,7 +31,7 @@ fn held_by_other(row: &PgRow, holder: &str) -> Result<Option<Claim>, sqlx::Error
 }
 
 /// Grants the link's lease if this holder already has it, or if the previous lease ended at least `patience` ago.
-pub async fn claim(pool: &PgPool, link: &LinkId, holder: &str, terms: ClaimRequest) -> Result<Claim, Failure> {
+pub async fn claim(pool: &PgPool, link: &LinkId, holder: &str, request: ClaimRequest) -> Result<Claim, Failure> {
     let mut connection = pool.acquire().await?;
     // A replicator that waits for a link asks often, so the question alone takes no lock.
     if let Some(row) = owner(&mut connection, link).await?
@@ -48,12 +48,12 @@ pub async fn claim(pool: &PgPool, link: &LinkId, holder: &str, terms: ClaimReque
     // Waits for writes under the old epoch that are about to commit, and blocks later ones.
     let row =
         sqlx::query("SELECT epoch FROM link_owner WHERE link = $1 FOR UPDATE").bind(id).fetch_one(&mut *tx).await?;
-    let epoch = crate::next_epoch(uint(&row, "epoch")?, terms.at_least)?;
+    let epoch = crate::next_epoch(uint(&row, "epoch")?, request.at_least)?;
     let sql =
         "UPDATE link_owner SET holder = $2, epoch = $3, expires = clock_timestamp() + $4 * interval '1 millisecond'
         WHERE link = $1 AND (holder = $2 OR expires + $5 * interval '1 millisecond' <= clock_timestamp())";
-    let query = sqlx::query(sql).bind(id).bind(holder).bind(int(epoch)).bind(millis(terms.lease));
-    let taken = query.bind(millis(terms.patience)).execute(&mut *tx).await?;
+    let query = sqlx::query(sql).bind(id).bind(holder).bind(int(epoch)).bind(millis(request.lease));
+    let taken = query.bind(millis(request.patience)).execute(&mut *tx).await?;
     tx.commit().await?;
     if taken.rows_affected() == 1 {
         return Ok(Claim::Owned { epoch });

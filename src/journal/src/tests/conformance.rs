@@ -188,10 +188,10 @@ async fn own(j: &dyn Journal, link: &LinkId, at_least: u64) -> u64 {
     }
 }
 /// Claims until it is granted.
-async fn wait_for(j: &dyn Journal, link: &LinkId, holder: &str, terms: ClaimRequest) -> u64 {
+async fn wait_for(j: &dyn Journal, link: &LinkId, holder: &str, request: ClaimRequest) -> u64 {
     let granted = async {
         loop {
-            match j.claim(link, holder, terms).await.unwrap() {
+            match j.claim(link, holder, request).await.unwrap() {
                 Claim::Owned { epoch } => return epoch,
                 Claim::Held { .. } => tokio::time::sleep(Duration::from_millis(20)).await,
             }

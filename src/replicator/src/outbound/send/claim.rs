@@ -102,7 +102,7 @@ pub struct Claims {
     journal: Arc<dyn Journal>,
     /// The name of this process in the journal; no other process ever has the same.
     holder: String,
-    terms: LeaseTiming,
+    timing: LeaseTiming,
     began: Instant,
     state: Mutex<LeasesState>,
     standby: Standby,
@@ -136,8 +136,8 @@ impl Claims {
     }
 
     /// Creates an empty set of leases for `holder`.
-    pub fn new(journal: Arc<dyn Journal>, holder: String, terms: LeaseTiming) -> Self {
-        Claims { journal, holder, terms, began: Instant::now(), state: Mutex::default(), standby: Standby::default() }
+    pub fn new(journal: Arc<dyn Journal>, holder: String, timing: LeaseTiming) -> Self {
+        Claims { journal, holder, timing, began: Instant::now(), state: Mutex::default(), standby: Standby::default() }
     }
 
     /// Counts one more link that this process could run, until the returned guard is dropped. The count determines each
@@ -161,14 +161,14 @@ impl Claims {
             let state = self.state.lock();
             state.holders > 1 && state.leases.len() >= state.share()
         };
-        let patience = if has_share { self.terms.patience } else { Duration::ZERO };
+        let patience = if has_share { self.timing.patience } else { Duration::ZERO };
         // Measured before the request, so that the claim ends here before it ends in the journal.
         let asked_at = millis(self.began.elapsed());
-        let terms = ClaimRequest { at_least, lease: self.terms.lease, patience };
-        match self.journal.claim(link, &self.holder, terms).await? {
+        let request = ClaimRequest { at_least, lease: self.timing.lease, patience };
+        match self.journal.claim(link, &self.holder, request).await? {
             Claim::Held { by } => Ok(Claimed::Elsewhere(by)),
             Claim::Owned { epoch } => {
-                let held_until = AtomicU64::new(asked_at + millis(self.terms.lease));
+                let held_until = AtomicU64::new(asked_at + millis(self.timing.lease));
                 let lost = CancellationToken::new();
                 let called_back = CancellationToken::new();
                 let lease = Arc::new(LinkClaim { epoch, began: self.began, held_until, lost, called_back });
@@ -215,11 +215,11 @@ impl Claims {
 
     /// Ends each lease that was not renewed in time, until the future is dropped.
     async fn revoke_expired(&self) {
-        let mut pause = self.terms.renew;
+        let mut pause = self.timing.renew;
         loop {
             tokio::time::sleep(pause).await;
             let now = millis(self.began.elapsed());
-            pause = self.terms.renew;
+            pause = self.timing.renew;
             for lease in self.state.lock().leases.values() {
                 match lease.held_until.load(Ordering::Acquire).saturating_sub(now) {
                     0 => lease.lost.cancel(),
@@ -230,13 +230,13 @@ impl Claims {
     }
 
     async fn renew_until(&self, stop: CancellationToken) {
-        let mut tick = tokio::time::interval(self.terms.renew);
+        let mut tick = tokio::time::interval(self.timing.renew);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let worker = Worker::start("link-leases");
         while stop.run_until_cancelled(tick.tick()).await.is_some() {
             // If the journal hangs, the next renewal must still happen on time.
             let renew = async {
-                match tokio::time::timeout(self.terms.renew, self.renew()).await {
+                match tokio::time::timeout(self.timing.renew, self.renew()).await {
                     Ok(Ok(())) => self.release_surplus_links(),
                     Ok(Err(e)) => worker::fail("Cannot renew the leases on this process's links; will retry.", e),
                     Err(_) => worker::fail(
@@ -247,7 +247,7 @@ impl Claims {
             };
             worker.pass(renew).await;
         }
-        if let Err(e) = self.journal.renew(&self.holder, 0, &[], self.terms.lease).await {
+        if let Err(e) = self.journal.renew(&self.holder, 0, &[], self.timing.lease).await {
             tracing::debug!(error = %e, "Cannot deregister this process from the journal.");
         }
     }
@@ -259,12 +259,12 @@ impl Claims {
             (held, state.leases.values().cloned().collect::<Vec<_>>(), state.wanted)
         };
         let asked_at = millis(self.began.elapsed());
-        let renewed = self.journal.renew(&self.holder, wanted, &held, self.terms.lease).await?;
+        let renewed = self.journal.renew(&self.holder, wanted, &held, self.timing.lease).await?;
         self.state.lock().holders = renewed.holders.max(1);
         let kept: Option<HashSet<_>> = (renewed.kept.len() < held.len()).then(|| renewed.kept.iter().collect());
         for ((link, epoch), lease) in held.iter().zip(leases) {
             if kept.as_ref().is_none_or(|kept| kept.contains(link)) {
-                lease.held_until.fetch_max(asked_at + millis(self.terms.lease), Ordering::AcqRel);
+                lease.held_until.fetch_max(asked_at + millis(self.timing.lease), Ordering::AcqRel);
             } else {
                 lease.lost.cancel();
                 self.forget(link, *epoch);

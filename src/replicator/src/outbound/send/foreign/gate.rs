@@ -107,7 +107,7 @@ impl Gate {
                 Err(last_error) => last_error,
             };
             let text = last_error.to_string();
-            let failure = Some(Failure::new(cause_of(&last_error), &text).into());
+            let failure = Some(Failure::new(cause_of(&last_error), &text));
             if *self.trouble.borrow() != failure {
                 let view = self.view.borrow();
                 tracing::warn!(rule = %view.rule.name, peer = view.peer.name(), bucket = %view.destination.bucket, error = text, "Cannot replicate to the S3 target; changes are queued in the change feed.");
