@@ -218,7 +218,7 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
     assert!(!world.replicator.report().is_healthy());
 
     let waiting = world.put("locked").await;
-    let explained = world.replicator.explain("locked", "k", None).await.unwrap();
+    let explained = world.replicator.explainer.explain("locked", "k", None).await.unwrap();
     let place = &explained.versions[0].places[0];
     assert_eq!(place.state, "blocked");
     assert!(place.why.starts_with("ObjectLockMismatch: "), "{}", place.why);
@@ -320,14 +320,14 @@ async fn a_backlog_that_is_dated_ahead_has_an_unknown_lag_until_it_is_sent() {
     let world = World::with_clock(&["good"], "{bucket: good}", ahead.clone()).await;
     world.run();
     world.shows("good", "it runs", |l| l.state == "live").await;
-    world.replicator.suspend(Some("good"), None).await.unwrap();
+    world.replicator.commands.suspend(Some("good"), None).await.unwrap();
     world.shows("good", "it is suspended", |l| l.state == "suspended").await;
     let early = world.put("good").await;
     ahead.0.store(0, Ordering::Relaxed);
     assert_eq!(world.shows("good", "one waits", |l| l.backlog_versions == Some(1)).await.lag_seconds, None);
     world.put("good").await;
     assert_eq!(world.shows("good", "two wait", |l| l.backlog_versions == Some(2)).await.lag_seconds, None);
-    world.replicator.resume(Some("good"), None).await.unwrap();
+    world.replicator.commands.resume(Some("good"), None).await.unwrap();
     world.arrives("good", &early).await;
     world.shows("good", "the lag is known again", |l| l.lag_seconds == Some(0.0)).await;
 }
@@ -349,7 +349,7 @@ async fn a_retention_is_not_ended_early_by_the_clock_of_another_site() {
     world.fra.delete("retained", "k", Some(version.id), Conditions::default(), false).await.unwrap();
     let link = world.shows("retained", "the delete waits", |l| l.clock_ahead_versions == 1).await;
     assert_eq!(link.parked_versions, 0);
-    let explained = world.replicator.explain("retained", "k", Some(version.id)).await.unwrap();
+    let explained = world.replicator.explainer.explain("retained", "k", Some(version.id)).await.unwrap();
     assert_eq!(explained.versions[0].places[0].state, "clock_ahead");
     let held = async || world.ams.stat("retained", "k", version.id).await.unwrap().unwrap();
     assert_eq!(held().await.purged(), None);
@@ -366,18 +366,18 @@ async fn deletes_that_a_brake_holds_are_listed_until_they_are_released() {
     world.run();
     let version = world.put("braked").await;
     world.arrives("braked", &version).await;
-    assert_eq!(world.replicator.deletes(10).await, []);
+    assert_eq!(world.replicator.commands.deletes(10).await, []);
     for _ in 0..5 {
         world.put("braked").await;
         world.fra.delete("braked", "k", None, Conditions::default(), false).await.unwrap();
     }
     world.shows("braked", "the brake holds", |l| l.braked_since.is_some() && l.braked_versions > 0).await;
-    let held = world.replicator.deletes(10).await;
+    let held = world.replicator.commands.deletes(10).await;
     assert!(!held.is_empty() && held.iter().all(|d| d.key == "k" && !d.is_permanent), "{held:?}");
-    assert_eq!(world.replicator.deletes(1).await.len(), 1);
-    world.replicator.release("braked").await.unwrap();
+    assert_eq!(world.replicator.commands.deletes(1).await.len(), 1);
+    world.replicator.commands.release("braked").await.unwrap();
     world.shows("braked", "all have gone", |l| l.braked_since.is_none() && l.backlog_versions == Some(0)).await;
-    assert_eq!(world.replicator.deletes(10).await, []);
+    assert_eq!(world.replicator.commands.deletes(10).await, []);
 }
 
 /// A world whose bucket `good` was replicated, and made again while no process ran; it holds one version by now.
@@ -412,7 +412,8 @@ async fn what_a_bucket_made_again_held_is_copied_once_its_rule_changes() {
     let _running = world.start_again().await;
     world.shows("good", "a restart keeps it", |l| has("BucketRecreated")(l) && l.state == "live").await;
     assert_eq!(world.ams.stat("good", "k", held.id).await.unwrap(), None, "nobody wanted it copied");
-    let places = world.replicator.explain("good", "k", Some(held.id)).await.unwrap().versions.remove(0).places;
+    let places =
+        world.replicator.explainer.explain("good", "k", Some(held.id)).await.unwrap().versions.remove(0).places;
     assert!(places[0].state == "suspended" && places[0].why.contains("recreated"), "{places:?}");
     let asked = JobRequest { rule: "good".into(), ..JobRequest::default() };
     assert_eq!(job(&world.replicator, "verify", asked).await.verdict, "equal", "it is no difference");
@@ -471,12 +472,12 @@ async fn a_link_that_was_not_listening_finds_its_bucket_made_again() {
     let first = world.put("good").await;
     world.arrives("good", &first).await;
     world.recorded("good").await;
-    world.replicator.suspend(Some("good"), None).await.unwrap();
+    world.replicator.commands.suspend(Some("good"), None).await.unwrap();
     world.shows("good", "it is suspended", |l| l.state == "suspended").await;
     world.remake("good").await;
     let held = world.put("good").await;
     world.shows("good", "it is said", has("BucketRecreated")).await;
-    world.replicator.resume(Some("good"), None).await.unwrap();
+    world.replicator.commands.resume(Some("good"), None).await.unwrap();
     let next = world.put("good").await;
     world.arrives("good", &next).await;
     assert_eq!(world.ams.stat("good", "k", held.id).await.unwrap(), None);
@@ -517,7 +518,7 @@ async fn a_rule_deleted_while_its_link_cannot_start_leaves_nothing_behind() {
 
 /// The consumers of the store at `fra`, as (bucket, whether a rule needs it).
 async fn consumers(world: &World) -> Vec<(String, bool)> {
-    let found = world.replicator.consumers().await.unwrap();
+    let found = world.replicator.consumers.list().await.unwrap();
     found.into_iter().map(|consumer| (consumer.bucket, consumer.rule.is_some())).collect()
 }
 
@@ -558,11 +559,11 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     assert_eq!(world.journal.links(None).await.unwrap(), []);
 
     // The third belongs to somebody else, so a person drops it.
-    let refused = world.replicator.drop_consumer("good", "search", None).await.unwrap_err().to_string();
+    let refused = world.replicator.consumers.remove("good", "search", None).await.unwrap_err().to_string();
     assert!(refused.contains("1 pending versions (1B)") && refused.contains("--confirm good"), "{refused}");
-    let unknown = world.replicator.drop_consumer("good", "serch", None).await.unwrap_err().to_string();
+    let unknown = world.replicator.consumers.remove("good", "serch", None).await.unwrap_err().to_string();
     assert_eq!(unknown, "bucket good has no change feed consumer serch; its consumers are: search");
-    world.replicator.drop_consumer("good", "search", Some("good")).await.unwrap();
+    world.replicator.consumers.remove("good", "search", Some("good")).await.unwrap();
     assert_eq!(consumers(&world).await, []);
 }
 
@@ -571,8 +572,8 @@ async fn a_consumer_that_a_rule_needs_is_not_dropped() {
     let world = World::new(&["good"], "{bucket: good}").await;
     world.run();
     world.shows("good", "it runs", |l| l.state == "live").await;
-    let name = world.replicator.consumers().await.unwrap().remove(0).consumer;
-    let refused = world.replicator.drop_consumer("good", &name, Some("good")).await.unwrap_err().to_string();
+    let name = world.replicator.consumers.list().await.unwrap().remove(0).consumer;
+    let refused = world.replicator.consumers.remove("good", &name, Some("good")).await.unwrap_err().to_string();
     assert_eq!(
         refused,
         "rule good uses this consumer to replicate to peer ams; remove ams from the rule, and the consumer is removed automatically"

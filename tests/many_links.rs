@@ -141,14 +141,14 @@ async fn sleeping_links_send_and_count_every_write_and_notice_lost_drives() {
     sites.drives.iter().for_each(|drive| drive.set_offline(false));
     asleep(&fra).await;
 
-    fra.suspend(None, Some("ams")).await.unwrap();
+    fra.commands.suspend(None, Some("ams")).await.unwrap();
     for count in 1..=3 {
         sites.put(7, &format!("held-{count}")).await;
         let backlog: Option<u64> = fra.measured_report().await.links.iter().map(|link| link.backlog_versions).sum();
         assert_eq!(backlog, Some(count));
     }
     link_becomes(&fra, 7, |link| link.lag_seconds > Some(2.0)).await;
-    fra.resume(None, Some("ams")).await.unwrap();
+    fra.commands.resume(None, Some("ams")).await.unwrap();
     asleep(&fra).await;
     assert_eq!(sites.ams.versions(&bucket(7), "held-3").await.unwrap().len(), 1);
 }
@@ -201,10 +201,10 @@ async fn two_replicators_share_sleeping_links_and_count_each_other_s_backlog() {
 
     let is_at_one = |link: &LinkReport| link.state == "standby";
     let held = two.report().links.into_iter().find(is_at_one).unwrap().bucket;
-    one.suspend(Some(&held), None).await.unwrap();
+    one.commands.suspend(Some(&held), None).await.unwrap();
     sites.fra.put(&held, "held", NewObject::default(), body("bytes")).await.unwrap();
     assert_eq!(backlog().await, Some(1));
-    one.resume(Some(&held), None).await.unwrap();
+    one.commands.resume(Some(&held), None).await.unwrap();
 
     drop(first);
     sites.replicate_everywhere("after").await;

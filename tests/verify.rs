@@ -476,7 +476,7 @@ async fn a_compliance_date_set_on_what_is_older_than_the_rule_is_compared_where_
     let ams = BundledStore(world.ams.clone());
     ams.apply_version(BUCKET, old.clone(), Some(body_of("lost/1")), None).await.unwrap();
     let place = async |key| {
-        let mut explained = world.replicator.explain(BUCKET, key, None).await.unwrap();
+        let mut explained = world.replicator.explainer.explain(BUCKET, key, None).await.unwrap();
         explained.versions.remove(0).places.remove(0)
     };
     let found = world.verify_settled().await;
@@ -645,11 +645,11 @@ async fn a_repair_sends_nothing_on_a_link_that_is_held_and_says_why() {
     world.shows("nothing waits", |link| link.state == "live" && link.backlog_versions == Some(0)).await;
     let lost = world.put("lost/1").await;
     assert_eq!(world.verify_settled().await.verdict, "different");
-    world.replicator.suspend(Some("to-ams"), None).await.unwrap();
+    world.replicator.commands.suspend(Some("to-ams"), None).await.unwrap();
     world.shows("it is suspended", |link| link.state == "suspended").await;
     let found = world.verify(true).await;
     assert!(found.repaired == 0 && found.held.as_ref().is_some_and(|why| why.contains("suspended")), "{found:?}");
-    world.replicator.resume(Some("to-ams"), None).await.unwrap();
+    world.replicator.commands.resume(Some("to-ams"), None).await.unwrap();
     world.fra.set_lock(BUCKET, Default::default()).await.unwrap();
     world.shows("the buckets do not fit", |link| link.blocked_reason.is_some()).await;
     let found = world.verify(true).await;

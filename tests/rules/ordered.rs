@@ -25,7 +25,7 @@ impl World {
 
     async fn block(&self, life: &Life, key: &'static str) {
         *self.gate.blocked.lock() = key;
-        life.replicator.retry(None, RetryRequest::default()).await.unwrap();
+        life.replicator.commands.retry(None, RetryRequest::default()).await.unwrap();
     }
 
     async fn put_bytes(&self, key: &str, bytes: usize) -> VersionId {

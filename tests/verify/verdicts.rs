@@ -18,8 +18,9 @@ async fn a_version_deleted_at_the_peer_is_reported_and_not_counted_as_replicated
     let is_drained = async || world.replicator.measured_report().await.links[0].backlog_versions == Some(0);
     wait::until("the link drains", async || is_drained().await).await;
     let verdict = async || loop {
-        let (headline, code) =
-            isthmus_cli::object::locate::verdict(&world.replicator.explain(BUCKET, "key", None).await.unwrap());
+        let (headline, code) = isthmus_cli::object::locate::verdict(
+            &world.replicator.explainer.explain(BUCKET, "key", None).await.unwrap(),
+        );
         // A stalled machine makes the request to the peer time out.
         if code != exit::UNKNOWN {
             break headline;

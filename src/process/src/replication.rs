@@ -365,7 +365,7 @@ impl Bound {
         };
         let uploads = uploads.start();
         tasks.spawn(workers.scope(stop.clone().run_until_cancelled_owned(admin::sites::serve(replicator.clone()))));
-        replicator.open_drills(settings.admin_socket.with_file_name("drills"));
+        replicator.drill_runner.open(settings.admin_socket.with_file_name("drills"));
         // Notifies the directory watcher that a resource was written.
         let written = node.files.as_ref().map(|files| files.written.clone()).unwrap_or_default();
         let reporting = replicator.clone();

@@ -10,7 +10,6 @@ pub mod explain;
 mod failover;
 pub mod history;
 mod locks;
-mod methods;
 pub mod page;
 mod pools;
 mod recoverable;

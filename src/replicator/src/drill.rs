@@ -19,7 +19,7 @@ mod site;
 
 use crate::outbound::drill_registry::StepHandler;
 use crate::state::health::LastSeen;
-use crate::state::refused::check_peer;
+use crate::state::names::check_peer;
 use answer::Responder;
 use conduct::Conductor;
 use isthmus_drill::Plan;

@@ -126,13 +126,13 @@ pub struct Replicator {
     receive: Arc<SiteReceiver>,
     reads: Arc<ReadSources>,
     lost_data: LostDataFetcher,
-    consumers: Consumers,
+    pub consumers: Consumers,
     protection: Arc<Protection>,
     coordination: Arc<Coordination>,
     pub failover: Arc<operations::failover::Failover>,
     health: Arc<Health>,
-    commands: Commands,
-    explainer: Explainer,
+    pub commands: Commands,
+    pub explainer: Explainer,
 }
 
 impl Replicator {

@@ -1,5 +1,5 @@
 //! Work that spans links, such as failovers, migrations, jobs and the teams' buckets.
-pub(crate) mod consumers;
+pub mod consumers;
 pub(crate) mod coordination;
 pub mod failover;
 pub mod jobs;

@@ -42,11 +42,6 @@ fn only_the_admin_handlers_know_the_replicator() {
         |code: &String| paths(code).iter().any(|path| path.len() > 1 && path.iter().any(|name| name == "Replicator"));
     let mut sources = sources(DIRECTORY);
     sources.retain(|file, _| file[0] != "lib");
-    let methods = sources.remove(&vec!["admin".to_owned(), "methods".to_owned()]).unwrap();
-    // A method without a body is forwarded by `#[delegate]`.
-    let written = methods.split(" fn ").skip(1).filter(|method| !method.lines().next().unwrap().ends_with(';'));
-    let mut bodies = written.map(|method| method.split_once(" {\n").unwrap().1);
-    assert_eq!(bodies.find(|body| body.lines().nth(1) != Some("}")), None, "it must only forward to a service");
     let knowing = sources.iter().filter(|(_, code)| names_it(code)).map(|(file, _)| file.join("/"));
     assert_eq!(knowing.filter(|file| !is_handler(file)).collect::<Vec<_>>(), Vec::<String>::new());
     assert!(sources.values().all(|code| !code.contains("impl Replicator")), "its methods belong in lib.rs");

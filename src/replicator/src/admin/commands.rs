@@ -5,9 +5,8 @@ use crate::operations::migration::Migrations;
 use crate::outbound::run::feed::BATCH;
 use crate::outbound::run::question::LinkQuestion;
 use crate::outbound::send::far_end::FarEnd;
+use crate::state::names::{check_peer, existing};
 use crate::state::outages::Outages;
-pub use crate::state::refused::Refused;
-use crate::state::refused::{check_peer, existing};
 use crate::state::suspensions::Subject;
 use futures::future::join_all;
 use isthmus_journal::{Conflict, Journal};
@@ -70,11 +69,11 @@ impl NamedLink {
 }
 
 /// Executes the commands that control or inspect links.
-pub(crate) struct Commands {
-    pub journal: Arc<dyn Journal>,
-    pub migrations: Arc<Migrations>,
-    pub status: LinkStatus,
-    pub outages: Arc<Outages>,
+pub struct Commands {
+    pub(crate) journal: Arc<dyn Journal>,
+    pub(crate) migrations: Arc<Migrations>,
+    pub(crate) status: LinkStatus,
+    pub(crate) outages: Arc<Outages>,
 }
 
 impl Commands {

@@ -104,7 +104,7 @@ fn new_id() -> String {
 }
 
 async fn show(State(replicator): State<Arc<Replicator>>, Query(query): Query<ReportQuery>) -> Response {
-    let report = replicator.drill_report(query.id.as_deref()).await;
+    let report = replicator.drill_runner.report(query.id.as_deref()).await;
     let none = || match &query.id {
         Some(id) => AdminError::NotFound(format!(
             "no report found for drill {id}; run `isthmus failover drill list` to see the stored reports"
@@ -115,7 +115,7 @@ async fn show(State(replicator): State<Arc<Replicator>>, Query(query): Query<Rep
 }
 
 async fn list(State(replicator): State<Arc<Replicator>>) -> Response {
-    answer(Ok(replicator.drill_reports().await))
+    answer(Ok(replicator.drill_runner.reports().await))
 }
 
 async fn abort(State(replicator): State<Arc<Replicator>>) -> Response {

@@ -30,9 +30,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 type PeerItems = Vec<Item>;
 
 /// Explains the replication state of objects.
-pub(crate) struct Explainer {
-    pub site_id: String,
-    pub status: LinkStatus,
+pub struct Explainer {
+    pub(crate) site_id: String,
+    pub(crate) status: LinkStatus,
 }
 
 impl Explainer {

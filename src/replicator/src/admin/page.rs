@@ -77,7 +77,7 @@ async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Respons
     };
     let snapshot = sources.replicator.snapshot();
     let (drills, waiting) =
-        tokio::join!(sources.replicator.drill_reports(), Waiting::look(&sources.replicator, &snapshot.report));
+        tokio::join!(sources.replicator.drill_runner.reports(), Waiting::look(&sources.replicator, &snapshot.report));
     let text = html(&snapshot, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
     let head = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),

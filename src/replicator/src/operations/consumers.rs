@@ -86,11 +86,11 @@ enum Error {
 }
 
 /// Lists and removes the consumers of the local store's change feeds.
-pub(crate) struct Consumers {
-    pub shared: SiteResources,
-    pub rules: Snapshots,
+pub struct Consumers {
+    pub(crate) shared: SiteResources,
+    pub(crate) rules: Snapshots,
     /// Caches the list of consumers for status reports. It is refreshed after a removal.
-    pub health: Arc<Health>,
+    pub(crate) health: Arc<Health>,
 }
 
 impl Consumers {

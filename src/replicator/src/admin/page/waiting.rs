@@ -43,13 +43,13 @@ impl Waiting {
     /// Fetches the parked versions from the links and the conflicts from the journal.
     pub(super) async fn look(replicator: &Replicator, report: &SiteReport) -> Self {
         let is_any = report.links.iter().any(|l| l.parked_versions > 0);
-        let parked = async { if is_any { replicator.parked(ROWS_MAX).await } else { Vec::new() } };
-        let conflicts = replicator.conflict_pairs(CONFLICTS_MAX);
+        let parked = async { if is_any { replicator.commands.parked(ROWS_MAX).await } else { Vec::new() } };
+        let conflicts = replicator.commands.conflict_pairs(CONFLICTS_MAX);
         let (parked, conflicts) = tokio::join!(timeout(ANSWER_MAX, parked), timeout(ANSWER_MAX, conflicts));
         let conflicts = conflicts.ok().and_then(Result::ok);
         let inspected = match count_recent(conflicts.as_deref().unwrap_or_default(), replicator.now_millis()) {
             0 => None,
-            recent => timeout(ANSWER_MAX, replicator.conflicts(recent.min(INSPECTED_MAX))).await.ok(),
+            recent => timeout(ANSWER_MAX, replicator.commands.conflicts(recent.min(INSPECTED_MAX))).await.ok(),
         };
         Waiting { parked: parked.ok(), conflicts, inspected: inspected.and_then(Result::ok).unwrap_or_default() }
     }

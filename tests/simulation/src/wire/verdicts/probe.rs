@@ -88,7 +88,7 @@ async fn probe_explain(oracle: &Oracle, replicator: &Replicator, rng: &mut Rng) 
         peer.store.inspect(|store| store.versions_of(&key).filter(|v| v.purged().is_some()).map(|v| v.id).collect())
     };
     let deleted: Vec<_> = oracle.peers.iter().map(|peer| deleted_at(peer)).collect();
-    let Ok(explained) = replicator.explain(BUCKET, &key, None).await else { return };
+    let Ok(explained) = replicator.explainer.explain(BUCKET, &key, None).await else { return };
     let is_positive = isthmus_cli::object::locate::verdict(&explained).1 == exit::OK;
     for (version, shown) in versions.iter().zip(&explained.versions) {
         assert_eq!(version.id.to_string(), shown.version_id, "the store did not change before it was read");
