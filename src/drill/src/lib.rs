@@ -16,8 +16,8 @@ pub mod trend;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use storage_api::drill;
-pub use storage_api::drill::{is_id, place};
+use storage_protocol::drill;
+pub use storage_protocol::drill::{is_id, place};
 
 /// The name prefix of a drill's temporary (canary) bucket, and of its rule's name and UID. The drill ID follows the prefix.
 pub const PREFIX: &str = drill::PREFIX;

@@ -9,7 +9,6 @@ mod writer;
 
 use super::Error;
 use super::sqlite::SqliteJournal;
-use async_trait::async_trait;
 use format::Head;
 use futures::{StreamExt, TryStreamExt, stream};
 use layout::Layout;
@@ -19,30 +18,16 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage_object::journal::JournalRequest;
-use storage_object::{self as object, Objects};
+use storage_protocol::journal::{JournalRequest, JournalStore};
 use tempfile::NamedTempFile;
 pub(super) use writer::{Start, Writer};
 
 /// How many segments are read or written at once.
 const SEGMENTS_AT_ONCE: usize = 8;
 
-/// A store that can keep a journal.
-#[async_trait]
-pub trait JournalStore: Send + Sync {
-    async fn call(&self, request: JournalRequest) -> Result<Vec<String>, object::Error>;
-}
-
-#[async_trait]
-impl JournalStore for Objects {
-    async fn call(&self, request: JournalRequest) -> Result<Vec<String>, object::Error> {
-        self.journal(request).await
-    }
-}
-
 fn unavailable(error: impl ToString + Any) -> Error {
     let any: &dyn Any = &error;
-    let is_full = matches!(any.downcast_ref::<object::Error>(), Some(object::Error::Full))
+    let is_full = matches!(any.downcast_ref::<storage_protocol::Error>(), Some(storage_protocol::Error::Full))
         || any.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::StorageFull);
     Error::unavailable(error.to_string(), is_full)
 }

@@ -3,7 +3,7 @@ use crate::order::Placement;
 use crate::{BackfillScan, Change, Millis, Outcome, PushId, Record};
 use storage_core::feed::Cursor;
 use storage_model::version::VersionId;
-use storage_object::publication::Poll;
+use storage_protocol::publication::Poll;
 
 /// An output of the link's state machine, which the caller must perform.
 #[derive(Clone, Debug, PartialEq)]

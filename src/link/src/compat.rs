@@ -8,7 +8,7 @@ use crate::{BackfillScan, BrakeState, Change, Checkpoint, Failure, Holdback, Lin
 use crate::{Millis, Options, Outcome, PushId, Record, RetryRequest, Row, Scope, Settings, VersionStatus};
 use storage_core::feed::{Cursor, delivery};
 use storage_model::version::{Version, VersionId};
-use storage_object::publication::{Poll, Progress};
+use storage_protocol::publication::{Poll, Progress};
 
 /// An input to the link's state machine.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,7 +9,7 @@ use storage_core::feed::{Backlog, Cursor, FeedEvent, Interest};
 use storage_model::version::guard::Retention;
 use storage_model::version::null::{Arrival, arrival};
 use storage_model::version::{Birth, Hlc, Order, Origin, Purges, Stamp, Tags, Version, VersionId, VersionKind, merge};
-use storage_object::{Applied, Stretch};
+use storage_protocol::replica::{Applied, Stretch};
 
 /// A version, its position in the feed, and the commit time of its oldest pending change.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 //! Such a link promises that if X was acknowledged before Y began, a client that sees Y at the peer also sees X. It numbers its
 //! changes and sends them in parallel. The peer *stages* them, and *publishes* the longest gapless prefix that ends a batch.
 use storage_model::version::VersionId;
-use storage_object::publication::{BATCH_TORN, Progress, Slot};
+use storage_protocol::publication::{BATCH_TORN, Progress, Slot};
 
 /// How a peer applies the changes of a link in commit order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

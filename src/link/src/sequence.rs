@@ -8,8 +8,8 @@ use super::scope::Item;
 use super::{Millis, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_model::version::VersionId;
-use storage_object::copies::References;
-use storage_object::publication::{Poll, STAGED_CHANGES_MAX, Slot};
+use storage_protocol::publication::{Poll, STAGED_CHANGES_MAX, Slot};
+use storage_protocol::references::References;
 
 /// A copied object of at least this size waits until the peer has its source, so that its data need not be sent. For a
 /// smaller copy, sending the data is faster.

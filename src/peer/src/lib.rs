@@ -30,8 +30,8 @@ use isthmus_report::capability::Capability;
 use std::sync::Arc;
 use storage_model::version::Version;
 use storage_model::wire::Fields;
-use storage_object::Body;
-use storage_object::coordination::{Outcome, Terms};
+use storage_protocol::Body;
+use storage_protocol::coordination::{Outcome, Terms};
 
 /// Returns whether frames of a link may be sent right now.
 pub type MaySend = Arc<dyn Fn() -> bool + Send + Sync>;

@@ -1,6 +1,6 @@
 //! The messages of ordered links: a Put frame with a [`Slot`] is only staged, and a [`Poll`] tells what has been published.
 use storage_model::wire::{self, Fields};
-pub use storage_object::publication::{Poll, Progress, Refusal, STAGED_CHANGES_MAX, Slot};
+pub use storage_protocol::publication::{Poll, Progress, Refusal, STAGED_CHANGES_MAX, Slot};
 
 /// The topic of the site channel that takes a [`Poll`] and returns [`Progress`].
 pub const POLL_TOPIC: &str = "publication";

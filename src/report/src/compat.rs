@@ -6,7 +6,7 @@ use crate::finding::{Condition, Finding};
 use crate::{ProblemReport, SiteReport, SiteSnapshot};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
-use storage_object::cluster::ClusterReport;
+use storage_protocol::cluster::ClusterReport;
 
 /// The `place` of a problem that is a condition.
 const CONDITION: &str = "status";

@@ -3,7 +3,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use storage_model::version::{MadeBy, Version, VersionKind};
-use storage_object::audit::deletes::{DeleteAuthor, DeleteEffect, DeleteQuery, DeleteRecord};
+use storage_protocol::deletes::{DeleteAuthor, DeleteEffect, DeleteQuery, DeleteRecord};
 
 /// How much earlier than its version a record can be dated, because the clock is read twice.
 const DATE_TOLERANCE_MILLIS: u64 = 1_000;

@@ -5,7 +5,7 @@ use super::site_replication::{not_ready, pending_for};
 use super::{LinkReport, PeerReport, SiteSnapshot};
 use crate::site::is_rebuilding;
 use isthmus_support::words::count;
-use storage_object::cluster::NodeRole;
+use storage_protocol::cluster::NodeRole;
 
 /// Up to this many conditions with one code are listed one by one, so that each has its own remedy.
 const SEPARATE_MAX: usize = 3;

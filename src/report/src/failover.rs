@@ -10,8 +10,8 @@ use isthmus_support::words::utc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-pub use storage_object::site_roles::Role;
-use storage_object::site_roles::{EndedSwitch, Group, Plan};
+pub use storage_protocol::site_roles::Role;
+use storage_protocol::site_roles::{EndedSwitch, Group, Plan};
 
 /// The name of the group that commands use unless they are given another.
 pub const DEFAULT_GROUP: &str = "site";

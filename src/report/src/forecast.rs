@@ -1,6 +1,6 @@
 //! Describes when the store will be full, for `isthmus status` and the console.
 use isthmus_support::words::{bytes, count};
-use storage_object::{CapacityForecast, Outlook};
+use storage_protocol::forecast::{CapacityForecast, Outlook};
 
 const HOUR_SECONDS: u64 = 3_600;
 const DAY_SECONDS: u64 = 24 * HOUR_SECONDS;

@@ -2,7 +2,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use storage_object::coordination::{RoleStatus, SynchronousStatus};
+use storage_protocol::coordination::{RoleStatus, SynchronousStatus};
 
 /// Reason code for an option that works.
 pub const AVAILABLE: &str = "Available";

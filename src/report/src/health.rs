@@ -14,7 +14,7 @@ use crate::site::{healing_of, is_rebuilding};
 use isthmus_support::words::{count, some_of, utc};
 use std::collections::BTreeSet;
 use storage_core::clock::SKEW_MAX_MILLIS;
-use storage_object::cluster::{ClusterReport, NodeReport, NodeRole};
+use storage_protocol::cluster::{ClusterReport, NodeReport, NodeRole};
 
 /// The largest harmless clock offset between two sites, in milliseconds. Up to it, the slower site's hybrid logical
 /// clock follows the faster one.

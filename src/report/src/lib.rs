@@ -74,6 +74,6 @@ pub use site::{
     OtherCertificates, PeerReport, ProblemReport, RefillReport, SiteReport, StoreReport, Validity,
 };
 pub use snapshot::SiteSnapshot;
-pub use storage_api::{DrainReport, PoolReport, SetReport};
+pub use storage_protocol::pools::{DrainReport, PoolReport, SetReport};
 pub use verification::{LinkVerify, Sample, VerifyReport};
 pub use workers::WorkersReport;

@@ -1,7 +1,7 @@
 //! Says in words which drives fail together: those on one file system, and those in one zone.
 use isthmus_support::words::some_of;
 use std::collections::BTreeSet;
-use storage_object::locations::{Locations, Zone};
+use storage_protocol::locations::{Locations, Zone};
 
 /// Names the drives that share a file system, if any do.
 pub fn shared_disks(locations: &Locations) -> Option<String> {

@@ -3,7 +3,7 @@ use super::{DrainReport, DriveReport, PoolReport, SetReport, StoreReport};
 use crate::site::is_rebuilding;
 use isthmus_support::words::{bytes, count, seconds};
 use storage_drive::Space;
-use storage_object::pools::PoolState;
+use storage_protocol::pools::PoolState;
 
 /// New data avoids a set of which no more than one part in this many is free, if another pool has room.
 const AVOIDED_PARTS: u64 = 20;

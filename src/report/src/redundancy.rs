@@ -7,7 +7,7 @@ use isthmus_support::words::count;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use storage_object::Redundancy;
+use storage_protocol::health::Redundancy;
 
 /// Why the redundancy is unknown, for a store that gives no reason itself.
 const NOT_COMPARED: &str = "the drives have not been compared yet";

@@ -12,10 +12,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage_api::{DeadBytes, DriveHealth, PoolReport, ShownCertificate, StoreHealth};
 use storage_drive::HealingStage;
-use storage_object::cluster::ClusterReport;
-use storage_object::{BucketUsage, CapacityForecast};
+use storage_protocol::cluster::ClusterReport;
+use storage_protocol::forecast::CapacityForecast;
+use storage_protocol::health::{DeadBytes, DriveHealth, ShownCertificate, StoreHealth};
+use storage_protocol::pools::PoolReport;
+use storage_protocol::quota::BucketUsage;
 
 /// The state of a peer at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

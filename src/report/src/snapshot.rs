@@ -10,7 +10,7 @@ use crate::link::{complete_all, is_standby};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use storage_object::passes::PassStatus;
+use storage_protocol::passes::PassStatus;
 
 /// The full status report of a site, as seen by one process.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -7,7 +7,7 @@ use crate::answer::suspension_remedy;
 use crate::redundancy::site_safety;
 use crate::site::slow_drives;
 use isthmus_support::words::{bytes, count, seconds, utc};
-pub use storage_object::site_roles::{NEEDS_ACTION, Remedy};
+pub use storage_protocol::site_roles::{NEEDS_ACTION, Remedy};
 
 /// Formats the lag of a link.
 pub fn lag(link: &LinkReport) -> String {

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::fmt;
-use storage_services::account::Secret;
+use storage_protocol::Secret;
 
 /// The kinds that teams write.
 pub(super) const KINDS: [&str; 2] = [Kind::Bucket.word(), Kind::BucketAccess.word()];

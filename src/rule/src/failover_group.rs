@@ -5,7 +5,7 @@ use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
 use super::{Objection, RuleSet};
 use isthmus_drill as drill;
 use isthmus_report::failover::{DEFAULT_TIMEOUT_MILLIS, SwitchRequest};
-use storage_object::site_roles::{Consent, Patterns};
+use storage_protocol::site_roles::{Consent, Patterns};
 
 /// The most bytes of all bucket names and patterns together. The store saves them up to three times in one system object.
 const PATTERN_BYTES_MAX: usize = 8 << 10;

@@ -1,13 +1,9 @@
-//! The byte stream of an object being read or written, and the length and checksums that a client declares for it.
-use bytes::Bytes;
-use futures::stream::BoxStream;
+//! The length and checksums that a client declares for a body, and the source of a remote version's bytes.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use storage_core::seal::CustomerKey;
-
-/// A stream of object data. If it yields an error, all of its data must be discarded.
-pub type Body = BoxStream<'static, Result<Bytes, std::io::Error>>;
+use storage_protocol::Body;
 
 /// The length and checksums that a client declares for a request body. They are verified before anything is committed.
 #[derive(Default)]

@@ -3,7 +3,6 @@ use crate::background::heal::{Healer, with_rebuild_rate};
 use crate::background::watchdog::{Watchdog, watchdog_of};
 use crate::metadata::admission::{Fences, WriteInProgress, enter_write};
 use crate::metadata::bucket::state::{Bucket, require_lock};
-use crate::metadata::condition::{Conditions, has_conditions};
 use crate::pool::KeyHash;
 use crate::request::direct::is_sent_directly;
 use crate::request::read::pin_data;
@@ -41,13 +40,6 @@ impl Fences {
 impl Bucket {
     pub fn require_lock(&self) -> Result<BucketLock, Error> {
         require_lock(self)
-    }
-}
-
-#[deprecated(note = "internal to isthmus")]
-impl Conditions {
-    pub fn are_set(&self) -> bool {
-        has_conditions(self)
     }
 }
 

@@ -23,7 +23,6 @@ pub mod admin;
 mod background;
 mod body;
 mod compat;
-mod error;
 mod metadata;
 mod objects;
 mod pool;
@@ -47,8 +46,7 @@ pub use background::lifecycle::{self, Expirer, LifecycleAnswer, LifecycleQuestio
 pub use background::recovery_window;
 pub use background::tiers::TierKeeper;
 pub use background::watchdog::{Watchdog, watchdog_of};
-pub use body::{Body, BodyClaims, ReadRange};
-pub use error::Error;
+pub use body::{BodyClaims, ReadRange};
 pub use metadata::admission::{Fenced, Fences, enter_write};
 pub use metadata::bucket::document::{BucketDocument, DocumentKind};
 pub use metadata::bucket::lock::{BucketLock, Protection};
@@ -64,7 +62,7 @@ pub use metadata::redundancy::Redundancy;
 pub use metadata::site_roles;
 pub use metadata::tier::{ColdCopy, Restore, Tier};
 pub use metadata::upload::{PartRef, Upload, UploadChecksum};
-pub use metadata::{audit, bucket, cluster, freshness, holds, journal, locations, passes, system};
+pub use metadata::{audit, bucket, cluster, freshness, holds, journal, passes, system};
 pub use objects::Objects;
 pub use objects::recovery_window::execute_recovery_window;
 pub use objects::services::{ObjectServices, refuses_reads};
@@ -81,6 +79,7 @@ pub use request::replica::pieces::{PieceLayout, piece_layout_of, with_key_hash};
 pub use request::{coordination, copies, direct, long_poll, migration, operation, publication};
 pub use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 pub use storage_core::feed::delivery::{Destination, ObjectFilter};
+pub use storage_protocol::{Body, Error, locations};
 
 /// The part of scrubbing and healing that a node does for its own drives, on the order of the primary.
 pub mod orders {

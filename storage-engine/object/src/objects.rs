@@ -34,6 +34,7 @@ macro_rules! forward {
 
 mod buckets;
 mod compat;
+mod journal_store;
 pub(super) mod recovery_window;
 mod replication;
 pub(super) mod services;

@@ -2,12 +2,14 @@
 use super::*;
 use crate::Journal;
 use crate::tests::conformance;
+use async_trait::async_trait;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_core::clock::SystemClock;
 use storage_drive::entropy;
 use storage_drive::open_store;
 use storage_model::version::Origin;
+use storage_object::Objects;
 use tempfile::TempDir;
 
 /// A store whose calls can fail before or after they take effect.
@@ -21,8 +23,8 @@ struct Flaky {
 
 #[async_trait]
 impl JournalStore for Flaky {
-    async fn call(&self, request: JournalRequest) -> Result<Vec<String>, object::Error> {
-        let failure = Err(object::Error::Unavailable("injected".into()));
+    async fn call(&self, request: JournalRequest) -> Result<Vec<String>, storage_protocol::Error> {
+        let failure = Err(storage_protocol::Error::Unavailable("injected".into()));
         match self.calls.fetch_add(1, Ordering::Relaxed).checked_rem(self.period.load(Ordering::Relaxed)) {
             Some(0) => failure,
             Some(3) => self.objects.journal(request).await.and(failure),
@@ -112,7 +114,7 @@ async fn a_local_journal_is_adopted_whole_and_stands_in_when_the_store_loses_a_s
 fn a_lack_of_space_is_recognized_by_the_type_of_the_error() {
     use isthmus_report::cause::JournalCause::{Full, Unreachable};
     let errors = [
-        super::unavailable(object::Error::Full),
+        super::unavailable(storage_protocol::Error::Full),
         super::unavailable(std::io::Error::new(std::io::ErrorKind::StorageFull, "kein Platz")),
         super::unavailable("the queue is fully booked"),
     ];

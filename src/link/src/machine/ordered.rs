@@ -12,7 +12,7 @@ use crate::sequence::{Entry, Stage};
 use crate::{Action, Change, Failure, Machine, Millis, Outcome, PushId, Reason, RetryRequest, RowState};
 use crate::{SkipCause, Why};
 use storage_core::feed::Cursor;
-use storage_object::publication::Poll;
+use storage_protocol::publication::Poll;
 
 /// The most unanswered polls in one run. A poll starts beside an unanswered one only to report a slot that stays empty.
 const POLLS_MAX: usize = 4;

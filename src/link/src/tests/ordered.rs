@@ -2,7 +2,7 @@
 use super::*;
 use crate::order::{Disorder, PollAnswer, Wait};
 use storage_model::version::Stamp;
-use storage_object::publication::{BATCH_TORN, Poll, Progress};
+use storage_protocol::publication::{BATCH_TORN, Poll, Progress};
 
 const EIGHT_DAYS: Millis = 8 * 86_400_000;
 

@@ -14,8 +14,8 @@ use futures::StreamExt;
 use isthmus_link::planted::{self, Planted};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_object::Body;
-use storage_object::coordination::Terms;
+use storage_protocol::Body;
+use storage_protocol::coordination::Terms;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 

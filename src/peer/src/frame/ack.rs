@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn a_cause_survives_other_wording_and_a_missing_code() {
         for (message, cause) in [
-            (storage_object::Error::Full.to_string().as_str(), DestinationCause::Full),
+            (storage_protocol::Error::Full.to_string().as_str(), DestinationCause::Full),
             ("the peer cannot encrypt: no key", DestinationCause::CannotEncrypt),
         ] {
             assert_eq!(received(sent(message)), message);

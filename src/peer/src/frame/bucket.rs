@@ -9,7 +9,7 @@ use isthmus_link::reconcile::Item;
 use std::collections::BTreeSet;
 use storage_model::version::{Hlc, Origin, Stamp, VersionId};
 use storage_model::wire::Fields;
-use storage_object::{BucketDocument, DocumentKind};
+use storage_protocol::bucket_document::{BucketDocument, DocumentKind};
 
 /// The most bucket configurations in one frame: one of each kind, and room for the kinds of newer releases.
 const DOCUMENTS_MAX: usize = 16;

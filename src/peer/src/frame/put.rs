@@ -4,7 +4,7 @@ use crate::Portion;
 use bytes::Bytes;
 use storage_model::version::Version;
 use storage_model::wire::{self, Fields};
-use storage_object::coordination::Terms;
+use storage_protocol::coordination::Terms;
 
 /// How the object data of a Put frame is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use minicbor::bytes::ByteVec;
 use std::collections::BTreeMap;
 use storage_model::version::{Origin, VersionId};
 use storage_model::wire::{self, Fields};
-use storage_object::coordination::RoleView;
+use storage_protocol::coordination::RoleView;
 
 /// The maximum number of key ranges in one request. Comparing a page never needs more.
 pub const RANGES_MAX: usize = 4096;

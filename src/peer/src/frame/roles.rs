@@ -3,7 +3,7 @@ use super::Error;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage_model::wire::Fields;
-use storage_object::coordination::RoleView;
+use storage_protocol::coordination::RoleView;
 
 /// The maximum number of prefixes in one frame.
 pub const ROLES_MAX: usize = 4_096;

@@ -10,7 +10,7 @@ use isthmus_link::{Filter, Reason, Why};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
-use storage_object::{BucketDocument, DocumentKind};
+use storage_protocol::bucket_document::{BucketDocument, DocumentKind};
 
 /// The golden bytes of frames for reconciliation.
 const GOLDEN_RECONCILE: &str = include_str!("../../../../tests/golden/peer_frames_reconcile.txt");
@@ -256,8 +256,8 @@ fn contents_examples() -> Vec<(&'static str, Frame)> {
 
 /// One example of each frame for a deciding site, by name.
 fn deciding_examples() -> Vec<(&'static str, Frame)> {
-    use storage_object::Conditions;
-    use storage_object::coordination::{Outcome, RoleTerm, RoleView, Terms};
+    use storage_protocol::condition::Conditions;
+    use storage_protocol::coordination::{Outcome, RoleTerm, RoleView, Terms};
     let term = Some(RoleTerm { number: 2, site: "fra".into(), ..RoleTerm::default() });
     let view = RoleView { named: "fra".into(), term, is_drained: true, ..RoleView::default() };
     let news = roles::RoleNews { link: "r/b".into(), bucket: "logs".into(), prefix: "t/".into(), view: view.clone() };

@@ -166,14 +166,14 @@ mod tests {
     fn a_full_destination_is_recognized_but_not_by_the_name_of_a_bucket() {
         let (full, keyless) = (Some(DestinationCause::Full), Some(DestinationCause::CannotEncrypt));
         for (message, cause) in [
-            (storage_object::Error::Full.to_string().as_str(), full),
+            (storage_protocol::Error::Full.to_string().as_str(), full),
             ("the S3 endpoint is busy or failing: HTTP 507", full),
             ("the S3 endpoint is busy or failing: HTTP 403 QuotaExceeded", full),
             ("the S3 endpoint is busy or failing: HTTP 400 XMinioAdminBucketQuotaExceeded: Bucket quota", full),
             ("the S3 endpoint is busy or failing: HTTP 503 XMinioStorageFull: no space", full),
             ("the version must be encrypted, but the peer cannot encrypt: no master key", keyless),
             ("it must be encrypted, and the peer's version of isthmus cannot encrypt; upgrade the peer", keyless),
-            (format!("local store: {}", storage_object::Error::Full).as_str(), full),
+            (format!("local store: {}", storage_protocol::Error::Full).as_str(), full),
             ("journal is unavailable: the drives are full", None),
             ("no grant covers notes/why we cannot encrypt.txt", None),
             ("bucket storagefull-alerts does not exist at the peer; create it there", None),

@@ -4,7 +4,7 @@ use isthmus_support::words::{count, some_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use storage_object::site_roles::{Incident, Incidents};
+use storage_protocol::site_roles::{Incident, Incidents};
 
 /// The late writes of a group that wait for an operator's decision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -139,7 +139,7 @@ impl LateSummary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use storage_object::site_roles::Tally;
+    use storage_protocol::site_roles::Tally;
 
     fn note(incident: Incident) -> Option<String> {
         LateSummary::note("shop", &Incidents { all: vec![incident], ..Default::default() })

@@ -2,7 +2,7 @@
 use crate::{
     DrainReport, DriveReport, HealingReport, PoolReport, RedundancyReport, SetReport, SiteReport, StoreReport,
 };
-use storage_object::pools::PoolState::{self, Draining};
+use storage_protocol::pools::PoolState::{self, Draining};
 
 /// Builds the report of a store whose parity is half of its drives. Each letter is a drive: `.` in sync, `x` offline,
 /// `r` rebuilding, `c` catching up, `?` being checked, `s` slow, `f` full and `n` nearly full.

@@ -4,8 +4,8 @@ use crate::software::SoftwareReport;
 use crate::{ConsumerReport, DeadReport, JournalReport, SiteReport, StoreReport, forecast};
 use isthmus_support::words::{bytes, count, some_of, utc};
 use std::collections::BTreeSet;
-use storage_object::CapacityForecast;
-use storage_object::passes::PassStatus;
+use storage_protocol::forecast::CapacityForecast;
+use storage_protocol::passes::PassStatus;
 
 /// Says when the pass of each kind last finished, and which are overdue. Returns `None` without passes.
 pub fn passes(passes: &[PassStatus], now_millis: u64) -> Option<String> {
@@ -91,7 +91,7 @@ pub fn releases(software: &SoftwareReport) -> String {
 mod tests {
     use super::*;
     use crate::BucketReport;
-    use storage_object::passes::{PassKind, Passes};
+    use storage_protocol::passes::{PassKind, Passes};
 
     #[test]
     fn an_overdue_pass_is_named_with_what_it_covers() {

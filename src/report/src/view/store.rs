@@ -7,8 +7,9 @@ use crate::{DriveReport, PoolReport, StoreReport};
 use isthmus_support::words::{bytes, seconds};
 use serde::Serialize;
 use std::collections::BTreeSet;
-use storage_object::cluster::{NodeReport, NodeRole};
-use storage_object::pools::{PoolId, PoolState, SetId};
+use storage_core::feed::sets::{PoolId, SetId};
+use storage_protocol::cluster::{NodeReport, NodeRole};
+use storage_protocol::pools::PoolState;
 
 /// One drive.
 #[derive(Serialize)]

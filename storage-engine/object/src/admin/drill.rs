@@ -12,6 +12,8 @@ use std::io;
 use std::time::Duration;
 use storage_core::percent::{encode_component, encode_path};
 use storage_model::version::VersionId;
+use storage_protocol::drill::{PLACE, is_drill_key};
+pub use storage_protocol::drill::{OBJECT_BYTES_MAX, PREFIX, is_id, place};
 
 /// One step of a failover drill on a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,33 +48,10 @@ pub enum DrillReply {
     Read(Bytes),
 }
 
-/// The name prefix of the temporary buckets that drills create.
-pub const PREFIX: &str = crate::bucket::name::DRILL_PREFIX;
-/// The text that the keys of a drill contain in a user's bucket, followed by the drill's ID.
-const PLACE: &str = "isthmus-drill/";
-/// The maximum size of an object that a drill writes or reads.
-pub const OBJECT_BYTES_MAX: usize = 1 << 20;
 /// Versions listed at once for removal.
 const PAGE: usize = 500;
 /// Versions removed at the same time; they share the syncs of the drives.
 const AT_ONCE: usize = 32;
-
-/// Returns the key prefix under which drill `id` may write in a user's bucket. It begins with `prefix`.
-pub fn place(prefix: &str, id: &str) -> String {
-    format!("{prefix}{PLACE}{id}/")
-}
-
-/// Whether `id` is a valid drill ID. The ID becomes part of bucket names, keys and file names.
-pub fn is_id(id: &str) -> bool {
-    (8..=32).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
-}
-
-/// Whether a key, or every key with this prefix, belongs to some drill.
-fn is_drill_key(key: &str) -> bool {
-    let is_place =
-        |(at, found): (usize, &str)| key[at + found.len()..].split_once('/').is_some_and(|(id, _)| is_id(id));
-    key.match_indices(PLACE).any(is_place)
-}
 
 /// Checks that a request affects only a drill's own bucket or keys.
 ///

@@ -7,9 +7,8 @@ mod sampler;
 
 pub(crate) use sampler::Forecaster;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+pub use storage_protocol::forecast::{CapacityForecast, Outlook};
 
 const DAY_SECONDS: u64 = 86_400;
 /// The shortest history from which a rate is estimated.
@@ -20,34 +19,6 @@ const HISTORY_MAX_SECONDS: u64 = 2 * DAY_SECONDS;
 const PAUSE_MAX_SECONDS: u64 = 7 * DAY_SECONDS;
 /// A drive was resized if its size changed by more than one part in this many. The size of a ZFS dataset always varies.
 const RESIZE_PARTS: u64 = 100;
-
-/// The capacity of the active pools, and when they will be full.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct CapacityForecast {
-    pub outlook: Outlook,
-    /// The bytes of object data that the active pools hold when they are full.
-    pub usable_bytes: u64,
-    /// The bytes of object data that still fit into the active pools.
-    pub free_bytes: u64,
-    /// The current rate; 0 if the store is not growing, and absent with too little history.
-    pub growth_bytes_per_day: Option<u64>,
-    /// The time until the store is full; absent unless it is growing or full.
-    pub seconds_until_full: Option<u64>,
-    /// The length of the history on which the rate is based.
-    pub history_seconds: u64,
-}
-
-/// What can be said about a store's growth.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Outlook {
-    #[default]
-    TooLittleHistory,
-    NotGrowing,
-    Growing,
-    Full,
-}
 
 /// The space of the active pools at one moment. All but `drives` is in bytes of object data.
 #[derive(Clone, Debug, Default)]

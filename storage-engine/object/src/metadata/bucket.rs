@@ -17,7 +17,6 @@ pub mod lock;
 pub(crate) mod migration;
 pub mod name;
 pub(crate) mod past;
-pub mod quota;
 mod shadow;
 pub mod sharing;
 pub mod state;
@@ -43,6 +42,7 @@ use storage_drive::entropy;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::BucketId;
 use storage_model::version::{Hlc, Order};
+pub use storage_protocol::quota;
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -8,10 +8,10 @@ use super::system::document::{DocumentContent, SystemDocument, is_race};
 use super::system::secret::{fields_of, text_of};
 use crate::Error;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_model::record::JOURNAL;
+pub use storage_protocol::journal::JournalRequest;
 use tokio::time::Instant;
 
 /// The name of the operation in the private API.
@@ -23,29 +23,6 @@ const GENERATION: &str = "generation";
 const DATA: &str = "data";
 /// A listing reads the data of its segments too.
 const LISTED_MAX: usize = 32;
-
-/// A request for the journal. Its answer is a list of texts, which is empty unless the variant says otherwise.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum JournalRequest {
-    /// Fences all earlier owners, and returns the head. That is empty if none was committed.
-    Take { owner: String },
-    /// Replaces the head, or fails with [`Error::Conflict`] if it has another owner. `generation` must increase, so
-    /// that a request that was delayed cannot undo a later one.
-    Commit { owner: String, generation: u64, head: String },
-    /// Stores the data of a segment.
-    Put { segment: String, data: String },
-    /// Returns the data of a segment, if it exists.
-    Get { segment: String },
-    /// Removes a segment.
-    Delete { segment: String },
-    /// Returns the names of the next segments in order, and nothing after the last one.
-    List { after: String },
-    /// Acquires or renews the lease that tells several replicators which of them should take the journal. Returns its holder.
-    Lease { owner: String },
-    /// Gives up the lease, if `owner` holds it.
-    Release { owner: String },
-}
 
 fn head_key() -> String {
     format!("{JOURNAL}head")

@@ -16,6 +16,7 @@ use storage_drive::DriveSlot;
 use storage_drive::interface::{DriveMirror, StoreDrive};
 use storage_drive::planted::{self, Planted};
 use storage_model::quorum::SetQuorum;
+pub use storage_protocol::health::Redundancy;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -25,29 +26,6 @@ use tokio::time::timeout;
 const RECENT_WRITES: Duration = Duration::from_secs(10);
 /// How long a report waits for the check of a drive's directory.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How safe the data of a store is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Redundancy {
-    /// How many more drives may fail before an acknowledged version is lost, or `None` if that is not known. It is 0
-    /// while a version is lost.
-    pub tolerated_failures: Option<u32>,
-    /// How many drives may fail in a store with full redundancy.
-    pub parity: u32,
-    /// The number of versions that the drives cannot reconstruct any more.
-    pub lost_versions: u64,
-    /// The number of readable versions with a damaged shard whose repair has not succeeded yet.
-    pub damaged_versions: u64,
-    /// Why the redundancy is unknown or not full, as a sentence fragment.
-    pub reason: Option<String>,
-}
-
-impl Redundancy {
-    /// Whether every acknowledged version is known to be intact on every drive, apart from very recent writes.
-    pub fn is_full(&self) -> bool {
-        self.tolerated_failures == Some(self.parity) && self.lost_versions == 0 && self.damaged_versions == 0
-    }
-}
 
 /// What is known about the content of one drive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

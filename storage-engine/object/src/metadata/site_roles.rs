@@ -1,24 +1,16 @@
 //! The durable role of this site, active or standby, for each failover group.
 //!
-//! The store decides and saves, and its replicators carry messages. `machine` is the pure protocol over the types of `state`,
+//! The store decides and saves, and its replicators carry messages. [`storage_protocol::site_roles`] is the pure protocol,
 //! and `fence` applies the roles to the writes of clients. Each group is one system object, which also has its `local` state.
 //! `saved` decides whether the site can trust that state after a start, or after a `pause`.
 pub(crate) mod fence;
-mod forced;
-mod incidents;
-mod local;
-mod machine;
 mod pause;
 mod saved;
-mod state;
 mod storage;
 
-pub use incidents::{Incident, Incidents, Selection, Tally, later_changes};
-pub use local::{Amendment, Local, Locals};
-pub use machine::{Event, NEEDS_ACTION, Plan, Refusal, Remedy};
 pub use pause::SILENCE_MIN;
-pub use state::{Consent, EndedSwitch, Group, Outage, Patterns, Role, Switch, Term};
 pub use storage::{Fields, RoleStorage};
+pub use storage_protocol::site_roles::*;
 
 use super::bucket::Buckets;
 use super::bucket::name::DRILL_PREFIX;

@@ -2,7 +2,7 @@
 use crate::background::pools::report::PoolStatus;
 use crate::metadata::audit::AuditEntry;
 use crate::metadata::cluster::{ClusterReport, ClusterView};
-use crate::metadata::locations::Locations;
+use storage_protocol::locations::Locations;
 use crate::pool::{Pool, PoolId, PoolState};
 use crate::{CapacityForecast, Error, LostPage, Objects, Redundancy};
 use std::collections::BTreeMap;

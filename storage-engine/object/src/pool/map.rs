@@ -2,43 +2,7 @@
 use super::{PoolId, SetId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
-
-/// The stage of a pool's life. The only step backwards is from `Draining` to `Active`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PoolState {
-    /// The pool is read, but takes no data until every reader knows of it.
-    Joining,
-    Active,
-    /// The pool takes no new data, and its versions move to the active pools.
-    Draining,
-    /// The pool has nothing that the store needs.
-    Drained,
-    Removed,
-    /// The map has not been read yet. This state is only reported, and never stored.
-    Unknown,
-}
-
-impl PoolState {
-    /// Whether the store needs the pool to answer requests.
-    pub fn holds_data(self) -> bool {
-        !matches!(self, PoolState::Drained | PoolState::Removed)
-    }
-}
-
-impl fmt::Display for PoolState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            PoolState::Joining => "joining",
-            PoolState::Active => "active",
-            PoolState::Draining => "draining",
-            PoolState::Drained => "drained",
-            PoolState::Removed => "removed",
-            PoolState::Unknown => "unknown",
-        })
-    }
-}
+pub use storage_protocol::pools::PoolState;
 
 /// The pools that a store has ever had. It is stored as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

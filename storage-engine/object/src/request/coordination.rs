@@ -13,7 +13,6 @@
 mod decide;
 mod forward;
 mod links;
-mod message;
 pub mod planted;
 mod policy;
 mod queue;
@@ -21,12 +20,11 @@ mod role;
 mod roles;
 mod synchronous;
 
-pub(crate) use message::encoded;
-pub use message::{
+pub(crate) use policy::{Change, Policy};
+pub use storage_protocol::coordination::{
     Barrier, LinkState, Outcome, Proposal, Receipt, Reply, Request, RoleStatus, RoleTerm, RoleView, Status,
     SynchronousStatus, Terms,
 };
-pub(crate) use policy::{Change, Policy};
 pub(crate) use synchronous::{Admitted, Expected};
 
 use super::replica::Replicas;

@@ -4,10 +4,9 @@
 mod restore;
 mod share;
 
-pub use crate::metadata::references::{REFERENCED_BYTES_MIN, References, Source};
 pub use restore::{Restore, RestoreSource, Restored};
+pub use storage_protocol::references::{REFERENCED_BYTES_MIN, References, Source};
 
-use super::coordination::encoded;
 use super::operation::Operations;
 use super::publication::{Publisher, Stage, Ticket};
 use super::read::Reader;
@@ -21,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 use storage_model::version::{Birth, Version};
+use storage_protocol::encoded;
 use tokio::sync::Semaphore;
 
 /// The operation of the private API that takes a [`Restore`], followed by the data of a supplied version.

@@ -6,12 +6,10 @@
 mod batch;
 mod change;
 mod log;
-mod message;
 pub mod queue;
 mod torn;
 
-pub use message::*;
-pub use queue::STAGED_CHANGES_MAX;
+pub use storage_protocol::publication::*;
 
 use super::replica::Replicas;
 use super::replica::apply::{BytesSource, drop_description};

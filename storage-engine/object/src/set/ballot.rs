@@ -14,7 +14,6 @@ use super::misses::WriteWatch;
 use super::resolve::{KeyQuery, newest, views_cover_latest};
 use super::staging::{Recoded, Staged};
 use crate::Error;
-use crate::error::unavailable;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -31,6 +30,7 @@ use storage_model::quorum::reader::{AttemptFate, ReadScope};
 use storage_model::quorum::writer::{Tally, TallyState};
 use storage_model::record::{BucketId, EncodedRecord, MOVED, Record};
 use storage_model::version::{Ballot, Hlc, Order, Version, VersionId};
+use storage_protocol::error::unavailable;
 
 /// The most attempts of one write before its client is told to retry. With a pause that doubles up to
 /// [`PAUSE_MAX_MILLIS`], this is about two seconds of contention on one key.

@@ -12,7 +12,6 @@ use super::blob::BlobSet;
 use super::hedge::ask_every;
 pub(crate) use super::hedge::ask_some;
 use crate::Error;
-use crate::error::unavailable;
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -28,6 +27,7 @@ use storage_model::quorum::withdrawal::MARK;
 use storage_model::quorum::writer::TallyState;
 use storage_model::record::{BucketId, EncodedRecord, Record};
 use storage_model::version::{Version, VersionId};
+use storage_protocol::error::unavailable;
 
 /// The most rounds of one read. It starts again whenever new tag, lock or delete changes need a read repair.
 const ROUNDS_MAX: usize = 32;

@@ -7,23 +7,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
-use std::fmt;
+pub use storage_protocol::Secret;
 
 /// The maximum size of accounts that earlier releases store, or accept from a peer.
 pub const ACCOUNTS_BYTES_MAX: usize = 384 << 10;
 /// The maximum size of a store's managed accounts, enough for about 70,000 users with one key each.
 pub const ACCOUNTS_CAPACITY_BYTES: usize = 32 << 20;
-
-/// A secret string that is hidden from logs.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(transparent)]
-pub struct Secret(pub String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
-    }
-}
 
 /// The users, groups and policies created at run time, by name. Fields written by newer releases are preserved.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

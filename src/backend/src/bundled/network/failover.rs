@@ -3,9 +3,9 @@ use super::{BRIEF, NetworkStore, exchange, framed, is_unknown_operation};
 use crate::Error;
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Full};
-use isthmus_journal::stored::JournalStore;
 use storage_api::operations::{ApiClient, Delivery, decode, encode};
 use storage_object::journal::{self, JournalRequest};
+use storage_protocol::journal::JournalStore;
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio::time::Instant;
 

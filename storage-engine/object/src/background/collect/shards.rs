@@ -1,5 +1,4 @@
 //! [`ShardCollector`]: frees the shards that no version needs, and compacts the logs, on the drives of one erasure set.
-use crate::error::unavailable;
 use crate::metadata::bucket::Buckets;
 use crate::set::ErasureSet;
 use crate::{Bucket, Error};
@@ -13,6 +12,7 @@ use storage_core::worker::{self, Worker};
 use storage_drive::interface::{DriveMaintenance, RequestError, StoreDrive};
 use storage_drive::{DroppedBlob, Lsn, Space};
 use storage_model::record::BucketId;
+use storage_protocol::error::unavailable;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;

@@ -2,7 +2,6 @@
 //! copies the records and shards that it lacks (commit protocol rules 25, 26 and 28).
 use super::copy::{CopyError, Destination, Source, has_components};
 use super::{Healer, cost};
-use crate::error::unavailable;
 use crate::set::ErasureSet;
 use crate::{Bucket, Error};
 use futures::future::{join_all, try_join_all};
@@ -18,6 +17,7 @@ use storage_drive::planted::{self, Planted};
 use storage_drive::{LogPlaces, Logged, Lsn};
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, VersionId};
+use storage_protocol::error::unavailable;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -7,7 +7,6 @@
 mod search;
 
 use super::Healer;
-use crate::error::unavailable;
 use crate::metadata::audit::deletes;
 use crate::metadata::bucket::earlier_settings;
 use crate::metadata::damage;
@@ -26,6 +25,7 @@ use storage_model::quorum::forget::{DeletedVersion, is_deleted};
 use storage_model::quorum::participant::KeyView;
 use storage_model::record::{BucketId, COLD_COPIES, JOURNAL, PACKS, RECOVERABLE};
 use storage_model::version::{Ballot, Hlc, Version};
+use storage_protocol::error::unavailable;
 use tokio::time::Instant;
 use uuid::Uuid;
 

@@ -4,7 +4,6 @@
 //! also compared with the others from the beginning of the logs, and does not count as complete until then.
 use super::copy::{Copier, CopyError, Destination, Source};
 use crate::Error;
-use crate::error::unavailable;
 use crate::metadata::damage::{Damage, DamageList, DamagedVersion, PAGE};
 use crate::set::ErasureSet;
 use crate::set::faults::{Fault, FaultyBlob};
@@ -19,6 +18,7 @@ use storage_drive::planted::{self, Planted};
 use storage_drive::slot::SlotState;
 use storage_drive::{DriveSlot, HealingStage};
 use storage_model::record::{Blob, BucketId, COLD_COPIES, Record};
+use storage_protocol::error::unavailable;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The number of versions that are repaired or reviewed at the same time.

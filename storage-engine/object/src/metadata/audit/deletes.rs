@@ -2,13 +2,12 @@
 //!
 //! Versions cannot hold this, because their tombstones are dropped in some buckets and permanent in others. A delete only adds
 //! a line to a queue, and a worker appends the queue to the bucket's `ring` of system objects.
-mod record;
 mod ring;
 #[cfg(test)]
 mod tests;
 
-pub use record::{DeleteAuthor, DeleteEffect, DeleteQuery, DeleteRecord};
 pub(crate) use ring::PREFIX;
+pub use storage_protocol::deletes::{DeleteAuthor, DeleteEffect, DeleteQuery, DeleteRecord, RECORDS_MAX};
 
 use crate::Error;
 use crate::metadata::bucket::name::DRILL_PREFIX;
@@ -29,8 +28,6 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a record stays, unless newer ones displace it.
 pub const KEPT_DAYS: u64 = 90;
-/// The most records that a search returns.
-pub const RECORDS_MAX: usize = 1_000;
 
 /// The most bytes that wait for the drives. Further records are lost.
 const QUEUE_BYTES_MAX: usize = 16 << 20;

@@ -75,20 +75,3 @@ pub(crate) fn tags_id(source: VersionId) -> VersionId {
     let hash = Sha256::new().chain_update(b"tags").chain_update(source.as_bytes()).finalize();
     VersionId::from_bytes(std::array::from_fn(|at| hash[at]))
 }
-
-pub(crate) mod in_base64 {
-    use base64::Engine as _;
-    use base64::engine::general_purpose::STANDARD;
-    use serde::de::Error as _;
-    use serde::{Deserialize, Deserializer, Serializer};
-    use storage_model::version::Version;
-
-    pub(crate) fn serialize<S: Serializer>(version: &Version, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&STANDARD.encode(version.to_bytes()))
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: From<Version>>(from: D) -> Result<T, D::Error> {
-        let bytes = STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)?;
-        Version::from_bytes(&bytes).map(T::from).map_err(D::Error::custom)
-    }
-}

@@ -2,9 +2,8 @@
 //!
 //! Source: Amazon S3 User Guide, "General purpose bucket naming rules".
 use crate::Error;
+pub use storage_protocol::drill::PREFIX as DRILL_PREFIX;
 
-/// The start of the names of the buckets that drills create.
-pub const DRILL_PREFIX: &str = "isthmus-drill-";
 /// Prefixes and suffixes that S3 reserves.
 const PREFIXES: [&str; 3] = ["xn--", "sthree-", "amzn-s3-demo-"];
 const SUFFIXES: [&str; 5] = ["-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3"];

@@ -6,17 +6,17 @@
 //!
 //! A client's change counts from when its own site acknowledged it, so that all sites agree on a moment. An expiry counts from
 //! when this site applied it. All times are Unix milliseconds.
-use super::kept::in_base64;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::record::Record;
 use storage_model::version::{Order, Version, VersionId};
+use storage_protocol::encoded;
 
 /// A live or removed version in the history of a bucket name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
     /// An object or a delete marker, with its birth and without purges.
-    #[serde(with = "in_base64")]
+    #[serde(with = "encoded::version")]
     pub version: Version,
     /// The date of the permanent delete or of the replacement, or `None` if the version is live. See [`Entry::removed_at`].
     pub removed_millis: Option<u64>,

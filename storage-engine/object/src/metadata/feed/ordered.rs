@@ -10,7 +10,6 @@ use super::Feed;
 use super::changes::Reader;
 use super::follow::Follower;
 use super::unsent::notes::Notes;
-use crate::metadata::bucket::kept::in_base64;
 use crate::{Bucket, Error};
 use futures::future::try_join_all;
 use page::{Entry, Page, State, before};
@@ -20,6 +19,7 @@ use storage_core::feed::merge::is_alike;
 use storage_core::feed::{Cursor, FeedBatch, FeedEvent};
 use storage_model::record::{EncodedRecord, reading};
 use storage_model::version::{Hlc, Version};
+use storage_protocol::encoded;
 
 /// Changes in their true order. A version can occur several times, in successive states.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ struct Encoded {
 }
 
 #[derive(Serialize, Deserialize)]
-struct EncodedEvent(#[serde(with = "in_base64")] Version, u64, Option<String>);
+struct EncodedEvent(#[serde(with = "encoded::version")] Version, u64, Option<String>);
 
 impl From<OrderedBatch> for Encoded {
     fn from(ordered: OrderedBatch) -> Self {

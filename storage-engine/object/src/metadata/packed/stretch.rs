@@ -2,17 +2,7 @@
 use super::Packs;
 use crate::Error;
 use crate::set::scan::Depth;
-use storage_model::version::Version;
-
-/// The full replicated state of a range of keys. It includes tombstones, and versions for which only tag or Object Lock
-/// changes have arrived so far.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Stretch {
-    /// The versions, sorted by key. The order within a key is unspecified.
-    pub versions: Vec<Version>,
-    /// The last key that the result covers, or `None` if it reaches the end of the bucket.
-    pub through: Option<String>,
-}
+pub use storage_protocol::replica::Stretch;
 
 impl Packs {
     /// Returns the full state of about `limit` keys that begin with `prefix` and sort after `after`. A key is never

@@ -2,12 +2,11 @@
 use super::SystemObjects;
 use super::document::DocumentContent;
 use crate::Error;
-use parking_lot::Mutex;
-use schemars::JsonSchema;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
+pub use storage_protocol::passes::{PassKind, PassStatus, Passes};
 use tokio::time::Instant;
 
 /// The operation of the private API that lists the store's passes.
@@ -16,53 +15,6 @@ pub const OPERATION: &str = "Passes";
 pub(super) const PREFIX: &str = "pass/";
 /// How often a pass saves its cursor, which bounds the work that a restart repeats.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
-
-/// The names of the variants, in lower case, appear in reports and stored keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PassKind {
-    Scrub,
-    Collection,
-    Lifecycle,
-    Verification,
-}
-
-/// When a background pass last finished.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PassStatus {
-    /// `scrub`, `collection`, `lifecycle` or `verification`.
-    pub kind: String,
-    /// The drive, erasure set or link that the pass covers. Empty for the whole store.
-    pub scope: String,
-    /// When it last finished, in Unix milliseconds. Absent before the first time.
-    pub finished_at: Option<u64>,
-    /// When it is overdue unless it has finished again, in Unix milliseconds.
-    pub due_at: u64,
-}
-
-/// The passes that run in one store or replicator.
-#[derive(Default)]
-pub struct Passes(Mutex<Vec<Weak<PassStatus>>>);
-
-impl Passes {
-    /// Lists a pass for as long as the returned value lives.
-    #[must_use]
-    pub fn show(&self, kind: PassKind, scope: &str, finished_at: Option<u64>, due_at: u64) -> Arc<PassStatus> {
-        let kind = format!("{kind:?}").to_lowercase();
-        let status = Arc::new(PassStatus { kind, scope: scope.into(), finished_at, due_at });
-        let mut all = self.0.lock();
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&status));
-        status
-    }
-
-    /// Returns the pass of each kind that is due first.
-    pub fn list(&self) -> Vec<PassStatus> {
-        let mut all: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
-        all.sort_by(|a, b| (&a.kind, a.due_at).cmp(&(&b.kind, b.due_at)));
-        all.dedup_by(|a, b| a.kind == b.kind);
-        all.into_iter().map(Arc::unwrap_or_clone).collect()
-    }
-}
 
 /// A pass of the store whose cursor is kept in a system object. It is listed until it is dropped.
 pub(crate) struct Pass<C> {
@@ -175,16 +127,5 @@ mod tests {
         let pass = Pass::<u32>::open(&system, PassKind::Lifecycle, "", day).await.unwrap();
         assert_eq!((pass.cursor, system.passes.list()), (7, shown));
         assert!(system.is_empty().await.unwrap());
-    }
-
-    #[test]
-    fn of_each_kind_the_running_pass_that_is_due_first_is_listed() {
-        let passes = Passes::default();
-        let scopes = || passes.list().into_iter().map(|pass| pass.scope).collect::<Vec<_>>();
-        let _others = [passes.show(PassKind::Scrub, "a", None, 9), passes.show(PassKind::Collection, "b", None, 20)];
-        let first = passes.show(PassKind::Scrub, "c", Some(1), 5);
-        assert_eq!(scopes(), ["b", "c"]);
-        drop(first);
-        assert_eq!(scopes(), ["b", "a"]);
     }
 }

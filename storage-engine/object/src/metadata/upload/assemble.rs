@@ -4,7 +4,6 @@
 //! Source: Amazon S3 API Reference, CompleteMultipartUpload; User Guide, "Checking object integrity"
 //! (a composite checksum is the checksum of the parts' checksums, with `-N`; the CRC of the whole follows from
 //! the CRCs and lengths of the parts, so that no byte is read again).
-use crate::metadata::references::References;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::{Conditions, Error, PartRef, UploadChecksum};
 use base64::Engine as _;
@@ -15,6 +14,7 @@ use sha2::Digest;
 use std::collections::BTreeMap;
 use storage_model::version::{Guards, Order, Part};
 use storage_model::wire::Fields;
+use storage_protocol::references::References;
 
 /// The minimum size of every part except the last: 5 MiB.
 pub(crate) const PART_BYTES_MIN: u64 = 5 << 20;

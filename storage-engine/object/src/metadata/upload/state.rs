@@ -1,7 +1,6 @@
 //! The state of a multipart upload, and its encoding as a system object. This module does no I/O.
 use super::assemble::AssembledObject;
 use crate::metadata::condition::has_conditions;
-use crate::metadata::references::References;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::set::blob::BlobSet;
 use crate::{Conditions, Error, Protection, Upload, UploadChecksum};
@@ -13,6 +12,7 @@ use storage_model::version::{
     AccessList, Birth, Guards, Hlc, MadeBy, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind,
 };
 use storage_model::wire::Fields;
+use storage_protocol::references::References;
 
 /// The state of a multipart upload.
 #[derive(Clone, Debug, PartialEq)]

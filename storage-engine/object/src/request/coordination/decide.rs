@@ -3,7 +3,6 @@
 //! The version gets this site as its origin, so this site's links replicate it like any local write. Its ID comes from the
 //! client's site, which makes a repeated proposal return the first result.
 use super::Coordinator;
-use super::message::{Outcome, Terms};
 use super::planted::{self, Planted};
 use super::policy::{Change, Policy, Scope};
 use super::roles::Loaded;
@@ -19,6 +18,7 @@ use std::time::Duration;
 use storage_core::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_model::record::Record;
 use storage_model::version::{Guards, Hlc, Order, Stamp, Version, VersionId};
+use storage_protocol::coordination::{Outcome, Terms};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::Instant;
 

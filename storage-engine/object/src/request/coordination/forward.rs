@@ -1,7 +1,6 @@
 //! Routes a client's conditional write to the deciding site, and makes its result readable here before the client gets it.
 use super::Coordinator;
 use super::decide::{Candidate, change_of, restamped, takeovers};
-use super::message::{Outcome, Proposal, Terms};
 use super::planted::{self, Planted};
 use super::policy::{Policy, Scope, Target};
 use super::synchronous::Expected;
@@ -14,6 +13,7 @@ use std::time::Duration;
 use storage_drive::entropy;
 use storage_model::record::Record;
 use storage_model::version::{Ballot, Hlc, Order, Version, VersionId};
+use storage_protocol::coordination::{Outcome, Proposal, Terms};
 use tokio::time::Instant;
 
 /// How long a write waits for a site to start deciding. A handover between healthy sites takes about a second.

@@ -1,10 +1,10 @@
 //! Keeps what the replicators have reported about their links, and issues the barriers that the links pass.
-use super::message::{Barrier, LinkState};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_drive::entropy;
+use storage_protocol::coordination::{Barrier, LinkState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

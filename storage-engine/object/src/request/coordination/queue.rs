@@ -1,10 +1,10 @@
 //! The conditional writes that wait for a replicator to carry them to the deciding site, or to return their outcome.
-use super::message::{Outcome, Proposal};
 use crate::Body;
 use crate::request::long_poll::PollQueue;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::entropy;
+use storage_protocol::coordination::{Outcome, Proposal};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 

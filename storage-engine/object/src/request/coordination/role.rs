@@ -5,11 +5,11 @@
 //! that it is *drained* once the term's site has all of its earlier writes. That site starts deciding when every other site
 //! is drained. So two sites never decide at once, and the new one knows all decisions. Only a forced takeover breaks this rule,
 //! for the sites that it excuses.
-use super::message::{RoleStatus, RoleTerm, RoleView};
 use super::planted::{self, Planted};
 use anyhow::bail;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use storage_protocol::coordination::{RoleStatus, RoleTerm, RoleView};
 
 /// A site that has not answered for this long counts as unreachable. Sites exchange their views every second.
 pub(super) const SILENT_AFTER_MILLIS: u64 = 5_000;

@@ -4,7 +4,6 @@
 //! it for writing. So once a site has adopted a new term, none of its decisions is still in progress.
 use super::Coordinator;
 use super::links::Mark;
-use super::message::{RoleStatus, RoleTerm, RoleView};
 use super::policy::{Policy, Scope};
 use super::role::{Durable, Members, Role};
 use crate::Error;
@@ -12,6 +11,7 @@ use crate::metadata::system::document::DocumentContent;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::feed::delivery::Destinations;
+use storage_protocol::coordination::{RoleStatus, RoleTerm, RoleView};
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
 

@@ -5,7 +5,6 @@
 //! an outage it fails without taking effect.
 use super::Coordinator;
 use super::links::Mark;
-use super::message::{Receipt, SynchronousStatus};
 use super::planted::{self, Planted};
 use super::policy::{Change, Policy, Requirement, Target};
 use crate::Error;
@@ -15,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::feed::delivery::Destinations;
 use storage_model::version::{Version, VersionId, merge};
+use storage_protocol::coordination::{Receipt, SynchronousStatus};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 

@@ -5,7 +5,6 @@ use crate::metadata::audit::deletes::{DeleteAuthor, DeleteEffect};
 use crate::metadata::bucket::past::source_id;
 use crate::metadata::quotas::QuotaWrite;
 use crate::metadata::site_roles::FailoverRoles;
-use crate::request::coordination::encoded;
 use crate::request::operation::put::{NewVersion, marker};
 use crate::request::replica::apply::BytesSource;
 use crate::set::blob::BlobSet;
@@ -15,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_model::record::Record;
 use storage_model::version::{AccessList, Birth, MadeBy, Order, Tags, Version, VersionId, VersionKind};
+use storage_protocol::encoded;
 
 /// A request to restore one key.
 #[derive(Clone, Debug, Serialize, Deserialize)]

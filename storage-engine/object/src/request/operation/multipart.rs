@@ -23,7 +23,6 @@ use crate::metadata::condition::{conditions_hold, has_conditions};
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::leftovers::Leftover;
 use crate::metadata::quotas::QuotaWrite;
-use crate::metadata::references::References;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::metadata::system::document::{DocumentContent, RACES_MAX, SystemDocument, is_race};
 use crate::metadata::upload::assemble::{self, AssembledObject};
@@ -46,6 +45,7 @@ use storage_model::quorum::doubt::InDoubt;
 use storage_model::record::Record;
 use storage_model::version::{Birth, Encryption, EncryptionMethod, Hlc, Order, Part, Version, VersionId};
 use storage_model::wire::Fields;
+use storage_protocol::references::References;
 
 /// The part numbers that S3 allows.
 const PARTS: std::ops::RangeInclusive<u16> = 1..=10_000;

@@ -6,7 +6,6 @@ use super::Operations;
 use crate::metadata::condition::{conditions_hold, has_conditions};
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::quotas::QuotaWrite;
-use crate::metadata::references::References;
 use crate::metadata::site_roles::FailoverRoles;
 use crate::request::coordination::{Admitted, Change, Expected};
 use crate::set::ballot::{Make, NewId, RecordDraft, Test};
@@ -20,6 +19,7 @@ use storage_model::version::{
     AccessList, Birth, Encryption, Hlc, MadeBy, Order, Part, Tags, Version, VersionId, VersionKind,
 };
 use storage_model::wire::Fields;
+use storage_protocol::references::References;
 
 /// The metadata and options of a new object: everything except its data.
 #[derive(Default)]

@@ -4,7 +4,6 @@
 //! Applying a replica twice changes nothing, so the log needs no record of the progress.
 use super::change::{Change, Holder};
 use super::log::{self, Entry};
-use super::message::Conflicting;
 use super::torn::Torn;
 use crate::metadata::bucket::gate::{BatchGate, BucketLocks, log_key};
 use crate::metadata::feed::Feed;
@@ -21,6 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, Version, VersionId, merge};
+use storage_protocol::publication::Conflicting;
 
 /// The keys that are written at once, so that they share the drives' syncs.
 const KEYS_AT_ONCE: usize = 256;

@@ -1,9 +1,7 @@
 //! [`Queue`]: decides which changes of a run may be staged, and which are published next. It does no I/O.
-use super::message::Slot;
 use std::collections::BTreeMap;
+use storage_protocol::publication::{STAGED_CHANGES_MAX, Slot};
 
-/// How far a change may be ahead of publication, unless it belongs to the first unpublished batch.
-pub const STAGED_CHANGES_MAX: u64 = 16_384;
 /// The most changes in one batch. Their records stay in memory.
 const BATCH_CHANGES_MAX: u64 = 100_000;
 /// Waiting batches are joined until they have this many changes.

@@ -13,19 +13,7 @@ use crate::{Body, BodyClaims, Bucket, Error, PieceLayout, Protection, Versioning
 use storage_core::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_model::record::BucketId;
 use storage_model::version::{Birth, Encryption, EncryptionMethod, Hlc, Version, VersionKind, merge};
-
-/// The outcome of applying a replica from another site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Applied {
-    /// The replica contained new state, which was stored.
-    Applied,
-    /// This store already had all of the replica's state.
-    AlreadyPresent,
-    /// The version has been permanently deleted here, and stays deleted.
-    Superseded,
-    /// The version is new here but came without its data. The sender must send it again with the data.
-    NeedsBody,
-}
+pub use storage_protocol::replica::Applied;
 
 /// The source of an arriving replica's data.
 pub(crate) enum BytesSource {

@@ -4,7 +4,6 @@
 //! waited for others of their pack, that a drive held back, or that are not in this feed.
 use super::{Healer, PAGE, Target};
 use crate::Error;
-use crate::error::unavailable;
 use crate::metadata::system::passes::Pass;
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -14,6 +13,7 @@ use storage_drive::interface::{DriveMirror, DriveRequests};
 use storage_drive::{DriveSlot, Lsn};
 use storage_model::quorum::forget::{DeletedVersion, is_deleted};
 use storage_model::version::{Ballot, VersionId};
+use storage_protocol::error::unavailable;
 use tokio::time::Instant;
 use uuid::Uuid;
 

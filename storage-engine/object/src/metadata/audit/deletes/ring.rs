@@ -1,7 +1,6 @@
 //! [`Ring`]: a ring buffer of lines in system objects. New lines go to its head, which becomes a segment once it is full.
 //!
 //! Only the worker of the delete log writes, so nothing needs compare-and-set. The storage engine's README has the format.
-use super::record::{DeleteRecord, Matches};
 use crate::Error;
 use crate::metadata::system::SystemObjects;
 use crate::metadata::system::document::DocumentContent;
@@ -10,6 +9,7 @@ use flate2::Compression;
 use flate2::read::{DeflateDecoder, DeflateEncoder};
 use futures::future::try_join_all;
 use std::io::Read;
+use storage_protocol::deletes::{DeleteRecord, Matches};
 
 /// The prefix of all system objects of the delete log.
 pub(crate) const PREFIX: &str = "delete-log/";

@@ -57,7 +57,7 @@ pub enum Amendment {
 
 impl Local {
     /// Applies the part of an amendment that concerns the group `name`, whose state is `own`.
-    pub(super) fn amend(&mut self, amendment: &Amendment, name: &str, own: &Group) {
+    pub fn amend(&mut self, amendment: &Amendment, name: &str, own: &Group) {
         match amendment {
             Amendment::ConfirmStart(groups) => self.confirms_start = groups.contains(name),
             Amendment::Owing(sites) => {
@@ -81,7 +81,7 @@ impl Local {
     }
 
     /// Keeps a term that was forced elsewhere from fencing buckets to which this site has not consented.
-    pub(super) fn limit_to_consent(&mut self, before: &Group, next: &Group) {
+    pub fn limit_to_consent(&mut self, before: &Group, next: &Group) {
         if *next.buckets() == next.consent.buckets {
             self.consented = None;
         } else if next.buckets() != before.buckets() {
@@ -99,7 +99,7 @@ impl Local {
 
     /// Whether a site that was absent was not replaced meanwhile, now that it has `heard` these sites. Any member can have
     /// forced a failover without the knowledge of the others, except one that a failover has already gone without.
-    pub(super) fn is_confirmed_by(&self, heard: &BTreeSet<String>, own: &Group) -> bool {
+    pub fn is_confirmed_by(&self, heard: &BTreeSet<String>, own: &Group) -> bool {
         if !self.confirms_start {
             return true;
         }
@@ -112,7 +112,7 @@ impl Local {
 }
 
 /// Returns the site of which an event shows that it knows no greater term. `own` is the state after the event.
-pub(super) fn witness(event: Event, own: &Group) -> Option<String> {
+pub fn witness(event: Event, own: &Group) -> Option<String> {
     match event {
         Event::Hear(other) if other.term <= own.term => Some(other.site),
         Event::NoGroupAt(site) => Some(site),
@@ -122,7 +122,7 @@ pub(super) fn witness(event: Event, own: &Group) -> Option<String> {
 
 /// Returns the state after an event, if it brings a greater term that makes this site a standby. It has no switch, because a
 /// vote must be saved first.
-pub(super) fn deposed(own: &Group, event: &Event, now: u64) -> Option<Group> {
+pub fn deposed(own: &Group, event: &Event, now: u64) -> Option<Group> {
     let brings_greater_term = matches!(event, Event::Hear(other) if other.term > own.term);
     if !brings_greater_term {
         return None;
@@ -137,7 +137,7 @@ pub(super) fn deposed(own: &Group, event: &Event, now: u64) -> Option<Group> {
 }
 
 /// Whether a step shows that `site` has delivered its backlog: it has returned, or has voted for a switch to this site.
-pub(super) fn has_delivered(site: &str, before: &Group, next: &Group) -> bool {
+pub fn has_delivered(site: &str, before: &Group, next: &Group) -> bool {
     let has_returned = before.awaits(site) && !next.awaits(site);
 
     // A site gives its last vote only once the target has all its writes. A forced failover asks for no votes.

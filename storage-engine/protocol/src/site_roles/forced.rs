@@ -22,7 +22,7 @@ impl Group {
     }
 
     /// Whether a lost site may have made a change without the survivors' knowledge.
-    pub(super) fn may_be_late(&self, Stamp { origin, hlc, .. }: &Stamp) -> bool {
+    pub fn may_be_late(&self, Stamp { origin, hlc, .. }: &Stamp) -> bool {
         // If all sites stay active, a lost site's writes merge like any others.
         if self.term.active.is_none() {
             return false;

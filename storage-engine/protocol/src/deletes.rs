@@ -1,9 +1,10 @@
 //! The records of the delete log, and how a search selects them. Pure.
-use super::RECORDS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// The most records that a search returns.
+pub const RECORDS_MAX: usize = 1_000;
 /// How the effects of commands end in a line of the log.
 const COMMAND_MARK: &str = "_started\"";
 
@@ -89,7 +90,7 @@ impl DeleteAuthor {
         }
     }
 
-    pub(super) fn is_background(&self) -> bool {
+    pub fn is_background(&self) -> bool {
         matches!(self, Self::Lifecycle { .. } | Self::Failover) || self.command().is_some()
     }
 }
@@ -121,7 +122,7 @@ impl DeleteQuery {
 }
 
 /// Collects the result of a search. A write with an unknown outcome is repeated, so a line can appear twice.
-pub(super) struct Matches<'a> {
+pub struct Matches<'a> {
     query: &'a DeleteQuery,
     /// The text that every matching line has. It saves parsing the others.
     needle: String,
@@ -130,7 +131,7 @@ pub(super) struct Matches<'a> {
 }
 
 impl<'a> Matches<'a> {
-    pub(super) fn new(query: &'a DeleteQuery) -> Self {
+    pub fn new(query: &'a DeleteQuery) -> Self {
         let mut needle = format!("\"key\":{}", serde_json::Value::from(query.prefix.as_str()));
         if !query.exact {
             needle.pop();
@@ -139,7 +140,7 @@ impl<'a> Matches<'a> {
     }
 
     /// Adds lines that are older than all earlier ones.
-    pub(super) fn add(&mut self, lines: &str) {
+    pub fn add(&mut self, lines: &str) {
         let candidates = lines.lines().rev().filter(|line| line.contains(&self.needle) || line.contains(COMMAND_MARK));
         for record in candidates.filter_map(|line| serde_json::from_str::<DeleteRecord>(line).ok()) {
             if record.effect.is_command() && self.commands.len() < self.query.limit() {
@@ -150,11 +151,11 @@ impl<'a> Matches<'a> {
         }
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.deletes.len() >= self.query.limit()
     }
 
-    pub(super) fn into_records(self) -> impl Iterator<Item = DeleteRecord> + use<> {
+    pub fn into_records(self) -> impl Iterator<Item = DeleteRecord> + use<> {
         self.deletes.into_iter().chain(self.commands)
     }
 }

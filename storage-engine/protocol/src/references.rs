@@ -61,7 +61,7 @@ impl Reference {
 
 impl References {
     /// Describes data for the bucket `into` that is a range of a version in the bucket `from`.
-    pub(crate) fn to(from: &str, version: &Version, range: Range<u64>, into: &str) -> References {
+    pub fn to(from: &str, version: &Version, range: Range<u64>, into: &str) -> References {
         let id = version.displaced_id().unwrap_or(version.id);
         let source = Source { bucket: (from != into).then(|| from.into()), key: version.key.clone(), id };
         let is_worthwhile = version.birth.as_ref().is_some_and(|birth| birth.size_bytes >= REFERENCED_BYTES_MIN);
@@ -93,7 +93,7 @@ impl References {
     }
 
     /// Adds the references of a part that begins at `offset`, and joins ranges that continue each other.
-    pub(crate) fn append(&mut self, part: References, offset: u64) {
+    pub fn append(&mut self, part: References, offset: u64) {
         for mut next in part.0 {
             next.offset += offset;
             match self.0.last_mut().filter(|last| last.source == next.source && last.end() == next.offset) {
@@ -105,7 +105,7 @@ impl References {
     }
 
     /// Returns the optional fields of a birth with these references.
-    pub(crate) fn to_fields(&self) -> Fields {
+    pub fn to_fields(&self) -> Fields {
         let mut fields = Fields::default();
         if !self.0.is_empty() {
             fields.put(BIRTH_FIELD, &Vec::from_iter(self.0.iter().map(Reference::encode)));
@@ -119,11 +119,11 @@ impl References {
     }
 
     /// Returns the field for a system object, unless there are no references.
-    pub(crate) fn to_document(&self) -> Option<(String, String)> {
+    pub fn to_document(&self) -> Option<(String, String)> {
         (!self.0.is_empty()).then(|| (DOCUMENT_FIELD.into(), BASE64.encode(self.to_fields().to_bytes())))
     }
 
-    pub(crate) fn from_document(fields: &BTreeMap<String, String>) -> References {
+    pub fn from_document(fields: &BTreeMap<String, String>) -> References {
         let stored = fields.get(DOCUMENT_FIELD).and_then(|text| Fields::parse(&BASE64.decode(text).ok()?).ok());
         stored.map(References::from_fields).unwrap_or_default()
     }

@@ -1,6 +1,7 @@
 //! The messages between a store and its replicators, and between sites. They are encoded as JSON, and unknown fields are
 //! ignored.
-use crate::Conditions;
+use crate::condition::Conditions;
+use crate::encoded;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_model::version::{Order, Version};
@@ -227,42 +228,4 @@ pub struct SynchronousStatus {
     /// does not cover those writes.
     #[serde(default)]
     pub has_unconfirmed_past: bool,
-}
-
-/// Serde adapters that put the binary encoding of a value into a base64 string.
-pub(crate) mod encoded {
-    pub(crate) use crate::metadata::bucket::kept::in_base64 as version;
-    use base64::Engine as _;
-    use base64::engine::general_purpose::STANDARD;
-    use serde::de::Error;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(crate) mod id {
-        use super::*;
-        use storage_model::version::VersionId;
-
-        pub fn serialize<S: Serializer>(id: &VersionId, to: S) -> Result<S::Ok, S::Error> {
-            to.collect_str(id)
-        }
-
-        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<VersionId, D::Error> {
-            String::deserialize(from)?.parse().map_err(Error::custom)
-        }
-    }
-
-    pub(crate) mod order {
-        use super::*;
-        use storage_model::version::Order;
-        use storage_model::wire::Fields;
-
-        pub fn serialize<S: Serializer>(order: &Option<Order>, to: S) -> Result<S::Ok, S::Error> {
-            order.as_ref().map(|order| STANDARD.encode(order.to_fields().to_bytes())).serialize(to)
-        }
-
-        pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Order>, D::Error> {
-            let Some(text) = Option::<String>::deserialize(from)? else { return Ok(None) };
-            let bytes = STANDARD.decode(text).map_err(Error::custom)?;
-            Fields::parse(&bytes).and_then(Order::from_fields).map(Some).map_err(Error::custom)
-        }
-    }
 }

@@ -1,7 +1,4 @@
 //! Bucket quotas: their limits, what counts towards them, and how they are stored in the bucket's system object.
-//!
-//! `metadata/quotas.rs` decides whether a write may commit.
-
 use std::collections::BTreeMap;
 use storage_drive::Count;
 
@@ -27,15 +24,15 @@ pub struct BucketUsage {
 /// An amount that counts towards a quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    pub(crate) objects: u64,
-    pub(crate) bytes: u64,
+    pub objects: u64,
+    pub bytes: u64,
 }
 
 impl Usage {
-    pub(crate) fn plus(self, other: Usage) -> Usage {
+    pub fn plus(self, other: Usage) -> Usage {
         Usage { objects: self.objects.saturating_add(other.objects), bytes: self.bytes.saturating_add(other.bytes) }
     }
-    pub(crate) fn minus(self, other: Usage) -> Usage {
+    pub fn minus(self, other: Usage) -> Usage {
         Usage { objects: self.objects.saturating_sub(other.objects), bytes: self.bytes.saturating_sub(other.bytes) }
     }
 }
@@ -59,17 +56,17 @@ pub struct Exceeded {
 
 impl Quota {
     /// Returns the limit for a bucket's recoverable data. At twice the quota, a full bucket can be emptied and filled again.
-    pub(crate) fn for_recoverable(self) -> Quota {
+    pub fn for_recoverable(self) -> Quota {
         let double = |limit: Option<u64>| limit.map(|limit| limit.saturating_mul(2).max(1));
         Quota { bytes: double(self.bytes), objects: double(self.objects) }
     }
 
-    pub(crate) fn is_reached_by(self, used: Usage) -> bool {
+    pub fn is_reached_by(self, used: Usage) -> bool {
         self.check(used, Usage { objects: 1, bytes: 1 }).is_err()
     }
 
     /// Checks whether a bucket may grow. A limit refuses only growth, even if the bucket is already above it.
-    pub(crate) fn check(self, used: Usage, growth: Usage) -> Result<(), Exceeded> {
+    pub fn check(self, used: Usage, growth: Usage) -> Result<(), Exceeded> {
         let check = |unit, advice, limit: Option<u64>, used: u64, growth: u64| match limit {
             Some(limit) if growth > 0 && used.saturating_add(growth) > limit => {
                 Err(Exceeded { unit, advice, limit, used, growth })
@@ -84,13 +81,13 @@ impl Quota {
 const BYTES: &str = "quota_bytes";
 const OBJECTS: &str = "quota_objects";
 
-pub(super) fn put_fields(quota: Quota, fields: &mut BTreeMap<String, String>) {
+pub fn put_fields(quota: Quota, fields: &mut BTreeMap<String, String>) {
     let stated = [(BYTES, quota.bytes), (OBJECTS, quota.objects)];
     fields.extend(stated.into_iter().filter_map(|(name, most)| Some((name.to_owned(), most?.to_string()))));
 }
 
 /// Decodes the quota from the fields of a bucket's system object. The error names the invalid field.
-pub(super) fn from_fields(fields: &BTreeMap<String, String>) -> Result<Quota, &'static str> {
+pub fn from_fields(fields: &BTreeMap<String, String>) -> Result<Quota, &'static str> {
     let most = |name: &'static str| fields.get(name).map(|text| text.parse().map_err(|_| name)).transpose();
     Ok(Quota { bytes: most(BYTES)?, objects: most(OBJECTS)? })
 }

@@ -92,7 +92,7 @@ const TOO_LARGE: &str = "the object would exceed the maximum size of 5 TiB";
 
 impl Error {
     /// Returns the error for a part or an object that exceeds the maximum size of objects. Nothing was written.
-    pub(crate) fn too_large() -> Error {
+    pub fn too_large() -> Error {
         Error::Invalid(TOO_LARGE.into())
     }
 
@@ -112,7 +112,7 @@ impl Error {
     }
 
     /// Returns the error for a write that was refused because only `writable` of the `needed` drives take writes.
-    pub(crate) fn read_only(writable: usize, needed: usize) -> Error {
+    pub fn read_only(writable: usize, needed: usize) -> Error {
         Error::Unavailable(format!("{READ_ONLY}, because a write needs {needed} drives and {writable} are online"))
     }
 
@@ -123,6 +123,6 @@ impl Error {
 }
 
 /// Converts a drive error to [`Error::Unavailable`], for work that needs that specific drive and is retried later.
-pub(crate) fn unavailable(error: impl Into<RequestError>) -> Error {
+pub fn unavailable(error: impl Into<RequestError>) -> Error {
     Error::Unavailable(error.into().to_string())
 }

@@ -1,6 +1,6 @@
 //! The requests with which a link stages its changes, and learns which of them are published.
 use crate::Error;
-use crate::request::coordination::encoded;
+use crate::encoded;
 use serde::{Deserialize, Serialize};
 use storage_model::version::Version;
 
@@ -8,6 +8,8 @@ use storage_model::version::Version;
 pub const STAGE_OPERATION: &str = "StageReplica";
 /// The operation of the private API that takes a [`Poll`].
 pub const POLL_OPERATION: &str = "PollPublication";
+/// How far a change may be ahead of publication, unless it belongs to the first unpublished batch.
+pub const STAGED_CHANGES_MAX: u64 = 16_384;
 /// The end of the error for a change that must wait until earlier ones are published. It is part of the peer protocol.
 const STAGING_FULL: &str = "no more changes can be staged until earlier ones are published";
 /// The end of the error for a request whose run a later one has replaced. It is part of the peer protocol.
@@ -37,7 +39,7 @@ impl Refusal {
         [Refusal::StagingFull, Refusal::RunReplaced].into_iter().find(|refusal| message.ends_with(refusal.message()))
     }
 
-    pub(super) fn error(self) -> Error {
+    pub fn error(self) -> Error {
         Error::Unavailable(self.message().into())
     }
 }
