@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 use storage_core::clock::SystemClock;
-use storage_drive::open_store;
+use storage_drive::open_slots;
 use storage_model::version::{Origin, Version};
 use storage_object::{NewObject, Objects, Versioning};
 use test_support::comparison::{BUCKET, Numbered, key, rig};
@@ -83,15 +83,15 @@ async fn on_drives(dir: &Path, versions: u64) {
 async fn objects(dir: &Path, site: &str) -> Objects {
     let dirs: Vec<_> = (0..4).map(|drive| dir.join(site).join(drive.to_string())).collect();
     dirs.iter().for_each(|dir| std::fs::create_dir_all(dir).expect("make a folder"));
-    let (drives, data) = open_store(&dirs, Some(2)).expect("open drives");
-    let objects = Objects::new(drives, data, Arc::new(SystemClock), Origin::new(site));
-    objects.create_bucket(BUCKET, Versioning::Enabled).await.expect("make a bucket");
+    let opened = open_slots(&dirs, Some(2), false).expect("open drives");
+    let objects = Objects::new(opened.drives(), opened.parity, Arc::new(SystemClock), Origin::new(site));
+    objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.expect("make a bucket");
     objects
 }
 
 async fn put(objects: &Objects, number: u64) -> Version {
     let empty: Body = futures::stream::empty().boxed();
-    objects.put(BUCKET, &key(number), NewObject::default(), empty).await.expect("puts").version
+    objects.operations.put(BUCKET, &key(number), NewObject::default(), empty).await.expect("puts").version
 }
 
 /// Compares `here` with `there` and prints the time and bytes it took.

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::Drive;
+use storage_drive::interface::DriveRequests;
 use storage_drive::memory::{MemoryBay, MemoryDrive};
 use storage_model::record::BucketId;
 use storage_model::version::guard::{Retention, RetentionMode};

@@ -93,18 +93,26 @@ async fn with_store(is_audited: bool) {
     let stop = CancellationToken::new();
     let store = tokio::spawn(node.run(stop.clone()));
     for bucket in ["public", "open", "judged"] {
-        objects.create_bucket(bucket, Versioning::Enabled).await.expect("four drives answer");
+        objects.buckets.create_bucket(bucket, Versioning::Enabled).await.expect("four drives answer");
         let body = Box::pin(futures::stream::iter([Ok(vec![1; 4096].into())]));
-        objects.put(bucket, "k", NewObject::default(), body).await.expect("four drives answer");
+        objects.operations.put(bucket, "k", NewObject::default(), body).await.expect("four drives answer");
     }
     let statement =
         json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::judged/secret/*"});
     let policy = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
-    objects.set_bucket_document("judged", DocumentKind::Policy, Some(policy)).await.expect("four drives answer");
+    objects
+        .buckets
+        .set_bucket_document("judged", DocumentKind::Policy, Some(policy))
+        .await
+        .expect("four drives answer");
     let everybody =
         json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::public/*"});
     let policy = json!({"Version": "2012-10-17", "Statement": everybody}).to_string();
-    objects.set_bucket_document("public", DocumentKind::Policy, Some(policy)).await.expect("four drives answer");
+    objects
+        .buckets
+        .set_bucket_document("public", DocumentKind::Policy, Some(policy))
+        .await
+        .expect("four drives answer");
     if is_audited {
         measure("20 policies of 5 statements, audited", &host, Some("judged"), "/judged/k").await;
     } else {

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use storage_drive::{Drive, open_store};
+use storage_drive::{Drive, open_slots};
 use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
 use storage_model::record::{BucketId, EncodedRecord, Record};
 use storage_model::version::{Birth, Hlc, Order, Origin, Part, Version, VersionId, VersionKind};
@@ -64,13 +64,13 @@ fn main() {
     println!("{:<12} {:>5} {:>10} {:>12} {:>10}", "operation", "tasks", "ops/s", "CPU us/op", "RSS MiB");
     for tasks in &options.tasks {
         let dirs: Vec<PathBuf> = (0..DRIVES).map(|n| root.path().join(format!("{tasks}-{n}"))).collect();
-        let (drives, _) = open_store(&dirs, None).expect("open new drives");
+        let drives = open_slots(&dirs, None, false).expect("open new drives").drives();
         let bench = Arc::new(Bench { drives, done: AtomicU64::new(0) });
         runtime.block_on(bench.clone().all(*tasks, Duration::from_secs(options.seconds)));
         let opened = Measure::start();
         let count = bench.done.load(Ordering::Relaxed);
         drop(bench);
-        let (drives, _) = open_store(&dirs, None).expect("open them again");
+        let drives = open_slots(&dirs, None, false).expect("open them again").drives();
         opened.print("open again", *tasks, count);
         drop(drives);
     }
@@ -128,7 +128,7 @@ impl Bench {
         let measure = Measure::start();
         let count = self.feed().await;
         measure.print("feed entry", DRIVES, count);
-        join_all(self.drives.iter().map(|d| d.close())).await;
+        join_all(self.drives.iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
     }
 
     /// Runs `work` on `tasks` tasks for the given time and returns how often it ran.

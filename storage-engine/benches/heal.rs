@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use storage_core::clock::SystemClock;
+use storage_drive::interface::DriveMirror;
 use storage_drive::{Drive, DriveSlot, OpenedStore, open_slots};
 use storage_model::version::Origin;
 use storage_object::{Healer, NewObject, Objects, Versioning};
@@ -63,11 +64,15 @@ struct Bench {
 impl Bench {
     async fn put(&self, key: usize, size: usize) {
         let body = stream::iter([Ok(vec![key as u8; size].into())]).boxed();
-        self.objects.put(BUCKET, &format!("{key:06}"), NewObject::default(), body).await.expect("eight drives answer");
+        self.objects
+            .operations
+            .put(BUCKET, &format!("{key:06}"), NewObject::default(), body)
+            .await
+            .expect("eight drives answer");
     }
 
     async fn get(&self, key: usize) {
-        let opened = self.objects.open(BUCKET, &format!("{key:06}"), None).await.expect("it was written");
+        let opened = self.objects.reader.open(BUCKET, &format!("{key:06}"), None).await.expect("it was written");
         let size = opened.version().birth.as_ref().expect("it is an object").size_bytes.min(1 << 20);
         let read: Vec<_> = opened.read(0..size).try_collect().await.expect("enough shards");
         assert_eq!(read.iter().map(|chunk| chunk.len() as u64).sum::<u64>(), size);
@@ -124,7 +129,7 @@ async fn main() {
     let OpenedStore { slots, parity } = open_slots(&dirs, None, false).expect("open new drives");
     let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
     let objects = Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("bench"));
-    objects.create_bucket(BUCKET, Versioning::Enabled).await.expect("eight drives answer");
+    objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.expect("eight drives answer");
     let (healer, stop) = (Healer::new(objects.clone(), slots.clone(), 0), CancellationToken::new());
     let healing = tokio::spawn({
         let stop = stop.clone();

@@ -50,7 +50,7 @@ fn options() -> Options {
 
 async fn put(objects: &Objects, key: &str) -> VersionId {
     let body = stream::iter([Ok(vec![7; 1_024].into())]).boxed();
-    objects.put(BUCKET, key, NewObject::default(), body).await.expect("eight drives answer").version.id
+    objects.operations.put(BUCKET, key, NewObject::default(), body).await.expect("eight drives answer").version.id
 }
 
 /// Microseconds.
@@ -63,7 +63,7 @@ fn median(mut times: Vec<Duration>) -> f64 {
 async fn compare_pages(objects: &Objects, after: &[Option<VersionId>]) {
     let list = |query: ListQuery| async move {
         let begun = Instant::now();
-        let page = objects.list(BUCKET, ListQuery { limit: PAGE, ..query }).await.expect("a read quorum");
+        let page = objects.reader.list(BUCKET, ListQuery { limit: PAGE, ..query }).await.expect("a read quorum");
         (begun.elapsed(), page.entries.len())
     };
     for (at, id) in after.iter().enumerate() {
@@ -102,27 +102,29 @@ async fn compare(objects: &Objects, what: &str, call: impl AsyncFn(&Objects, &st
 
 async fn compare_all(objects: &Objects) {
     compare(objects, "GET", async |objects, key| {
-        let opened = objects.open(BUCKET, key, None).await.expect("it was written");
+        let opened = objects.reader.open(BUCKET, key, None).await.expect("it was written");
         assert!(opened.read(0..1_024).all(async |chunk| chunk.is_ok()).await);
     })
     .await;
-    compare(objects, "HEAD", async |objects, key| drop(objects.open(BUCKET, key, None).await.expect("it was written")))
-        .await;
+    compare(objects, "HEAD", async |objects, key| {
+        drop(objects.reader.open(BUCKET, key, None).await.expect("it was written"))
+    })
+    .await;
     compare(objects, "LIST", async |objects, key| {
         let query = ListQuery { prefix: key.to_owned(), limit: 1_000, ..ListQuery::default() };
-        assert_eq!(objects.list(BUCKET, query).await.expect("a read quorum").entries.len(), 1);
+        assert_eq!(objects.reader.list(BUCKET, query).await.expect("a read quorum").entries.len(), 1);
     })
     .await;
     compare(objects, "PUT", async |objects, key| _ = put(objects, key).await).await;
     compare(objects, "PUT if", async |objects, key| {
         let conditions = Conditions::only_new();
         let body = stream::iter([Ok(vec![7; 1_024].into())]).boxed();
-        let refused = objects.put(BUCKET, key, NewObject { conditions, ..NewObject::default() }, body).await;
+        let refused = objects.operations.put(BUCKET, key, NewObject { conditions, ..NewObject::default() }, body).await;
         assert!(refused.is_err(), "the key exists");
     })
     .await;
     compare(objects, "DELETE", async |objects, key| {
-        objects.delete(BUCKET, key, None, Conditions::default(), false).await.expect("eight drives answer");
+        objects.operations.delete(BUCKET, key, None, Conditions::default(), false).await.expect("eight drives answer");
     })
     .await;
     put(objects, OLD).await;
@@ -138,7 +140,7 @@ async fn main() {
     let OpenedStore { slots, parity } = open_slots(&dirs, None, false).expect("open new drives");
     let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
     let objects = Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("bench"));
-    objects.create_bucket(BUCKET, Versioning::Enabled).await.expect("eight drives answer");
+    objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.expect("eight drives answer");
 
     let begun = Instant::now();
     let written = stream::iter(0..versions).map(|_| put(&objects, OLD)).buffer_unordered(AT_ONCE);
@@ -153,8 +155,8 @@ async fn main() {
     let begun = Instant::now();
     let (kept, purged): (Vec<_>, Vec<_>) = ids.into_iter().enumerate().partition(|(at, _)| at % 100 == 0);
     for ids in [purged, kept] {
-        let purges =
-            stream::iter(ids).map(|(_, id)| objects.delete(BUCKET, OLD, Some(id), Conditions::default(), false));
+        let purges = stream::iter(ids)
+            .map(|(_, id)| objects.operations.delete(BUCKET, OLD, Some(id), Conditions::default(), false));
         purges.buffer_unordered(AT_ONCE).for_each(async |deleted| _ = deleted.expect("eight drives answer")).await;
         compare_pages(&objects, &places).await;
     }

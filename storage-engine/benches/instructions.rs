@@ -128,19 +128,19 @@ async fn work() {
     let stop = CancellationToken::new();
     let store = tokio::spawn(node.run(stop.clone()));
     for bucket in ["small", "large", "replicas"] {
-        objects.create_bucket(bucket, Versioning::Enabled).await.expect("eight drives answer");
+        objects.buckets.create_bucket(bucket, Versioning::Enabled).await.expect("eight drives answer");
     }
     let client = Client { host, objects: objects.clone() };
     let keys = |bucket: &str, count: usize| (0..count).map(|n| format!("/{bucket}/{n:08}")).collect::<Vec<_>>();
     client.send("PUT", &keys("small", SMALL), 4 << 10, 1).await;
     client.send("GET", &keys("small", SMALL), 0, 4).await;
     client.send("GET", &["/small".into()], 0, LISTS).await;
-    let versions = objects.versions_after("small", None, SMALL).await.expect("list them");
+    let versions = objects.reader.versions_after("small", None, SMALL).await.expect("list them");
     lap();
     for version in versions {
-        let (_, body) = objects.version_bytes("small", &version.key, version.id).await.expect("read it");
-        objects.apply("replicas", version, Some(body), None).await.expect("apply it");
-        objects.settle().await;
+        let (_, body) = objects.reader.version_bytes("small", &version.key, version.id).await.expect("read it");
+        objects.replicas.apply("replicas", version, Some(body), None).await.expect("apply it");
+        objects.sets.settle().await;
     }
     lap();
     client.send("PUT", &keys("large", LARGE), 8 << 20, 1).await;
@@ -170,7 +170,7 @@ impl Client {
             assert!(head.starts_with("HTTP/1.1 200"), "{head}");
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             stream.read_exact(&mut body[..length.expect("it has a length")]).await.expect("read the body");
-            self.objects.settle().await;
+            self.objects.sets.settle().await;
         }
         lap();
     }

@@ -39,7 +39,7 @@ impl Clock for Later {
 
 async fn put(objects: &Objects, bucket: &str, key: &str) {
     let body = stream::iter([Ok(vec![7; 1_024].into())]).boxed();
-    objects.put(bucket, key, NewObject::default(), body).await.expect("eight drives answer");
+    objects.operations.put(bucket, key, NewObject::default(), body).await.expect("eight drives answer");
 }
 
 /// Clients that write and read their own objects until `work` has ended. Returns its result, and the times in order.
@@ -51,7 +51,7 @@ async fn beside_clients<T>(objects: &Objects, work: impl Future<Output = T>) -> 
             loop {
                 let begun = Instant::now();
                 put(objects, CLIENTS, &key).await;
-                objects.open(CLIENTS, &key, None).await.expect("it was written");
+                objects.reader.open(CLIENTS, &key, None).await.expect("it was written");
                 times.lock().expect("nobody panics").push(begun.elapsed());
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -69,6 +69,7 @@ async fn beside_clients<T>(objects: &Objects, work: impl Future<Output = T>) -> 
 /// Carries out what is due in one bucket. Returns how many objects expired a second.
 async fn expire(objects: &Objects, bucket: &str, clock: &Later) -> f64 {
     objects
+        .buckets
         .set_bucket_document(bucket, DocumentKind::Lifecycle, Some(RULES.into()))
         .await
         .expect("eight drives answer");
@@ -78,7 +79,7 @@ async fn expire(objects: &Objects, bucket: &str, clock: &Later) -> f64 {
     clock.0.fetch_add(1, Ordering::Relaxed);
     let begun = Instant::now();
     while expirer.take_turns(Duration::from_secs(60)).await.expect("a read quorum") {}
-    let pass = objects.lifecycle_state(bucket).await.expect("a read quorum").pass;
+    let pass = objects.lifecycles.lifecycle_state(bucket).await.expect("a read quorum").pass;
     pass.expired as f64 / begun.elapsed().as_secs_f64()
 }
 
@@ -107,10 +108,10 @@ async fn main() {
     let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
     let clock = Later::default();
     let objects = Objects::new(drives, parity, Arc::new(clock.clone()), Origin::new("bench"));
-    objects.create_bucket(CLIENTS, Versioning::Enabled).await.expect("eight drives answer");
+    objects.buckets.create_bucket(CLIENTS, Versioning::Enabled).await.expect("eight drives answer");
     let begun = Instant::now();
     for bucket in EXPIRING {
-        objects.create_bucket(bucket, Versioning::Enabled).await.expect("eight drives answer");
+        objects.buckets.create_bucket(bucket, Versioning::Enabled).await.expect("eight drives answer");
         let keys = (0..count / 2).map(|number| format!("{number:09}"));
         let puts = stream::iter(keys).map(|key| {
             let objects = &objects;

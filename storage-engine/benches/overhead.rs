@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_core::clock::SystemClock;
+use storage_drive::interface::DriveMaintenance;
 use storage_drive::{Drive, OpenedStore, open_slots};
 use storage_model::version::Origin;
 use storage_object::{NewObject, Objects, Versioning};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_core::feed::Cursor;
-use storage_drive::open_store;
+use storage_drive::open_slots;
 use storage_model::quorum::participant::KeyView;
 use storage_model::record::EncodedRecord;
 use storage_model::version::Origin;
@@ -76,9 +76,9 @@ impl Site {
     }
     /// Waits until each of these drives holds every acked object, its flag and its shard.
     async fn until_whole(&self, slots: impl IntoIterator<Item = usize>) {
-        let bucket = self.objects.bucket("box").await.unwrap().id;
+        let bucket = self.objects.buckets.bucket_to_read("box").await.unwrap().id;
         for slot in slots {
-            let drive = &self.objects.drives()[slot];
+            let drive = &self.objects.sets.drives()[slot];
             let holds = |view: &KeyView| {
                 let is_whole = |r: &EncodedRecord| r.acked && r.missing & (1 << slot) == 0;
                 !view.records.is_empty() && view.records.iter().all(is_whole)
@@ -123,7 +123,7 @@ impl Site {
         let mut seen = BTreeSet::new();
         let reading = async {
             while !keys.iter().all(|key| seen.contains(*key)) {
-                let batch = self.objects.changes("box", cursor.as_ref(), 3).await.unwrap();
+                let batch = self.objects.feed.changes("box", cursor.as_ref(), 3).await.unwrap();
                 seen.extend(batch.events.into_iter().map(|e| e.version.key));
                 *cursor = Some(batch.cursor);
             }
@@ -433,7 +433,7 @@ async fn a_store_of_which_no_drive_is_whole_is_refused() {
     let dirs: Vec<PathBuf> = (0..DRIVES).map(|slot| folder(dir.path(), slot)).collect();
     dirs[1..].iter().for_each(|dir| wipe(dir));
     both_superblocks(&dirs[0], |b| b[20] ^= 1);
-    let refused = open_store(&dirs, None).map(drop).unwrap_err().to_string();
+    let refused = open_slots(&dirs, None, false).map(drop).unwrap_err().to_string();
     assert!(refused.contains("both superblocks"), "{refused}");
     assert!(dirs[1..].iter().all(|dir| content(dir).is_empty()), "no new store was made");
 }

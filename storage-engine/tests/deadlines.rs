@@ -10,7 +10,7 @@ use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::interface::{DriveMaintenance, DriveMirror};
 use storage_drive::memory::{MemoryBay, MemoryDisk};
-use storage_drive::{DriveSlot, open_slots, to_drive};
+use storage_drive::{Drive, DriveSlot, open_slots};
 use storage_model::version::Origin;
 use storage_object::{Conditions, Error, Healer, ListQuery, NewObject, Objects, Versioning, Watchdog};
 use tokio::time::{sleep, timeout};
@@ -33,7 +33,7 @@ struct Store {
 
 impl Store {
     fn over(bays: Vec<Arc<MemoryBay>>, slots: Vec<Arc<DriveSlot>>) -> Store {
-        let drives = slots.iter().map(|slot| to_drive(slot.clone())).collect();
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
         let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
         let healer = Healer::new(objects.clone(), slots.clone(), 0);
         Store { bays, slots, objects, healer, watchdog: None }
@@ -46,7 +46,7 @@ impl Store {
     async fn in_memory() -> Store {
         let (bays, slots) = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().unzip();
         let store = Store::over(bays, slots);
-        store.objects.create_bucket("box", Versioning::Enabled).await.unwrap();
+        store.objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
         store.heal().await;
         store
     }
@@ -59,17 +59,17 @@ impl Store {
 
     async fn put(&self, key: &str, data: &Bytes) -> Result<(), Error> {
         let body = futures::stream::iter([Ok(data.clone())]).boxed();
-        in_time(self.objects.put("box", key, NewObject::default(), body)).await.map(drop)
+        in_time(self.objects.operations.put("box", key, NewObject::default(), body)).await.map(drop)
     }
 
     async fn assert_has(&self, key: &str, data: &Bytes) {
-        let opened = in_time(self.objects.open("box", key, None)).await.unwrap();
+        let opened = in_time(self.objects.reader.open("box", key, None)).await.unwrap();
         let read: Vec<Bytes> = in_time(opened.read(0..data.len() as u64).try_collect()).await.unwrap();
         assert!(read.concat() == *data, "{key} differs");
     }
 
     async fn count_keys(&self) -> usize {
-        in_time(self.objects.list("box", ListQuery { limit: 1_000, ..ListQuery::default() }))
+        in_time(self.objects.reader.list("box", ListQuery { limit: 1_000, ..ListQuery::default() }))
             .await
             .unwrap()
             .entries
@@ -138,7 +138,7 @@ async fn hedged_reads_need_no_watchdog_to_pass_a_hung_drive() {
     for (key, data) in &written {
         store.put(key, data).await.unwrap();
     }
-    store.objects.settle().await;
+    store.objects.sets.settle().await;
     for bay in &store.bays {
         bay.hang();
         join_all(written.iter().map(|(key, data)| store.assert_has(key, data))).await;
@@ -164,7 +164,7 @@ async fn a_hung_or_frozen_drive_goes_offline_and_is_caught_up_when_it_returns() 
         }
         // The first of these writes wait in the drive's queue, and are executed after their version was deleted.
         store.put("deleted", &before[1].1).await.unwrap();
-        store.objects.delete("box", "deleted", None, Conditions::default(), false).await.unwrap();
+        store.objects.operations.delete("box", "deleted", None, Conditions::default(), false).await.unwrap();
         for ((key, data), (old_key, old_data)) in during.iter().zip(&before) {
             store.put(key, data).await.unwrap();
             store.assert_has(old_key, old_data).await;
@@ -263,7 +263,7 @@ async fn a_store_starts_without_a_drive_that_does_not_open_and_takes_it_in_later
     let (root, data) = (tempfile::tempdir().unwrap(), content(7, 5_000));
     let dirs = directories(root.path());
     let first = Store::on_directories(&dirs);
-    first.objects.create_bucket("box", Versioning::Enabled).await.unwrap();
+    first.objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
     let incarnation = first.slots[3].incarnation();
     first.close().await;
     // Opening a named pipe for writing blocks until it has a reader.
@@ -290,7 +290,7 @@ async fn a_failed_drive_closes_its_files() {
     let root = tempfile::tempdir().unwrap();
     let dirs = directories(&root.path().canonicalize().unwrap());
     let store = Store::on_directories(&dirs);
-    store.objects.create_bucket("box", Versioning::Enabled).await.unwrap();
+    store.objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
     store.put("large", &content(8, LARGE_BYTES)).await.unwrap();
     let open_files = |dir: &Path| {
         let targets = fs::read_dir("/proc/self/fd").unwrap().flatten().filter_map(|fd| fs::read_link(fd.path()).ok());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::Drive;
 use storage_drive::disk::Disk;
+use storage_drive::interface::DriveRequests;
 use storage_drive::memory::MemoryDrive;
 use storage_model::quorum::Quorum;
 use storage_model::version::Origin;
@@ -65,7 +66,7 @@ impl Set {
     }
     /// Waits until every drive holds every acked object and has flagged it acked.
     async fn until_settled(&self) {
-        let bucket = self.objects.bucket("box").await.unwrap().id;
+        let bucket = self.objects.buckets.bucket_to_read("box").await.unwrap().id;
         let settled = async {
             for drive in &self.drives {
                 for key in self.acked.keys() {
@@ -240,11 +241,11 @@ async fn full_drives_refuse_writes_with_one_code_and_keep_what_was_acked() {
         .call(Call::new("PUT", "/box/copy").header("x-amz-copy-source", "/box/medium"))
         .await
         .error(503, STORAGE_FULL);
-    let mut elsewhere = set.objects.open("box", "medium", None).await.unwrap().version().clone();
+    let mut elsewhere = set.objects.reader.open("box", "medium", None).await.unwrap().version().clone();
     elsewhere.id = storage_model::version::VersionId::from_bytes([5; 16]);
     elsewhere.birth.as_mut().unwrap().order.version_id = elsewhere.id;
     let body = Box::pin(futures::stream::iter([Ok(set.acked["medium"].clone().into())]));
-    let applied = set.objects.apply("box", elsewhere, Some(body), None).await;
+    let applied = set.objects.replicas.apply("box", elsewhere, Some(body), None).await;
     assert!(matches!(applied, Err(Error::Full)), "{applied:?}");
     set.all_is_there("on full drives").await;
 

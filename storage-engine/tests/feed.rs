@@ -7,6 +7,7 @@ use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
 use storage_core::feed::{Cursor, FeedBatch, Interest};
 use storage_drive::Drive;
+use storage_drive::interface::DriveRequests;
 use storage_drive::memory::MemoryDrive;
 use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict};
 use storage_model::record::Record;
@@ -28,7 +29,7 @@ struct Store {
 async fn store() -> Store {
     let drives: Vec<_> = (0..8).map(|slot| Arc::new(MemoryDrive::new(slot))).collect();
     let objects = start(&drives);
-    objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+    objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
     Store { drives, objects }
 }
 
@@ -53,7 +54,7 @@ fn body(text: &str) -> Body {
 }
 
 async fn put(objects: &Objects, key: &str) -> Change {
-    let written = objects.put("bucket", key, NewObject::default(), body("some bytes")).await.unwrap();
+    let written = objects.operations.put("bucket", key, NewObject::default(), body("some bytes")).await.unwrap();
     (key.to_owned(), written.version.id)
 }
 
@@ -61,7 +62,7 @@ async fn put(objects: &Objects, key: &str) -> Change {
 async fn next(objects: &Objects, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
     let mut cursor = cursor.cloned();
     loop {
-        let reading = objects.changes("bucket", cursor.as_ref(), limit);
+        let reading = objects.feed.changes("bucket", cursor.as_ref(), limit);
         match tokio::time::timeout(DEADLINE, reading).await.expect("a change within the deadline") {
             Ok(batch) if batch.events.is_empty() => cursor = Some(batch.cursor),
             other => return other,
@@ -143,7 +144,7 @@ async fn a_change_read_before_the_head_includes_it_does_not_look_like_a_shorter_
     let mut cursor = None;
     let first = put(&store.objects, "a").await;
     // A drive that logs it after the first read would rightly show it again.
-    store.objects.settle().await;
+    store.objects.sets.settle().await;
     read_until(&store.objects, &mut cursor, &BTreeSet::from([first.clone()]), 10).await;
     store.drives[..4].iter().for_each(|drive| drive.hold_head(true));
     let second = put(&store.objects, "b").await;
@@ -174,7 +175,7 @@ async fn too_few_drives_stall_the_feed_and_lose_nothing() {
     let store = store().await;
     let change = put(&store.objects, "key").await;
     store.set_offline(0..5, true);
-    let bucket_is_known = store.objects.bucket("bucket").await;
+    let bucket_is_known = store.objects.buckets.bucket_to_read("bucket").await;
     let stalled = next(&store.objects, None, 10).await.map(|b| b.events.len());
     assert!(matches!(stalled, Err(Error::Unavailable(_))), "{stalled:?} {bucket_is_known:?}");
     store.set_offline(0..5, false);
@@ -183,7 +184,7 @@ async fn too_few_drives_stall_the_feed_and_lose_nothing() {
 
 /// An attempt whose writer died after it had reached the first drives.
 async fn leave(store: &Store, key: &str, drives: usize) -> Change {
-    let bucket = store.objects.bucket("bucket").await.unwrap().id;
+    let bucket = store.objects.buckets.bucket_to_read("bucket").await.unwrap().id;
     let hlc = Hlc::from_millis(SystemClock.now_millis());
     let id = VersionId::from_bytes([drives as u8 + 1; 16]);
     let origin = Origin::new("here");
@@ -217,7 +218,8 @@ async fn an_unfinished_write_is_decided_before_it_is_shown() {
             let later = put(&store.objects, &format!("zz-{n}")).await;
             let seen = read_until(&store.objects, &mut cursor, &[later].into(), 10).await;
             assert!(!seen.contains_key(&aborted), "{seen:?}");
-            if store.objects.backlog("bucket", cursor.as_ref(), &Interest::default()).await.unwrap().versions == 0 {
+            if store.objects.feed.backlog("bucket", cursor.as_ref(), &Interest::default()).await.unwrap().versions == 0
+            {
                 break;
             }
         }
@@ -232,7 +234,7 @@ async fn a_change_that_one_drive_has_early_is_passed_by_no_reader() {
     for slot in 0..8 {
         let store = store().await;
         let before = put(&store.objects, "before").await;
-        let bucket = store.objects.bucket("bucket").await.unwrap().id;
+        let bucket = store.objects.buckets.bucket_to_read("bucket").await.unwrap().id;
         let hlc = Hlc::from_millis(SystemClock.now_millis() - 1_000);
         let late = ("late".to_owned(), VersionId::from_bytes([9; 16]));
         let mut version = Version::blank("late", late.1);
@@ -264,10 +266,16 @@ async fn a_purge_and_a_delete_marker_are_changes_too() {
     let (key, id) = put(&store.objects, "key").await;
     let mut cursor = None;
     read_until(&store.objects, &mut cursor, &[(key.clone(), id)].into(), 10).await;
-    let marker =
-        store.objects.delete("bucket", "key", None, Conditions::default(), false).await.unwrap().version_id.unwrap();
+    let marker = store
+        .objects
+        .operations
+        .delete("bucket", "key", None, Conditions::default(), false)
+        .await
+        .unwrap()
+        .version_id
+        .unwrap();
     read_until(&store.objects, &mut cursor, &[(key.clone(), marker)].into(), 10).await;
-    store.objects.delete("bucket", "key", Some(id), Conditions::default(), false).await.unwrap();
+    store.objects.operations.delete("bucket", "key", Some(id), Conditions::default(), false).await.unwrap();
     let purged = next(&store.objects, cursor.as_ref(), 10).await.unwrap();
     let event = purged.events.iter().find(|e| e.version.id == id).unwrap();
     assert!(matches!(event.version.purged(), Some(Stamp { .. })));
@@ -276,19 +284,19 @@ async fn a_purge_and_a_delete_marker_are_changes_too() {
 #[tokio::test]
 async fn a_consumer_finds_its_cursor_after_a_restart_and_keeps_versioning_on() {
     let mut store = store().await;
-    assert_eq!(store.objects.register("bucket", "peer-1", true).await.unwrap(), None);
+    assert_eq!(store.objects.feed.register("bucket", "peer-1", true).await.unwrap(), None);
     put(&store.objects, "key").await;
     let batch = next(&store.objects, None, 10).await.unwrap();
-    store.objects.commit("bucket", "peer-1", &batch.cursor, &batch.cursor).await.unwrap();
+    store.objects.feed.commit("bucket", "peer-1", &batch.cursor, &batch.cursor).await.unwrap();
     store.restart();
-    assert_eq!(store.objects.register("bucket", "peer-1", true).await.unwrap(), Some(batch.cursor.clone()));
-    let suspended = store.objects.set_versioning("bucket", Versioning::Suspended).await;
+    assert_eq!(store.objects.feed.register("bucket", "peer-1", true).await.unwrap(), Some(batch.cursor.clone()));
+    let suspended = store.objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await;
     assert!(matches!(suspended, Err(Error::Conflict(_))), "{suspended:?}");
-    store.objects.deregister("bucket", "peer-1").await.unwrap();
-    store.objects.set_versioning("bucket", Versioning::Suspended).await.unwrap();
-    let unknown = store.objects.commit("bucket", "peer-1", &batch.cursor, &batch.cursor).await;
+    store.objects.feed.deregister("bucket", "peer-1").await.unwrap();
+    store.objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await.unwrap();
+    let unknown = store.objects.feed.commit("bucket", "peer-1", &batch.cursor, &batch.cursor).await;
     assert!(matches!(unknown, Err(Error::Invalid(_))), "{unknown:?}");
-    assert_eq!(store.objects.register("bucket", "peer-1", false).await.unwrap(), None, "it begins anew");
+    assert_eq!(store.objects.feed.register("bucket", "peer-1", false).await.unwrap(), None, "it begins anew");
 }
 
 #[tokio::test]
@@ -299,8 +307,8 @@ async fn a_cursor_of_another_store_is_expired() {
     let foreign = next(&theirs.objects, None, 10).await.unwrap().cursor;
     let read = next(&ours.objects, Some(&foreign), 10).await.map(|b| b.events.len());
     assert!(matches!(read, Err(Error::Expired)), "{read:?}");
-    ours.objects.register("bucket", "peer", false).await.unwrap();
-    let committed = ours.objects.commit("bucket", "peer", &foreign, &foreign).await;
+    ours.objects.feed.register("bucket", "peer", false).await.unwrap();
+    let committed = ours.objects.feed.commit("bucket", "peer", &foreign, &foreign).await;
     assert!(matches!(committed, Err(Error::Expired)), "{committed:?}");
 }
 
@@ -312,15 +320,15 @@ async fn the_backlog_counts_versions_once_and_ends_at_zero() {
     for n in 0..20 {
         wanted.insert(put(&store.objects, &format!("{}/{n}", n % 2)).await);
     }
-    let all = store.objects.backlog("bucket", None, &Interest::default()).await.unwrap();
+    let all = store.objects.feed.backlog("bucket", None, &Interest::default()).await.unwrap();
     assert_eq!((all.versions, all.bytes), (20, 200));
     assert!(all.oldest_pending_since.is_some_and(|at| at >= start));
-    assert_eq!(store.objects.backlog("bucket", None, &Interest::under("1/")).await.unwrap().versions, 10);
+    assert_eq!(store.objects.feed.backlog("bucket", None, &Interest::under("1/")).await.unwrap().versions, 10);
     let mut cursor = None;
     read_until(&store.objects, &mut cursor, &wanted, 6).await;
     // Drives that log a change after its event was shown do not add to the backlog.
     assert_eq!(
-        store.objects.backlog("bucket", cursor.as_ref(), &Interest::default()).await.unwrap(),
+        store.objects.feed.backlog("bucket", cursor.as_ref(), &Interest::default()).await.unwrap(),
         Default::default()
     );
 }
@@ -333,20 +341,23 @@ async fn a_long_backlog_is_estimated_from_its_oldest_part() {
     for n in 0..1_200 {
         put(&store.objects, &format!("{}/{n}", if n < 1_000 { "old" } else { "new" })).await;
     }
-    let all = store.objects.backlog("bucket", None, &Interest::default()).await.unwrap();
+    let all = store.objects.feed.backlog("bucket", None, &Interest::default()).await.unwrap();
     assert!((900..=1_500).contains(&all.versions) && (9_000..=15_000).contains(&all.bytes), "{all:?}");
     assert!(all.oldest_pending_since.is_some_and(|at| at >= start));
     // Changes of a prefix are found even if all of them are far behind the cursor.
-    assert!(store.objects.backlog("bucket", None, &Interest::under("new/")).await.unwrap().versions > 0);
-    assert_eq!(store.objects.backlog("bucket", None, &Interest::under("none/")).await.unwrap(), Default::default());
+    assert!(store.objects.feed.backlog("bucket", None, &Interest::under("new/")).await.unwrap().versions > 0);
+    assert_eq!(
+        store.objects.feed.backlog("bucket", None, &Interest::under("none/")).await.unwrap(),
+        Default::default()
+    );
 }
 
 /// S3 and the private API run these futures on any thread.
 #[allow(dead_code)]
 fn futures_may_move_between_threads(objects: &Objects, cursor: &Cursor) {
     fn is_send(_: impl Send) {}
-    is_send(objects.changes("bucket", None, 1));
-    is_send(objects.backlog("bucket", None, &Interest::default()));
-    is_send(objects.register("bucket", "c", true));
-    is_send(objects.commit("bucket", "c", cursor, cursor));
+    is_send(objects.feed.changes("bucket", None, 1));
+    is_send(objects.feed.backlog("bucket", None, &Interest::default()));
+    is_send(objects.feed.register("bucket", "c", true));
+    is_send(objects.feed.commit("bucket", "c", cursor, cursor));
 }

@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use storage_drive::interface::{DriveMirror, DriveRequests};
 use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::{Drive, DriveSlot};
 use storage_model::record::BucketId;
 use storage_model::version::{Birth, Guards, Hlc, Order, Origin, Stamp, Version, VersionId, VersionKind};
 use storage_object::{
-    Applied, Body, BodyClaims, Collector, Conditions, DocumentKind, Error, Expirer, Healer, NewObject, ObjectServices,
-    Objects, PartRef, Quota, TierKeeper, Versioning,
+    Applied, Body, BodyClaims, Collector, Conditions, DocumentKind, Error, Expirer, Healer, NewObject, Objects,
+    PartRef, Quota, TierKeeper, Versioning,
 };
 use tokio::time::timeout;
 
@@ -36,16 +37,16 @@ impl Store {
 
     /// Cuts the power, and starts another process.
     async fn restart(self) -> Store {
-        self.objects.settle().await;
+        self.objects.sets.settle().await;
         let disks: Vec<_> = self.bays.iter().map(|bay| Arc::new(bay.disk().power_cut(Loss::All))).collect();
         Store::start_at(&disks, self.clock.clone())
     }
 
     /// Creates a bucket whose tombstones are packed, because it once had a peer.
     async fn once_replicated(&self, name: &str) -> BucketId {
-        let id = self.objects.create_bucket(name, Versioning::Enabled).await.unwrap().id;
-        self.objects.register(name, "ams", true).await.unwrap();
-        self.objects.deregister(name, "ams").await.unwrap();
+        let id = self.objects.buckets.create_bucket(name, Versioning::Enabled).await.unwrap().id;
+        self.objects.feed.register(name, "ams", true).await.unwrap();
+        self.objects.feed.deregister(name, "ams").await.unwrap();
         id
     }
 
@@ -58,11 +59,11 @@ impl Store {
     }
 
     async fn put(&self, bucket: &str, key: &str) -> VersionId {
-        self.objects.put(bucket, key, NewObject::default(), body(300)).await.unwrap().version.id
+        self.objects.operations.put(bucket, key, NewObject::default(), body(300)).await.unwrap().version.id
     }
 
     async fn purge(&self, bucket: &str, key: &str, id: VersionId) {
-        self.objects.delete(bucket, key, Some(id), Conditions::default(), false).await.unwrap();
+        self.objects.operations.delete(bucket, key, Some(id), Conditions::default(), false).await.unwrap();
     }
 
     /// Keys with this prefix of which some drive holds something.
@@ -78,7 +79,7 @@ impl Store {
     async fn compared(&self, bucket: &str, prefix: &str, limit: usize) -> Vec<Version> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
-            let stretch = self.objects.stretch(bucket, prefix, after.as_deref(), limit).await.unwrap();
+            let stretch = self.objects.packs.stretch(bucket, prefix, after.as_deref(), limit).await.unwrap();
             assert!(stretch.versions.is_sorted_by_key(|version| &version.key));
             all.extend(stretch.versions);
             after = stretch.through;
@@ -91,14 +92,14 @@ impl Store {
 
     /// The consumer `ams` has all changes of the bucket.
     async fn pass(&self, bucket: &str) {
-        self.objects.settle().await;
-        let head = self.objects.head(bucket).await.unwrap();
-        self.objects.commit(bucket, "ams", &head, &head).await.unwrap();
+        self.objects.sets.settle().await;
+        let head = self.objects.feed.head(bucket).await.unwrap();
+        self.objects.feed.commit(bucket, "ams", &head, &head).await.unwrap();
     }
 
     /// Bytes on all disks, after what can be freed was freed.
     async fn used(&self) -> u64 {
-        self.objects.settle().await;
+        self.objects.sets.settle().await;
         Collector::with_grace(self.objects.clone(), Duration::ZERO).collect().await.unwrap();
         self.bays.iter().map(|bay| bay.disk().used()).sum()
     }
@@ -138,13 +139,13 @@ async fn what_is_deleted_is_forgotten_unless_another_site_may_have_it() {
     let objects = &store.objects;
     let mut buckets = BTreeMap::new();
     for name in ["here", "sent", "received", "gone"] {
-        buckets.insert(name, objects.create_bucket(name, Versioning::Enabled).await.unwrap().id);
+        buckets.insert(name, objects.buckets.create_bucket(name, Versioning::Enabled).await.unwrap().id);
     }
-    buckets.insert("vault", objects.create_locked_bucket("vault").await.unwrap().id);
-    buckets.insert("plain", objects.create_bucket("plain", Versioning::Unversioned).await.unwrap().id);
-    objects.register("sent", "ams", true).await.unwrap();
-    objects.deregister("sent", "ams").await.unwrap();
-    objects.apply("received", foreign(), None, None).await.unwrap();
+    buckets.insert("vault", objects.buckets.create_locked_bucket("vault").await.unwrap().id);
+    buckets.insert("plain", objects.buckets.create_bucket("plain", Versioning::Unversioned).await.unwrap().id);
+    objects.feed.register("sent", "ams", true).await.unwrap();
+    objects.feed.deregister("sent", "ams").await.unwrap();
+    objects.replicas.apply("received", foreign(), None, None).await.unwrap();
     let kept = store.put("here", "stays").await;
     for bucket in ["here", "sent", "received", "gone", "vault"] {
         for n in 0..20 {
@@ -155,34 +156,41 @@ async fn what_is_deleted_is_forgotten_unless_another_site_may_have_it() {
     }
     for n in 0..20 {
         store.put("plain", &format!("k{n}")).await;
-        objects.delete("plain", &format!("k{n}"), None, Conditions::default(), false).await.unwrap();
+        objects.operations.delete("plain", &format!("k{n}"), None, Conditions::default(), false).await.unwrap();
     }
-    objects.delete_bucket("gone").await.unwrap();
+    objects.bucket_admin.delete_bucket("gone").await.unwrap();
     for bucket in ["here", "plain", "gone", "sent", "received", "vault"] {
         store.is_forgotten(buckets[bucket], "k").await;
     }
     for (bucket, packed) in [("sent", 20), ("received", 20), ("here", 0), ("vault", 0)] {
         assert_eq!(store.compared(bucket, "k", 7).await.len(), packed, "{bucket}");
     }
-    let versions = objects.versions("here", "stays").await.unwrap();
+    let versions = objects.reader.versions("here", "stays").await.unwrap();
     assert_eq!(versions.iter().map(|version| version.id).collect::<Vec<_>>(), [kept]);
     // A key that was forgotten is like a new one.
     let again = store.put("here", "k1").await;
-    assert_eq!(objects.versions("here", "k1").await.unwrap().len(), 1);
+    assert_eq!(objects.reader.versions("here", "k1").await.unwrap().len(), 1);
     store.purge("here", "k1", again).await;
-    assert_eq!(objects.versions("here", "k1").await.unwrap(), []);
+    assert_eq!(objects.reader.versions("here", "k1").await.unwrap(), []);
 }
 
 #[tokio::test]
 async fn the_parts_of_an_upload_are_forgotten() {
     let store = Store::start(&MemoryBay::format(4, 2));
     let objects = &store.objects;
-    objects.create_bucket("box", Versioning::Enabled).await.unwrap();
-    let upload = objects.create_upload("box", "key", NewObject::default(), None).await.unwrap();
-    let sent = objects.upload_part("box", "key", &upload.id, 1, BodyClaims::default(), body(300)).await.unwrap();
+    objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
+    let upload = objects.operations.create_upload("box", "key", NewObject::default(), None, None).await.unwrap();
+    let sent =
+        objects.operations.upload_part("box", "key", &upload.id, 1, BodyClaims::default(), body(300)).await.unwrap();
     let part = PartRef { number: 1, etag: sent.etag, checksums: BTreeMap::new() };
-    let complete =
-        objects.complete_upload("box", "key", &upload.id, vec![part], BTreeMap::new(), Conditions::default());
+    let complete = objects.operations.complete_upload(
+        "box",
+        "key",
+        &upload.id,
+        vec![part],
+        BTreeMap::new(),
+        Conditions::default(),
+    );
     complete.await.unwrap();
     Collector::with_grace(objects.clone(), Duration::ZERO).clean().await.unwrap();
     store.is_forgotten(BucketId::SYSTEM, "part/").await;
@@ -193,7 +201,7 @@ async fn the_parts_of_an_upload_are_forgotten() {
 #[tokio::test]
 async fn a_log_brings_nothing_back_that_was_forgotten() {
     let store = Store::start(&MemoryBay::format(4, 2));
-    let bucket = store.objects.create_bucket("box", Versioning::Enabled).await.unwrap().id;
+    let bucket = store.objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap().id;
     for n in 0..300 {
         let key = format!("k{n}");
         let id = store.put("box", &key).await;
@@ -221,9 +229,9 @@ async fn a_log_brings_nothing_back_that_was_forgotten() {
 #[tokio::test]
 async fn drives_that_had_no_space_to_overwrite_are_opened_again() {
     let store = Store::start(&MemoryBay::format(4, 2));
-    store.objects.create_bucket("box", Versioning::Enabled).await.unwrap();
+    store.objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
     let acked = store.put("box", "key").await;
-    store.objects.settle().await;
+    store.objects.sets.settle().await;
     for (bay, slot) in store.bays.iter().zip(&store.slots) {
         bay.disk().set_fault(Some(std::io::ErrorKind::StorageFull));
         assert!(slot.raise_floor(Hlc::ZERO).await.is_err());
@@ -234,7 +242,7 @@ async fn drives_that_had_no_space_to_overwrite_are_opened_again() {
     for slot in &store.slots {
         store.healer.look_at(slot).await;
     }
-    assert_eq!(store.objects.open("box", "key", None).await.unwrap().version().id, acked);
+    assert_eq!(store.objects.reader.open("box", "key", None).await.unwrap().version().id, acked);
     store.put("box", "new").await;
 }
 
@@ -242,12 +250,12 @@ async fn drives_that_had_no_space_to_overwrite_are_opened_again() {
 #[tokio::test]
 async fn a_write_that_failed_before_the_loss_of_drives_was_noticed_leaves_nothing() {
     let store = Store::start(&MemoryBay::format(4, 2));
-    store.objects.create_bucket("box", Versioning::Enabled).await.unwrap();
+    store.objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
     let acked = store.put("box", "key").await;
-    store.objects.settle().await;
+    store.objects.sets.settle().await;
     store.bays[..2].iter().for_each(|bay| bay.replace(MemoryDisk::default()));
     store.bays[2].disk().set_free(Some(0));
-    assert!(store.objects.put("box", "key", NewObject::default(), body(300)).await.is_err());
+    assert!(store.objects.operations.put("box", "key", NewObject::default(), body(300)).await.is_err());
     store.bays[2].disk().set_free(None);
     for slot in &store.slots {
         store.healer.look_at(slot).await;
@@ -258,7 +266,7 @@ async fn a_write_that_failed_before_the_loss_of_drives_was_noticed_leaves_nothin
         }
     };
     timeout(DEADLINE, healed).await.expect("the new drives are filled");
-    assert_eq!(store.objects.open("box", "key", None).await.unwrap().version().id, acked);
+    assert_eq!(store.objects.reader.open("box", "key", None).await.unwrap().version().id, acked);
 }
 
 #[tokio::test]
@@ -266,8 +274,8 @@ async fn a_write_that_failed_before_the_loss_of_drives_was_noticed_leaves_nothin
 async fn packed_tombstones_answer_as_their_records_did_wherever_packing_is_cut_off() {
     let store = Store::start(&MemoryBay::format(4, 2));
     let objects = &store.objects;
-    let bucket = objects.create_bucket("box", Versioning::Enabled).await.unwrap().id;
-    objects.register("box", "ams", true).await.unwrap();
+    let bucket = objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap().id;
+    objects.feed.register("box", "ams", true).await.unwrap();
     for round in 0..3 {
         // Long keys in no order, so that packs are split, and one key with more tombstones than a pack holds.
         for n in 0..300 {
@@ -296,30 +304,40 @@ async fn packed_tombstones_answer_as_their_records_did_wherever_packing_is_cut_o
             assert!(store.compared("box", prefix, limit).await == wanted, "{prefix:?} by {limit}");
         }
         for tombstone in before.iter().filter(|version| !version.is_live()).step_by(5) {
-            assert_eq!(objects.stat("box", &tombstone.key, tombstone.id).await.unwrap().as_ref(), Some(tombstone));
+            assert_eq!(
+                objects.reader.stat("box", &tombstone.key, tombstone.id).await.unwrap().as_ref(),
+                Some(tombstone)
+            );
             let stale = Version { purges: Default::default(), ..tombstone.clone() };
-            assert_eq!(objects.apply("box", stale, Some(body(300)), None).await.unwrap(), Applied::Superseded);
-            assert_eq!(objects.apply("box", tombstone.clone(), None, None).await.unwrap(), Applied::AlreadyPresent);
+            assert_eq!(objects.replicas.apply("box", stale, Some(body(300)), None).await.unwrap(), Applied::Superseded);
+            assert_eq!(
+                objects.replicas.apply("box", tombstone.clone(), None, None).await.unwrap(),
+                Applied::AlreadyPresent
+            );
         }
         assert_eq!(store.left(bucket, "k").await, 0);
     }
     assert!(store.left(BucketId::SYSTEM, "packed/").await > 5);
-    assert!(matches!(objects.changes("box", None, 1).await, Err(Error::Expired)), "a new link has to compare");
-    assert_eq!(objects.apply("box", foreign(), None, None).await.unwrap(), Applied::Applied, "old, but never deleted");
+    assert!(matches!(objects.feed.changes("box", None, 1).await, Err(Error::Expired)), "a new link has to compare");
+    assert_eq!(
+        objects.replicas.apply("box", foreign(), None, None).await.unwrap(),
+        Applied::Applied,
+        "old, but never deleted"
+    );
 
-    for version in objects.versions_after("box", None, 10).await.unwrap() {
+    for version in objects.reader.versions_after("box", None, 10).await.unwrap() {
         store.purge("box", &version.key, version.id).await;
     }
-    objects.delete_bucket("box").await.unwrap();
+    objects.bucket_admin.delete_bucket("box").await.unwrap();
     store.is_forgotten(BucketId::SYSTEM, "packed/").await;
 }
 
 #[tokio::test]
 async fn a_replicated_bucket_with_object_lock_frees_bytes_only_after_the_days_that_were_set() {
     let store = Store::start(&MemoryBay::format(4, 2));
-    store.objects.create_locked_bucket("vault").await.unwrap();
-    store.objects.register("vault", "ams", true).await.unwrap();
-    let written = store.objects.put("vault", "key", NewObject::default(), body(3_000_000)).await.unwrap();
+    store.objects.buckets.create_locked_bucket("vault").await.unwrap();
+    store.objects.feed.register("vault", "ams", true).await.unwrap();
+    let written = store.objects.operations.put("vault", "key", NewObject::default(), body(3_000_000)).await.unwrap();
     store.purge("vault", "key", written.version.id).await;
     store.pass("vault").await;
     store.clock.0.store(10, Relaxed);
@@ -335,11 +353,11 @@ async fn a_replicated_bucket_with_object_lock_frees_bytes_only_after_the_days_th
     let (objects, id) = (&store.objects, written.version.id);
     let later_guards = Guards::default().hold(true, &Stamp::new(written.version.max_hlc(), Origin::new("ams")));
     let held = Version { later_guards, ..written.version };
-    objects.apply("vault", Version { birth: None, ..held.clone() }, None, None).await.unwrap();
-    assert_eq!(objects.stat("vault", "key", id).await.unwrap().unwrap().birth, None);
-    assert_eq!(objects.apply("vault", held.clone(), None, None).await.unwrap(), Applied::NeedsBody);
-    objects.apply("vault", held, Some(body(3_000_000)), None).await.unwrap();
-    assert_eq!(objects.open("vault", "key", None).await.unwrap().version().id, id);
+    objects.replicas.apply("vault", Version { birth: None, ..held.clone() }, None, None).await.unwrap();
+    assert_eq!(objects.reader.stat("vault", "key", id).await.unwrap().unwrap().birth, None);
+    assert_eq!(objects.replicas.apply("vault", held.clone(), None, None).await.unwrap(), Applied::NeedsBody);
+    objects.replicas.apply("vault", held, Some(body(3_000_000)), None).await.unwrap();
+    assert_eq!(objects.reader.open("vault", "key", None).await.unwrap().version().id, id);
 }
 
 #[tokio::test]
@@ -347,14 +365,14 @@ async fn a_locked_bucket_of_a_team_frees_deleted_bytes_after_its_recovery_window
     for (team, remaining) in [(Some(Default::default()), 0), (None, 6)] {
         let store = Store::start(&MemoryBay::format(4, 2));
         let objects = &store.objects;
-        objects.create_locked_bucket("vault").await.unwrap();
-        objects.register("vault", "ams", true).await.unwrap();
-        let held = objects.bucket_service().stored_bucket("vault").await.unwrap();
+        objects.buckets.create_locked_bucket("vault").await.unwrap();
+        objects.feed.register("vault", "ams", true).await.unwrap();
+        let held = objects.buckets.stored_bucket("vault").await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
         sharing.team = team;
-        sharing.set_recovery(Some(10), objects.hlc_clock().present());
-        Box::pin(objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
-        let written = objects.put("vault", "key", NewObject::default(), body(3_000_000)).await.unwrap();
+        sharing.set_recovery(Some(10), objects.clock.present());
+        Box::pin(objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        let written = objects.operations.put("vault", "key", NewObject::default(), body(3_000_000)).await.unwrap();
         store.purge("vault", "key", written.version.id).await;
         store.pass("vault").await;
         for (day, megabytes) in [(9, Some(6)), (11, None), (12, Some(remaining))] {
@@ -374,26 +392,26 @@ async fn the_expired_history_of_a_locked_bucket_counts_against_its_team() {
     for (team, is_refused) in [(Some(Default::default()), true), (None, false)] {
         let store = Store::start(&MemoryBay::format(4, 2));
         let objects = &store.objects;
-        objects.create_locked_bucket("vault").await.unwrap();
-        objects.register("vault", "ams", true).await.unwrap();
-        let held = objects.bucket_service().stored_bucket("vault").await.unwrap();
+        objects.buckets.create_locked_bucket("vault").await.unwrap();
+        objects.feed.register("vault", "ams", true).await.unwrap();
+        let held = objects.buckets.stored_bucket("vault").await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
         sharing.team = team;
-        sharing.set_recovery(Some(10), objects.hlc_clock().present());
-        sharing.set_window(Some(10), objects.hlc_clock().present());
-        Box::pin(objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
+        sharing.set_recovery(Some(10), objects.clock.present());
+        sharing.set_window(Some(10), objects.clock.present());
+        Box::pin(objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
         for len in [200, 1] {
-            objects.put("vault", "key", NewObject::default(), body(len)).await.unwrap();
+            objects.operations.put("vault", "key", NewObject::default(), body(len)).await.unwrap();
         }
         store.pass("vault").await;
         for day in [0, 12, 13] {
             store.clock.0.store(day, Relaxed);
             Box::pin(Expirer::new(objects.clone()).take_turns(DEADLINE)).await.unwrap();
         }
-        assert_eq!(objects.versions_after("vault", None, 10).await.unwrap().len(), 1);
+        assert_eq!(objects.reader.versions_after("vault", None, 10).await.unwrap().len(), 1);
         store.forget().await;
-        objects.set_quota("vault", Quota { bytes: Some(100), objects: None }).await.unwrap();
-        let written = objects.put("vault", "more", NewObject::default(), body(1)).await;
+        objects.quotas.set_quota("vault", Quota { bytes: Some(100), objects: None }).await.unwrap();
+        let written = objects.operations.put("vault", "more", NewObject::default(), body(1)).await;
         assert_eq!(matches!(written, Err(Error::QuotaReached(_))), is_refused);
     }
 }
@@ -403,13 +421,13 @@ async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_b
     let (store, tier) = (Store::start(&MemoryBay::format(4, 2)), Arc::new(MemoryTier::default()));
     let objects = &store.objects;
     tier.serve(objects);
-    objects.create_locked_bucket("vault").await.unwrap();
-    objects.register("vault", "ams", true).await.unwrap();
+    objects.buckets.create_locked_bucket("vault").await.unwrap();
+    objects.feed.register("vault", "ams", true).await.unwrap();
     for len in [2_000_000, 3_000_000] {
-        objects.put("vault", "key", NewObject::default(), body(len)).await.unwrap();
+        objects.operations.put("vault", "key", NewObject::default(), body(len)).await.unwrap();
     }
     let rules = format!("<LifecycleConfiguration>{MOVE_ALL}</LifecycleConfiguration>");
-    objects.set_bucket_document("vault", DocumentKind::Lifecycle, Some(rules)).await.unwrap();
+    objects.buckets.set_bucket_document("vault", DocumentKind::Lifecycle, Some(rules)).await.unwrap();
     for (day, moved) in [(0, 0), (1, 0), (2, 2)] {
         // Nothing moves that a peer lacks.
         if day == 2 {
@@ -435,7 +453,7 @@ async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_b
     }
     assert_eq!(objects.metrics().snapshot().shards_lost, 0);
 
-    store.purge("vault", "key", objects.open("vault", "key", None).await.unwrap().version().id).await;
+    store.purge("vault", "key", objects.reader.open("vault", "key", None).await.unwrap().version().id).await;
     for day in [3, 4] {
         store.clock.0.store(day, Relaxed);
         TierKeeper::new(objects.clone()).sweep().await.unwrap();
@@ -448,15 +466,15 @@ async fn what_is_in_a_tier_takes_no_space_and_is_missed_neither_by_healing_nor_b
 async fn scattered_deletes_do_not_rewrite_every_pack_for_each_page_of_the_log() {
     const DELETES: u64 = 1_024;
     let store = Store::start(&MemoryBay::format(4, 2));
-    store.objects.create_bucket("sent", Versioning::Enabled).await.unwrap();
-    store.objects.register("sent", "ams", true).await.unwrap();
-    store.objects.deregister("sent", "ams").await.unwrap();
+    store.objects.buckets.create_bucket("sent", Versioning::Enabled).await.unwrap();
+    store.objects.feed.register("sent", "ams", true).await.unwrap();
+    store.objects.feed.deregister("sent", "ams").await.unwrap();
     let log_end = || *store.slots[0].head().borrow();
     // Returns the number of log records that packing and dropping the tombstones took.
     let delete_and_pack = async |keys: Vec<String>| {
         let delete = async |key: &String| store.purge("sent", key, store.put("sent", key).await).await;
         futures::stream::iter(&keys).for_each_concurrent(16, &delete).await;
-        store.objects.settle().await;
+        store.objects.sets.settle().await;
         let (before, mut dropped) = (log_end(), 0);
         let packing = async {
             while dropped < keys.len() {
@@ -481,14 +499,14 @@ async fn scattered_deletes_do_not_rewrite_every_pack_for_each_page_of_the_log() 
 #[ignore = "slow"]
 async fn packing_stops_when_a_floor_moves_back() {
     let store = Store::start(&MemoryBay::format(4, 2));
-    let bucket = store.objects.create_bucket("sent", Versioning::Enabled).await.unwrap().id;
-    store.objects.register("sent", "ams", true).await.unwrap();
+    let bucket = store.objects.buckets.create_bucket("sent", Versioning::Enabled).await.unwrap().id;
+    store.objects.feed.register("sent", "ams", true).await.unwrap();
     // These are three pages of one batch.
     for key in (0..520).map(|n| format!("k{n:03}")) {
         store.purge("sent", &key, store.put("sent", &key).await).await;
     }
     store.pass("sent").await;
-    let head = store.objects.head("sent").await.unwrap();
+    let head = store.objects.feed.head("sent").await.unwrap();
     let mut packing = Box::pin(async {
         while store.left(bucket, "k000").await > 0 {
             store.forget().await;
@@ -503,7 +521,7 @@ async fn packing_stops_when_a_floor_moves_back() {
         () = &mut packing => panic!("the pass ended before the floor could move"),
         packed = timeout(DEADLINE, first_page) => packed.unwrap(),
     }
-    store.objects.commit("sent", "ams", &head, &head.rewound().unwrap()).await.unwrap();
+    store.objects.feed.commit("sent", "ams", &head, &head.rewound().unwrap()).await.unwrap();
     packing.await;
     assert_eq!(store.left(bucket, "k519").await, 1);
     store.pass("sent").await;

@@ -6,7 +6,6 @@ mod authority;
 mod bad_drives;
 mod client;
 mod deadlines;
-mod drive_compat;
 mod drive_loss;
 mod feed;
 mod forget;

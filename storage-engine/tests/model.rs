@@ -148,7 +148,7 @@ impl World {
                 self.set_offline(slot.as_slice());
             }
             Op::CreateBucket(versioning) => {
-                let made = self.objects.create_bucket(bucket, *versioning).await;
+                let made = self.objects.buckets.create_bucket(bucket, *versioning).await;
                 if self.model.contains_key(bucket) {
                     assert!(matches!(made, Err(Error::BucketExists)), "{made:?}");
                 } else {
@@ -157,11 +157,11 @@ impl World {
                 }
             }
             _ if !self.model.contains_key(bucket) => {
-                let list = self.objects.list(bucket, ListQuery { limit: 1, ..ListQuery::default() }).await;
+                let list = self.objects.reader.list(bucket, ListQuery { limit: 1, ..ListQuery::default() }).await;
                 assert!(matches!(list, Err(Error::NoSuchBucket(_))), "{list:?}");
             }
             Op::DeleteBucket => {
-                let deleted = self.objects.delete_bucket(bucket).await;
+                let deleted = self.objects.bucket_admin.delete_bucket(bucket).await;
                 if self.model[bucket].keys.is_empty() {
                     deleted.expect("an empty bucket is deleted");
                     self.model.remove(bucket);
@@ -170,7 +170,7 @@ impl World {
                 }
             }
             Op::SetVersioning(versioning) => {
-                self.objects.set_versioning(bucket, *versioning).await.expect("set");
+                self.objects.bucket_admin.set_versioning(bucket, *versioning).await.expect("set");
                 self.model.get_mut(bucket).expect("it is there").versioning = *versioning;
             }
             Op::List { prefix, delimiter, limit, versions } => {
@@ -191,14 +191,14 @@ impl World {
     }
 
     async fn refused(&self, bucket: &'static str, key: &str, first: usize, is_noticed: bool) {
-        self.objects.settle().await;
+        self.objects.sets.settle().await;
         let lost = [first, (first + 1) % 4];
         self.set_offline(if is_noticed { &lost } else { &[] });
         lost.iter().for_each(|slot| self.drives[*slot].set_mute(true));
         let bytes = futures::stream::iter([Ok(Bytes::from("refused"))]).boxed();
-        let put = self.objects.put(bucket, key, NewObject::default(), bytes).await;
+        let put = self.objects.operations.put(bucket, key, NewObject::default(), bytes).await;
         assert!(matches!(put, Err(Error::Unavailable(_))), "{put:?}");
-        self.objects.settle().await;
+        self.objects.sets.settle().await;
         self.set_offline(&lost);
         for versions in [false, true] {
             self.list(bucket, "", None, 3, versions).await;
@@ -211,15 +211,20 @@ impl World {
         self.count += 1;
         let body = Bytes::from(format!("{key} {}", self.count));
         let bytes = futures::stream::iter([Ok(body.clone())]).boxed();
-        let written = self.objects.put(bucket, key, NewObject::default(), bytes).await.expect("a write quorum");
+        let written =
+            self.objects.operations.put(bucket, key, NewObject::default(), bytes).await.expect("a write quorum");
         let model = self.model.get_mut(bucket).expect("it is there");
         assert_eq!(written.version.id.is_null(), model.versioning != Versioning::Enabled);
         model.add(key, ModelVersion { id: written.version.id, is_marker: false, body });
     }
 
     async fn delete(&mut self, bucket: &'static str, key: &str) {
-        let deleted =
-            self.objects.delete(bucket, key, None, Conditions::default(), false).await.expect("a write quorum");
+        let deleted = self
+            .objects
+            .operations
+            .delete(bucket, key, None, Conditions::default(), false)
+            .await
+            .expect("a write quorum");
         let model = self.model.get_mut(bucket).expect("it is there");
         if model.versioning == Versioning::Unversioned {
             model.remove(key, VersionId::NULL, VersionId::NULL);
@@ -236,11 +241,15 @@ impl World {
         let Some(versions) = model.keys.get(key) else { return };
         let id = nth.get(versions).id;
         model.remove(key, id, id);
-        self.objects.delete(bucket, key, Some(id), Conditions::default(), false).await.expect("a write quorum");
+        self.objects
+            .operations
+            .delete(bucket, key, Some(id), Conditions::default(), false)
+            .await
+            .expect("a write quorum");
     }
 
     async fn open(&self, bucket: &'static str, key: &str) {
-        let opened = self.objects.open(bucket, key, None).await;
+        let opened = self.objects.reader.open(bucket, key, None).await;
         match self.model[bucket].keys.get(key).map(|versions| &versions[0]) {
             None => assert!(matches!(opened.err(), Some(Error::NoSuchKey))),
             Some(latest) if latest.is_marker => {
@@ -267,7 +276,7 @@ impl World {
             let list =
                 ListQuery { prefix: prefix.into(), delimiter: delimiter.map(Into::into), after, limit, versions };
             let ListPage { entries: found, common_prefixes, next } =
-                self.objects.list(bucket, list).await.expect("a read quorum");
+                self.objects.reader.list(bucket, list).await.expect("a read quorum");
             let count = found.len() + common_prefixes.len();
             assert!(if next.is_some() { count == limit } else { count <= limit }, "{count} of {limit}, next {next:?}");
             entries.extend(found.into_iter().map(|l| {

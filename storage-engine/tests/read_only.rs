@@ -17,13 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::interface::SlotSource;
-use storage_drive::{DriveSlot, to_drive};
+use storage_drive::{Drive, DriveSlot};
 use storage_model::quorum::Quorum;
 use storage_model::version::{Origin, Version, VersionId};
-use storage_object::site_roles::{Consent, Event, Group, Patterns, Request, Role, Term};
-use storage_object::{
-    Body, Conditions, Error, Healer, ListQuery, NewObject, ObjectServices, Objects, Quota, Versioning,
-};
+use storage_object::site_roles::{Consent, Event, FailoverTerm, Group, Patterns, Request, Role};
+use storage_object::{Body, Conditions, Error, Healer, ListQuery, NewObject, Objects, Quota, Versioning};
 use storage_s3::serving::{self, Obstacle};
 use storage_test_support::Dice;
 use tokio::task::yield_now;
@@ -103,7 +101,7 @@ impl Store {
             Arc::new(DriveSlot::with_storage(slot, location.clone(), location.open()))
         };
         let slots: Vec<_> = remotes.iter().enumerate().map(slot_of).collect();
-        let drives = slots.iter().map(|slot| to_drive(slot.clone())).collect();
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
         let objects = Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("here"));
         Store { remotes, slots, objects, parity }
     }
@@ -135,16 +133,19 @@ impl Store {
             }
         };
         timeout(DEADLINE, healed).await.expect("the drives are healed");
-        self.objects.settle().await;
+        self.objects.sets.settle().await;
     }
 
     /// Returns the ID of the new version, if the write made an object.
     async fn write(&self, bucket: &str, key: &str, write: Write) -> Result<Option<VersionId>, Error> {
         let put = async |size, conditions| {
-            let written = self.objects.put(bucket, key, NewObject { conditions, ..NewObject::default() }, body(size));
+            let written =
+                self.objects.operations.put(bucket, key, NewObject { conditions, ..NewObject::default() }, body(size));
             written.await.map(|written| Some(written.version.id))
         };
-        let delete = async |id| self.objects.delete(bucket, key, id, Conditions::default(), false).await.map(|_| None);
+        let delete = async |id| {
+            self.objects.operations.delete(bucket, key, id, Conditions::default(), false).await.map(|_| None)
+        };
         match write {
             Write::Put(size) => put(size, Conditions::default()).await,
             Write::PutIfPresent(size) => {
@@ -152,12 +153,14 @@ impl Store {
             }
             Write::Delete => delete(None).await,
             Write::Purge(id) => delete(Some(id)).await,
-            Write::Tag(id) => self.objects.set_tags(bucket, key, Some(id), BTreeMap::new()).await.map(|_| None),
+            Write::Tag(id) => {
+                self.objects.operations.set_tags(bucket, key, Some(id), BTreeMap::new(), None).await.map(|_| None)
+            }
         }
     }
 
     async fn latest(&self, bucket: &str, key: &str) -> Result<Option<u64>, Error> {
-        match self.objects.open(bucket, key, None).await {
+        match self.objects.reader.open(bucket, key, None).await {
             Ok(opened) => Ok(Some(size_of(opened.version()))),
             Err(Error::NoSuchKey | Error::DeleteMarker { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -165,7 +168,7 @@ impl Store {
     }
 
     async fn list(&self, bucket: &str, versions: bool) -> Vec<Version> {
-        let page = self.objects.list(bucket, ListQuery { versions, limit: 1_000, ..ListQuery::default() }).await;
+        let page = self.objects.reader.list(bucket, ListQuery { versions, limit: 1_000, ..ListQuery::default() }).await;
         page.expect("a read quorum lists the bucket").entries.into_iter().map(|entry| entry.version).collect()
     }
 }
@@ -174,18 +177,18 @@ impl Store {
 async fn a_full_or_read_only_store_fails_its_write_probe_and_obeys_a_greater_term() {
     for (fault, obstacle) in [(Fault::Full, Obstacle::Full), (Fault::LostRequests, Obstacle::Unavailable)] {
         let store = Store::start((0..4).map(Remote::new).collect(), 2);
-        let step = |event| store.objects.failover_roles().execute(Request::Step { group: "site".into(), event });
+        let step = |event| store.objects.coordinator.site_roles.execute(Request::Step { group: "site".into(), event });
         let buckets = Patterns { include: ["*".to_owned()].into(), ..Patterns::default() };
         let consent = Consent { peers: ["ams".to_owned()].into(), buckets: buckets.clone() };
         step(Event::Configure { consent, is_new: true, loss: 0 }).await.unwrap();
-        store.objects.settle().await;
+        store.objects.sets.settle().await;
         store.fail(&[0, 1], fault);
-        assert!(store.objects.create_bucket("new", Versioning::Enabled).await.is_err());
+        assert!(store.objects.buckets.create_bucket("new", Versioning::Enabled).await.is_err());
         assert_eq!(serving::exchange(&store.objects, None).await.writes, Some(obstacle));
-        let term = Term { number: 1, active: Some("ams".into()), buckets, ..Term::default() };
+        let term = FailoverTerm { number: 1, active: Some("ams".into()), buckets, ..FailoverTerm::default() };
         let heard = step(Event::Hear(Box::new(Group { site: "ams".into(), term, ..Group::default() }))).await;
         assert_eq!(heard.is_ok(), fault == Fault::Full, "only full drives can still save the term");
-        assert_eq!(store.objects.failover_roles().role(Some(FLAT)).await.unwrap(), Role::Standby);
+        assert_eq!(store.objects.coordinator.site_roles.role(Some(FLAT)).await.unwrap(), Role::Standby);
     }
 }
 
@@ -195,8 +198,8 @@ impl World {
         let quorum = Quorum { n: drives, k: drives - parity };
         assert!(quorum.read() <= quorum.k && quorum.k < quorum.write());
         let store = Store::start((0..drives).map(Remote::new).collect(), parity);
-        store.objects.create_bucket(VERSIONED, Versioning::Enabled).await.expect("a write quorum");
-        store.objects.create_bucket(FLAT, Versioning::Unversioned).await.expect("a write quorum");
+        store.objects.buckets.create_bucket(VERSIONED, Versioning::Enabled).await.expect("a write quorum");
+        store.objects.buckets.create_bucket(FLAT, Versioning::Unversioned).await.expect("a write quorum");
         let keys = [VERSIONED, FLAT].into_iter().flat_map(|bucket| KEYS.map(|key| ((bucket, key), Key::default())));
         World { dice: Dice(seed), store, keys: keys.collect(), refused: BTreeSet::new(), last_size: 0 }
     }
@@ -240,7 +243,7 @@ impl World {
             }
         };
         let ((), results, ()) = futures::join!(failing, writing, reading);
-        store.objects.settle().await;
+        store.objects.sets.settle().await;
         if fault == Fault::Unnoticed {
             store.fail(lost, Fault::LostRequests);
         }
@@ -272,20 +275,20 @@ impl World {
     async fn check_read_only(&mut self, fault: Fault) {
         // The first reads may finish what the writes in flight have left.
         self.check_reads("at the start of the outage").await;
-        self.store.objects.settle().await;
+        self.store.objects.sets.settle().await;
         let (store, objects) = (&self.store, &self.store.objects);
         let online = || store.remotes.iter().filter(|remote| remote.is_up());
         let rows = || online().map(|remote| remote.far.rows()).collect::<Vec<_>>();
         if fault == Fault::Full {
             // The store finds out with the first write that it sends.
             assert!(matches!(store.write(FLAT, "new", Write::Put(0)).await, Err(Error::Full)));
-            objects.settle().await;
+            objects.sets.settle().await;
         }
         let before = rows();
         let mut results = vec![
-            objects.create_bucket("new", Versioning::Enabled).await.map(drop),
-            objects.set_quota(FLAT, Quota { bytes: None, objects: Some(1_000) }).await,
-            objects.create_upload(FLAT, "new", NewObject::default(), None).await.map(drop),
+            objects.buckets.create_bucket("new", Versioning::Enabled).await.map(drop),
+            objects.quotas.set_quota(FLAT, Quota { bytes: None, objects: Some(1_000) }).await,
+            objects.operations.create_upload(FLAT, "new", NewObject::default(), None, None).await.map(drop),
         ];
         for (&(bucket, key), known) in &self.keys {
             let mut writes = vec![Write::Put(100_000)];
@@ -302,7 +305,7 @@ impl World {
             assert!(result.expect_err("there is no write quorum").to_string().contains(expected) || is_planted());
         }
         self.check_reads("after more refused writes").await;
-        objects.settle().await;
+        objects.sets.settle().await;
         assert!(rows() == before, "a drive was changed without a write quorum");
     }
 
@@ -321,7 +324,8 @@ impl World {
                 assert_eq!(latest, Ok(known.latest), "{bucket}/{key} {when}");
                 for (id, size) in &known.versions {
                     assert!(versions.iter().any(|version| version.id == *id), "{key} {id} is not listed {when}");
-                    let opened = store.objects.open(bucket, key, Some(*id)).await.expect("a read quorum holds it");
+                    let opened =
+                        store.objects.reader.open(bucket, key, Some(*id)).await.expect("a read quorum holds it");
                     let read: Vec<Bytes> = opened.read(0..*size).try_collect().await.expect("k drives have its shards");
                     assert!(read.concat() == content(*size), "{key} {id} {when}");
                 }
@@ -351,7 +355,7 @@ impl World {
         let mut missing: BTreeSet<_> = self.keys.values().flat_map(|key| key.versions.keys().copied()).collect();
         let (mut cursor, mut is_at_end) = (None, false);
         while !is_at_end || !missing.is_empty() {
-            let batch = timeout(DEADLINE, self.store.objects.changes(VERSIONED, cursor.as_ref(), 100)).await;
+            let batch = timeout(DEADLINE, self.store.objects.feed.changes(VERSIONED, cursor.as_ref(), 100)).await;
             let batch = batch.expect("the feed has every acknowledged version").expect("all drives answer");
             for version in batch.events.iter().map(|event| &event.version) {
                 let size = version.birth.as_ref().map_or(0, |birth| birth.size_bytes);

@@ -17,7 +17,7 @@ use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_model::version::guard::Guards;
 use storage_model::version::{Hlc, Origin, Stamp, Version};
 use storage_object::recovery_window::*;
-use storage_object::{DocumentKind, Error, Expirer, NewObject, ObjectServices, TierKeeper, Versioning};
+use storage_object::{DocumentKind, Error, Expirer, NewObject, TierKeeper, Versioning};
 
 const DAYS: u32 = 10;
 /// A value whose shards are in the log, and whose bytes occur nowhere else.
@@ -46,17 +46,15 @@ impl Rig {
     }
 
     async fn set_window(&self, bucket: &str, days: Option<u32>) {
-        let held = self.objects.bucket_service().stored_bucket(bucket).await.unwrap();
+        let held = self.objects.buckets.stored_bucket(bucket).await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
-        sharing.set_recovery(days, self.objects.hlc_clock().present());
-        Box::pin(self.objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)))
-            .await
-            .unwrap();
+        sharing.set_recovery(days, self.objects.clock.present());
+        Box::pin(self.objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
     }
 
     async fn set_rules(&self, bucket: &str, rules: &str) {
         let text = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
-        Box::pin(self.objects.set_bucket_document(bucket, DocumentKind::Lifecycle, Some(text))).await.unwrap();
+        Box::pin(self.objects.buckets.set_bucket_document(bucket, DocumentKind::Lifecycle, Some(text))).await.unwrap();
         self.pass_days(0).await;
     }
 
@@ -88,7 +86,8 @@ impl Rig {
         for entry in self.history(bucket, 1_000).await {
             let Some(value) = value_of(&entry.version).filter(|_| entry.has_data) else { continue };
             let bytes = bytes_of(value);
-            let read = self.objects.version_range(&name, &entry.version.key, entry.source_id(), 0..bytes.len() as u64);
+            let read =
+                self.objects.reader.version_range(&name, &entry.version.key, entry.source_id(), 0..bytes.len() as u64);
             let read: Vec<Bytes> = Box::pin(read).await.unwrap().try_collect().await.unwrap();
             assert!(read.concat() == bytes, "value {value} has wrong data");
             values.extend(entry.removed_millis.map(|_| value));
@@ -97,7 +96,7 @@ impl Rig {
     }
 
     async fn recoverable(&self, bucket: &str) -> Option<Recoverable> {
-        self.objects.settle().await;
+        self.objects.sets.settle().await;
         ask!(self, Usage).into_iter().find(|it| it.bucket == bucket)
     }
 

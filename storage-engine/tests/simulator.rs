@@ -24,6 +24,7 @@ use storage_test_support::Dice;
 
 use storage_core::feed::Cursor;
 use storage_drive::disk::Disk;
+use storage_drive::interface::{DriveMirror, DriveRequests};
 use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::{Drive, DriveSlot};
 use storage_model::version::{Origin, Version, VersionId};
@@ -106,7 +107,7 @@ impl World {
         let mut dice = Dice(seed);
         let (drives, parity) = [(4, 2), (8, 4), (6, 3), (3, 1)][dice.roll(4)];
         let world = World::start(dice, &MemoryBay::format(drives, parity), parity.into(), Outside::default());
-        world.objects.create_bucket(BUCKET, Versioning::Enabled).await.expect("a write quorum");
+        world.objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.expect("a write quorum");
         world
     }
 
@@ -160,7 +161,7 @@ impl World {
         self.known.writes += 1;
         let value = self.known.writes;
         let body = futures::stream::iter([Ok(bytes_of(value).into())]).boxed();
-        let put = self.objects.put(BUCKET, key, NewObject::default(), body).await;
+        let put = self.objects.operations.put(BUCKET, key, NewObject::default(), body).await;
         let possible = self.known.latest.entry(key).or_insert_with(|| [None].into());
         match put {
             Ok(written) => {
@@ -223,12 +224,12 @@ impl World {
         let done = match act {
             Act::Put(key, value) => {
                 let body = futures::stream::iter([Ok(bytes_of(value).into())]).boxed();
-                let put = self.objects.put(BUCKET, key, NewObject::default(), body).await;
+                let put = self.objects.operations.put(BUCKET, key, NewObject::default(), body).await;
                 put.map(|written| written.version.id)
             }
-            Act::Tag(key, id) => self.objects.set_tags(BUCKET, key, Some(id), BTreeMap::new()).await,
+            Act::Tag(key, id) => self.objects.operations.set_tags(BUCKET, key, Some(id), BTreeMap::new(), None).await,
             Act::Purge(key, id) => {
-                let purged = self.objects.delete(BUCKET, key, Some(id), Conditions::default(), false).await;
+                let purged = self.objects.operations.delete(BUCKET, key, Some(id), Conditions::default(), false).await;
                 purged.map(|_| id)
             }
             Act::Heal => {
@@ -246,7 +247,7 @@ impl World {
     async fn delete(&mut self) {
         let key = KEYS[self.dice.roll(KEYS.len())];
         let possible = self.known.latest.entry(key).or_insert_with(|| [None].into());
-        match self.objects.delete(BUCKET, key, None, Conditions::default(), false).await {
+        match self.objects.operations.delete(BUCKET, key, None, Conditions::default(), false).await {
             Ok(_) => {
                 *possible = [None].into();
                 self.known.cut_off.remove(key);
@@ -269,7 +270,7 @@ impl World {
             return;
         }
         let (key, id) = old[self.dice.roll(old.len())];
-        match self.objects.delete(BUCKET, key, Some(id), Conditions::default(), false).await {
+        match self.objects.operations.delete(BUCKET, key, Some(id), Conditions::default(), false).await {
             Ok(_) => drop(self.known.purged.insert((key, id))),
             Err(Error::Unavailable(_)) => {} // it may be there or not
             Err(err) => panic!("DELETE {key} {id}: {err}"),
@@ -282,7 +283,7 @@ impl World {
     /// # Errors
     /// Why it cannot be read now.
     async fn read(&self, key: &str, version: Option<VersionId>) -> Result<Option<Vec<u8>>, String> {
-        let opened = match self.objects.open(BUCKET, key, version).await {
+        let opened = match self.objects.reader.open(BUCKET, key, version).await {
             Ok(opened) => opened,
             Err(Error::NoSuchKey | Error::NoSuchVersion | Error::DeleteMarker { .. }) => return Ok(None),
             Err(Error::Unavailable(why)) => return Err(why),
@@ -305,7 +306,7 @@ impl World {
     }
 
     async fn follow(&mut self) {
-        match timeout(Duration::from_millis(50), self.objects.changes(BUCKET, self.cursor.as_ref(), 20)).await {
+        match timeout(Duration::from_millis(50), self.objects.feed.changes(BUCKET, self.cursor.as_ref(), 20)).await {
             Ok(Ok(batch)) => {
                 self.known.followed.extend(batch.events.iter().map(|event| event.version.id));
                 self.cursor = Some(batch.cursor);
@@ -399,9 +400,9 @@ impl World {
     async fn begin_to_age(&mut self) {
         self.outside.ages = true;
         let rules = format!("<LifecycleConfiguration>{MOVE_ALL}</LifecycleConfiguration>");
-        self.objects.set_bucket_document(BUCKET, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
-        self.objects.register(BUCKET, "a former peer", false).await.unwrap();
-        self.objects.deregister(BUCKET, "a former peer").await.unwrap();
+        self.objects.buckets.set_bucket_document(BUCKET, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
+        self.objects.feed.register(BUCKET, "a former peer", false).await.unwrap();
+        self.objects.feed.deregister(BUCKET, "a former peer").await.unwrap();
     }
 
     /// A day passes: bytes move to the tier, come back from it and are deleted there. That may be cut off anywhere.
@@ -410,8 +411,8 @@ impl World {
         let (key, patience) = (KEYS[self.dice.roll(KEYS.len())], Duration::from_micros(200 << self.dice.roll(14)));
         let keeper = TierKeeper::new(self.objects.clone());
         let restore = async {
-            if let Ok(Some(cold)) = self.objects.open(BUCKET, key, None).await.map(|opened| opened.cold) {
-                drop(self.objects.restore(&cold, 1).await);
+            if let Ok(Some(cold)) = self.objects.reader.open(BUCKET, key, None).await.map(|opened| opened.cold) {
+                drop(self.objects.tiers.restore(&cold, 1).await);
             }
             keeper.restore().await
         };
@@ -422,9 +423,9 @@ impl World {
     /// A peer that missed the deletes sends those versions again.
     async fn check_stale_peer(&self) {
         for (key, id) in &self.known.purged {
-            let tombstone = self.objects.stat(BUCKET, key, *id).await.unwrap().expect("a tombstone");
+            let tombstone = self.objects.reader.stat(BUCKET, key, *id).await.unwrap().expect("a tombstone");
             let stale = Version { birth: tombstone.birth, ..Version::blank(key, *id) };
-            assert_eq!(self.objects.apply(BUCKET, stale, None, None).await.unwrap(), Applied::Superseded);
+            assert_eq!(self.objects.replicas.apply(BUCKET, stale, None, None).await.unwrap(), Applied::Superseded);
         }
     }
 
@@ -467,7 +468,7 @@ impl World {
     /// Whether some drive still holds something of a version that was permanently deleted.
     async fn remembers_deleted(&self) -> bool {
         for (key, id) in &self.known.purged {
-            let bucket = self.objects.bucket(BUCKET).await.expect("a read quorum").id;
+            let bucket = self.objects.buckets.bucket_to_read(BUCKET).await.expect("a read quorum").id;
             for slot in &self.slots {
                 if slot.read_key(bucket, key).await.expect("all drives are whole").versions().contains(id) {
                     return true;
@@ -491,7 +492,7 @@ impl World {
             assert!(self.read(key, Some(*id)).await == Ok(None), "a deleted version of {key} {when}");
         }
         let query = ListQuery { versions: true, limit: 1_000, ..ListQuery::default() };
-        let listed = self.objects.list(BUCKET, query).await.expect("a read quorum").entries;
+        let listed = self.objects.reader.list(BUCKET, query).await.expect("a read quorum").entries;
         let listed: BTreeSet<_> = listed.into_iter().map(|entry| (entry.version.key, entry.version.id)).collect();
         let is_listed = |key: &str, id| listed.contains(&(key.to_owned(), id));
         assert!(self.known.versions.keys().all(|(key, id)| is_listed(key, *id)), "lists lack a version {when}");

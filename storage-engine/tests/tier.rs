@@ -33,7 +33,7 @@ pub struct MemoryTier {
 impl MemoryTier {
     /// Becomes the tier COLD of this store.
     pub fn serve(self: &Arc<Self>, objects: &Objects) {
-        objects.set_tiers([("COLD".to_owned(), self.clone() as Arc<dyn Tier>)].into());
+        objects.tiers.set_tiers([("COLD".to_owned(), self.clone() as Arc<dyn Tier>)].into());
     }
 
     pub fn count(&self) -> usize {

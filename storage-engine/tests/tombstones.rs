@@ -48,16 +48,17 @@ async fn what_a_tombstone_takes() {
     let root = tempfile::tempdir().unwrap();
     let dirs: Vec<PathBuf> = (0..DRIVES).map(|n| root.path().join(n.to_string())).collect();
     let (objects, healer) = open(&dirs).await;
-    objects.create_bucket("box", Versioning::Enabled).await.unwrap();
+    objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
     say("nothing", &dirs);
     // A bucket that was replicated packs its tombstones.
-    objects.register("box", "a peer", false).await.unwrap();
-    objects.deregister("box", "a peer").await.unwrap();
+    objects.feed.register("box", "a peer", false).await.unwrap();
+    objects.feed.deregister("box", "a peer").await.unwrap();
     let put = |n: usize| {
         let objects = objects.clone();
         async move {
             let body = futures::stream::iter([Ok(format!("{n:064}").into())]).boxed();
             objects
+                .operations
                 .put("box", &format!("2026/11/22/object-{n:08}"), NewObject::default(), body)
                 .await
                 .unwrap()
@@ -71,7 +72,7 @@ async fn what_a_tombstone_takes() {
         let objects = objects.clone();
         async move {
             let key = format!("2026/11/22/object-{n:08}");
-            objects.delete("box", &key, Some(id), Conditions::default(), false).await.unwrap();
+            objects.operations.delete("box", &key, Some(id), Conditions::default(), false).await.unwrap();
         }
     };
     futures::stream::iter(ids.into_iter().enumerate()).map(purge).buffer_unordered(AT_ONCE).collect::<Vec<()>>().await;
@@ -87,7 +88,7 @@ async fn what_a_tombstone_takes() {
     println!("forgotten within {:.1} s", begun.elapsed().as_secs_f64());
     collector.collect().await.unwrap();
     say("forgotten", &dirs);
-    let packs = objects.drives()[0].count(BucketId::SYSTEM);
+    let packs = objects.sets.drives()[0].count(BucketId::SYSTEM);
     println!(
         "{} packs; {} bytes of them for each tombstone, before parity",
         packs.versions,

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::interface::{
-    DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource, StoreDrive,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource,
 };
 use storage_drive::memory::MemoryDrive;
 use storage_drive::slot::{JoinPlan, SlotState};
 use storage_drive::{
-    Count, DriveSlot, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError, to_drive,
+    Count, DriveSlot, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions, OpenError,
 };
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
@@ -222,7 +222,7 @@ impl DriveMirror for Remote {
     }
 }
 
-impl StoreDrive for Remote {
+impl Drive for Remote {
     fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
         None
     }
@@ -233,7 +233,7 @@ impl StoreDrive for Remote {
 pub struct Location(pub Arc<Remote>);
 
 impl SlotSource for Location {
-    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn open(&self) -> Result<Arc<dyn Drive>, OpenError> {
         Ok(self.0.clone())
     }
     fn holds(&self, incarnation: Option<Uuid>) -> bool {
@@ -242,7 +242,7 @@ impl SlotSource for Location {
     fn check_vacancy(&self) -> Result<(), OpenError> {
         panic!("an unreachable drive must not be replaced")
     }
-    fn make(&self, _: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn make(&self, _: JoinPlan) -> Result<Arc<dyn Drive>, OpenError> {
         panic!("an unreachable drive must not be replaced")
     }
     fn clean(&self) {}
@@ -252,7 +252,7 @@ impl SlotSource for Location {
 /// Starts a 2+2 store, which writes with three drives and reads with two.
 async fn serve() -> (Vec<Arc<Remote>>, Store, Objects) {
     let remotes: Vec<_> = (0..4).map(Remote::new).collect();
-    let drives = remotes.iter().map(|remote| to_drive(remote.clone())).collect();
+    let drives = remotes.iter().map(|remote| remote.clone() as Arc<dyn Drive>).collect();
     let dir = tempfile::tempdir().unwrap();
     let users = BTreeMap::from([(ACCESS_KEY.to_owned(), SECRET_KEY.to_owned())]);
     let node = StoreNode::over(drives, 2, &settings(&dir), users, Arc::new(SystemClock), Origin::new("here"));
@@ -261,7 +261,7 @@ async fn serve() -> (Vec<Arc<Remote>>, Store, Objects) {
     store.call(Call::new("PUT", "/box")).await.expect(200);
     store.put("/box/small", b"small").await;
     store.put("/box/large", &vec![7; LARGE_BYTES]).await;
-    objects.settle().await;
+    objects.sets.settle().await;
     (remotes, store, objects)
 }
 
@@ -304,7 +304,7 @@ async fn a_store_serves_with_one_unreachable_drive_and_answers_503_with_too_many
 async fn unreachable_shards_are_unavailable_and_not_lost() {
     let (remotes, store, objects) = serve().await;
     remotes[..3].iter().for_each(|remote| remote.set_network(Network::LosesShardReads));
-    let opened = objects.open("box", "large", None).await.unwrap();
+    let opened = objects.reader.open("box", "large", None).await.unwrap();
     let error = opened.read(0..LARGE_BYTES as u64).next().await.unwrap().unwrap_err();
     assert!(matches!(error.downcast::<Error>(), Ok(Error::Unavailable(_))));
     remotes[0].set_network(Network::Up);
@@ -320,16 +320,16 @@ async fn a_drive_without_maintenance_is_healed_when_it_is_reachable_again() {
     };
     let slots: Vec<_> = remotes.iter().map(slot_of).collect();
     assert!(slots[0].maintenance().is_none());
-    let drives = slots.iter().map(|slot| to_drive(slot.clone())).collect();
+    let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
     let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
     let healer = Healer::new(objects.clone(), slots.clone(), 0);
-    objects.create_bucket("box", Versioning::Enabled).await.unwrap();
+    objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap();
     Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.unwrap();
 
     remotes[0].set_network(Network::LosesRequests);
     let body = futures::stream::once(async { Ok(Bytes::from(vec![7; LARGE_BYTES])) }).boxed();
-    objects.put("box", "missed", NewObject::default(), body).await.unwrap();
-    let bucket = objects.bucket("box").await.unwrap().id;
+    objects.operations.put("box", "missed", NewObject::default(), body).await.unwrap();
+    let bucket = objects.buckets.bucket_to_read("box").await.unwrap().id;
     let blob = remotes[1].read_key(bucket, "missed").await.unwrap().records[0].blobs[0].id;
     healer.look_at(&slots[0]).await;
     assert!(matches!(slots[0].state(), SlotState::Nobody { .. }), "it has not confirmed the epoch");

@@ -125,7 +125,7 @@ async fn settings_follow_minio_and_an_unreadable_one_is_an_error() {
 
     let settings = read(&old, "full").await.unwrap();
     let findings = check(&settings, &*local.provisioner).await.unwrap();
-    assert!(local.objects.buckets().await.unwrap().is_empty());
+    assert!(local.objects.buckets.list().await.unwrap().is_empty());
     assert_eq!(apply(&settings, &*local.provisioner).await.unwrap(), findings);
     assert_findings(
         &findings,
@@ -151,19 +151,19 @@ async fn settings_follow_minio_and_an_unreadable_one_is_an_error() {
         ],
     )
     .await;
-    assert_eq!(local.objects.bucket("full").await.unwrap().quota.bytes, Some(1_000_000));
-    let written = local.objects.bucket_documents("full").await.unwrap();
+    assert_eq!(local.objects.buckets.bucket_to_read("full").await.unwrap().quota.bytes, Some(1_000_000));
+    let written = local.objects.buckets.bucket_documents("full").await.unwrap();
     copy("full").await.unwrap();
-    assert_eq!(local.objects.bucket_documents("full").await.unwrap(), written, "a repeat writes nothing");
+    assert_eq!(local.objects.buckets.bucket_documents("full").await.unwrap(), written, "a repeat writes nothing");
 
     ok(&new, "PUT /locked", "").await;
     copy("locked").await.unwrap();
     assert_responses(&new, "locked", &[("object-lock", "<Years>2<")]).await;
-    local.objects.create_bucket("plain", Versioning::Enabled).await.unwrap();
+    local.objects.buckets.create_bucket("plain", Versioning::Enabled).await.unwrap();
     assert!(copy("plain").await.unwrap_err().message.contains("versioning"));
     let keyless = Local::start(|settings| settings.encryption_keys_file = None).await;
     assert!(apply(&settings, &keyless.remote).await.unwrap_err().message.contains("encryption"));
-    assert!(keyless.objects.buckets().await.unwrap().is_empty());
+    assert!(keyless.objects.buckets.list().await.unwrap().is_empty());
 
     for query in ["versioning", "object-lock", "policy", "lifecycle", "tagging", "encryption", "notification", "bucket"]
     {
@@ -187,10 +187,10 @@ async fn settings_follow_minio_and_an_unreadable_one_is_an_error() {
     ok(&old, "PUT /full?versioning=", "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>")
         .await;
     assert_eq!(copy("full").await.unwrap(), []);
-    let bucket = local.objects.bucket("full").await.unwrap();
+    let bucket = local.objects.buckets.bucket_to_read("full").await.unwrap();
     assert_eq!((bucket.versioning, bucket.quota.bytes, bucket.encryption), (Versioning::Suspended, None, None));
     for kind in DocumentKind::ALL {
-        assert_eq!(local.objects.bucket_document("full", kind).await.unwrap(), None, "{kind:?}");
+        assert_eq!(local.objects.buckets.bucket_document("full", kind).await.unwrap(), None, "{kind:?}");
     }
 }
 

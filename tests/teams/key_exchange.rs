@@ -8,9 +8,7 @@ use storage_drive::Drive;
 use storage_drive::memory::MemoryDrive;
 use storage_model::version::Origin;
 use storage_node::StoreNode;
-use storage_s3::provision::answer_teams;
 use storage_services::account::grants::{Applied, Class, Desired, Level, Login, Refusal, Request, Response, Wanted};
-use storage_services::account::sharing::share_accounts;
 use storage_services::account::{AccountRequest, GivenKey, NewKey, Secret, sharing};
 use storage_services::config::Settings;
 use tokio::time::Instant;
@@ -75,12 +73,12 @@ impl Store {
         };
         let claims = namespaces.iter().flat_map(|it| [claim(it, "shared"), claim(it, "local")]).collect();
         let request = team_buckets::Request::Apply { claims, kept: Default::default(), private: Default::default() };
-        let response = answer_teams(&self.node.provisioner(), request).await.unwrap();
+        let response = self.node.provisioner().team_buckets(request).await.unwrap();
         assert!(response.outcomes.iter().all(Result::is_ok), "{response:?}");
     }
 
     async fn ask(&self, request: Request) -> Response {
-        let response = share_accounts(&self.node.accounts(), sharing::Request::Grants(request)).await.unwrap();
+        let response = self.node.accounts().share(sharing::Request::Grants(request)).await.unwrap();
         let sharing::Response::Grants(response) = response else { panic!("{response:?}") };
         response
     }

@@ -104,7 +104,7 @@ pub async fn relayed(call: &AdminCall, method: Method, path_and_query: &str, bod
 
 /// Returns the error for a store without a replicator. On several nodes, the cause is usually a node that is down.
 fn why_no_replicator(call: &AdminCall) -> ApiError {
-    match call.objects.cluster_report() {
+    match call.objects.cluster.cluster_report() {
         Some(cluster) => ApiError::new(ErrorCode::ReplicatorUnavailable, isthmus_report::health::why_paused(&cluster)),
         None => RelayError::NoReplicator.into(),
     }

@@ -35,7 +35,7 @@ impl Client for BundledStore {
 #[isthmus_macros::outline]
 impl Store for BundledStore {
     async fn read_version(&self, bucket: &str, key: &str, id: VersionId) -> Result<Body, Error> {
-        Ok(self.0.version_bytes(bucket, key, id).await?.1)
+        Ok(self.0.reader.version_bytes(bucket, key, id).await?.1)
     }
     async fn apply_version(
         &self,
@@ -44,35 +44,35 @@ impl Store for BundledStore {
         body: Option<Body>,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
-        self.0.apply(bucket, version, body, traceparent).await
+        self.0.replicas.apply(bucket, version, body, traceparent).await
     }
     async fn versions_of(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
-        self.0.versions(bucket, key).await
+        self.0.reader.versions(bucket, key).await
     }
     async fn keep_versions(&self, bucket: &str, object_lock: bool) -> Result<(), Error> {
         let made = match object_lock {
-            true => self.0.create_locked_bucket(bucket).await,
-            false => self.0.create_bucket(bucket, Versioning::Enabled).await,
+            true => self.0.buckets.create_locked_bucket(bucket).await,
+            false => self.0.buckets.create_bucket(bucket, Versioning::Enabled).await,
         };
         match made {
-            Err(Error::BucketExists) => self.0.set_versioning(bucket, Versioning::Enabled).await,
+            Err(Error::BucketExists) => self.0.bucket_admin.set_versioning(bucket, Versioning::Enabled).await,
             made => made.map(drop),
         }
     }
     fn audit(&self, entry: AuditEntry) {
-        self.0.audit(&entry);
+        self.0.audit.write_entry(&entry);
     }
     async fn coordinate(&self, request: Request, body: Option<Body>) -> Result<(Reply, Option<Body>), Error> {
-        self.0.coordinate(request, body).await
+        self.0.coordinator.coordinate(request, body).await
     }
     async fn repair_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
-        self.0.restore_data(bucket, key, id, body).await
+        self.0.replicas.repair_data(bucket, key, id, body).await
     }
     async fn restore_version(&self, restore: Restore, body: Option<Body>) -> Result<Restored, Error> {
-        self.0.0.copies.restore_version(restore, body).await
+        self.0.copies.restore_version(restore, body).await
     }
     async fn stage_replica(&self, stage: publication::Stage, body: Option<Body>) -> Result<Applied, Error> {
-        self.0.0.publisher.stage(stage, body).await
+        self.0.publisher.stage(stage, body).await
     }
     fn client(&self) -> Option<&dyn Client> {
         Some(self)
@@ -107,7 +107,7 @@ impl Store for BundledStore {
 #[isthmus_macros::outline]
 impl Pieces for BundledStore {
     async fn read_range(&self, bucket: &str, key: &str, id: VersionId, range: Range<u64>) -> Result<Body, Error> {
-        self.0.version_range(bucket, key, id, range).await
+        self.0.reader.version_range(bucket, key, id, range).await
     }
     async fn put_piece(
         &self,
@@ -118,10 +118,10 @@ impl Pieces for BundledStore {
         crc64nvme: u64,
         body: Body,
     ) -> Result<(), Error> {
-        self.0.put_piece(bucket, id, layout, number, crc64nvme, body).await
+        self.0.replicas.put_piece(bucket, id, layout, number, crc64nvme, body).await
     }
     async fn held_pieces(&self, bucket: &str, id: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
-        self.0.pieces(bucket, id, layout).await
+        self.0.replicas.pieces(bucket, id, layout).await
     }
     async fn apply_pieces(
         &self,
@@ -130,9 +130,9 @@ impl Pieces for BundledStore {
         layout: PieceLayout,
         traceparent: Option<String>,
     ) -> Result<Applied, Error> {
-        self.0.apply_pieces(bucket, version, layout, traceparent).await
+        self.0.replicas.apply_pieces(bucket, version, layout, traceparent).await
     }
     async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
-        self.0.forget_pieces(bucket, before_millis).await
+        self.0.replicas.forget_pieces(bucket, before_millis).await
     }
 }

@@ -25,7 +25,7 @@ pub fn drives() -> Vec<Arc<dyn Drive>> {
 /// Creates a storage engine that contains the test bucket.
 pub async fn objects(origin: &str) -> Objects {
     let objects = Objects::new(drives(), 2, Arc::new(SystemClock), Origin::new(origin));
-    objects.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+    objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
     objects
 }
 

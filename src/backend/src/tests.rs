@@ -47,12 +47,12 @@ async fn copy(to: &dyn Store, from: &dyn Store, version: &Version) -> Result<App
 async fn peer() -> BundledStore {
     let objects = objects("elsewhere").await;
     for (key, bytes) in [("empty", 0), ("small", 10), ("../odd\u{1}key", 70_000), ("large", 3 << 20), ("small", 11)] {
-        objects.put(BUCKET, key, NewObject::default(), body(&vec![7; bytes])).await.unwrap();
+        objects.operations.put(BUCKET, key, NewObject::default(), body(&vec![7; bytes])).await.unwrap();
     }
-    objects.set_tags(BUCKET, "large", None, BTreeMap::from([("a".into(), "b".into())])).await.unwrap();
-    objects.delete(BUCKET, "empty", None, Conditions::default(), false).await.unwrap();
-    let gone = objects.put(BUCKET, "gone", NewObject::default(), body(b"gone")).await.unwrap();
-    objects.delete(BUCKET, "gone", Some(gone.version.id), Conditions::default(), false).await.unwrap();
+    objects.operations.set_tags(BUCKET, "large", None, BTreeMap::from([("a".into(), "b".into())]), None).await.unwrap();
+    objects.operations.delete(BUCKET, "empty", None, Conditions::default(), false).await.unwrap();
+    let gone = objects.operations.put(BUCKET, "gone", NewObject::default(), body(b"gone")).await.unwrap();
+    objects.operations.delete(BUCKET, "gone", Some(gone.version.id), Conditions::default(), false).await.unwrap();
     BundledStore(objects)
 }
 
@@ -151,13 +151,17 @@ async fn a_change_ends_the_wait_for_it(store: &Arc<dyn Store>) {
 
 async fn many_at_once_arrive_whole(store: &dyn Store) {
     let peer = BundledStore(objects("busy").await);
-    let puts =
-        (0..100).map(|i| {
-            let (key, objects) = (format!("many/{i:03}"), &peer.0);
-            async move {
-                objects.put(BUCKET, &key, NewObject::default(), body(&vec![i as u8; i * 1000])).await.unwrap().version
-            }
-        });
+    let puts = (0..100).map(|i| {
+        let (key, objects) = (format!("many/{i:03}"), &peer.0);
+        async move {
+            objects
+                .operations
+                .put(BUCKET, &key, NewObject::default(), body(&vec![i as u8; i * 1000]))
+                .await
+                .unwrap()
+                .version
+        }
+    });
     let versions = join_all(puts).await;
     let copied = join_all(versions.iter().map(|v| copy(store, &peer, v))).await;
     assert!(copied.iter().all(|g| matches!(g, Ok(Applied::Applied))), "{copied:?}");

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use storage_model::version::Version;
 use storage_model::wire::Fields;
 use storage_protocol::Body;
-use storage_protocol::coordination::{Outcome, Terms};
+use storage_protocol::coordination::{Outcome, WritePreconditions};
 
 /// Returns whether frames of a link may be sent right now.
 pub type MaySend = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -152,7 +152,7 @@ pub trait Receiver: Send + Sync + 'static {
         Answer::Refused("this site does not support content comparisons".into())
     }
     /// Decides a conditional write that a peer forwards. The default implementation refuses.
-    async fn decide(&self, _incoming: Incoming, _terms: Terms) -> Ack {
+    async fn decide(&self, _incoming: Incoming, _terms: WritePreconditions) -> Ack {
         Ack::Decided(Box::new(Outcome::Failed("the site does not decide conditional writes".into())))
     }
     /// Takes a peer's views on deciding sites, and returns this site's. The default implementation has none.

@@ -79,7 +79,7 @@ async fn attach_services(node: &mut StoreNode, settings: &Settings) -> anyhow::R
     node.accounts().read_urls_by(issuer_keys::reader());
     vault::attach(node, settings).await?;
     tiers::attach(node, settings).await?;
-    node.objects().set_old_connector(std::sync::Arc::new(isthmus_backend::forward::RestConnector));
+    node.objects().migrations.set_old_connector(std::sync::Arc::new(isthmus_backend::forward::RestConnector));
     audit_webhook::attach(node, settings.audit_webhook.as_ref()).await?;
     event_receivers::attach(node, settings).await
 }
@@ -116,6 +116,6 @@ fn write_ports(file: Option<&Path>, addresses: &serde_json::Value) -> anyhow::Re
 async fn apply_file(node: &StoreNode, file: &std::path::Path, minio_compatibility: Option<bool>) {
     node.limit_rates(isthmus_config::rate_limits_in(file)).await;
     if let Some(is_on) = minio_compatibility {
-        node.objects().set_minio_compatibility(is_on);
+        node.objects().migrations.set_minio_compatibility(is_on);
     }
 }

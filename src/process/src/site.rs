@@ -101,7 +101,7 @@ async fn serve(
     let mut metrics = Metrics::of(&site);
     collect_store(&mut metrics, isthmus_telemetry::store::StoreMetrics::of(&node));
     let (tasks, store_stop) = (TaskTracker::new(), CancellationToken::new());
-    let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().end());
+    let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().feed.end());
     let replication = replication.with_accounts(node.accounts()).with_provisioning(node.provisioner());
     let replication = replication.taking_commands(Arc::new(node.relay())).after_loss(loss);
     let bundled = Arc::new(BundledStore(node.objects()));

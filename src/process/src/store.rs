@@ -87,7 +87,7 @@ async fn serve(file: &Path, mut settings: config::Store, new_store: bool, option
 
     let objects = node.objects();
     tokio::spawn(objects.workers().scope(report_crash()));
-    let readiness = Box::new(move || match objects.completeness() {
+    let readiness = Box::new(move || match objects.completeness.current() {
         Some(Completeness::Unchecked) => Err(NotReady::Unchecked),
         _ => Ok(()),
     });

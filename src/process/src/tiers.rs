@@ -18,7 +18,7 @@ pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()>
     for tier in &settings.tiers {
         tiers.insert(tier.class.clone(), connect(tier).await.with_context(|| format!("store.tiers: {}", tier.class))?);
     }
-    node.objects().set_tiers(tiers);
+    node.objects().tiers.set_tiers(tiers);
     Ok(())
 }
 

@@ -182,7 +182,7 @@ fn add_nodes(all: &mut Samples, cluster: &ClusterHandle) {
 
 /// Adds the gauges of the drives, and returns the label and status of each.
 fn add_drives(all: &mut Samples, objects: &Objects) -> Vec<(String, DriveStatus)> {
-    let pools = objects.pools();
+    let pools = objects.pools.statuses();
     let sets = pools.iter().filter(|pool| pool.state.holds_data()).flat_map(|pool| &pool.sets);
     let mut drives = Vec::new();
     for (number, drive) in sets.flat_map(|set| (set.first_drive..).zip(&set.drives)) {

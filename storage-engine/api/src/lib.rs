@@ -1,11 +1,10 @@
 //! The private API, which a replicator uses to call its local store: directly within one process, or over mutual TLS.
 //!
-//! `operations` declares the operations, and is where a new one goes. `message` has the released types of those with tagged
-//! fields, which cannot grow. `framing` puts messages into HTTP bodies, and `serve` is the server. The connection to it is part of
+//! `operations` declares the operations, and is where a new one goes. `message` has the types of those that are sent
+//! as tagged fields. `framing` puts messages into HTTP bodies, and `serve` is the server. The connection to it is part of
 //! the replicator.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod compat;
 pub mod framing;
 pub mod message;
 pub mod operations;

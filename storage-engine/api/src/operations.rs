@@ -44,15 +44,14 @@ use storage_object::migration::{
 };
 use storage_object::passes::{self, PassStatus};
 use storage_object::{
-    Applied, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, ObjectServices,
-    Objects, Stretch, publication, recovery_window, site_roles,
+    Applied, BucketDocument, Completeness, ConsumerUsage, Error, LifecycleAnswer, LifecycleQuestion, Objects, Stretch,
+    publication, recovery_window, site_roles,
 };
+use storage_s3::provision::Provisioner;
 use storage_s3::provision::endpoint::{self, EndpointSettings};
 use storage_s3::provision::settings::{ProvisionAnswer, ProvisionRequest};
-use storage_s3::provision::{Provisioner, answer_sharing, answer_teams};
 use storage_s3::remote_upload;
 use storage_s3::serving::{self, Serving, Verdict};
-use storage_services::account::sharing::share_accounts;
 use storage_services::account::{AccountAnswer, AccountRequest, Accounts, sharing};
 use tagged::{Argument, Reply};
 
@@ -83,7 +82,7 @@ operations! {
         fn changes(bucket: &str, cursor: Option<&Cursor>, limit: usize) -> FeedBatch {
             wire: tagged(Changes),
             send: Repeated(CHANGES_CONNECT_TIMEOUT),
-            run: objects.changes(bucket, cursor, limit).await,
+            run: objects.feed.changes(bucket, cursor, limit).await,
         }
 
         /// Lists the buckets that may have changed since the response with this token, waiting up to `wait` for one. Returns `None`
@@ -92,28 +91,28 @@ operations! {
             wire: json(activity::OPERATION; token: String, wait: u64),
             send: Repeated(BRIEF),
             if_unknown: Ok(None),
-            run: objects.activity(token, wait).await.map(Some),
+            run: objects.feed.activity(token, wait).await.map(Some),
         }
 
         /// Returns the end of a bucket's change feed. Every write acknowledged so far is before it.
         fn head(bucket: &str) -> Cursor {
             wire: tagged(Head),
             send: Within(POSITION_TIMEOUT),
-            run: objects.head(bucket).await,
+            run: objects.feed.head(bucket).await,
         }
 
         /// Measures the backlog: the changes in a bucket's feed that come after `cursor` and match the filter `interest`.
         fn backlog(bucket: &str, cursor: Option<&Cursor>, interest: &Interest) -> Backlog {
             wire: tagged(Backlog),
             send: Within(BRIEF),
-            run: objects.backlog(bucket, cursor, interest).await,
+            run: objects.feed.backlog(bucket, cursor, interest).await,
         }
 
         /// Returns a version's complete record, or `None` if the store has no record of it.
         fn stat(bucket: &str, key: &str, id: VersionId) -> Option<Version> {
             wire: tagged(Stat),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.stat(bucket, key, id).await,
+            run: objects.reader.stat(bucket, key, id).await,
         }
 
         /// Lists the versions of one key that are visible to S3 clients, newest first. Versions created before `since` may be
@@ -121,7 +120,7 @@ operations! {
         fn versions_since(bucket: &str, key: &str, since: Option<Hlc>) -> Vec<Version> {
             wire: tagged(VersionsOf),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.versions_since(bucket, key, since).await,
+            run: objects.reader.versions_since(bucket, key, since).await,
         }
 
         /// Lists up to `limit` versions that are visible to S3 clients, starting after the given one. Keys are in ascending
@@ -129,7 +128,7 @@ operations! {
         fn list_versions(bucket: &str, after: Option<(String, VersionId)>, limit: usize) -> Vec<Version> {
             wire: tagged(VersionsAfter),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.versions_after(bucket, after, limit).await,
+            run: objects.reader.versions_after(bucket, after, limit).await,
         }
 
         /// Returns all records, including tombstones, of about `limit` keys that have `prefix` and come after `after`, in
@@ -137,7 +136,7 @@ operations! {
         fn stretch(bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Stretch {
             wire: tagged(Stretch),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.stretch(bucket, prefix, after, limit).await,
+            run: objects.packs.stretch(bucket, prefix, after, limit).await,
         }
 
         /// Registers a change feed consumer. If it was already registered, returns its last committed floor: the position up to
@@ -146,7 +145,7 @@ operations! {
         fn register(bucket: &str, consumer: &str, keeps_versioning: bool) -> Option<Cursor> {
             wire: tagged(Register),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.register(bucket, consumer, keeps_versioning).await,
+            run: objects.feed.register(bucket, consumer, keeps_versioning).await,
         }
 
         /// Commits a change feed consumer's read position (`cursor`) and the position up to which all changes are durable at its
@@ -154,7 +153,7 @@ operations! {
         fn commit(bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> () {
             wire: tagged(Commit),
             send: Within(POSITION_TIMEOUT),
-            run: objects.commit(bucket, consumer, cursor, floor).await,
+            run: objects.feed.commit(bucket, consumer, cursor, floor).await,
         }
 
         /// Reports a change feed consumer's replication progress and commits `place` in the same write. `place` holds the
@@ -163,35 +162,35 @@ operations! {
         fn commit_progress(bucket: &str, consumer: &str, place: Option<(Cursor, Cursor)>, progress: Progress) -> () {
             wire: tagged(CommitProgress),
             send: Within(POSITION_TIMEOUT),
-            run: objects.commit_progress(bucket, consumer, place, progress).await,
+            run: objects.feed.commit_progress(bucket, consumer, place, progress).await,
         }
 
         /// Removes a change feed consumer.
         fn deregister(bucket: &str, consumer: &str) -> () {
             wire: tagged(Deregister),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.deregister(bucket, consumer).await,
+            run: objects.feed.deregister(bucket, consumer).await,
         }
 
         /// Lists the change feed consumers of all buckets. The list is empty for a store that does not track them.
         fn consumers() -> Vec<ConsumerUsage> {
             wire: tagged(Consumers),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.consumers().await,
+            run: objects.feed.consumer_usage().await,
         }
 
         /// Replaces the replication destinations of all buckets, which the store reports to S3 clients.
         fn set_destinations(destinations: Destinations) -> () {
             wire: tagged(SetDestinations),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.set_destinations(destinations).await,
+            run: objects.coordinator.set_destinations(destinations).await,
         }
 
         /// Reports which versions a bucket's lifecycle rules apply to, and the progress of those rules.
         fn lifecycle(question: &LifecycleQuestion) -> LifecycleAnswer {
             wire: tagged(Lifecycle),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.lifecycle(question).await,
+            run: objects.lifecycles.lifecycle(question).await,
         }
 
         /// Merges a bucket configuration written at another site, and returns whether it took effect. Only isthmus stores
@@ -199,7 +198,7 @@ operations! {
         fn join_document(bucket: &str, document: BucketDocument) -> bool {
             wire: tagged(JoinDocument),
             send: Repeated(CONNECT_TIMEOUT),
-            run: objects.join_bucket_document(bucket, document).await,
+            run: objects.buckets.join_bucket_document(bucket, document).await,
         }
 
         /// Returns the store's health, or `None` if the store does not report it.
@@ -253,7 +252,7 @@ operations! {
             wire: tagged(Migration),
             send: Once, // A repeated change would conflict with the first one.
             if_unknown: Err(Error::Invalid("the store's release does not support migrations; upgrade it".into())),
-            run: objects.migration(bucket, request).await,
+            run: objects.migrations.migration(bucket, request).await,
         }
 
         /// Lists the migration states of all buckets.
@@ -261,7 +260,7 @@ operations! {
             wire: tagged(Migrations),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(Vec::new()),
-            run: objects.migrations().await,
+            run: objects.migrations.list().await,
         }
 
         /// Returns where the drives are.
@@ -269,7 +268,7 @@ operations! {
             wire: json(locations::OPERATION),
             send: Repeated(BRIEF),
             if_unknown: Ok(None),
-            run: Ok(Some(objects.locations())),
+            run: Ok(Some(objects.cluster.locations())),
         }
 
         /// Lists when the store's background passes last finished. The list is empty if the store does not report them.
@@ -277,7 +276,7 @@ operations! {
             wire: json(passes::OPERATION),
             send: Repeated(BRIEF),
             if_unknown: Ok(Vec::new()),
-            run: Ok(objects.system().passes.list()),
+            run: Ok(objects.system.passes.list()),
         }
 
         /// Returns the state of the health URLs for load balancers, after applying `verdict`.
@@ -293,7 +292,7 @@ operations! {
             wire: json(FORWARDING_OPERATION),
             send: Repeated(BRIEF),
             if_unknown: Ok(None),
-            run: objects.forwarding(request).await.map(Some),
+            run: objects.migrations.forwarding(request).await.map(Some),
         }
 
         /// Reads or changes the store's copy of suspensions and engaged brakes.
@@ -301,7 +300,7 @@ operations! {
             wire: json(holds::OPERATION),
             send: Repeated(BRIEF),
             if_unknown: Ok(None),
-            run: objects.holds(request).await.map(Some),
+            run: Box::pin(storage_object::holds::execute(&objects.system, request)).await.map(Some),
         }
 
         /// Executes a request about the data in the recovery window.
@@ -317,7 +316,7 @@ operations! {
             wire: json(site_roles::OPERATION),
             send: Repeated(BRIEF),
             if_unknown: Ok(None),
-            run: Box::pin(objects.failover_roles().execute(request)).await.map(Some),
+            run: Box::pin(objects.coordinator.site_roles.execute(request)).await.map(Some),
         }
 
         /// Changes what only this site knows about its failover groups.
@@ -325,7 +324,7 @@ operations! {
             wire: json(site_roles::AMEND_OPERATION),
             send: Repeated(BRIEF),
             if_unknown: Ok(None),
-            run: objects.failover_roles().amend(amendment).await.map(Some),
+            run: objects.coordinator.site_roles.amend(amendment).await.map(Some),
         }
 
         /// Stores a replica, or one of its chunks, from the local versions that it refers to.
@@ -333,7 +332,7 @@ operations! {
             wire: json(copies::REPLICA_OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(Applied::NeedsBody),
-            run: objects.copies().copy_replica(copy).await,
+            run: objects.copies.copy_replica(copy).await,
         }
 
         /// Waits briefly for the publication of staged replicas.
@@ -341,7 +340,7 @@ operations! {
             wire: json(publication::POLL_OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(None),
-            run: objects.publisher().poll(poll).await.map(Some),
+            run: objects.publisher.poll(poll).await.map(Some),
         }
     }
 }
@@ -363,7 +362,7 @@ operations! {
             wire: json(endpoint::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(None),
-            run: storage_s3::provision::endpoint::endpoint_settings(provisioner).await.map(Some),
+            run: provisioner.endpoint().await.map(Some),
         }
 
         /// Executes a request about the buckets of teams.
@@ -371,7 +370,7 @@ operations! {
             wire: json(team_buckets::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(None),
-            run: answer_teams(provisioner, request).await.map(Some),
+            run: provisioner.team_buckets(request).await.map(Some),
         }
 
         /// Executes a request about the buckets that are shared with peers.
@@ -379,7 +378,7 @@ operations! {
             wire: json(shared_buckets::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(None),
-            run: answer_sharing(provisioner, request).await.map(Some),
+            run: provisioner.share_buckets(request).await.map(Some),
         }
 
         /// Executes another site's call on a multipart upload.
@@ -387,7 +386,7 @@ operations! {
             wire: json(remote_upload::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(None),
-            run: Ok(Some(storage_s3::remote_upload::serve_upload(provisioner, request).await)),
+            run: Ok(Some(provisioner.serve_upload(request).await)),
         }
     }
 }
@@ -408,7 +407,7 @@ operations! {
             wire: json(sharing::OPERATION),
             send: Repeated(CONNECT_TIMEOUT),
             if_unknown: Ok(None),
-            run: share_accounts(accounts, request).await.map(Some),
+            run: accounts.share(request).await.map(Some),
         }
     }
 }

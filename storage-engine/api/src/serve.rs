@@ -33,7 +33,7 @@ use storage_core::listen::{
 };
 use storage_core::metrics::Metrics;
 use storage_core::worker::{Worker, Workers};
-use storage_object::{Body, Error, ObjectServices, Objects, coordination};
+use storage_object::{Body, Error, Objects, coordination};
 use storage_s3::admin::relay::{REPLY_BYTES_MAX, Relay, Reply};
 use storage_s3::provision::Provisioner;
 use storage_services::account::Accounts;
@@ -108,7 +108,7 @@ impl ApiServer {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let remote_reads = RemoteReads::default();
-        objects.set_neighbour(Arc::new(remote_reads.clone()));
+        objects.reader.set_neighbour(Arc::new(remote_reads.clone()));
         ApiServer {
             objects,
             remote_reads,
@@ -174,8 +174,7 @@ impl ApiServer {
         let accept = async {
             while let Some(Accepted { stream, client, slot }) = acceptor.accept(&stop).await {
                 let Some(slot) = slot else { continue };
-                let connection =
-                    serve_connection(self.clone(), Box::new(stream), client, slot.activity(), stop.clone());
+                let connection = self.clone().serve(Box::new(stream), client, slot.activity(), stop.clone());
                 let metrics = self.metrics.clone();
                 acceptor.spawn(async move {
                     if slot.run(connection).await.is_none() {
@@ -255,33 +254,33 @@ impl ApiServer {
                 ApiAnswer::Health(StoreHealth { certificates: self.certificates(), ..objects.health().await })
             }
             ApiCall::Completeness { result } => {
-                Box::pin(objects.completeness_state().load_completeness()).await?;
+                Box::pin(objects.completeness.load_completeness()).await?;
                 if let Some((state, checked_end)) = result {
-                    Box::pin(objects.completeness_state().set_completeness(state, &checked_end)).await?;
+                    Box::pin(objects.completeness.set_completeness(state, &checked_end)).await?;
                 }
-                ApiAnswer::Completeness(objects.completeness().map(|state| (state, objects.end())))
+                ApiAnswer::Completeness(objects.completeness.current().map(|state| (state, objects.feed.end())))
             }
             ApiCall::Workers => ApiAnswer::Workers(
                 self.node_workers.iter().chain([objects.workers()]).flat_map(Workers::list).collect(),
             ),
             ApiCall::RestoreData { bucket, key, id } => {
-                Box::pin(objects.restore_data(&bucket, &key, id, body.rest())).await?;
+                Box::pin(objects.replicas.repair_data(&bucket, &key, id, body.rest())).await?;
                 ApiAnswer::Done
             }
             ApiCall::ReadVersion { bucket, key, id, knows_encryption } => {
-                objects.check_reader(&bucket, &key, id, knows_encryption).await?;
-                let (size_bytes, bytes) = objects.version_bytes(&bucket, &key, id).await?;
+                objects.reader.check_reader(&bucket, &key, id, knows_encryption).await?;
+                let (size_bytes, bytes) = objects.reader.version_bytes(&bucket, &key, id).await?;
                 return Ok((ApiAnswer::Bytes { size_bytes }, Payload::Bytes(bytes)));
             }
             ApiCall::ReadRange { bucket, key, id, range, knows_encryption } => {
-                objects.check_reader(&bucket, &key, id, knows_encryption).await?;
+                objects.reader.check_reader(&bucket, &key, id, knows_encryption).await?;
                 let size_bytes = range.end - range.start;
-                let bytes = objects.version_range(&bucket, &key, id, range).await?;
+                let bytes = objects.reader.version_range(&bucket, &key, id, range).await?;
                 return Ok((ApiAnswer::Bytes { size_bytes }, Payload::Bytes(bytes)));
             }
             ApiCall::Apply { bucket, version, has_body, traceparent } => {
                 let body = has_body.then(|| body.rest());
-                ApiAnswer::Applied(objects.apply(&bucket, *version, body, traceparent).await?)
+                ApiAnswer::Applied(objects.replicas.apply(&bucket, *version, body, traceparent).await?)
             }
             ApiCall::Scratch { bucket, request } => match objects.drill(&bucket, request).await? {
                 DrillReply::Nothing => ApiAnswer::Done,
@@ -299,7 +298,7 @@ impl ApiServer {
             }
             ApiCall::Coordinate { request } => {
                 let waits = matches!(*request, coordination::Request::NextProposal { .. });
-                let coordinating = Box::pin(objects.coordinate(*request, Some(body.rest())));
+                let coordinating = Box::pin(objects.coordinator.coordinate(*request, Some(body.rest())));
                 let (reply, data) = match waits {
                     true => {
                         leaving.run_until_cancelled(coordinating).await.unwrap_or(Ok((coordination::Reply::Done, None)))
@@ -355,74 +354,76 @@ impl ApiServer {
     async fn ask_piece(&self, bucket: &str, request: PieceRequest, body: Body) -> Result<ApiAnswer, Error> {
         Ok(match request {
             PieceRequest::Put { id, layout, number, crc64nvme } => {
-                self.objects.put_piece(bucket, id, layout, number, crc64nvme, body).await?;
+                self.objects.replicas.put_piece(bucket, id, layout, number, crc64nvme, body).await?;
                 ApiAnswer::Done
             }
-            PieceRequest::Held { id, layout } => ApiAnswer::Held(self.objects.pieces(bucket, id, layout).await?),
+            PieceRequest::Held { id, layout } => {
+                ApiAnswer::Held(self.objects.replicas.pieces(bucket, id, layout).await?)
+            }
             PieceRequest::Apply { version, layout, traceparent } => {
-                ApiAnswer::Applied(self.objects.apply_pieces(bucket, *version, layout, traceparent).await?)
+                ApiAnswer::Applied(self.objects.replicas.apply_pieces(bucket, *version, layout, traceparent).await?)
             }
             PieceRequest::Forget { before_millis } => {
-                ApiAnswer::Forgotten(self.objects.forget_pieces(bucket, before_millis).await?)
+                ApiAnswer::Forgotten(self.objects.replicas.forget_pieces(bucket, before_millis).await?)
             }
         })
     }
-}
 
-/// Creates a server with the identity and clients of `first`, for the object layer of one term.
-pub fn server_for_term(first: &ApiServer, objects: Objects, is_read_only: bool) -> ApiServer {
-    let clients = first.clients.iter().cloned().collect();
-    let server = ApiServer::new(objects, first.identity.clone(), clients, first.metrics.clone(), first.clock.clone());
-    ApiServer { s3: first.s3.clone(), node_workers: Some(first.objects.workers().clone()), is_read_only, ..server }
-}
+    /// Creates a server with this one's identity and clients, for the object layer of one term.
+    pub fn for_term(&self, objects: Objects, is_read_only: bool) -> ApiServer {
+        let clients = self.clients.iter().cloned().collect();
+        let server = ApiServer::new(objects, self.identity.clone(), clients, self.metrics.clone(), self.clock.clone());
+        ApiServer { s3: self.s3.clone(), node_workers: Some(self.objects.workers().clone()), is_read_only, ..server }
+    }
 
-/// Serves one connection until the caller closes it, it is too old, or `stop`.
-pub async fn serve_connection(
-    server: Arc<ApiServer>,
-    tcp: Box<dyn Stream>,
-    from: SocketAddr,
-    activity: Arc<Activity>,
-    stop: CancellationToken,
-) {
-    let from = from.to_string();
-    let proven = tokio::time::timeout(HANDSHAKE_MAX, server.authenticate(tcp)).await;
-    let (line, named) = match proven.unwrap_or_else(|_| Err(("handshake", "the TLS handshake timed out".into()))) {
-        Ok(proven) => proven,
-        Err((reason, detail)) => {
-            server.metrics.caller_refused(reason);
-            tracing::warn!(from, reason, detail, "Refused a connection to the private API.");
-            return;
-        }
-    };
-    // An authenticated connection is never replaced; HTTP/2 pings detect a dead one.
-    activity.clear_stall();
-    tracing::info!(from, client = named.uri, "A replicator connected.");
-    let expires_in = Duration::from_millis(named.not_after_millis.saturating_sub(server.clock.now_millis()));
-    let leaving = stop.child_token();
-    let service = {
-        let leaving = leaving.clone();
-        service_fn(move |request| {
-            let server = server.clone();
-            let leaving = leaving.clone();
-            async move { Ok::<_, Infallible>(server.dispatch(request, leaving).await) }
-        })
-    };
-    let connection = builder().serve_connection(TokioIo::new(line), service);
-    let mut connection = std::pin::pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        _ = tokio::time::timeout(LIFETIME.min(expires_in), stop.cancelled()) => {
-            leaving.cancel();
-            connection.as_mut().graceful_shutdown();
-            match tokio::time::timeout(DRAIN_MAX, connection).await {
-                Ok(ended) => ended,
-                Err(_) => return tracing::warn!(from, "Cancelled a replicator's requests that outlasted the drain timeout."),
+    /// Serves one connection until the caller closes it, it is too old, or `stop`.
+    pub async fn serve(
+        self: Arc<Self>,
+        tcp: Box<dyn Stream>,
+        from: SocketAddr,
+        activity: Arc<Activity>,
+        stop: CancellationToken,
+    ) {
+        let from = from.to_string();
+        let proven = tokio::time::timeout(HANDSHAKE_MAX, self.authenticate(tcp)).await;
+        let (line, named) = match proven.unwrap_or_else(|_| Err(("handshake", "the TLS handshake timed out".into()))) {
+            Ok(proven) => proven,
+            Err((reason, detail)) => {
+                self.metrics.caller_refused(reason);
+                tracing::warn!(from, reason, detail, "Refused a connection to the private API.");
+                return;
             }
+        };
+        // An authenticated connection is never replaced; HTTP/2 pings detect a dead one.
+        activity.clear_stall();
+        tracing::info!(from, client = named.uri, "A replicator connected.");
+        let expires_in = Duration::from_millis(named.not_after_millis.saturating_sub(self.clock.now_millis()));
+        let leaving = stop.child_token();
+        let service = {
+            let leaving = leaving.clone();
+            service_fn(move |request| {
+                let server = self.clone();
+                let leaving = leaving.clone();
+                async move { Ok::<_, Infallible>(server.dispatch(request, leaving).await) }
+            })
+        };
+        let connection = builder().serve_connection(TokioIo::new(line), service);
+        let mut connection = std::pin::pin!(connection);
+        let ended = tokio::select! {
+            ended = connection.as_mut() => ended,
+            _ = tokio::time::timeout(LIFETIME.min(expires_in), stop.cancelled()) => {
+                leaving.cancel();
+                connection.as_mut().graceful_shutdown();
+                match tokio::time::timeout(DRAIN_MAX, connection).await {
+                    Ok(ended) => ended,
+                    Err(_) => return tracing::warn!(from, "Cancelled a replicator's requests that outlasted the drain timeout."),
+                }
+            }
+        };
+        match ended {
+            Ok(()) => tracing::info!(from, "A replicator disconnected."),
+            Err(error) => tracing::info!(from, err = %error, "Connection to a replicator failed."),
         }
-    };
-    match ended {
-        Ok(()) => tracing::info!(from, "A replicator disconnected."),
-        Err(error) => tracing::info!(from, err = %error, "Connection to a replicator failed."),
     }
 }
 

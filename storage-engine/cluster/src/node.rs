@@ -115,7 +115,7 @@ impl ClusterNode {
             recover: Default::default(),
             is_responsive: Default::default(),
         });
-        standby.objects().set_cluster(shared.clone());
+        standby.objects().cluster.set_cluster(shared.clone());
         route::publish_configuration(&shared, &standby);
         let readers =
             Readers { shared, standby: Arc::new(standby), hosts: Default::default(), current: Default::default() };

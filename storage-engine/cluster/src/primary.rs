@@ -18,9 +18,9 @@ use storage_drive::interface::DriveMirror;
 use storage_drive::slot::SlotState;
 use storage_drive::{DriveSlot, Space};
 use storage_node::{Standby, TermStore};
+use storage_object::Completeness;
 use storage_object::cluster::ClusterView;
 use storage_object::pools::{PoolId, PoolState};
-use storage_object::{Completeness, ObjectServices};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -75,7 +75,7 @@ impl Primary {
     }
 
     pub fn primacy(&self) -> Primacy {
-        let is_unchecked = self.store.objects().completeness() == Some(Completeness::Unchecked);
+        let is_unchecked = self.store.objects().completeness.current() == Some(Completeness::Unchecked);
         let in_sync = self.drives.iter().flat_map(ClusterDrives::in_sync).collect();
         let (formatting, drained) = (self.formatting.lock().clone(), self.drained.lock().clone());
         let mut unwritable = BTreeMap::new();
@@ -222,7 +222,7 @@ impl Leader {
         primary.requests.close();
         drop(timeout(DRAIN_MAX, async { tokio::join!(primary.requests.wait(), workers) }).await);
         drop(ended);
-        drop(timeout(SETTLE_MAX, primary.store.objects().settle()).await);
+        drop(timeout(SETTLE_MAX, primary.store.objects().sets.settle()).await);
         match end {
             End::MovedTo(node) => self.transfer(node).await,
             End::Converted => finish_conversion(&primary, map).await?,
@@ -279,8 +279,9 @@ impl Leader {
         let drives = try_join_all(takeovers).await?;
         let pools = pool_terms(sets.iter().map(|set| set.id).zip(&drives));
         let store = self.standby.begin_pools(&pools).await;
-        let stored = store.objects().pools().into_iter().map(|pool| (pool.id, pool.state)).collect::<BTreeMap<_, _>>();
-        let is_loaded = map.abandoned.is_empty() || store.objects().load_pools().await.is_ok();
+        let stored =
+            store.objects().pools.statuses().into_iter().map(|pool| (pool.id, pool.state)).collect::<BTreeMap<_, _>>();
+        let is_loaded = map.abandoned.is_empty() || store.objects().sets.load_pools().await.is_ok();
         let is_pending = |id: &&PoolId| !is_loaded || stored.get(id).is_some_and(|state| state.holds_data());
         if let Some(pool) = map.abandoned.iter().find(is_pending) {
             return Err(TermError::Abandoning(*pool));
@@ -331,7 +332,7 @@ impl Leader {
             if let Some(pool) = self.shared.abandoned_pools().into_iter().find(|pool| !map.abandoned.contains(pool)) {
                 return End::PoolChanges(pool, PoolStage::Removed);
             }
-            let stored = objects.load_pools().await;
+            let stored = objects.sets.load_pools().await;
             *primary.drained.lock() = stored.as_ref().map(drained_among).unwrap_or_default();
             let plan = stored.map(|stored| pools::plan(&self.shared.nodes(), &map.pools, &stored)).unwrap_or_default();
             *primary.formatting.lock() = plan.format;
@@ -356,7 +357,7 @@ impl Leader {
             if !leads || leased_at.elapsed() > LEASE_GAP_MAX || is_fenced || !self.is_fit() {
                 return End::Deposed;
             }
-            if primary.store.objects().has_stale_caches() {
+            if primary.store.objects().sets.has_stale_caches() {
                 return End::StaleCaches;
             }
             let nodes = self.shared.nodes();
@@ -388,7 +389,7 @@ impl Leader {
 
 /// Lets the next primary keep the site's roles in its failover groups, although a member may be unreachable.
 async fn pass_on_confirmation(primary: &Primary) {
-    let saved = timeout(DRAIN_MAX, primary.store.objects().failover_roles().hand_over()).await;
+    let saved = timeout(DRAIN_MAX, primary.store.objects().coordinator.site_roles.hand_over()).await;
     if !matches!(saved, Ok(Ok(()))) {
         tracing::warn!("Cannot pass on the confirmation of the site's role; the next primary will ask the members.");
     }
@@ -409,7 +410,7 @@ async fn finish_conversion(primary: &Primary, map: ClusterMap) -> Result<(), Ter
     primary.drives.iter().for_each(ClusterDrives::close);
     // Give the interrupted writes time to record which drives they have missed.
     sleep(SETTLE_MAX).await;
-    primary.store.objects().settle().await;
+    primary.store.objects().sets.settle().await;
     if primary.has_missed_nothing() && primary.has_lease() {
         primary.consensus.write(serde_json::to_value(ClusterMap { stage: Stage::Running, ..map })?).await?;
         tracing::info!("The conversion is complete. Acknowledged writes now survive the loss of a node.");

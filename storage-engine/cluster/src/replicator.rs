@@ -114,7 +114,7 @@ impl ClusterHandle {
                     reader.store.objects().clone()
                 }
             };
-            Some((objects.health().await, objects.locations()))
+            Some((objects.health().await, objects.cluster.locations()))
         })
     }
 }

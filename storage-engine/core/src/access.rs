@@ -19,12 +19,9 @@ pub use acl::{Acl, ListKind, Ownership, Permission};
 pub use condition::{
     ADMIN_BUCKET, CLAIM, EXISTING_TAG, KNOWN as CONDITION_KEYS, REQUESTED_TAG, is_known as is_condition_key,
 };
-pub use policy::{BUCKET_ARN, Effect, Owner, Policy, USER_ARN, allowed_resources, policy_folders};
+pub use policy::{BUCKET_ARN, Effect, Owner, Policy, USER_ARN};
 pub use team_scope::TeamScope;
-pub use users::{
-    Declared, DeclaredUser, Definition, NamedPolicy, User, Users, bound_policies, canned_actions, canned_policies,
-    needed_claims, resolve_users, set_key, set_policy, set_user,
-};
+pub use users::{Declared, DeclaredUser, Definition, NamedPolicy, User, Users, canned_actions, canned_policies};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -77,7 +74,7 @@ pub fn user_policy_warnings(document: &serde_json::Value) -> Vec<String> {
 
 /// The access settings of the bucket and object that a request addresses: bucket policy, owner and ACLs.
 #[derive(Clone, Copy, Default)]
-pub struct Terms<'a> {
+pub struct AccessSettings<'a> {
     /// The policy of the bucket, if it has one.
     pub policy: Option<&'a Policy>,
     /// The user who created the bucket, if recorded.
@@ -152,7 +149,7 @@ impl fmt::Display for Verdict<'_> {
 }
 
 /// Evaluates policies, ownership and ACLs to allow or deny a request.
-pub fn decide<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> Verdict<'a> {
+pub fn decide<'a>(request: &AccessRequest<'a>, terms: AccessSettings<'a>) -> Verdict<'a> {
     const OF_BUCKET: &str = "the policy of the bucket";
     if let Some(verdict) = request.user.and_then(|user| user.outside_session(request)) {
         return verdict;
@@ -182,7 +179,7 @@ pub fn decide<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> Verdict<'a> 
 }
 
 /// Decides a request that no policy statement covers: owners may use their own buckets and objects, and ACLs can allow others.
-fn decide_by_owner_and_acls<'a>(request: &AccessRequest<'_>, terms: Terms<'_>) -> Verdict<'a> {
+fn decide_by_owner_and_acls<'a>(request: &AccessRequest<'_>, terms: AccessSettings<'_>) -> Verdict<'a> {
     let user = request.user.map(|user| user.name.as_str());
     let is_mine = |owner: Option<&str>| owner.is_some() && owner == user;
     // Ownership never allows CreateBucket or ListBuckets, and bypassing retention always needs an explicit permission.

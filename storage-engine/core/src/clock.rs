@@ -210,23 +210,23 @@ impl HlcClock {
     pub fn now_millis(&self) -> u64 {
         self.clock.now_millis()
     }
-}
 
-/// Makes every reading end in the lowest byte of `term`, so that two primaries never use the same ballot.
-pub fn in_term(clock: HlcClock, term: u64) -> HlcClock {
-    // Only 256 readings fit into a millisecond now, so they pass the ceiling before the wall clock does.
-    let past = if clock.past == Hlc::ZERO { clock.past } else { Hlc::from_millis(clock.past.millis() + 1_000) };
-    HlcClock { term_byte: Some(term as u8), past, ..clock }
-}
+    /// Makes every reading end in the lowest byte of `term`, so that two primaries never use the same ballot.
+    pub fn in_term(self, term: u64) -> HlcClock {
+        // Only 256 readings fit into a millisecond now, so they pass the ceiling before the wall clock does.
+        let past = if self.past == Hlc::ZERO { self.past } else { Hlc::from_millis(self.past.millis() + 1_000) };
+        HlcClock { term_byte: Some(term as u8), past, ..self }
+    }
 
-/// Whether a reading comes from the clock of another primary.
-pub fn is_of_other_term(clock: &HlcClock, reading: Hlc) -> bool {
-    clock.term_byte.is_some_and(|byte| reading.bits() as u8 != byte)
-}
+    /// Whether a reading comes from the clock of another primary.
+    pub fn is_of_other_term(&self, reading: Hlc) -> bool {
+        self.term_byte.is_some_and(|byte| reading.bits() as u8 != byte)
+    }
 
-/// Returns the wall clock that a hybrid logical clock is built on.
-pub fn wall_clock(clock: &HlcClock) -> Arc<dyn Clock> {
-    clock.clock.clone()
+    /// Returns the wall clock that a hybrid logical clock is built on.
+    pub fn wall_clock(&self) -> Arc<dyn Clock> {
+        self.clock.clone()
+    }
 }
 
 #[cfg(test)]

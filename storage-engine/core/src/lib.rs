@@ -4,7 +4,6 @@
 pub mod access;
 pub mod bucket_pattern;
 pub mod clock;
-mod compat;
 pub mod durable;
 pub mod feed;
 pub mod identity;

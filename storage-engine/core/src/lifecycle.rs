@@ -13,7 +13,7 @@ mod minimum;
 mod tests;
 
 pub use document::check_unique_tags;
-pub use due::{Due, Fate, History, Transition, history_until, midnight_after, take_stored};
+pub use due::{Due, Fate, History, Transition, midnight_after};
 pub use earlier::{EarlierHistory, Sieve};
 pub use minimum::TransitionMinimum;
 
@@ -136,31 +136,32 @@ impl Lifecycle {
         let times = self.rules.iter().enumerate().filter_map(|(number, rule)| Some((at(rule)?, number)));
         times.min().map(|(millis, number)| (Hlc::from_millis(millis.min(due::MILLIS_MAX)), number))
     }
-}
 
-/// Adds the rule of a history window, unless another rule already expires the noncurrent versions of all keys.
-pub fn add_history_window(lifecycle: &mut Lifecycle, days: u32) {
-    if !bounds_history(lifecycle) {
-        let noncurrent = Some(Noncurrent { days, kept: 0 });
-        lifecycle.rules.push(LifecycleRule {
-            id: HISTORY_RULE.into(),
-            noncurrent,
-            removes_markers: true,
-            ..LifecycleRule::default()
-        });
+    /// Adds the rule of a history window, unless another rule already expires the noncurrent versions of all keys.
+    pub fn add_history_window(&mut self, days: u32) {
+        if !self.bounds_history() {
+            let noncurrent = Some(Noncurrent { days, kept: 0 });
+            self.rules.push(LifecycleRule {
+                id: HISTORY_RULE.into(),
+                noncurrent,
+                removes_markers: true,
+                ..LifecycleRule::default()
+            });
+        }
     }
-}
 
-/// Whether one of the rules may permanently delete a version. The history window leaves a version to any other rule for
-/// noncurrent versions that matches it, because it could cut that rule's period short.
-pub fn rule_applies(lifecycle: &Lifecycle, rule: &LifecycleRule, version: &Version) -> bool {
-    let overrides = |own: &LifecycleRule| own.id != HISTORY_RULE && own.noncurrent.is_some() && own.covers.has(version);
-    rule.covers.has(version) && !(rule.id == HISTORY_RULE && lifecycle.rules.iter().any(overrides))
-}
+    /// Whether one of the rules may permanently delete a version. The history window leaves a version to any other rule for
+    /// noncurrent versions that matches it, because it could cut that rule's period short.
+    pub fn applies(&self, rule: &LifecycleRule, version: &Version) -> bool {
+        let overrides =
+            |own: &LifecycleRule| own.id != HISTORY_RULE && own.noncurrent.is_some() && own.covers.has(version);
+        rule.covers.has(version) && !(rule.id == HISTORY_RULE && self.rules.iter().any(overrides))
+    }
 
-/// Whether some rule expires the noncurrent versions of all keys.
-pub fn bounds_history(lifecycle: &Lifecycle) -> bool {
-    history_bound(lifecycle).is_some()
+    /// Whether some rule expires the noncurrent versions of all keys.
+    pub fn bounds_history(&self) -> bool {
+        history_bound(self).is_some()
+    }
 }
 
 /// Returns the days and the ID of the rule that first expires the noncurrent versions of all keys.

@@ -9,11 +9,11 @@ mod slots;
 mod timeouts;
 
 pub use abandoned::{AbandonedRequest, WatchedRequest};
-pub use acceptor::{Accepted, Acceptor, ListeningSocket, exempt_networks};
+pub use acceptor::{Accepted, Acceptor, ListeningSocket};
 pub use activity::Activity;
 pub use binding::bind;
 pub use body::{ReadError, read_limited};
-pub use descriptors::{OpenFileLimit, files_for_spools};
+pub use descriptors::OpenFileLimit;
 pub use slots::{ConnectionSlot, ConnectionSlots, SlotLimits};
 pub use timeouts::TimeoutStream;
 

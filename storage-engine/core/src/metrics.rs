@@ -222,11 +222,11 @@ impl Metrics {
             handshakes_failed: self.handshakes_failed.load(Ordering::Relaxed),
         }
     }
-}
 
-/// Counts a request that a rate limit has refused.
-pub fn note_rate_limited(metrics: &Metrics, limit: &'static str) {
-    metrics.rate_limited.count(limit);
+    /// Counts a request that a rate limit has refused.
+    pub fn note_rate_limited(&self, limit: &'static str) {
+        self.rate_limited.count(limit);
+    }
 }
 
 #[cfg(test)]

@@ -333,7 +333,7 @@ impl Committer {
             match &effect {
                 Effect::Put { record, .. } => batch.raised = batch.raised.max(record.ballot),
                 // The next process must order and date its writes after this change too.
-                Effect::Join { record } => batch.raised = batch.raised.max(storage_model::record::reading::of(record)),
+                Effect::Join { record } => batch.raised = batch.raised.max(record.changed_at()),
                 _ => {}
             }
             batch.needs_sync |= !matches!(request.op, DriveOp::Ack { .. } | DriveOp::Settle { .. });

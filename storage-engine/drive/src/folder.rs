@@ -4,7 +4,7 @@ use super::disk::{Directory, Disk};
 use super::index::home::IndexHome;
 use super::index::lsm::LsmTree;
 use super::index::table::RowTable;
-use super::interface::{LocalSource, SlotSource, StoreDrive};
+use super::interface::{Drive, LocalSource, SlotSource};
 use super::local::{LocalDrive, SharedByDrives};
 use super::parallel::Straggler;
 use super::planted::{self, Planted};
@@ -154,7 +154,7 @@ impl LocalSource for DriveFolder {
 }
 
 impl SlotSource for DriveFolder {
-    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn open(&self) -> Result<Arc<dyn Drive>, OpenError> {
         Ok(Arc::new(self.open_local()?))
     }
 
@@ -172,7 +172,7 @@ impl SlotSource for DriveFolder {
         }
     }
 
-    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn Drive>, OpenError> {
         Ok(Arc::new(self.make_local(plan)?))
     }
 

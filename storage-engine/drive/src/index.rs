@@ -12,12 +12,6 @@ pub mod older;
 pub mod rows;
 pub mod table;
 
-/// The former name of [`lsm`].
-#[deprecated(note = "renamed to `lsm`")]
-pub mod layers {
-    pub use super::lsm::*;
-}
-
 pub use rows::{BlobRow, DroppedBlob, Locator};
 pub use table::Error;
 
@@ -536,8 +530,8 @@ fn referenced_blobs(view: &KeyView, id: VersionId) -> BTreeSet<Uuid> {
 
 #[cfg(test)]
 mod tests {
-    use super::table::MemoryTable;
     use super::*;
+    use crate::memory::MemoryTable;
     use parking_lot::Mutex;
     use storage_model::record::Record;
     use storage_model::version::{Birth, Hlc, Order, Origin, Stamp, Tags, Version, VersionKind};

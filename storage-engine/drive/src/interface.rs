@@ -6,12 +6,8 @@
 //! - [`DriveMirror`] never waits. It returns the last known state of the drive.
 //! - [`DriveMaintenance`] runs beside the drive, so only the process that has the drive's files offers it.
 //!
-//! The store holds each drive as a [`StoreDrive`], which combines them. A default body only ever declines or fails,
+//! The store holds each drive as a [`Drive`], which combines them. A default body only ever declines or fails,
 //! because a drive that inherited any other would report a promise that it never made.
-//!
-//! The crate root does not re-export these traits: their methods have the same names as those of
-//! [`Drive`](crate::Drive), so a glob import of both would make calls ambiguous.
-use crate::compat::IntoDrive;
 use crate::local::LocalDrive;
 use crate::slot::JoinPlan;
 use crate::superblock::Superblock;
@@ -72,7 +68,7 @@ pub enum Probe {
 }
 
 /// One drive of a drive set, as the store holds it.
-pub trait StoreDrive: DriveRequests + DriveMirror + IntoDrive {
+pub trait Drive: DriveRequests + DriveMirror {
     /// Returns the drive's maintenance operations, or `None` if another process runs them.
     fn maintenance(&self) -> Option<&dyn DriveMaintenance>;
     /// Records that the drive missed a write, or may have, and which stage of healing it needs. The drive itself is not
@@ -305,7 +301,7 @@ pub trait SlotSource: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`OpenError::can_be_filled`] tells whether a new drive may replace it.
-    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError>;
+    fn open(&self) -> Result<Arc<dyn Drive>, OpenError>;
     /// Whether this location still contains the drive with the given incarnation (format ID).
     fn holds(&self, incarnation: Option<Uuid>) -> bool;
     /// Checks that a new drive could be formatted here.
@@ -317,7 +313,7 @@ pub trait SlotSource: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`check_vacancy`](SlotSource::check_vacancy), or the disk fails.
-    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError>;
+    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn Drive>, OpenError>;
     /// Deletes the files that were moved aside. Called once the new drive has been rebuilt.
     fn clean(&self);
     /// Records that the other drives should now expect this incarnation in the slot.

@@ -5,7 +5,6 @@
 //! (group commit). It never coordinates a quorum operation or calls another drive.
 //!
 //! - Interface: [`interface`] has the traits through which the store uses a drive, with their durability guarantees.
-//!   [`Drive`] is their predecessor, which is kept for existing callers.
 //! - Startup: `open` validates and opens the directories of a store, `folder` handles one directory, and `mounts`
 //!   checks that its disk is mounted. `local` is the running drive.
 //! - Membership: a `slot` is a position in the drive set, which may be empty or get a new drive at run time.
@@ -14,12 +13,12 @@
 //!   startup.
 //! - Writes: the `commit` thread takes requests from the `queue`, and writes the `log` and the `index` derived from it.
 //! - Free space: `reclaim` deletes unreferenced shards, and `compaction` frees log segments.
-//! - Tests: `memory` runs the same drive on in-memory files, to simulate power loss.
+//! - Tests: `memory` runs the same drive on in-memory files, to simulate power loss. Only the feature `fixtures` compiles it.
+//!   It cannot be a crate of its own, because the unit tests of this crate use its disk.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod commit;
 pub mod compaction;
-mod compat;
 pub mod count;
 pub mod deadline;
 pub mod descriptors;
@@ -35,6 +34,7 @@ pub mod listeners;
 pub mod local;
 pub mod log;
 pub mod membership;
+#[cfg(any(test, feature = "fixtures"))]
 pub mod memory;
 pub mod mounts;
 pub mod open;
@@ -50,24 +50,15 @@ pub mod space;
 pub mod state;
 pub mod superblock;
 
-/// The former name of [`membership`].
-#[deprecated(note = "renamed to `membership`")]
-pub mod standing {
-    pub use super::membership::*;
-}
-
-pub use compat::{Drive, DriveSource, ShardSink, from_drive, open_store, to_drive};
 pub use count::Count;
 pub use index::DroppedBlob;
 pub use index::heads::{Head, Heads};
 pub use index::older::OlderVersions;
+pub use interface::Drive;
 pub use membership::{FilledLog, LogPlaces, Members, Membership, ScrubPlace};
 pub use open::{OpenError, OpenedStore, open_slots};
 pub use slot::{DriveSlot, Healing, HealingStage};
 pub use space::Space;
-
-#[allow(deprecated)]
-pub use membership::Standing;
 
 use crate::histogram::Distribution;
 use storage_model::record::EncodedRecord;

@@ -10,7 +10,7 @@ use super::disk::{Disk, SHORT_READ_BYTES};
 use super::floor::FloorMessage;
 use super::index::table::RowTable;
 use super::index::{self, Index, Locator};
-use super::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, StoreDrive};
+use super::interface::{Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
 use super::log::usage::SegmentUsage;
 use super::log::{self, CommitLog, LogLayout, SEGMENT_BYTES, recover};
 use super::membership::{Members, Membership};
@@ -373,7 +373,7 @@ impl LocalDrive {
     }
 }
 
-impl StoreDrive for LocalDrive {
+impl Drive for LocalDrive {
     fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
         Some(self)
     }

@@ -89,10 +89,6 @@ impl CommitLog {
     pub fn usage(&self) -> &SegmentUsage {
         &self.usage
     }
-    /// Returns the highest LSN in a segment that compaction has freed, or 0 if there is none.
-    pub fn last_freed(&self) -> Lsn {
-        self.gaps.last_record()
-    }
     /// Returns the LSN that the next record will get.
     pub fn next(&self) -> Lsn {
         self.next

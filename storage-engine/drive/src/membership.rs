@@ -25,10 +25,6 @@ pub struct Membership {
     pub scrub: ScrubPlace,
 }
 
-/// The former name of [`Membership`].
-#[deprecated(note = "renamed to `Membership`")]
-pub type Standing = Membership;
-
 /// The progress of a drive's scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubPlace {

@@ -8,12 +8,12 @@ mod table;
 
 pub use bay::MemoryBay;
 pub use disk::{DiskStep, Loss, MemoryDisk, Response};
-pub use table::SimulatedTable;
+pub use table::{MemoryTable, SimulatedTable};
 
 use super::compaction::Compaction;
 use super::disk::Disk;
 use super::index::Locator;
-use super::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, StoreDrive};
+use super::interface::{Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
 use super::local::{LocalDrive, SharedByDrives};
 use super::membership::Membership;
 use super::shard::shard_name;
@@ -160,7 +160,7 @@ impl MemoryDrive {
     }
 }
 
-impl StoreDrive for MemoryDrive {
+impl Drive for MemoryDrive {
     fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
         Some(self)
     }

@@ -6,7 +6,7 @@
 mod format;
 
 use super::folder::{DriveFolder, FoundDrive, LateStep, SetLayout, find};
-use super::interface::StoreDrive;
+use super::interface::Drive;
 use super::local::{DriveStartError, LocalDrive, SharedByDrives};
 use super::log::recover;
 use super::membership::{LogPlaces, Members, merge_members};
@@ -23,7 +23,6 @@ use std::time::Duration;
 use storage_model::quorum::Quorum;
 use uuid::Uuid;
 
-pub use crate::compat::open_store;
 pub use format::{check_new_directories, format_sets};
 
 /// The maximum number of drives in an erasure set.
@@ -163,6 +162,13 @@ pub struct OpenedStore {
     pub parity: usize,
 }
 
+impl OpenedStore {
+    /// Returns the slots as drives, in order.
+    pub fn drives(&self) -> Vec<Arc<dyn Drive>> {
+        self.slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect()
+    }
+}
+
 /// Opens the drives of a store, or formats a new store if all directories are empty. `asked` is the configured parity.
 /// If `had_store` is set, empty directories are an error.
 ///
@@ -255,7 +261,7 @@ impl FoundSet {
         if opened.iter().all(Result::is_err) {
             return Err(most_relevant_error(opened));
         }
-        let opened = opened.into_iter().map(|drive| drive.map(|drive| Arc::new(drive) as Arc<dyn StoreDrive>));
+        let opened = opened.into_iter().map(|drive| drive.map(|drive| Arc::new(drive) as Arc<dyn Drive>));
         let slots = folders.into_iter().zip(opened).enumerate();
         let slots =
             slots.map(|(slot, (folder, opened))| Arc::new(DriveSlot::with_storage(slot, folder, opened))).collect();

@@ -84,11 +84,6 @@ pub enum Planted {
     TombstonesLeft,
     /// A conditional write only tests the set that it writes to.
     PromisesOfOneSet,
-}
-
-/// A further bug that tests can inject. [`Planted`] was released as an exhaustive enum, so new bugs belong here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InjectedBug {
     /// A node still heals and cleans up its drives for a primary that has been replaced.
     UnfencedOrders,
     /// Three nodes adopt an attempt without its marks, so a rival on the node that is down is adopted later.
@@ -105,11 +100,10 @@ pub enum InjectedBug {
 
 #[cfg(all(debug_assertions, feature = "injected-bugs"))]
 mod switch {
-    use super::{InjectedBug, Planted};
+    use super::Planted;
     use std::cell::Cell;
 
     thread_local! { static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) }; }
-    thread_local! { static INJECTED: Cell<Option<InjectedBug>> = const { Cell::new(None) }; }
 
     /// Enables an injected bug for the current thread. `None` disables it.
     pub fn plant(bug: Option<Planted>) {
@@ -119,26 +113,17 @@ mod switch {
     pub fn has(bug: Planted) -> bool {
         PLANTED.get() == Some(bug)
     }
-    /// Enables an [`InjectedBug`] for the current thread. `None` disables it.
-    pub fn inject(bug: Option<InjectedBug>) {
-        INJECTED.set(bug);
-    }
-    /// Whether the current thread has enabled this [`InjectedBug`].
-    pub fn is_injected(bug: InjectedBug) -> bool {
-        INJECTED.get() == Some(bug)
-    }
     /// Wraps `work` so that the current thread's injected bug also applies on the thread that runs it.
     pub fn carry<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
-        let (planted, injected) = (PLANTED.get(), INJECTED.get());
+        let planted = PLANTED.get();
         move || {
             plant(planted);
-            inject(injected);
             work()
         }
     }
 }
 #[cfg(all(debug_assertions, feature = "injected-bugs"))]
-pub use switch::{carry, has, inject, is_injected, plant};
+pub use switch::{carry, has, plant};
 
 /// Does nothing, because this build has no injected bugs.
 #[cfg(not(all(debug_assertions, feature = "injected-bugs")))]
@@ -146,14 +131,6 @@ pub fn plant(_: Option<Planted>) {}
 /// Whether an injected bug is enabled, which it never is in this build.
 #[cfg(not(all(debug_assertions, feature = "injected-bugs")))]
 pub const fn has(_: Planted) -> bool {
-    false
-}
-/// Does nothing, because this build has no injected bugs.
-#[cfg(not(all(debug_assertions, feature = "injected-bugs")))]
-pub fn inject(_: Option<InjectedBug>) {}
-/// Whether an injected bug is enabled, which it never is in this build.
-#[cfg(not(all(debug_assertions, feature = "injected-bugs")))]
-pub const fn is_injected(_: InjectedBug) -> bool {
     false
 }
 /// Returns `work` unchanged, because this build has no injected bugs.

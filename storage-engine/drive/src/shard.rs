@@ -32,7 +32,7 @@ pub struct ShardFiles {
 
 impl ShardFiles {
     /// Creates a shard file, after waiting for any earlier writer of the same file to finish.
-    pub(crate) async fn stream(&self, blob: Uuid) -> Box<dyn ShardStream> {
+    pub async fn stream(&self, blob: Uuid) -> Box<dyn ShardStream> {
         Box::new(ShardWriter::new(self.clone(), blob).await)
     }
 

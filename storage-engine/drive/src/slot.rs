@@ -4,7 +4,7 @@
 //! run time. The engine's healer makes those transitions. Every drive in a slot has [deadlines](crate::deadline).
 use super::deadline::{Kind, WatchedDrive};
 use super::interface::{
-    DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, SlotSource, StoreDrive,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, SlotSource,
 };
 use super::membership::Membership;
 use super::planted::{self, Planted};
@@ -22,8 +22,6 @@ use storage_model::record::{BucketId, Record};
 use storage_model::version::{Ballot, Hlc, VersionId};
 use tokio::sync::{Mutex, Notify, watch};
 use uuid::Uuid;
-
-pub use crate::compat::{DriveSource, Occupant};
 
 /// The parameters with which a new drive joins an existing store.
 #[derive(Clone, Copy, Debug)]
@@ -93,9 +91,9 @@ pub enum SlotState {
     /// The slot has no usable drive, for the given reason.
     Nobody { why: String },
     /// A drive that is being rebuilt. It accepts writes, but does not count towards quorum.
-    Joining { drive: Arc<dyn StoreDrive>, healing: Healing },
+    Joining { drive: Arc<dyn Drive>, healing: Healing },
     /// A drive that counts towards quorum. `healing` is set if it may have missed writes.
-    Voting { drive: Arc<dyn StoreDrive>, healing: Option<Healing> },
+    Voting { drive: Arc<dyn Drive>, healing: Option<Healing> },
 }
 
 /// A slot's state, whose drive is always the one in `watched`.
@@ -121,8 +119,6 @@ impl Content {
 pub struct DriveSlot {
     slot: usize,
     source: Arc<dyn SlotSource>,
-    /// The same source, as [`DriveSlot::source`] returns it.
-    pub(crate) compat_source: Arc<dyn DriveSource>,
     /// Held while a thread uses the source, so that a hung directory takes only one thread.
     source_lock: Arc<Mutex<()>>,
     content: RwLock<Content>,
@@ -137,12 +133,11 @@ impl DriveSlot {
     /// Creates a slot from the result of opening `source`.
     pub fn with_storage(
         slot: usize,
-        source: Arc<impl SlotSource>,
-        opened: Result<Arc<dyn StoreDrive>, OpenError>,
+        source: Arc<dyn SlotSource>,
+        opened: Result<Arc<dyn Drive>, OpenError>,
     ) -> DriveSlot {
         DriveSlot {
             slot,
-            compat_source: source.clone(),
             source,
             source_lock: Arc::default(),
             content: RwLock::new(Content::new(slot, SlotState::of(opened), None)),
@@ -200,7 +195,7 @@ impl DriveSlot {
     }
 
     /// Returns the slot's drive if it counts towards quorum but may have missed writes.
-    pub fn lagging_drive(&self) -> Option<Arc<dyn StoreDrive>> {
+    pub fn lagging_drive(&self) -> Option<Arc<dyn Drive>> {
         match &self.content.read().state {
             SlotState::Voting { drive, healing: Some(_) } => Some(drive.clone()),
             _ => None,
@@ -213,7 +208,7 @@ impl DriveSlot {
     }
 
     /// Updates the healing progress of the drive `of`. Does nothing if that drive is no longer in this slot.
-    pub fn set_progress(&self, of: &Arc<dyn StoreDrive>, permille: u32, seconds_left: Option<u64>) {
+    pub fn set_progress(&self, of: &Arc<dyn Drive>, permille: u32, seconds_left: Option<u64>) {
         match &mut self.content.write().state {
             SlotState::Voting { drive, healing: Some(healing) } | SlotState::Joining { drive, healing }
                 if Arc::ptr_eq(drive, of) =>
@@ -226,7 +221,7 @@ impl DriveSlot {
 
     /// Marks the drive `of` as in sync. Does nothing if that drive is no longer in this slot, or if the slot's count of
     /// missed writes is no longer `missed`.
-    pub fn set_in_sync(&self, of: &Arc<dyn StoreDrive>, missed: u64) {
+    pub fn set_in_sync(&self, of: &Arc<dyn Drive>, missed: u64) {
         if let SlotState::Voting { drive, healing } = &mut self.content.write().state
             && Arc::ptr_eq(drive, of)
             && self.missed() == missed
@@ -261,7 +256,7 @@ impl DriveSlot {
 
 impl SlotState {
     /// Converts the result of opening a drive into the content of its slot.
-    pub fn of(opened: Result<Arc<dyn StoreDrive>, OpenError>) -> SlotState {
+    pub fn of(opened: Result<Arc<dyn Drive>, OpenError>) -> SlotState {
         match opened {
             Ok(drive) if drive.standing().joins_above.is_some() && !planted::has(Planted::BlankVotes) => {
                 SlotState::Joining { drive, healing: Healing::begun(HealingStage::Filled) }
@@ -273,7 +268,7 @@ impl SlotState {
     }
 }
 
-impl StoreDrive for DriveSlot {
+impl Drive for DriveSlot {
     fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
         // An empty slot reports that it is offline, as it does for requests.
         let is_remote = self.writer().is_ok_and(|drive| drive.maintenance().is_none());
@@ -438,6 +433,6 @@ impl DriveMaintenance for DriveSlot {
 }
 
 /// Returns the maintenance operations of a drive, for a caller that cannot do without them.
-pub(crate) fn maintenance_of(drive: &dyn StoreDrive) -> Result<&dyn DriveMaintenance, Error> {
+pub(crate) fn maintenance_of(drive: &dyn Drive) -> Result<&dyn DriveMaintenance, Error> {
     drive.maintenance().ok_or_else(|| Error::Offline { slot: drive.slot(), why: "another process maintains it".into() })
 }

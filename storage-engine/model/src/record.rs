@@ -171,9 +171,11 @@ pub struct Record {
     pub pending_since: u64,
     /// Whether a write quorum is known to have exactly this record's later changes (tags, locks, deletes).
     pub settled: bool,
-    /// The W3C traceparent of the request that wrote the record. After a change to its tags, locks or purges, it
-    /// begins with `@` and the clock reading of that change.
+    /// The W3C traceparent of the request that wrote the record, or last changed it.
     pub traceparent: Option<String>,
+    /// The clock reading at which this store last merged tags, locks or purges into the record, or zero. Those have no
+    /// ballot, and their stamps may come from another site, so the change feed could not order them otherwise.
+    pub merged_at: Hlc,
     /// Whether the drive missed the original write and received this record through healing. The record is then left
     /// out of this drive's change feed, to avoid duplicates.
     pub is_late: bool,
@@ -204,6 +206,7 @@ impl Record {
             pending_since: ballot.millis(),
             settled: false,
             traceparent: None,
+            merged_at: Hlc::ZERO,
             is_late: false,
             default_encryption: None,
             unknown: Fields::default(),
@@ -229,6 +232,24 @@ impl Record {
     /// stand in for data that is no longer on the drives, and older releases would overlook them.
     pub fn is_stand_in(&self) -> bool {
         self.bucket == BucketId::SYSTEM && [COLD_COPIES, PACKS].iter().any(|kind| self.key().starts_with(kind))
+    }
+
+    /// Returns the clock reading at which this store last wrote or changed the record.
+    pub fn changed_at(&self) -> Hlc {
+        self.merged_at.max(self.ballot)
+    }
+
+    /// Raises [`Self::merged_at`] to `at`, unless the last change was a move between pools, which has no reading.
+    pub(crate) fn note_merge(&mut self, at: Hlc) {
+        if self.traceparent.as_deref() != Some(MOVED) {
+            self.merged_at = self.merged_at.max(at);
+        }
+    }
+
+    /// Takes over the traceparent and the clock reading of the last change of `other`.
+    pub(crate) fn copy_last_change(&mut self, other: &Record) {
+        self.traceparent = other.traceparent.clone();
+        self.merged_at = other.merged_at;
     }
 
     /// Whether the version came from another pool, or left for one, and has not changed since.
@@ -288,7 +309,7 @@ impl Record {
         f.put(6, &self.acked);
         f.put(7, &self.missing);
         f.put(8, &self.pending_since);
-        f.put_some(9, &self.traceparent);
+        f.put_some(9, &reading::encode(self.merged_at, self.traceparent.as_deref()).as_deref());
         f.put_some(10, &self.settled.then_some(true));
         f.put_some(11, &self.is_late.then_some(true));
         if let Some(encryption) = &self.default_encryption {
@@ -306,6 +327,7 @@ impl Record {
                 .ok_or_else(|| wire::Error::Malformed("cannot decode a record in the compact encoding".into()));
         }
         let mut f = Borrowed::parse(bytes)?;
+        let (merged_at, traceparent) = reading::decode(f.take::<&str>(9)?);
         Ok(Record {
             bucket: BucketId(Uuid::from_bytes(f.need_id(1)?)),
             version: Version::from_bytes(f.take_bytes(2)?.ok_or(wire::Error::Missing(2))?)?,
@@ -315,7 +337,8 @@ impl Record {
             acked: f.need(6)?,
             missing: f.need(7)?,
             pending_since: f.need(8)?,
-            traceparent: f.take(9)?,
+            traceparent,
+            merged_at,
             settled: f.take(10)?.unwrap_or(false),
             is_late: f.take(11)?.unwrap_or(false),
             default_encryption: f.take_fields(12)?.map(Encryption::from_fields).transpose()?.map(Box::new),
@@ -327,10 +350,6 @@ impl Record {
 /// A reference-counted [`Record`] that caches its encoding, so that it is encoded at most once for all drives.
 #[derive(Clone)]
 pub struct EncodedRecord(Arc<SharedRecord>);
-
-/// The former name of [`EncodedRecord`].
-#[deprecated(note = "renamed to `EncodedRecord`")]
-pub type Coded = EncodedRecord;
 
 #[derive(Clone)]
 struct SharedRecord {

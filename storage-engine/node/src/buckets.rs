@@ -4,7 +4,7 @@ use super::{StartError, StoreNode};
 use futures::future::join_all;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use storage_object::{self as object, BucketLock, ObjectServices, Quota, Versioning};
+use storage_object::{self as object, BucketLock, Quota, Versioning};
 use storage_services::account::ReadAgain;
 use storage_services::config::{self, Settings};
 use tokio_util::sync::CancellationToken;
@@ -35,7 +35,7 @@ impl StoreNode {
         let (listed, audit) = buckets.split_at(settings.buckets.len());
         if listed.len() > BUCKETS_AT_ONCE {
             // One scan fills the cache. If it fails, so does each bucket.
-            _ = self.objects.buckets().await;
+            _ = self.objects.buckets.list().await;
         }
         for some in listed.chunks(BUCKETS_AT_ONCE).chain([audit]) {
             let making: Vec<_> = some.iter().map(|bucket| self.make_bucket(bucket)).collect();
@@ -103,7 +103,7 @@ impl StoreNode {
     }
 
     fn lacks_drives(&self) -> bool {
-        self.objects.sets().store_drives().iter().any(|drive| drive.health().offline.is_some())
+        self.objects.sets.drives().iter().any(|drive| drive.health().offline.is_some())
     }
 
     /// Creates a bucket and sets its quota. On an existing bucket, it also enables Object Lock, and versioning if that was
@@ -111,27 +111,27 @@ impl StoreNode {
     async fn make_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         self.ensure_bucket(bucket).await?;
         let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
-        self.objects.quotas().configure_quota(&bucket.name, quota).await.map(drop)
+        self.objects.quotas.configure_quota(&bucket.name, quota).await.map(drop)
     }
 
     async fn ensure_bucket(&self, bucket: &config::BucketSettings) -> Result<(), object::Error> {
         let config::BucketSettings { name, versioning, object_lock, .. } = bucket;
         let state = if *versioning { Versioning::Enabled } else { Versioning::Unversioned };
-        let exists = self.objects.bucket_service().has_bucket(name).await;
+        let exists = self.objects.buckets.has_bucket(name).await;
         let made = match object_lock {
             _ if exists => Err(object::Error::BucketExists),
-            true => self.objects.create_locked_bucket(name).await,
-            false => self.objects.create_bucket(name, state).await,
+            true => self.objects.buckets.create_locked_bucket(name).await,
+            false => self.objects.buckets.create_bucket(name, state).await,
         };
         if !matches!(made, Err(object::Error::BucketExists)) {
             return made.map(|_| ());
         }
-        let held = self.objects.bucket(name).await?;
+        let held = self.objects.buckets.bucket_to_read(name).await?;
         if *versioning && held.versioning == Versioning::Unversioned {
-            self.objects.set_versioning(name, Versioning::Enabled).await?;
+            self.objects.bucket_admin.set_versioning(name, Versioning::Enabled).await?;
         }
         if *object_lock && held.lock.is_none() {
-            self.objects.set_lock(name, BucketLock::default()).await?;
+            self.objects.buckets.set_lock(name, BucketLock::default()).await?;
         }
         Ok(())
     }
@@ -165,14 +165,14 @@ impl StoreNode {
 
     fn declare_quotas(&self, settings: &Settings) {
         let limited = settings.buckets.iter().filter(|bucket| bucket.quota_bytes.or(bucket.quota_objects).is_some());
-        self.objects.quotas().declare_quotas(limited.map(|bucket| bucket.name.clone()).collect());
+        self.objects.quotas.declare_quotas(limited.map(|bucket| bucket.name.clone()).collect());
     }
 
     async fn set_quotas(&self, settings: &Settings) {
         self.declare_quotas(settings);
         for bucket in &settings.buckets {
             let quota = Quota { bytes: bucket.quota_bytes, objects: bucket.quota_objects };
-            match self.objects.quotas().configure_quota(&bucket.name, quota).await {
+            match self.objects.quotas.configure_quota(&bucket.name, quota).await {
                 Ok(false) | Err(object::Error::NoSuchBucket(_)) => {}
                 Ok(true) => tracing::info!(bucket = bucket.name, ?quota, "Bucket quota changed."),
                 Err(error) => worker::fail(
@@ -201,18 +201,21 @@ mod tests {
         let node = StoreNode::open(&settings, Arc::new(SystemClock), Origin::new("here")).await.unwrap();
         settings.buckets = vec![bucket("first", Some(5)), bucket("not-made-yet", Some(5))];
         node.set_quotas(&settings).await;
-        let quota = async |name| node.objects.bucket(name).await.unwrap().quota.bytes;
+        let quota = async |name| node.objects.buckets.bucket_to_read(name).await.unwrap().quota.bytes;
         assert_eq!((quota("first").await, quota("second").await), (Some(5), Some(7)));
         settings.buckets = vec![bucket("first", None)];
         node.set_quotas(&settings).await;
         assert_eq!(quota("first").await, None);
 
         // A managed quota stays until the configuration declares one.
-        node.objects.manage_quota("first", |held| Quota { bytes: Some(9), ..held }).await.unwrap();
+        node.objects.quotas.manage_quota("first", |held| Quota { bytes: Some(9), ..held }).await.unwrap();
         for (declared, expected) in [(None, Some(9)), (Some(9), Some(9)), (None, None)] {
             settings.buckets = vec![bucket("first", declared)];
             node.set_quotas(&settings).await;
-            assert_eq!((quota("first").await, node.objects.is_quota_declared("first")), (expected, declared.is_some()));
+            assert_eq!(
+                (quota("first").await, node.objects.quotas.is_quota_declared("first")),
+                (expected, declared.is_some())
+            );
         }
         node.close().await;
     }
@@ -231,7 +234,7 @@ mod tests {
         let node = StoreNode::open(&settings, Arc::new(SystemClock), Origin::new("here")).await.unwrap();
         let (objects, stop) = (node.objects(), CancellationToken::new());
         let state = async || {
-            let buckets = objects.buckets().await.ok()?;
+            let buckets = objects.buckets.list().await.ok()?;
             Some(buckets.iter().map(|bucket| bucket.quota.bytes).collect::<Vec<_>>())
         };
         assert_eq!(state().await, Some(vec![None]));

@@ -31,11 +31,11 @@ use storage_core::worker::{self, Worker};
 use storage_drive::{self as drive, Drive};
 use storage_model::version::Origin;
 use storage_object::pools::PoolKeeper;
-use storage_object::{self as object, Collector, Expirer, ObjectServices, Objects, TierKeeper};
+use storage_object::{self as object, Collector, Expirer, Objects, TierKeeper};
 use storage_s3::{self as s3, AuditKeeper, AuditLog, AuditReceiver, AuditSender, InventoryWriter};
 use storage_services::account::{Accounts, Declaration, ReadAgain, SecretError};
 use storage_services::config::{self, Settings};
-use storage_services::event::{EventReceiver, EventRegistry, EventSenders, with_minio_format};
+use storage_services::event::{EventReceiver, EventRegistry, EventSenders};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 pub use volumes::OpenOptions;
@@ -208,7 +208,7 @@ impl StoreNode {
         let rates = rates.unwrap_or_else(|| s3::RateLimiter::new(objects.metrics().clone()));
         let accounts = Arc::new(accounts);
         let events =
-            Arc::new(with_minio_format(EventRegistry::new(&settings.event_receivers), settings.minio_event_format));
+            Arc::new(EventRegistry::new(&settings.event_receivers).with_minio_format(settings.minio_event_format));
         let gate = s3::limited_gate(objects.clone(), accounts.clone(), settings, audit.clone(), events.clone(), rates);
         let (limits, listen) = (settings.limits.clone(), settings.s3_listen);
         StoreNode {
@@ -325,10 +325,6 @@ impl StoreNode {
     pub fn api_identity(&self) -> Option<Arc<Identity>> {
         self.api.as_ref().map(|api| api.server.identity().clone())
     }
-    /// The drives, to report their space and state.
-    pub fn drives(&self) -> &[Arc<dyn Drive>] {
-        self.objects.drives()
-    }
 
     /// Serves S3 on a listener that is already bound to the configured address.
     pub fn use_s3_listener(&mut self, listener: TcpListener) {
@@ -365,7 +361,7 @@ impl StoreNode {
     /// # Errors
     /// The listener could not be bound; the drives are closed.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, io::Result<()>> {
-        // Boxed, so that the store is compiled once and with this package's settings, not in each program that runs it.
+        // Boxed, so that the store is compiled once and with this package's settings, not in each crate that awaits it.
         let workers = self.objects.workers().clone();
         Box::pin(workers.scope(self.serve(stop)))
     }
@@ -386,7 +382,7 @@ impl StoreNode {
             if let Some(listener) = listener {
                 let (gate, certificate, metrics) = (self.gate.clone(), self.certificate.clone(), self.metrics());
                 let s3 = Arc::new(s3::S3Listener { gate, certificate, metrics });
-                let limits = limits::for_this_process(&self.limits, self.objects.sets().store_drives().len());
+                let limits = limits::for_this_process(&self.limits, self.objects.sets.drives().len());
                 tokio::join!(self.reload_certificate(&stop), s3.run(listener, &limits, &stop));
             }
         };
@@ -419,11 +415,11 @@ impl StoreNode {
         let chores = async {
             tokio::join!(
                 supervisor,
-                stop.run_until_cancelled(self.objects.failover_roles().watch_for_pauses()),
+                stop.run_until_cancelled(self.objects.coordinator.site_roles.watch_for_pauses()),
                 collector.run(stop),
-                self.objects.publisher().run(stop),
+                self.objects.publisher.run(stop),
                 expirer.run(stop),
-                self.objects.auditor().delete_log().run(stop),
+                self.objects.audit.delete_log().run(stop),
                 tiers.run(stop),
                 inventories.run(stop),
                 OptionFuture::from(attach),
@@ -431,7 +427,7 @@ impl StoreNode {
             )
         };
         let loading = stop.run_until_cancelled(volumes::finish_loading(&self.objects));
-        let forecast = stop.run_until_cancelled(self.objects.forecaster().sample_growth());
+        let forecast = stop.run_until_cancelled(self.objects.forecaster.sample_growth());
         tokio::join!(loading, forecast, heal, accounts, keep_audit, send_audit, events, keep_keys, keep_quotas, chores);
     }
 
@@ -444,7 +440,7 @@ impl StoreNode {
     /// Reads the master keys, and logs what is wrong with them when that changes.
     async fn read_master_keys(&self) {
         let before = self.objects.keys().held().troubles.clone();
-        drop(self.objects.read_master_keys().await); // it is among the troubles
+        drop(self.objects.encryptor.read_master_keys().await); // it is among the troubles
         let troubles = self.objects.keys().held().troubles.clone();
         if !troubles.is_empty() {
             worker::fail_quietly(troubles.join("; "));
@@ -476,8 +472,7 @@ impl StoreNode {
             }
             loop {
                 // A takeover may have started without waiting for the keys.
-                let is_unchecked =
-                    !self.objects.sets().store_drives().is_empty() && self.objects.keys().check().is_err();
+                let is_unchecked = !self.objects.sets.drives().is_empty() && self.objects.keys().check().is_err();
                 let is_troubled = is_unchecked || !self.objects.keys().held().troubles.is_empty();
                 tokio::time::sleep(if is_troubled { KEYS_RETRY } else { KEYS_INTERVAL }).await;
                 worker.pass(self.read_master_keys()).await;
@@ -495,9 +490,9 @@ impl StoreNode {
 
     async fn close(&self) {
         // Requests can end after the workers.
-        self.objects.auditor().delete_log().finish().await;
-        self.objects.settle().await;
-        join_all(self.objects.sets().store_drives().iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
+        self.objects.audit.delete_log().finish().await;
+        self.objects.sets.settle().await;
+        join_all(self.objects.sets.drives().iter().filter_map(|d| d.maintenance()).map(|d| d.close())).await;
     }
 }
 

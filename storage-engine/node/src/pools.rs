@@ -15,8 +15,8 @@ use storage_core::clock::Clock;
 use storage_core::worker::{self, Worker};
 use storage_drive::{OpenError, OpenedStore, descriptors, permissions};
 use storage_model::version::Origin;
+use storage_object::Objects;
 use storage_object::pools::{Pool, PoolId, PoolState, PoolStatus, SetStatus};
-use storage_object::{ObjectServices, Objects};
 use storage_services::account::ReadAgain;
 use storage_services::config::{PoolSettings, Settings};
 use tokio_util::sync::CancellationToken;
@@ -94,8 +94,8 @@ impl ConfiguredPools {
     /// Attaches the remaining pools at startup, and fails if the store lacks one. If too few drives answer to read the map,
     /// [`ConfiguredPools::run`] does that later.
     pub(super) async fn complete(&self, objects: &Objects) -> Result<(), StartError> {
-        self.at_start.iter().for_each(|pool| objects.cluster_state().set_directories(pool.id, pool.drives.clone()));
-        let Ok(states) = objects.load_pools().await else {
+        self.at_start.iter().for_each(|pool| objects.cluster.set_directories(pool.id, pool.drives.clone()));
+        let Ok(states) = objects.sets.load_pools().await else {
             // Without its first pool, another one might later take itself for the whole store.
             let first = &self.at_start[0];
             let need = if attached(objects).contains(&first.id) { Need::Nothing } else { Need::Open };
@@ -109,7 +109,7 @@ impl ConfiguredPools {
         self.apply(objects, &self.at_start, &states).await?;
         warn_of_removed(&self.at_start, &states);
         let missing = |why| StartError::Pools(format!("{why}; check store.drives and store.pools. {IF_LOST}"));
-        objects.pools_problem().map(missing).map_or(Ok(()), Err)
+        objects.sets.pools_problem().map(missing).map_or(Ok(()), Err)
     }
 
     /// Attaches the pools that appear in the configuration, until `stop` is cancelled.
@@ -132,7 +132,7 @@ impl ConfiguredPools {
             Some(read) => blocking(move || read().map(|settings| settings.all_pools())).await,
             None => Ok(seen.clone()),
         };
-        match (pools, objects.load_pools().await) {
+        match (pools, objects.sets.load_pools().await) {
             // The task that reloads the accounts logs this error.
             (Err(why), _) => worker::fail_quietly(why),
             (_, Err(error)) => worker::postpone(format_args!("cannot read the pool map: {error}")),
@@ -143,7 +143,7 @@ impl ConfiguredPools {
             (Ok(pools), Ok(states)) => {
                 if let Err(error) = self.apply(objects, &pools, &states).await {
                     worker::fail("Cannot use a configured pool; will retry.", error);
-                } else if let Some(why) = objects.pools().iter().find_map(|pool| contradiction(pool, &pools)) {
+                } else if let Some(why) = objects.pools.statuses().iter().find_map(|pool| contradiction(pool, &pools)) {
                     worker::fail("The configuration no longer matches the store's pools.", why);
                 }
             }
@@ -152,7 +152,7 @@ impl ConfiguredPools {
 
     /// Opens, formats or closes each configured pool as its state requires, and returns the first error.
     async fn apply(&self, objects: &Objects, pools: &[PoolSettings], states: &States) -> Result<(), StartError> {
-        let (attached, mut lacks_a_pool) = (attached(objects), objects.pools_problem().is_some());
+        let (attached, mut lacks_a_pool) = (attached(objects), objects.sets.pools_problem().is_some());
         let mut outcome = Ok(());
         for pool in pools {
             let need = need_of_pool(pool.id, attached.contains(&pool.id), states, lacks_a_pool);
@@ -167,10 +167,10 @@ impl ConfiguredPools {
         match need {
             Need::Nothing => {}
             // Open drives do no harm, and the next pass tries again.
-            Need::Close => drop(objects.remove_pool(id).await),
+            Need::Close => drop(objects.sets.remove_pool(id).await),
             Need::Open | Need::OpenOrFormat => {
-                descriptors::share_among(objects.sets().store_drives().len() + pool.drives.len());
-                objects.cluster_state().set_directories(id, pool.drives.clone());
+                descriptors::share_among(objects.sets.drives().len() + pool.drives.len());
+                objects.cluster.set_directories(id, pool.drives.clone());
                 let pool = pool.clone();
                 let opened = blocking(move || directories::open_pool(&pool, store, need == Need::OpenOrFormat)).await;
                 let failed = |why: String| StartError::Pools(format!("cannot use pool {id}: {why}"));
@@ -178,7 +178,7 @@ impl ConfiguredPools {
                     Need::Open => failed(format!("{}. {IF_LOST}", error.reason())),
                     _ => failed(error.reason()),
                 })?;
-                objects.attach_pool(opened).map_err(|error| failed(error.to_string()))?;
+                objects.sets.attach_pool(opened).map_err(|error| failed(error.to_string()))?;
             }
         }
         Ok(())
@@ -186,7 +186,7 @@ impl ConfiguredPools {
 }
 
 fn attached(objects: &Objects) -> Vec<PoolId> {
-    objects.pools().iter().filter(|pool| !pool.sets.is_empty()).map(|pool| pool.id).collect()
+    objects.pools.statuses().iter().filter(|pool| !pool.sets.is_empty()).map(|pool| pool.id).collect()
 }
 
 fn warn_of_removed(pools: &[PoolSettings], states: &States) {
@@ -205,9 +205,9 @@ fn warn_of_removed(pools: &[PoolSettings], states: &States) {
 /// whose store could not use the files that opening them creates.
 pub async fn read_pool_map(settings: &Settings, clock: Arc<dyn Clock>) -> Result<States, StartError> {
     let Some(objects) = open_stopped(settings, clock, &[]).await? else { return Ok(States::new()) };
-    let states = objects.load_pools().await.map_err(|error| format!("cannot read the pool map: {error}"));
+    let states = objects.sets.load_pools().await.map_err(|error| format!("cannot read the pool map: {error}"));
     close(&objects).await;
-    objects.pools_problem().map_or(states, Err).map_err(StartError::Pools)
+    objects.sets.pools_problem().map_or(states, Err).map_err(StartError::Pools)
 }
 
 /// Returns the pools that hold data in a stopped store on one machine, and whether each has enough drives to be read.
@@ -216,10 +216,10 @@ pub async fn read_pool_map(settings: &Settings, clock: Arc<dyn Clock>) -> Result
 /// Those of [`read_pool_map`], except that pools may be missing.
 pub async fn readable_pools(settings: &Settings, clock: Arc<dyn Clock>) -> Result<BTreeMap<PoolId, bool>, StartError> {
     let Some(objects) = open_stopped(settings, clock, &[]).await? else { return Ok(BTreeMap::new()) };
-    let loaded = objects.load_pools().await;
+    let loaded = objects.sets.load_pools().await;
     let is_readable =
         |set: &SetStatus| set.drives.iter().filter_map(|drive| drive.incarnation()).count() >= set.quorum.k;
-    let pools = objects.pools().into_iter().filter(|pool| pool.state.holds_data());
+    let pools = objects.pools.statuses().into_iter().filter(|pool| pool.state.holds_data());
     let pools = pools.map(|pool| (pool.id, !pool.sets.is_empty() && pool.sets.iter().all(is_readable))).collect();
     close(&objects).await;
     loaded.map(|_| pools).map_err(|error| StartError::Pools(format!("cannot read the pool map: {error}")))
@@ -233,7 +233,7 @@ pub async fn abandon_pools(settings: &Settings, clock: Arc<dyn Clock>, lost: &[P
     let objects = open_stopped(settings, clock, lost).await?;
     let objects =
         objects.ok_or_else(|| StartError::Pools("no other pool holds data, so nothing would be left".into()))?;
-    let abandoned = Box::pin(objects.pool_admin().abandon_pools(lost)).await;
+    let abandoned = Box::pin(objects.pools.abandon_pools(lost)).await;
     close(&objects).await;
     abandoned.map_err(|error| StartError::Pools(error.to_string()))
 }
@@ -258,8 +258,9 @@ async fn open_stopped(
 }
 
 async fn close(objects: &Objects) {
-    objects.settle().await;
-    let drives: Vec<_> = objects.pools().into_iter().flat_map(|pool| pool.sets).flat_map(|set| set.drives).collect();
+    objects.sets.settle().await;
+    let drives: Vec<_> =
+        objects.pools.statuses().into_iter().flat_map(|pool| pool.sets).flat_map(|set| set.drives).collect();
     join_all(drives.iter().filter_map(|drive| drive.maintenance()).map(|drive| drive.close())).await;
 }
 

@@ -10,20 +10,17 @@ use s3s::{HttpError, HttpResponse};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_api::serve::{ApiServer, serve_connection, server_for_term};
+use storage_api::serve::ApiServer;
 use storage_core::clock::Clock;
 use storage_core::identity::Identity;
 use storage_core::listen::{Activity, Stream};
 use storage_core::worker::Worker;
 use storage_model::version::Origin;
 use storage_object::pools::Pool;
-use storage_object::{self as object, ObjectServices, Objects, Term};
+use storage_object::{self as object, Objects, SetInTerm};
 use storage_s3::direct::{Allowance, AllowanceRequest};
-use storage_s3::{
-    AuditArchive, AuditKeeper, BucketArchive, Connection, RoutedConnections, S3Listener, serve_drills_of,
-    sharing_failures_of,
-};
-use storage_services::account::{Accounts, accounts_for_term, read_again};
+use storage_s3::{AuditArchive, AuditKeeper, BucketArchive, Connection, RoutedConnections, S3Listener};
+use storage_services::account::Accounts;
 use storage_services::config::Settings;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -54,7 +51,7 @@ impl StoreNode {
             volumes::create_drive_directories(&settings.all_drives()).await;
         }
         let audit = open_audit_log(settings, &*clock)?;
-        let objects = Objects::over(Vec::new(), 0, clock.clone(), origin);
+        let objects = Objects::new(Vec::new(), 0, clock.clone(), origin);
         let accounts = Accounts::new(objects.clone(), declared);
         let node = StoreNode::assemble(objects, accounts, settings, audit, clock, None);
         if let Some(file) = &settings.encryption_keys_file {
@@ -161,7 +158,7 @@ impl Standby {
 
     async fn reload_accounts(&self) {
         if let Some(read) = &self.node.read_again {
-            read_again(&self.node.accounts, read.clone()).await;
+            self.node.accounts.read_again(read.clone()).await;
             self.node.gate.rates.reload().await;
         }
     }
@@ -172,29 +169,25 @@ impl Standby {
         tokio::task::spawn_blocking(move || read()).await.ok()?.ok()
     }
 
-    fn store_for(&self, pools: &[Pool<Term>]) -> StoreNode {
+    fn store_for(&self, pools: &[Pool<SetInTerm>]) -> StoreNode {
         let standby = &self.node;
         let objects = standby.objects.for_pools(pools);
         if !self.options.wait_for_replicator {
-            objects.completeness_state().trust_empty_drives();
+            objects.completeness.trust_empty_drives();
         }
-        serve_drills_of(&standby.gate, &objects);
-        let accounts = accounts_for_term(&standby.accounts, objects.clone());
+        standby.gate.serve_drills_of(&objects);
+        let accounts = standby.accounts.for_term(objects.clone());
         let rates = Some(standby.gate.rates.clone());
         let node =
             StoreNode::assemble(objects, accounts, &self.settings, standby.audit.clone(), standby.clock.clone(), rates);
         if let Some(service) = standby.gate.admin.service.get() {
             node.serve_admin(service.clone());
         }
-        StoreNode {
-            gate: sharing_failures_of(node.gate, &standby.gate),
-            read_again: standby.read_again.clone(),
-            ..node
-        }
+        StoreNode { gate: node.gate.sharing_failures_of(&standby.gate), read_again: standby.read_again.clone(), ..node }
     }
 
     fn finish(&self, node: StoreNode, is_read_only: bool) -> TermStore {
-        let api = self.node.api.as_ref().map(|api| server_for_term(&api.server, node.objects(), is_read_only));
+        let api = self.node.api.as_ref().map(|api| api.server.for_term(node.objects(), is_read_only));
         let api = api.map(|api| api.with_relay(node.relay()));
         let api = api.map(|api| Arc::new(api.with_accounts(node.accounts()).with_provisioner(node.provisioner())));
         let audit = self.settings.audit_bucket.clone().map(|bucket| BucketArchive { objects: node.objects(), bucket });
@@ -202,13 +195,13 @@ impl Standby {
     }
 
     /// Creates the store of a new primary. What cannot be read or written yet is retried while it runs.
-    pub fn begin_pools<'a>(&'a self, pools: &'a [Pool<Term>]) -> BoxFuture<'a, TermStore> {
+    pub fn begin_pools<'a>(&'a self, pools: &'a [Pool<SetInTerm>]) -> BoxFuture<'a, TermStore> {
         Box::pin(async move {
             let ((), reloaded) = tokio::join!(self.reload_accounts(), self.reloaded_settings());
             let current = reloaded.as_ref().unwrap_or(&self.settings);
             let mut node = self.store_for(pools).with_healing(&self.settings);
-            drop(node.objects.load_pools().await);
-            if let Err(error) = node.objects.pool_admin().abandon_pools_of_nodes().await {
+            drop(node.objects.sets.load_pools().await);
+            if let Err(error) = node.objects.pools.abandon_pools_of_nodes().await {
                 tracing::warn!(%error, "Cannot abandon a pool yet.");
             }
             node.send_events_to(&self.settings, &self.node.event_connections);
@@ -222,7 +215,7 @@ impl Standby {
     }
 
     /// Creates a store that only reads. It never refreshes its caches, so it must be replaced after a short time.
-    pub fn begin_reading_pools(&self, pools: &[Pool<Term>]) -> TermStore {
+    pub fn begin_reading_pools(&self, pools: &[Pool<SetInTerm>]) -> TermStore {
         let node = self.store_for(pools);
         // No events arise here, so a client that listens for them must ask again.
         node.events.ends.cancel();
@@ -236,7 +229,7 @@ impl Standby {
     /// Too few drives answer.
     pub fn load_for_reading<'a>(&'a self, store: &'a TermStore) -> BoxFuture<'a, Result<(), object::Error>> {
         Box::pin(async move {
-            store.node.objects.completeness_state().track_completeness().await?;
+            store.node.objects.completeness.track_completeness().await?;
             store.node.accounts.load().await
         })
     }
@@ -271,7 +264,7 @@ impl TermStore {
     ) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some(api) = self.api.clone() {
-                serve_connection(api, stream, from, activity, stop).await;
+                api.serve(stream, from, activity, stop).await;
             }
         })
     }

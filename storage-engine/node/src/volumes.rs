@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use storage_core::durable;
 use storage_core::worker::Worker;
-use storage_object::{Completeness, ObjectServices, Objects};
+use storage_object::{Completeness, Objects};
 
 /// How long a start waits for drive directories to be created. A hung disk must not delay it.
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -38,8 +38,8 @@ pub(super) async fn create_drive_directories(dirs: &[PathBuf]) {
 
 /// Makes the store refuse S3 requests if it is empty, until its replicator has checked it.
 pub(super) async fn wait_if_empty(objects: &Objects) {
-    match objects.completeness_state().track_completeness().await {
-        Ok(()) if objects.completeness() == Some(Completeness::Unchecked) => {
+    match objects.completeness.track_completeness().await {
+        Ok(()) if objects.completeness.current() == Some(Completeness::Unchecked) => {
             tracing::info!("The drives are empty; S3 requests get 503 until the replicator has checked for data loss.");
         }
         Ok(()) => {}
@@ -51,15 +51,12 @@ pub(super) async fn wait_if_empty(objects: &Objects) {
 
 /// Finishes [`wait_if_empty`] in the background, if too few drives answered at startup.
 pub(super) async fn finish_loading(objects: &Objects) {
-    if objects.completeness_state().load_completeness().await.is_ok() {
+    if objects.completeness.load_completeness().await.is_ok() {
         return;
     }
     let worker = Worker::start("empty-store-check");
     while worker
-        .try_pass(
-            "Cannot tell whether the store is empty; will retry.",
-            objects.completeness_state().load_completeness(),
-        )
+        .try_pass("Cannot tell whether the store is empty; will retry.", objects.completeness.load_completeness())
         .await
         .is_none()
     {

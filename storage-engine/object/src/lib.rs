@@ -1,6 +1,6 @@
 //! The object layer: buckets and object versions on erasure sets of drives.
 //!
-//! The S3 API and the private API both call [`Objects`]. It holds no authoritative state: a quorum of drives makes
+//! The S3 API and the private API both call the [`Services`] of [`Objects`]. They hold no authoritative state: a quorum of drives makes
 //! every decision, using the protocol in `quorum`.
 //!
 //! Each directory is a layer, and uses only the layers before it. `tests/tidy/object.rs` checks this.
@@ -10,10 +10,8 @@
 //! 3. `metadata` has the system objects, buckets, change feed consumers, master keys, storage tiers and quotas.
 //! 4. `request` executes the reads and writes of clients, and stores the replicas from other sites.
 //! 5. `background` heals drives, collects garbage, applies lifecycle rules and drains pools.
-//! 6. `objects` creates the services of these layers. It forwards the supported calls to them, and gives the product's other
-//!    crates the services themselves, as [`ObjectServices`].
+//! 6. `objects` creates the services of these layers. Other crates use them as the fields of [`Objects`].
 //! 7. `admin` adds the reports and operations of the private API.
-//! 8. `compat` keeps released methods that the product no longer uses.
 //!
 //! Calls on rare paths, such as a cache miss or a conflict, are wrapped in `Box::pin`. A future is as large as the largest
 //! future that it awaits, so without the box every request would allocate and move the state of those paths too.
@@ -22,7 +20,6 @@
 pub mod admin;
 mod background;
 mod body;
-mod compat;
 mod metadata;
 mod objects;
 mod pool;
@@ -41,19 +38,19 @@ pub use tests::fixture;
 
 pub use background::collect::Collector;
 pub use background::forecast::{CapacityForecast, Outlook};
-pub use background::heal::{Healer, with_rebuild_rate};
+pub use background::heal::Healer;
 pub use background::lifecycle::{self, Expirer, LifecycleAnswer, LifecycleQuestion};
 pub use background::recovery_window;
 pub use background::tiers::TierKeeper;
-pub use background::watchdog::{Watchdog, watchdog_of};
+pub use background::watchdog::Watchdog;
 pub use body::{BodyClaims, ReadRange};
-pub use metadata::admission::{Fenced, Fences, enter_write};
+pub use metadata::admission::{Fenced, Fences};
 pub use metadata::bucket::document::{BucketDocument, DocumentKind};
 pub use metadata::bucket::lock::{BucketLock, Protection};
 pub use metadata::bucket::quota::{BucketUsage, Quota};
 pub use metadata::bucket::state::{Bucket, Versioning};
 pub use metadata::completeness::Completeness;
-pub use metadata::condition::{Conditions, has_conditions};
+pub use metadata::condition::Conditions;
 pub use metadata::damage::{LostPage, LostVersion};
 pub use metadata::feed::consumer::{Consumer, ConsumerUsage};
 pub use metadata::feed::ordered;
@@ -63,19 +60,18 @@ pub use metadata::site_roles;
 pub use metadata::tier::{ColdCopy, Restore, Tier};
 pub use metadata::upload::{PartRef, Upload, UploadChecksum};
 pub use metadata::{audit, bucket, cluster, freshness, holds, journal, passes, system};
-pub use objects::Objects;
 pub use objects::recovery_window::execute_recovery_window;
-pub use objects::services::{ObjectServices, refuses_reads};
-pub use objects::term::Term;
+pub use objects::term::SetInTerm;
+pub use objects::{Objects, Services};
 pub use request::operation::delete::Deleted;
 pub use request::operation::multipart::UploadedPart;
 pub use request::operation::put::{NewObject, WrittenVersion};
 pub use request::read::list::{ListEntry, ListMarker, ListPage, ListQuery};
 pub use request::read::neighbour::{Neighbour, RemoteVersion};
 pub use request::read::past::{PastBucket, PastVersion};
-pub use request::read::{OpenedVersion, list, pin_data};
+pub use request::read::{OpenedVersion, list};
 pub use request::replica::apply::Applied;
-pub use request::replica::pieces::{PieceLayout, piece_layout_of, with_key_hash};
+pub use request::replica::pieces::PieceLayout;
 pub use request::{coordination, copies, direct, long_poll, migration, operation, publication};
 pub use set::blob::{Pressure, SpoolDirectories, Turn, UploadMemory, digest, with_upload_memory};
 pub use storage_core::feed::delivery::{Destination, ObjectFilter};

@@ -1,47 +1,15 @@
-//! [`Objects`]: the handle to the object layer. It creates the services, and forwards each call to one of them.
+//! [`Objects`]: the handle to the object layer. It creates the services, which callers use as its fields.
 
 /// Creates a service like `with_clones`, in an `Arc`.
 macro_rules! shared {
     ($($service:tt)*) => { Arc::new(with_clones!($($service)*)) };
 }
 
-/// Defines methods of [`Objects`] that call the method of the same name on a service, or the one named after `=`.
-/// A value in parentheses after that name is passed as the last argument.
-///
-/// An `async` method returns the service's own future, because a second future around it would copy the arguments.
-macro_rules! forward {
-    ($service:ident:) => {};
-    (
-        $service:ident: $(#[$doc:meta])*
-        $vis:vis async fn $name:ident $args:tt -> $output:ty $(= $to:ident $(($last:expr))?)?; $($rest:tt)*
-    ) => {
-        forward!($service: $(#[$doc])* $vis fn $name $args -> impl Future<Output = $output> $(= $to $(($last))?)?; $($rest)*);
-    };
-    ($service:ident: $(#[$doc:meta])* $vis:vis fn $name:ident $args:tt $(-> $output:ty)?; $($rest:tt)*) => {
-        forward!($service: $(#[$doc])* $vis fn $name $args $(-> $output)? = $name; $($rest)*);
-    };
-    (
-        $service:ident: $(#[$doc:meta])*
-        $vis:vis fn $name:ident($($arg:ident: $type:ty),*) $(-> $output:ty)? = $to:ident $(($last:expr))?; $($rest:tt)*
-    ) => {
-        $(#[$doc])*
-        $vis fn $name(&self, $($arg: $type),*) $(-> $output)? {
-            self.0.$service.$to($($arg,)* $($last)?)
-        }
-        forward!($service: $($rest)*);
-    };
-}
-
-mod buckets;
-mod compat;
 mod journal_store;
+mod net;
 pub(super) mod recovery_window;
-mod replication;
-pub(super) mod services;
-mod store;
 mod tasks;
 pub(super) mod term;
-mod versions;
 
 use super::Fences;
 use super::background::forecast::Forecaster;
@@ -81,63 +49,71 @@ use super::set::{self, ErasureSet};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hyper::{Method, Response};
+use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
-use storage_core::clock::{Clock, ClockDoubt, HlcClock, wall_clock};
+use storage_core::clock::{Clock, ClockDoubt, HlcClock};
 use storage_core::metrics::Metrics;
 use storage_core::seal::Keyring;
 use storage_core::with_clones;
 use storage_core::worker::Workers;
-use storage_drive::interface::StoreDrive;
-use storage_drive::{Drive, OpenedStore, from_drive, to_drive};
+use storage_drive::interface::DriveMirror;
+use storage_drive::{Drive, OpenedStore};
 use storage_model::version::{Hlc, Origin};
 
-/// A handle to the buckets and objects of a store. Cheap to clone.
+/// A handle to the [`Services`] of a store, as in `objects.reader.open(bucket, key, None)`. Cheap to clone.
 #[derive(Clone)]
-pub struct Objects(pub Arc<Store>);
+pub struct Objects(Arc<Services>);
 
 /// Sends an S3 request with a method, a path and query, and a body.
 pub type S3Client =
     Box<dyn Fn(Method, String, Bytes) -> BoxFuture<'static, anyhow::Result<Response<Bytes>>> + Send + Sync>;
 
 /// The services of the object layer. [`Objects::with_sets`] shows which of them each one uses.
-pub struct Store {
-    pub(super) clock: HlcClock,
+pub struct Services {
+    pub clock: HlcClock,
     pub sets: Arc<Sets>,
     pub system: Arc<SystemObjects>,
-    pub(super) audit: Arc<Auditor>,
-    pub(super) cluster: Arc<Cluster>,
-    pub(super) encryptor: Arc<Encryptor>,
-    pub(super) journal: Arc<Journal>,
-    pub(super) buckets: Arc<Buckets>,
-    pub(super) feed: Arc<Feed>,
-    pub(crate) tiers: Arc<Tiers>,
-    pub(super) packs: Arc<Packs>,
-    pub(super) quotas: Arc<Quotas>,
-    pub(super) completeness: Arc<CompletenessState>,
-    pub(super) freshness: Arc<LastVerdict>,
-    pub(super) damage: Arc<DamageList>,
-    pub(super) redundancy: Arc<RedundancyMonitor>,
-    pub(super) reader: Arc<Reader>,
+    pub audit: Arc<Auditor>,
+    pub cluster: Arc<Cluster>,
+    pub encryptor: Arc<Encryptor>,
+    pub journal: Arc<Journal>,
+    pub buckets: Arc<Buckets>,
+    pub feed: Arc<Feed>,
+    pub tiers: Arc<Tiers>,
+    pub packs: Arc<Packs>,
+    pub quotas: Arc<Quotas>,
+    pub completeness: Arc<CompletenessState>,
+    pub freshness: Arc<LastVerdict>,
+    pub damage: Arc<DamageList>,
+    pub redundancy: Arc<RedundancyMonitor>,
+    pub reader: Arc<Reader>,
     pub(super) writer: Arc<VersionWriter>,
-    pub(super) direct: Arc<DirectTransfers>,
-    pub(super) bucket_admin: Arc<BucketAdmin>,
-    pub(super) replicas: Arc<Replicas>,
-    pub(super) coordinator: Arc<Coordinator>,
+    pub direct: Arc<DirectTransfers>,
+    pub bucket_admin: Arc<BucketAdmin>,
+    pub replicas: Arc<Replicas>,
+    pub coordinator: Arc<Coordinator>,
     pub operations: Arc<Operations>,
     pub publisher: Arc<Publisher>,
     pub copies: Arc<Copies>,
-    pub(super) migrations: Arc<Migrations>,
-    pub(super) lifecycles: Arc<Lifecycles>,
+    pub migrations: Arc<Migrations>,
+    pub lifecycles: Arc<Lifecycles>,
     pub(super) windows: Arc<Windows>,
     pub(super) space: Arc<SpaceCounter>,
-    pub(super) pools: Arc<PoolAdmin>,
-    pub(super) forecaster: Arc<Forecaster>,
+    pub pools: Arc<PoolAdmin>,
+    pub forecaster: Arc<Forecaster>,
     pub problems: Problems,
     /// The client through which drills reach the S3 listener, once one serves this store.
     pub s3_client: OnceLock<S3Client>,
     workers: Workers,
-    /// The drives as [`Objects::drives`] returns them. The engine itself does not use this list.
-    compat_drives: Vec<Arc<dyn Drive>>,
+}
+
+impl Deref for Objects {
+    type Target = Services;
+
+    #[inline]
+    fn deref(&self) -> &Services {
+        &self.0
+    }
 }
 
 impl Objects {
@@ -145,11 +121,6 @@ impl Objects {
     ///
     /// The hybrid logical clock starts above every ballot that the drives have ever promised.
     pub fn new(drives: Vec<Arc<dyn Drive>>, parity: usize, clock: Arc<dyn Clock>, origin: Origin) -> Self {
-        Objects::over(drives.into_iter().map(from_drive).collect(), parity, clock, origin)
-    }
-
-    /// Creates the object layer like [`Objects::new`], over drives that need no conversion.
-    pub fn over(drives: Vec<Arc<dyn StoreDrive>>, parity: usize, clock: Arc<dyn Clock>, origin: Origin) -> Self {
         let ceiling = drives.iter().map(|d| d.ceiling()).max().unwrap_or(Hlc::ZERO);
 
         let clock = HlcClock::new(clock, ceiling);
@@ -158,7 +129,7 @@ impl Objects {
     }
 
     /// Creates the object layer with a hybrid logical clock that is above every ballot that the drives have promised.
-    pub(super) fn with_clock(drives: Vec<Arc<dyn StoreDrive>>, parity: usize, clock: HlcClock, origin: Origin) -> Self {
+    pub(super) fn with_clock(drives: Vec<Arc<dyn Drive>>, parity: usize, clock: HlcClock, origin: Origin) -> Self {
         Objects::with_set(ErasureSet::new(drives, parity, clock, Arc::default()), origin)
     }
 
@@ -215,10 +186,9 @@ impl Objects {
         let drains = Default::default();
         let pools = shared! { PoolAdmin { sets, system, cluster, buckets, feed, tiers, redundancy; drains } };
         let forecaster = shared! { Forecaster::new(pools) };
-        Objects(Arc::new(Store {
+        Objects(Arc::new(Services {
             problems: Problems::new(sets.metrics.clone()),
-            workers: Workers::new(wall_clock(&clock)),
-            compat_drives: sets.first().drives.iter().cloned().map(to_drive).collect(),
+            workers: Workers::new(clock.wall_clock()),
             clock,
             sets,
             system,
@@ -256,68 +226,43 @@ impl Objects {
 
     /// Returns the origin (site ID) that this store records in the versions that it creates.
     pub fn origin(&self) -> &Origin {
-        &self.0.system.origin
-    }
-
-    /// Returns the drives of the erasure set that was the first at the start, indexed by slot. [`Objects::pools`] has all.
-    pub fn drives(&self) -> &[Arc<dyn Drive>] {
-        &self.0.compat_drives
+        &self.system.origin
     }
 
     /// Returns the store's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
-        &self.0.sets.metrics
+        &self.sets.metrics
     }
 
     /// Returns this machine's wall-clock time in Unix milliseconds.
     pub fn now_millis(&self) -> u64 {
-        self.0.clock.now_millis()
-    }
-
-    /// Returns why the system clock is currently distrusted, or `None` if it is trusted.
-    pub fn clock_doubt(&self) -> Option<ClockDoubt> {
-        self.0.clock.doubt()
+        self.clock.now_millis()
     }
 
     /// Returns why S3 writes are currently paused, or `None` if they are allowed.
     pub fn writes_wait(&self) -> Option<String> {
-        let doubt = self.clock_doubt().filter(|doubt| matches!(doubt, ClockDoubt::Jumped { .. }));
+        let doubt = self.clock.doubt().filter(|doubt| matches!(doubt, ClockDoubt::Jumped { .. }));
         doubt.map(|doubt| doubt.to_string())
     }
 
-    /// Waits, up to a timeout, for slow drives to finish the writes that a quorum of other drives has already
-    /// acknowledged.
-    pub async fn settle(&self) {
-        self.0.sets.settle().await;
+    /// Whether this site refuses to read a bucket for clients, because of a forced failover.
+    pub async fn refuses_reads(&self, bucket: &str) -> bool {
+        let has_window = async { !matches!(self.buckets.recovery_window(bucket).await, Ok(None)) };
+        !bucket.is_empty() && self.coordinator.site_roles.refuses_reads(bucket, has_window).await
     }
 
     /// Returns the store's master keys for server-side encryption.
     pub fn keys(&self) -> &Keyring {
-        &self.0.encryptor.keys
+        &self.encryptor.keys
     }
 
     /// Returns the admission gate, at which failover drills set fences to simulate an outage.
     pub fn fences(&self) -> &Arc<Fences> {
-        &self.0.buckets.fences
+        &self.buckets.fences
     }
 
     /// Returns the registry of the store's background workers.
     pub fn workers(&self) -> &Workers {
-        &self.0.workers
-    }
-
-    /// Returns a problem with the store's accounts that an operator must fix, if there is one.
-    pub fn accounts_trouble(&self) -> Option<String> {
-        self.0.problems.accounts.lock().clone()
-    }
-
-    /// Sets or clears the problem with the store's accounts. The health report shows this message.
-    pub fn set_accounts_trouble(&self, trouble: Option<String>) {
-        *self.0.problems.accounts.lock() = trouble;
-    }
-
-    /// Returns one error message for each notification target that is not accepting events.
-    pub fn event_troubles(&self) -> Vec<String> {
-        self.0.problems.events()
+        &self.workers
     }
 }

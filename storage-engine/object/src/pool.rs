@@ -44,7 +44,7 @@ use storage_core::feed::activity::ActivityLog;
 use storage_core::metrics::Metrics;
 use storage_core::worker;
 use storage_drive::Count;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_model::record::BucketId;
 use tokio::sync::watch;
 
@@ -211,8 +211,8 @@ impl Sets {
         join_all(self.in_use().iter().map(|set| set.settle_bucket(bucket))).await;
     }
 
-    /// Waits, up to a timeout, for the writes to slow drives.
-    pub(crate) async fn settle(&self) {
+    /// Waits, up to a timeout, for slow drives to finish the writes that a quorum of other drives has acknowledged.
+    pub async fn settle(&self) {
         join_all(self.in_use().iter().map(|set| set.settle())).await;
     }
 
@@ -222,7 +222,7 @@ impl Sets {
     }
 
     /// Returns the drives of all attached erasure sets.
-    pub fn store_drives(&self) -> Vec<Arc<dyn StoreDrive>> {
+    pub fn drives(&self) -> Vec<Arc<dyn Drive>> {
         self.view().attached.iter().flat_map(|pool| &pool.sets).flat_map(|set| set.drives.clone()).collect()
     }
 }

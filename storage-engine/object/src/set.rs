@@ -64,7 +64,7 @@ use storage_core::clock::HlcClock;
 use storage_core::feed::activity::ActivityLog;
 use storage_core::feed::sets::SetId;
 use storage_core::metrics::Metrics;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_drive::{Count, DriveSlot};
 use storage_model::quorum::{Quorum, SetQuorum};
 use storage_model::record::{BucketId, Record};
@@ -89,7 +89,7 @@ pub struct ErasureSet {
     /// The slots that hold the set's drives, if the drives can be replaced and healed. Otherwise it is empty.
     pub slots: Vec<Arc<DriveSlot>>,
     /// The set's drives, indexed by slot.
-    pub(super) drives: Vec<Arc<dyn StoreDrive>>,
+    pub(super) drives: Vec<Arc<dyn Drive>>,
     pub(crate) quorum: SetQuorum,
     /// Set if the drives are on several nodes.
     nodes: Option<Box<nodes::AcrossNodes>>,
@@ -131,14 +131,14 @@ pub struct ErasureSet {
 }
 
 /// Whether all drives are present, and none has ever stored anything.
-pub(super) fn is_new(drives: &[Arc<dyn StoreDrive>]) -> bool {
+pub(super) fn is_new(drives: &[Arc<dyn Drive>]) -> bool {
     drives.iter().all(|drive| drive.incarnation().is_some() && *drive.head().borrow() == 0)
 }
 
 impl ErasureSet {
     /// Creates a set in which `parity` of the drives hold parity. `clock` must be above every ballot that the drives have
     /// promised.
-    pub(super) fn new(drives: Vec<Arc<dyn StoreDrive>>, parity: usize, clock: HlcClock, metrics: Arc<Metrics>) -> Self {
+    pub(super) fn new(drives: Vec<Arc<dyn Drive>>, parity: usize, clock: HlcClock, metrics: Arc<Metrics>) -> Self {
         let quorum = Quorum { n: drives.len(), k: drives.len() - parity };
         let started_at = drives.iter().map(|d| d.ceiling()).fold(Ballot::from_millis(clock.now_millis()), Ballot::max);
         ErasureSet {
@@ -172,7 +172,7 @@ impl ErasureSet {
 
     /// Creates a set whose drives can be replaced.
     pub(super) fn in_slots(slots: Vec<Arc<DriveSlot>>, parity: usize, clock: HlcClock, metrics: Arc<Metrics>) -> Self {
-        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
         ErasureSet { slots, ..ErasureSet::new(drives, parity, clock, metrics) }
     }
 

@@ -28,24 +28,25 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 use storage_drive::Drive;
+use storage_drive::interface::{DriveMirror, DriveRequests};
 use storage_model::record::Record;
 use storage_model::version::{Version, VersionId};
 
 async fn store(versioning: Versioning) -> (Set, Objects) {
     let set = Set::new();
     let objects = set.start();
-    objects.create_bucket("bucket", versioning).await.expect("four drives answer");
+    objects.buckets.create_bucket("bucket", versioning).await.expect("four drives answer");
     (set, objects)
 }
 
 async fn put(objects: &Objects, bytes: &[u8]) -> Version {
-    let written = objects.put("bucket", "k", NewObject::default(), body(bytes.to_vec())).await;
+    let written = objects.operations.put("bucket", "k", NewObject::default(), body(bytes.to_vec())).await;
     written.expect("four drives answer").version
 }
 
 /// The bytes of the latest version, or of one by id.
 async fn get(objects: &Objects, id: Option<VersionId>) -> Result<Vec<u8>, Error> {
-    let opened = objects.open("bucket", "k", id).await?;
+    let opened = objects.reader.open("bucket", "k", id).await?;
     let size_bytes = opened.version().birth.as_ref().expect("it is live").size_bytes;
     let read: Result<Vec<Bytes>, _> = opened.read(0..size_bytes).try_collect().await;
     match read {
@@ -55,8 +56,8 @@ async fn get(objects: &Objects, id: Option<VersionId>) -> Result<Vec<u8>, Error>
 }
 
 async fn record(objects: &Objects) -> Record {
-    let bucket = objects.bucket("bucket").await.expect("it was made");
-    objects.0.sets.read_latest(bucket.id, "k").await.expect("a read quorum").expect("it was written").into_record()
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it was made");
+    objects.sets.read_latest(bucket.id, "k").await.expect("a read quorum").expect("it was written").into_record()
 }
 /// Waits until every drive holds the latest version of the key.
 async fn until_all_hold_it(set: &Set, objects: &Objects) {

@@ -23,9 +23,8 @@ impl Conditions {
     pub fn only_new() -> Conditions {
         Conditions { if_none_match: Some("*".into()), ..Conditions::default() }
     }
-}
-
-/// Whether there is at least one precondition.
-pub fn has_conditions(conditions: &Conditions) -> bool {
-    *conditions != Conditions::default()
+    /// Whether there is at least one precondition.
+    pub fn are_set(&self) -> bool {
+        *self != Conditions::default()
+    }
 }

@@ -35,7 +35,7 @@ pub enum Request {
         site: String,
         #[serde(with = "encoded::version")]
         version: Box<Version>,
-        terms: Terms,
+        terms: WritePreconditions,
         traceparent: Option<String>,
     },
 }
@@ -103,13 +103,13 @@ pub struct Proposal {
     /// The version to create. The deciding site gives it its own origin and timestamp.
     #[serde(with = "encoded::version")]
     pub version: Box<Version>,
-    pub terms: Terms,
+    pub terms: WritePreconditions,
     pub traceparent: Option<String>,
 }
 
 /// What must hold for a conditional write to succeed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct WritePreconditions {
     pub conditions: Conditions,
     /// The key's latest version at the client's site, if it may still be on its way. The conditions are evaluated only after
     /// it has arrived.

@@ -8,10 +8,7 @@ mod json;
 pub mod relay;
 
 pub use super::bucket::replication::minio_arn;
-pub use super::security::access::caller::{
-    AccessQuestion, Caller, Decision, check_for_history, check_without_bucket, confine_to, is_denied, named_folders,
-    record_verdict,
-};
+pub use super::security::access::caller::{AccessQuestion, Caller, Decision, check_for_history};
 pub use super::security::audit::watch;
 pub use body::{AdminBody, BodyError};
 pub use json::{JsonLimit, TooManyValues};
@@ -77,11 +74,11 @@ impl AdminCall {
     pub async fn reserve_listing(&self) -> Result<(), Error> {
         budget::reserve(Need::LISTING).await.map_err(|error| Error::Unavailable(error.to_string()))
     }
-}
 
-/// Returns the kind of each notification target that a bucket may use, by name.
-pub fn event_targets(call: &AdminCall, bucket: &str) -> std::collections::BTreeMap<String, String> {
-    call.provisioner.handler.events.targets_of(bucket)
+    /// Returns the kind of each notification target that a bucket may use, by name.
+    pub fn event_targets(&self, bucket: &str) -> std::collections::BTreeMap<String, String> {
+        self.provisioner.handler.events.targets_of(bucket)
+    }
 }
 
 /// Makes the body of the response a stream of the S3 requests, for as long as the caller has `action` and this store

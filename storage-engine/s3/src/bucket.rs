@@ -29,7 +29,7 @@ use s3s::dto::{
 };
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 use storage_core::access::Ownership;
-use storage_object::{BucketLock, DocumentKind, Error, ObjectServices, Versioning};
+use storage_object::{BucketLock, DocumentKind, Error, Versioning};
 
 /// The region for which S3 returns no location.
 const REGION_WITHOUT_NAME: &str = "us-east-1";
@@ -87,7 +87,7 @@ pub async fn create(handler: &S3Handler, request: S3Request<CreateBucketInput>) 
 }
 
 pub async fn delete(handler: &S3Handler, request: S3Request<DeleteBucketInput>) -> S3Result<()> {
-    handler.objects.delete_bucket(&request.input.bucket).await.map_err(|error| match error {
+    handler.objects.bucket_admin.delete_bucket(&request.input.bucket).await.map_err(|error| match error {
         Error::BucketNotEmpty if is_set(&request.headers, FORCE_DELETE) => {
             s3_error!(BucketNotEmpty, "{FORCE_DELETE} is supported only for empty buckets; {DELETE_VERSIONS}.")
         }
@@ -119,12 +119,11 @@ pub async fn list(
     let limit = limit.ok_or_else(|| s3_error!(InvalidArgument, "max-buckets must be between 1 and 10000."))?;
     let mut all = match &sender.view {
         Some(view) => vec![view.past.bucket.clone()],
-        None => handler.objects.bucket_service().listed_buckets().await.map_err(|e| handler.unread(e))?,
+        None => handler.objects.buckets.listed_buckets().await.map_err(|e| handler.unread(e))?,
     };
     let recreated = handler.accounts.now().recreated.clone();
     all.iter_mut().for_each(|b| b.owner = recreated.owner(b));
-    let compatibility =
-        handler.objects.migration_service().minio_compatibility().await.map_err(|e| handler.unread(e))?;
+    let compatibility = handler.objects.migrations.minio_compatibility().await.map_err(|e| handler.unread(e))?;
     all.retain(|b| b.name.starts_with(&prefix) && b.name > after);
     all.retain(|b| sender.view.is_some() || sender.sees(b, compatibility.covers(b)));
     all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -177,9 +176,9 @@ pub async fn set_versioning(handler: &S3Handler, input: PutBucketVersioningInput
             return Err(s3_error!(IllegalVersioningConfigurationException, "{why}"));
         }
     };
-    let held = handler.objects.bucket_service().stored_bucket(&input.bucket).await;
+    let held = handler.objects.buckets.stored_bucket(&input.bucket).await;
     held.and_then(|held| held.check_versioning(state == Versioning::Enabled)).map_err(|e| handler.fail(e))?;
-    let done = handler.objects.set_versioning(&input.bucket, state).await;
+    let done = handler.objects.bucket_admin.set_versioning(&input.bucket, state).await;
     done.map_err(|error| match error {
         Error::Conflict(why) => s3_error!(InvalidBucketState, "{why}"),
         other => handler.fail(other),

@@ -21,7 +21,7 @@ use s3s::route::S3Route;
 use s3s::{Body, S3, S3Request, S3Response, S3Result};
 use std::io;
 use storage_object::direct::{ReadOrder, WriteOrder, WrittenBody};
-use storage_object::{Error, ObjectServices, Objects};
+use storage_object::{Error, Objects};
 use storage_services::account::Accounts;
 use tokio::sync::mpsc;
 
@@ -32,9 +32,7 @@ pub fn note_sender(request: &Parts) {
 
 /// Starts the download of an order. Returns `None` if its first bytes cannot be read.
 pub fn download(objects: &Objects, order: ReadOrder) -> BoxFuture<'_, Option<Body>> {
-    Box::pin(async move {
-        outgoing(&objects.direct_transfers().open_ordered(&order)?, order.range).await.ok().map(Body::from)
-    })
+    Box::pin(async move { outgoing(&objects.direct.open_ordered(&order)?, order.range).await.ok().map(Body::from) })
 }
 
 /// Returns the secret key with which a request claims to be signed. Its chunks cannot be verified without it.
@@ -71,7 +69,7 @@ pub fn upload<'a>(
             return None;
         }
         let body = incoming(Some(input.into()), order.size_bytes, announced);
-        objects.direct_transfers().store_ordered(order, claims, object_data(body)).await
+        objects.direct.store_ordered(order, claims, object_data(body)).await
     })
 }
 

@@ -100,7 +100,7 @@ fn refused_during_migration(route: &Route) -> s3s::S3Error {
 /// Applies this store's rule about SSE-C keys over plain HTTP to both connections.
 fn check_customer_keys(handler: &S3Handler, call: &Call<'_>) -> S3Result<()> {
     for (prefix, upstream) in
-        [(encryption::OF_OBJECT, &call.route.upstream), (encryption::OF_SOURCE, &call.route.source)]
+        [(encryption::OBJECT_KEY_HEADERS, &call.route.upstream), (encryption::SOURCE_KEY_HEADERS, &call.route.source)]
     {
         let has_key = encryption::given_key(handler, call.extensions, call.headers, prefix)?.is_some();
         let is_plain = upstream.as_ref().is_some_and(|upstream| !upstream.old().url.starts_with("https:"));

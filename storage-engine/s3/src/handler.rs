@@ -20,7 +20,7 @@ use storage_core::metrics::Metrics;
 use storage_core::trace::TracedRequest;
 use storage_model::version::{Version, VersionId};
 use storage_object::audit::deletes::{DeleteAuthor, DeleteEffect};
-use storage_object::{Bucket, DocumentKind, Error, ObjectServices, Objects, OpenedVersion, Upload};
+use storage_object::{Bucket, DocumentKind, Error, Objects, OpenedVersion, Upload};
 use storage_services::account::Accounts;
 use storage_services::event::EventRegistry;
 
@@ -79,18 +79,18 @@ impl S3Handler {
 
     /// Records who has deleted a bucket, and drops its request metrics.
     pub fn note_deleted_bucket(&self, bucket: &str, by: DeleteAuthor) {
-        self.objects.auditor().delete_log().record(bucket, "", None, DeleteEffect::BucketDeleted, by);
+        self.objects.audit.delete_log().record(bucket, "", None, DeleteEffect::BucketDeleted, by);
         self.metrics.filters.forget(bucket, None);
     }
 
     /// Reads a bucket's configuration of one kind, or returns `None` if it has none.
     pub async fn document(&self, bucket: &str, kind: DocumentKind) -> S3Result<Option<String>> {
-        self.objects.bucket_document(bucket, kind).await.map_err(|e| self.unread(e))
+        self.objects.buckets.bucket_document(bucket, kind).await.map_err(|e| self.unread(e))
     }
 
     /// Replaces or removes a configuration that is not part of the cached [`BucketRules`].
     pub async fn set_document(&self, bucket: &str, kind: DocumentKind, text: Option<String>) -> S3Result<()> {
-        self.objects.set_bucket_document(bucket, kind, text).await.map_err(|e| self.fail(e))
+        self.objects.buckets.set_bucket_document(bucket, kind, text).await.map_err(|e| self.fail(e))
     }
 
     /// The access settings of a bucket: policy, owner, ACL and public access block.
@@ -122,7 +122,7 @@ impl S3Handler {
     pub async fn bucket_seen(&self, extensions: &Extensions, name: &str) -> S3Result<Bucket> {
         match &sender(extensions)?.view {
             Some(view) => Ok(view.past.bucket.clone()),
-            None => self.objects.bucket(name).await.map_err(|e| self.unread(e)),
+            None => self.objects.buckets.bucket_to_read(name).await.map_err(|e| self.unread(e)),
         }
     }
 
@@ -143,8 +143,8 @@ impl S3Handler {
     /// Opens a version of this store for reading. While the store is being resynced, a missing version is reported as unavailable.
     pub async fn open(&self, bucket: &str, key: &str, id: Option<&str>) -> S3Result<OpenedVersion> {
         let id = version_id(id)?;
-        let opened = self.objects.open(bucket, key, id).await.map_err(|error| match error {
-            Error::NoSuchKey | Error::NoSuchVersion if self.objects.is_incomplete() => Error::Incomplete,
+        let opened = self.objects.reader.open(bucket, key, id).await.map_err(|error| match error {
+            Error::NoSuchKey | Error::NoSuchVersion if self.objects.reader.is_incomplete() => Error::Incomplete,
             error => error,
         });
         opened.map_err(|e| self.unread_by_id(e, id.is_some()))

@@ -11,7 +11,6 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod bucket;
-mod compat;
 mod error;
 mod forward;
 mod handler;
@@ -40,11 +39,10 @@ pub use security::audit::{
     ArchivedFile, AuditArchive, AuditKeeper, AuditLog, AuditReceiver, AuditSender, BucketArchive,
 };
 pub use server::budget::{BudgetShares, poll_client_ready};
-pub use server::gate::{RequestGate, serve_drills_of, sharing_failures_of};
+pub use server::gate::RequestGate;
 pub use server::listener::{LocalConnector, LocalReservation, RequestRouter, RoutedConnections, S3Listener};
 pub use server::pace::forwarded_body;
 pub use server::rates::RateLimiter;
-pub use storage_core::percent::decode_query as query_decode;
 
 use bucket::{cors, inventory, lifecycle, notification, policy, public, replication, request_metrics};
 use futures::TryFutureExt;
@@ -61,7 +59,7 @@ use security::{auth, failures, sts};
 use server::host::Domains;
 use server::{codec, proxy};
 use std::sync::Arc;
-use storage_object::{ObjectServices, Objects};
+use storage_object::Objects;
 use storage_services::account::Accounts;
 use storage_services::config::Settings;
 use storage_services::event::EventRegistry;
@@ -88,7 +86,7 @@ pub fn limited_gate(
     rates: Arc<RateLimiter>,
 ) -> RequestGate {
     if let Some(log) = &audit {
-        objects.auditor().set_audit_log(log.clone());
+        objects.audit.set_audit_log(log.clone());
     }
     let metrics = objects.metrics().clone();
     let region: Arc<str> = settings.region.as_str().into();

@@ -13,5 +13,4 @@ mod transfer;
 pub(super) use call::RemoteUpload;
 pub(super) use locate::RemoteUploads;
 pub use message::{OPERATION, PATH, Reply, Request};
-pub use serve::serve_upload;
 pub(super) use transfer::Transfers;

@@ -14,7 +14,7 @@ use storage_object::bucket::name;
 pub use storage_object::freshness::{Freshness, Verdict};
 use storage_object::pools::{PoolState, SetStatus};
 use storage_object::site_roles::Role;
-use storage_object::{Completeness, Error, ObjectServices, Objects};
+use storage_object::{Completeness, Error, Objects};
 
 /// The name of the operation in the private API.
 pub const OPERATION: &str = "Serving";
@@ -65,13 +65,13 @@ pub struct Serving {
 
 /// Applies a replicator's verdict, if there is one, and returns the state afterwards.
 pub async fn exchange(objects: &Objects, verdict: Option<Verdict>) -> Serving {
-    let verdict = objects.last_verdict().update_freshness(verdict);
+    let verdict = objects.freshness.update_freshness(verdict);
     let reads = Probe { is_write: false, query: None }.obstacle(objects, None).await;
     let writes = Probe { is_write: true, query: None }.obstacle(objects, None).await;
-    let is_standby = matches!(Box::pin(objects.failover_roles().role(None)).await, Ok(Role::Standby));
-    let owing = objects.failover_roles().owing();
-    let torn_buckets = objects.publisher().torn_buckets();
-    Serving { verdict, reads, writes, end: objects.end().0.to_vec(), is_standby, owing, torn_buckets }
+    let is_standby = matches!(Box::pin(objects.coordinator.site_roles.role(None)).await, Ok(Role::Standby));
+    let owing = objects.coordinator.site_roles.owing();
+    let torn_buckets = objects.publisher.torn_buckets();
+    Serving { verdict, reads, writes, end: objects.feed.end().0.to_vec(), is_standby, owing, torn_buckets }
 }
 
 /// A request for one of the health URLs.
@@ -111,8 +111,8 @@ impl<'a> Probe<'a> {
         if problem(objects, &Availability::of_sets(objects), check).is_some() {
             return Ok(Some(Obstacle::Unavailable));
         }
-        let role = objects.failover_roles().role(bucket).await?;
-        let verdict = objects.last_verdict().update_freshness(None);
+        let role = objects.coordinator.site_roles.role(bucket).await?;
+        let verdict = objects.freshness.update_freshness(None);
         let stands_in =
             role == Role::Standby && verdict.stands_in && !self.is_write && !may_lack(objects, bucket.unwrap_or("*"));
         if !role.takes_clients() && !stands_in {
@@ -125,10 +125,10 @@ impl<'a> Probe<'a> {
             return Ok(Some(Obstacle::Drill));
         }
         Ok(match verdict.freshness {
-            _ if objects.completeness() == Some(Completeness::Resyncing) => Some(Obstacle::Resyncing),
+            _ if objects.completeness.current() == Some(Completeness::Resyncing) => Some(Obstacle::Resyncing),
             Freshness::Resyncing => Some(Obstacle::Resyncing),
             Freshness::CatchingUp => Some(Obstacle::CatchingUp),
-            Freshness::Current => (self.is_write && objects.coordinator().lacks_synchronous_peers(bucket).await?)
+            Freshness::Current => (self.is_write && objects.coordinator.lacks_synchronous_peers(bucket).await?)
                 .then_some(Obstacle::NoSynchronousPeer),
             _ => Some(Obstacle::Starting),
         })
@@ -142,11 +142,11 @@ fn is_full(objects: &Objects) -> bool {
         // A drive at another node has the size 0 until it has reported one.
         spaces.filter(|space| space.1 == 0 || !Space::from(*space).is_nearly_full()).count() >= set.quorum.write()
     };
-    !objects.pools().iter().any(|pool| pool.state == PoolState::Active && pool.sets.iter().all(has_room))
+    !objects.pools.statuses().iter().any(|pool| pool.state == PoolState::Active && pool.sets.iter().all(has_room))
 }
 
 fn may_lack(objects: &Objects, bucket: &str) -> bool {
-    objects.failover_roles().may_lack(bucket, || objects.is_incomplete())
+    objects.coordinator.site_roles.may_lack(bucket, || objects.reader.is_incomplete())
 }
 
 fn site_behind_error() -> S3Error {
@@ -164,14 +164,14 @@ pub(crate) fn check_listing(objects: &Objects, bucket: &str) -> S3Result<()> {
 /// Returns the error that replaces a 404 with this code, if the site knows that it may be untrue.
 pub(crate) fn doubt_absence(objects: &Objects, bucket: &str, names_key: bool, code: &str) -> Option<S3Error> {
     // A request for the bucket itself keeps its 404, because the resync may wait for someone to create that bucket.
-    if code == "NoSuchBucket" && names_key && objects.is_incomplete() {
+    if code == "NoSuchBucket" && names_key && objects.reader.is_incomplete() {
         return Some(crate::error::from_object(Error::Incomplete, false));
     }
 
     let is_doubtful = match code {
         "NoSuchBucket" => may_lack(objects, bucket),
         // During a resync, the peers have already been asked for the key.
-        "NoSuchKey" | "NoSuchVersion" => objects.failover_roles().may_lack(bucket, || false),
+        "NoSuchKey" | "NoSuchVersion" => objects.coordinator.site_roles.may_lack(bucket, || false),
         _ => false,
     };
     is_doubtful.then(site_behind_error)

@@ -54,18 +54,16 @@ mod table;
 mod transaction;
 
 pub use assume::{AssumeError, SessionKeys, SignerError};
-pub use bearer::bearer_of;
 pub use commands::{AccountAnswer, AccountRequest, GivenKey, Holder, NewKey, is_valid_name};
-pub use fresh::{ReadAgain, read_again};
+pub use fresh::ReadAgain;
 pub use issuer::{ReadUrl, TokenError};
 pub use list::{AccountList, ListedGroup, ListedKey, ListedPolicy, ListedUser};
 pub use managed::{
     ACCOUNTS_BYTES_MAX, ACCOUNTS_CAPACITY_BYTES, KeyRestriction, ManagedAccounts, ManagedGroup, ManagedKey,
     ManagedPolicy, ManagedUser, Secret,
 };
-pub use mark::{Recognition, UserMark, mark_of, recognise};
-pub use object_acl::{acl_of_object, object_acl_text};
-pub use principal::{Credentials, Principal, credentials_of, holder_of, principal_of, user_of};
+pub use mark::{Recognition, UserMark};
+pub use principal::{Credentials, Principal};
 pub use recreated::{RecreatedUsers, mark_grantees};
 pub use roster::{Declaration, Roster};
 pub use source::{MIGRATION_SOURCE, RESOURCE_SOURCE, unqualified};
@@ -81,29 +79,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use storage_drive::entropy;
 use storage_model::version::Hlc;
-use storage_object::{Error, ObjectServices, Objects};
+use storage_object::{Error, Objects};
 use stored::Stored;
 use table::{Draft, Table};
-
-/// The former name of [`ManagedAccounts`].
-#[deprecated(note = "renamed to `ManagedAccounts`")]
-pub type Made = ManagedAccounts;
-
-/// The former name of [`ManagedUser`].
-#[deprecated(note = "renamed to `ManagedUser`")]
-pub type MadeUser = ManagedUser;
-
-/// The former name of [`ManagedGroup`].
-#[deprecated(note = "renamed to `ManagedGroup`")]
-pub type MadeGroup = ManagedGroup;
-
-/// The former name of [`ManagedKey`].
-#[deprecated(note = "renamed to `ManagedKey`")]
-pub type MadeKey = ManagedKey;
-
-/// The former name of [`ManagedPolicy`].
-#[deprecated(note = "renamed to `ManagedPolicy`")]
-pub type MadePolicy = ManagedPolicy;
 
 /// The error for a secret key file that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -219,7 +197,7 @@ impl Accounts {
     }
 
     fn moment(&self) -> Moment {
-        Moment { millis: self.objects.now_millis(), hlc: self.objects.hlc_clock().present().bits() }
+        Moment { millis: self.objects.now_millis(), hlc: self.objects.clock.present().bits() }
     }
 
     /// Runs an account management request. A change is active when this returns.
@@ -275,15 +253,15 @@ impl Accounts {
         let refused = self.parts.lock().refused.clone();
         let misfits = self.now().misfits.clone();
         let all: Vec<String> = refused.into_iter().chain(misfits).chain(self.sharing.problems()).collect();
-        self.objects.set_accounts_trouble((!all.is_empty()).then(|| all.join("; ")));
+        self.objects.problems.set_accounts((!all.is_empty()).then(|| all.join("; ")));
     }
-}
 
-/// Creates the accounts for the object layer of one term, with the configuration that `shared` has now.
-pub fn accounts_for_term(shared: &Accounts, objects: Objects) -> Accounts {
-    let accounts = Accounts::new(objects, shared.parts.lock().declared.clone());
-    accounts.parts.lock().declared_at = shared.parts.lock().declared_at;
-    Accounts { place: shared.place.clone(), read_url: shared.read_url.clone(), ..accounts }
+    /// Creates the accounts for the object layer of one term, with the configuration that these have now.
+    pub fn for_term(&self, objects: Objects) -> Accounts {
+        let accounts = Accounts::new(objects, self.parts.lock().declared.clone());
+        accounts.parts.lock().declared_at = self.parts.lock().declared_at;
+        Accounts { place: self.place.clone(), read_url: self.read_url.clone(), ..accounts }
+    }
 }
 
 fn random_credentials() -> commands::Dice {

@@ -19,7 +19,7 @@ use problem::Problems;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use storage_core::access::{Declared, DeclaredUser, Ownership, Users, resolve_users};
+use storage_core::access::{Declared, DeclaredUser, Ownership, Users};
 use storage_core::bucket_pattern;
 use url::is_usable;
 
@@ -445,7 +445,7 @@ impl Settings {
         problems.repeated("users", "the access key", self.keys().map(|key| &key.access_key));
         problems.repeated("users", "the user", self.users.iter().map(|user| &user.name));
         problems.repeated("groups", "the group", self.groups.iter().map(|group| &group.name));
-        match resolve_users(&declared(&self.users, &self.groups, &self.policies)) {
+        match Users::resolve(&declared(&self.users, &self.groups, &self.policies)) {
             Ok(users) => problems.extend("web_identities", self.lacking_policies(&users)),
             Err(more) => problems.0.extend(more.into_iter().map(Problem::in_definition)),
         }

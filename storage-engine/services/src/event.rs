@@ -19,17 +19,13 @@ mod senders;
 #[cfg(test)]
 mod tests;
 
-pub use listen::{Audience, Wanted, listen_for};
+pub use listen::{Audience, Wanted};
 pub use message::EventMessage;
 pub use minio::user_metadata;
-pub use registry::{EventRegistry, can_send, with_minio_format};
+pub use registry::EventRegistry;
 pub use rules::{Destination, Notifications, RuleError, SendRule};
 pub use sender::EventReceiver;
 pub use senders::EventSenders;
-
-/// The former name of [`EventRegistry`].
-#[deprecated(note = "renamed to `EventRegistry`")]
-pub type EventBook = EventRegistry;
 
 /// The name prefix of the change feed consumers that deliver to notification targets.
 const CONSUMERS: &str = "events/";

@@ -2,6 +2,5 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod account;
-mod compat;
 pub mod config;
 pub mod event;

@@ -1,7 +1,7 @@
 //! A seeded simulation of long absences. Objects are deleted in every way while drives leave and the power fails. Long after
 //! the drives have forgotten them, an old copy of a drive returns, and so does a peer that has seen none of the deletes.
 use super::*;
-use storage_object::{ListQuery, ObjectServices};
+use storage_object::ListQuery;
 use storage_test_support::Dice;
 
 const BUCKET: &str = "box";
@@ -19,7 +19,7 @@ impl Store {
     }
 
     async fn receive(&self, version: &Version) {
-        Box::pin(self.objects.apply(BUCKET, version.clone(), None, None)).await.unwrap();
+        Box::pin(self.objects.replicas.apply(BUCKET, version.clone(), None, None)).await.unwrap();
     }
 
     async fn plug(&self, slot: usize, disk: MemoryDisk) {
@@ -57,7 +57,7 @@ impl Store {
             self.receive(version).await;
         }
         if kind.ends_with("marked") {
-            Box::pin(self.objects.delete(BUCKET, key, None, Conditions::default(), false)).await.unwrap();
+            Box::pin(self.objects.operations.delete(BUCKET, key, None, Conditions::default(), false)).await.unwrap();
             // The marker also hides a version that the peer has not sent yet.
             versions.push(version(9));
         } else if kind != "stays" {
@@ -74,19 +74,19 @@ async fn run(seed: u64, loses_packs: bool) -> Vec<String> {
     let mut dice = Dice(seed);
     let mut store = Store::start(&MemoryBay::format(4, 2));
     let bucket = Box::pin(store.once_replicated(BUCKET)).await;
-    Box::pin(store.objects.set_bucket_document(BUCKET, DocumentKind::Lifecycle, Some(RULES.into()))).await.unwrap();
+    Box::pin(store.objects.buckets.set_bucket_document(BUCKET, DocumentKind::Lifecycle, Some(RULES.into())))
+        .await
+        .unwrap();
     if seed % 2 == 1 {
-        let held = store.objects.bucket_service().stored_bucket(BUCKET).await.unwrap();
+        let held = store.objects.buckets.stored_bucket(BUCKET).await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
-        sharing.set_recovery(Some(10), store.objects.hlc_clock().present());
-        Box::pin(store.objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)))
-            .await
-            .unwrap();
+        sharing.set_recovery(Some(10), store.objects.clock.present());
+        Box::pin(store.objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
     }
     let (mut at_peer, mut copies) = (Vec::new(), Vec::new());
     for (number, kind) in KINDS.iter().cycle().take(2 * KINDS.len()).enumerate() {
         let slot = dice.roll(4);
-        store.objects.settle().await;
+        store.objects.sets.settle().await;
         let disk = store.bays[slot].disk().power_cut(Loss::All);
         copies.push((slot, disk.power_cut(Loss::All)));
         let is_away = dice.roll(4) == 0;
@@ -108,8 +108,8 @@ async fn run(seed: u64, loses_packs: bool) -> Vec<String> {
     }
     Box::pin(store.is_forgotten(bucket, "gone/")).await;
     if loses_packs {
-        for pack in store.objects.system().documents("packed/").await.unwrap() {
-            Box::pin(store.objects.system().delete_document(&pack)).await.unwrap();
+        for pack in store.objects.system.documents("packed/").await.unwrap() {
+            Box::pin(store.objects.system.delete_document(&pack)).await.unwrap();
         }
     }
     let (slot, disk) = copies.swap_remove(dice.roll(copies.len()));
@@ -118,7 +118,7 @@ async fn run(seed: u64, loses_packs: bool) -> Vec<String> {
         store.receive(&at_peer.swap_remove(dice.roll(at_peer.len()))).await;
     }
     store.pass_days(1).await;
-    let page = store.objects.list(BUCKET, ListQuery { limit: 100, ..ListQuery::default() }).await.unwrap();
+    let page = store.objects.reader.list(BUCKET, ListQuery { limit: 100, ..ListQuery::default() }).await.unwrap();
     page.entries.iter().map(|entry| entry.version.key.split(' ').next().unwrap().to_owned()).collect()
 }
 

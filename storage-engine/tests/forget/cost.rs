@@ -1,12 +1,11 @@
 //! Tests that the cost of collecting tombstones does not grow with those that were collected before.
 use super::*;
-use storage_object::ObjectServices;
 
 impl Store {
     async fn put_and_purge(&self, keys: impl Iterator<Item = String>) {
         let delete = async |key: String| self.purge("box", &key, self.put("box", &key).await).await;
         futures::stream::iter(keys).for_each_concurrent(16, &delete).await;
-        self.objects.settle().await;
+        self.objects.sets.settle().await;
     }
 
     /// Raises the floor above all writes so far, without a periodic sweep. Returns how many tombstones were dropped.
@@ -29,7 +28,7 @@ async fn a_scattered_tombstone_waits_for_others_of_its_pack() {
     for number in 0..420 {
         let mut version = Version { key: format!("k{number:03}"), ..foreign() };
         version.birth.as_mut().unwrap().metadata.insert("filler".into(), "x".repeat(8 << 10));
-        store.objects.apply("box", version.clone(), None, None).await.unwrap();
+        store.objects.replicas.apply("box", version.clone(), None, None).await.unwrap();
         store.purge("box", &version.key, version.id).await;
     }
     store.is_forgotten(bucket, "k").await;
@@ -43,12 +42,12 @@ async fn a_scattered_tombstone_waits_for_others_of_its_pack() {
 #[tokio::test]
 async fn a_restart_keeps_the_place_of_a_bucket_that_waits_for_its_peer() {
     let store = Store::start(&MemoryBay::format(4, 2));
-    let bucket = store.objects.create_bucket("box", Versioning::Enabled).await.unwrap().id;
-    store.objects.register("box", "ams", true).await.unwrap();
+    let bucket = store.objects.buckets.create_bucket("box", Versioning::Enabled).await.unwrap().id;
+    store.objects.feed.register("box", "ams", true).await.unwrap();
     store.put_and_purge((0..100).map(|number| format!("k{number}"))).await;
     let collect = async |store: &Store| {
         store.follow_changes().await;
-        store.objects.system().documents("pass/collection/").await.unwrap().is_empty()
+        store.objects.system.documents("pass/collection/").await.unwrap().is_empty()
     };
     timeout(DEADLINE, async { while collect(&store).await {} }).await.expect("the place is saved");
     assert_eq!(store.left(bucket, "k").await, 100);
@@ -69,7 +68,7 @@ async fn old_live_data_does_not_keep_the_log_entries_of_forgotten_versions() {
     let store = Store::start(&MemoryBay::format(4, 2));
     let bucket = store.once_replicated("box").await;
     for _ in 0..8 {
-        store.objects.put("box", "old", NewObject::default(), body(50_000)).await.unwrap();
+        store.objects.operations.put("box", "old", NewObject::default(), body(50_000)).await.unwrap();
     }
     let log_bytes = async || {
         use storage_drive::disk::Disk;

@@ -40,7 +40,7 @@ async fn overtake<A: Future, B: Future>(
 
 async fn reads_during_a_move() {
     let (rig, _) = two_pools().await;
-    rig.objects.drain_pool(1).await.unwrap();
+    rig.objects.pools.drain_pool(1).await.unwrap();
     assert_eq!(overtake((1, "read"), rig.get(VERSIONED, "k", None), rig.step()).await.0.unwrap(), Some(1));
     let (rig, _) = two_pools().await;
     rig.set_free(1, Some(0));
@@ -61,7 +61,7 @@ async fn reads_during_a_replacement() {
 
 async fn delete_during_a_move() {
     let (rig, id) = two_pools().await;
-    rig.objects.drain_pool(1).await.unwrap();
+    rig.objects.pools.drain_pool(1).await.unwrap();
     overtake((1, "call"), rig.delete(VERSIONED, "k", Some(id)), rig.step()).await.0.unwrap();
     rig.drain(1).await;
     assert_eq!(rig.get(VERSIONED, "k", None).await.unwrap(), None);
@@ -130,15 +130,17 @@ async fn a_full_store_takes_a_pool_and_all_its_keys_work_again() {
     rig.put(PLAIN, "overwritten", LARGE).await;
     let new = rig.put(VERSIONED, "k", 2).await.id;
     for (bucket, key, id) in [(PLAIN, "tagged", None), (VERSIONED, "k", Some(old))] {
-        rig.objects.set_tags(bucket, key, id, [("a".into(), "b".into())].into()).await.unwrap();
+        rig.objects.operations.set_tags(bucket, key, id, [("a".into(), "b".into())].into(), None).await.unwrap();
         assert!(rig.read(bucket, key, id).await.unwrap().0.tags.is_some());
     }
     rig.delete(PLAIN, "deleted", None).await.unwrap();
     assert_eq!(rig.homes(VERSIONED, "k").await, [(old, 1), (new, 2)]);
     assert_eq!(rig.homes(PLAIN, "overwritten").await, [(VersionId::NULL, 2)]);
-    assert!(matches!(rig.objects.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("0 MiB free")));
+    assert!(matches!(rig.objects.pools.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("0 MiB free")));
     rig.drain(1).await;
-    assert!(matches!(rig.objects.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("only active pool")));
+    assert!(
+        matches!(rig.objects.pools.drain_pool(2).await, Err(Error::Conflict(why)) if why.contains("only active pool"))
+    );
     assert_eq!(rig.get(PLAIN, "overwritten", None).await.unwrap(), Some(LARGE));
     assert_eq!(rig.list(PLAIN, false, 9).await.unwrap().len(), 2);
 }
@@ -146,23 +148,23 @@ async fn a_full_store_takes_a_pool_and_all_its_keys_work_again() {
 #[tokio::test]
 async fn a_pool_that_is_unreachable_missing_or_emptied_fails_requests() {
     let is_refused = async |rig: &Rig| {
-        let feed = rig.objects.changes(PLAIN, None, 9).await.err();
+        let feed = rig.objects.feed.changes(PLAIN, None, 9).await.err();
         let errors = [rig.list(PLAIN, false, 9).await.err(), rig.get(PLAIN, "k", None).await.err(), feed];
         errors.iter().all(|error| matches!(error, Some(Error::Unavailable(_))))
     };
     let (rig, _) = two_pools().await;
-    let end = rig.objects.end();
+    let end = rig.objects.feed.end();
     rig.pools[&2].path.is_cut.store(true, Relaxed);
     assert!(is_refused(&rig).await);
     let mut disks = rig.cut_power(Loss::None);
     disks.remove(&2);
     let mut rig = Rig::start(&disks, rig.clock);
-    assert!(is_refused(&rig).await && !rig.objects.end().has_lost(&end));
-    assert!(rig.objects.pools_problem().unwrap().contains("pool 2 is part of the store"));
-    assert_eq!(rig.objects.redundancy().tolerated_failures, None);
+    assert!(is_refused(&rig).await && !rig.objects.feed.end().has_lost(&end));
+    assert!(rig.objects.sets.pools_problem().unwrap().contains("pool 2 is part of the store"));
+    assert_eq!(rig.objects.redundancy.current().tolerated_failures, None);
     rig.attach(2, &format(1, 4));
     assert!(is_refused(&rig).await);
-    assert!(rig.objects.pools_problem().unwrap().contains("set 0 of pool 2 are empty"));
+    assert!(rig.objects.sets.pools_problem().unwrap().contains("set 0 of pool 2 are empty"));
 }
 
 #[tokio::test]
@@ -170,7 +172,7 @@ async fn only_a_second_set_locks_earlier_releases_out() {
     let has_pools = |rig: &Rig| Superblock::load(&*rig.pools[&1].sets[0][0].0.disk()).unwrap().unwrap().has_pools;
     let mut rig = Rig::new(format(1, 4)).await;
     rig.step().await.unwrap();
-    assert!(rig.objects.drain_pool(1).await.is_err() && rig.objects.cancel_drain(1).await.is_ok());
+    assert!(rig.objects.pools.drain_pool(1).await.is_err() && rig.objects.sets.cancel_drain(1).await.is_ok());
     rig.heal().await;
     assert!(!has_pools(&rig));
     rig.add(2, 1).await;
@@ -181,15 +183,20 @@ async fn only_a_second_set_locks_earlier_releases_out() {
 #[tokio::test]
 async fn an_upload_completes_with_parts_in_different_pools() {
     let (mut rig, _) = two_pools().await;
-    let upload = rig.objects.create_upload(PLAIN, "k", NewObject::default(), None).await.unwrap().id;
+    let upload = rig.objects.operations.create_upload(PLAIN, "k", NewObject::default(), None, None).await.unwrap().id;
     let (mut parts, data) = (Vec::new(), [vec![1; 5 << 20], vec![2; 5 << 20], vec![3; 99]]);
     for (number, bytes) in (1..).zip(&data) {
-        let part = rig.objects.upload_part(PLAIN, "k", &upload, number, Default::default(), body(bytes.clone()));
+        let part =
+            rig.objects.operations.upload_part(PLAIN, "k", &upload, number, Default::default(), body(bytes.clone()));
         parts.push(PartRef { number, etag: part.await.unwrap().etag, checksums: BTreeMap::new() });
         rig.set_free(1, (number == 1).then_some(0));
     }
     rig.set_free(1, Some(0));
-    rig.objects.complete_upload(PLAIN, "k", &upload, parts, BTreeMap::new(), Default::default()).await.unwrap();
+    rig.objects
+        .operations
+        .complete_upload(PLAIN, "k", &upload, parts, BTreeMap::new(), Default::default())
+        .await
+        .unwrap();
     assert_eq!(rig.homes(PLAIN, "k").await, [(VersionId::NULL, 2)]);
     // In a wider set, the parts are too small for files of their own, and together too large for one log record.
     rig.attach(3, &format(1, 12));
@@ -207,12 +214,12 @@ async fn locked_and_tiered_versions_move_away_and_back() {
     let (mut rig, tier) = (Rig::new(format(1, 4)).await, Arc::<MemoryTier>::default());
     let objects = rig.objects.clone();
     tier.serve(&objects);
-    objects.create_locked_bucket("locked").await.unwrap();
+    objects.buckets.create_locked_bucket("locked").await.unwrap();
     let held = rig.put("locked", "k", LARGE).await.id;
-    objects.set_hold("locked", "k", Some(held), true).await.unwrap();
+    objects.operations.set_hold("locked", "k", Some(held), true, None).await.unwrap();
     rig.put(PLAIN, "cold", LARGE).await;
     let rules = format!("<LifecycleConfiguration>{MOVE_ALL}</LifecycleConfiguration>");
-    objects.set_bucket_document(PLAIN, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
+    objects.buckets.set_bucket_document(PLAIN, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
     // The first turn only notices the rules.
     for _ in 0..2 {
         rig.clock.0.fetch_add(1, Relaxed);
@@ -221,16 +228,16 @@ async fn locked_and_tiered_versions_move_away_and_back() {
     assert_eq!(tier.count(), 1);
     rig.collect().await;
     // A consumer that reads nothing keeps the drain from finishing.
-    objects.register(VERSIONED, "idle", false).await.unwrap();
+    objects.feed.register(VERSIONED, "idle", false).await.unwrap();
     rig.put(VERSIONED, "k", 1).await;
     rig.add(2, 2).await;
-    objects.drain_pool(1).await.unwrap();
+    objects.pools.drain_pool(1).await.unwrap();
     rig.step().await.unwrap();
     assert_eq!(rig.homes("locked", "k").await, [(held, 2)]);
-    let progress = objects.pools()[0].drain.clone().unwrap();
+    let progress = objects.pools.statuses()[0].drain.clone().unwrap();
     assert_eq!((progress.total_versions, progress.versions_left, progress.bytes_left), (3, 1, 8));
-    assert!(progress.waiting_for.unwrap().contains("consumer idle") && objects.remove_pool(1).await.is_err());
-    objects.cancel_drain(1).await.unwrap();
+    assert!(progress.waiting_for.unwrap().contains("consumer idle") && objects.sets.remove_pool(1).await.is_err());
+    objects.sets.cancel_drain(1).await.unwrap();
     rig.drain(2).await;
     rig.remove(2).await;
     for _ in 0..2 {
@@ -238,7 +245,7 @@ async fn locked_and_tiered_versions_move_away_and_back() {
         TierKeeper::new(objects.clone()).sweep().await.unwrap();
     }
     rig.collect().await;
-    assert!(objects.open(PLAIN, "cold", None).await.unwrap().cold.is_some());
+    assert!(objects.reader.open(PLAIN, "cold", None).await.unwrap().cold.is_some());
     assert_eq!(rig.get(PLAIN, "cold", None).await.unwrap(), Some(LARGE));
     assert!(matches!(rig.delete("locked", "k", Some(held)).await, Err(Error::Guarded(_))));
     assert_eq!(rig.get("locked", "k", None).await.unwrap(), Some(LARGE));
@@ -252,9 +259,9 @@ async fn a_backfill_receives_the_versions_that_move_ahead_of_it() {
     for value in 0..20 {
         rig.put(VERSIONED, &format!("k{value}"), value).await;
     }
-    let (until, mut cursor, mut keys) = (rig.objects.end(), None, BTreeSet::new());
+    let (until, mut cursor, mut keys) = (rig.objects.feed.end(), None, BTreeSet::new());
     while !cursor.as_ref().is_some_and(|cursor: &storage_core::feed::Cursor| cursor.has_passed(&until)) {
-        let batch = rig.objects.changes(VERSIONED, cursor.as_ref(), 3).await.unwrap();
+        let batch = rig.objects.feed.changes(VERSIONED, cursor.as_ref(), 3).await.unwrap();
         assert!(batch.events.len() <= 3 && batch.events.iter().all(|event| event.traceparent.is_none()));
         keys.extend(batch.events.into_iter().map(|event| event.version.key));
         cursor = Some(batch.cursor);
@@ -266,12 +273,12 @@ async fn a_backfill_receives_the_versions_that_move_ahead_of_it() {
 #[tokio::test]
 async fn another_site_cannot_send_a_stub_or_hide_an_event() {
     let (rig, _) = two_pools().await;
-    let (mut version, end) = (rig.put(VERSIONED, "k", 0).await, rig.objects.end());
+    let (mut version, end) = (rig.put(VERSIONED, "k", 0).await, rig.objects.feed.end());
     version.key = "other".into();
-    let apply = |version| rig.objects.apply(VERSIONED, version, None, Some("moved".into()));
+    let apply = |version| rig.objects.replicas.apply(VERSIONED, version, None, Some("moved".into()));
     assert!(matches!(apply(version.to_stub()).await, Err(Error::Invalid(_))));
     apply(version.clone()).await.unwrap();
-    let batch = rig.objects.changes(VERSIONED, Some(&end), 9).await.unwrap();
+    let batch = rig.objects.feed.changes(VERSIONED, Some(&end), 9).await.unwrap();
     assert!(batch.events.iter().any(|event| event.version == version));
 }
 
@@ -285,7 +292,7 @@ async fn a_scrub_frees_what_an_interrupted_overwrite_has_left() {
     rig.scrub().await;
     assert_eq!(rig.homes(PLAIN, "k").await, [(VersionId::NULL, 2)]);
     rig.restart(Loss::All);
-    assert_eq!(rig.objects.pools()[0].state, PoolState::Unknown);
+    assert_eq!(rig.objects.pools.statuses()[0].state, PoolState::Unknown);
     assert_eq!(rig.get(PLAIN, "k", None).await.unwrap(), Some(2));
     assert_eq!(rig.in_state(PoolState::Active), [1, 2]);
 }
@@ -302,7 +309,7 @@ async fn transfer_chunks_are_stored_in_the_set_of_their_key() {
         let id = rig.put(VERSIONED, key, LARGE).await.id;
         let (home, before) = (most_grown(before), used());
         let layout = PieceLayout::new(8 << 20, 4 << 20).unwrap().for_key(key);
-        rig.objects.put_piece(VERSIONED, id, layout, 0, crc, body(bytes.clone())).await.unwrap();
+        rig.objects.replicas.put_piece(VERSIONED, id, layout, 0, crc, body(bytes.clone())).await.unwrap();
         assert_eq!(most_grown(before), home);
     }
 }

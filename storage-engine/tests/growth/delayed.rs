@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use storage_drive::interface::{
-    DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource, StoreDrive,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream, SlotSource,
 };
 use storage_drive::memory::MemoryBay;
 use storage_drive::slot::JoinPlan;
@@ -65,14 +65,14 @@ impl Path {
 
 pub struct Delayed<T>(pub T, pub Arc<Path>);
 
-pub fn delay(drive: Arc<dyn StoreDrive>, path: &Arc<Path>) -> Arc<dyn StoreDrive> {
+pub fn delay(drive: Arc<dyn Drive>, path: &Arc<Path>) -> Arc<dyn Drive> {
     Arc::new(Delayed(drive, path.clone()))
 }
 
 macro_rules! requests {
     ($($name:ident($($arg:ident: $type:ty),*) -> $result:ty;)*) => {
         #[async_trait]
-        impl DriveRequests for Delayed<Arc<dyn StoreDrive>> {
+        impl DriveRequests for Delayed<Arc<dyn Drive>> {
             $(async fn $name(&self, $($arg: $type),*) -> Result<$result, RequestError> {
                 self.1.travel(stringify!($name), self.slot()).await?;
                 self.0.$name($($arg),*).await
@@ -107,7 +107,7 @@ macro_rules! unchanged {
     };
 }
 
-impl DriveMirror for Delayed<Arc<dyn StoreDrive>> {
+impl DriveMirror for Delayed<Arc<dyn Drive>> {
     unchanged! {
         slot() -> usize;
         incarnation() -> Option<Uuid>;
@@ -124,7 +124,7 @@ impl DriveMirror for Delayed<Arc<dyn StoreDrive>> {
     }
 }
 
-impl StoreDrive for Delayed<Arc<dyn StoreDrive>> {
+impl Drive for Delayed<Arc<dyn Drive>> {
     unchanged! {
         maintenance() -> Option<&dyn DriveMaintenance>;
         note_miss(stage: HealingStage);
@@ -132,10 +132,10 @@ impl StoreDrive for Delayed<Arc<dyn StoreDrive>> {
 }
 
 impl SlotSource for Delayed<Arc<MemoryBay>> {
-    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn open(&self) -> Result<Arc<dyn Drive>, OpenError> {
         Ok(delay(self.0.open()?, &self.1))
     }
-    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn Drive>, OpenError> {
         Ok(delay(self.0.make(plan)?, &self.1))
     }
     unchanged! {

@@ -45,12 +45,12 @@ struct World {
 impl World {
     async fn new(seed: u64, sets: usize) -> World {
         let rig = Rig::new(format(sets, 4)).await;
-        rig.objects.register(VERSIONED, CONSUMER, false).await.unwrap();
+        rig.objects.feed.register(VERSIONED, CONSUMER, false).await.unwrap();
         let order =
             Request::SetOrder { bucket: VERSIONED.into(), consumer: CONSUMER.into(), setting: Setting::Ordered };
         execute_recovery_window(&rig.objects, order).await.unwrap();
         World {
-            cursor: rig.objects.end().into(),
+            cursor: rig.objects.feed.end().into(),
             rig,
             dice: Dice(seed).into(),
             steps: 0.into(),
@@ -81,22 +81,25 @@ impl World {
                 .filter(|it| it.state.key == key)
                 .nth(self.roll(3))
                 .map(|it| it.state.id);
-            let held = Box::pin(objects.stat(VERSIONED, &key, earlier.unwrap_or(VersionId::NULL))).await.unwrap();
+            let held =
+                Box::pin(objects.reader.stat(VERSIONED, &key, earlier.unwrap_or(VersionId::NULL))).await.unwrap();
             let began = self.step();
             let tags = BTreeMap::from([("step".to_owned(), began.to_string())]);
             let id = match (held.filter(Version::is_live), self.roll(6)) {
-                (Some(held), 0 | 1) => Box::pin(objects.set_tags(VERSIONED, &key, Some(held.id), tags)).await.unwrap(),
+                (Some(held), 0 | 1) => {
+                    Box::pin(objects.operations.set_tags(VERSIONED, &key, Some(held.id), tags, None)).await.unwrap()
+                }
                 (Some(held), 2) => self.rig.delete(VERSIONED, &key, Some(held.id)).await.map(|()| held.id).unwrap(),
                 // The stamp of another site says nothing about when its change arrived.
                 (Some(held), 3) if !held.id.is_null() => {
                     let tags = Some(Tags::new(Stamp::new(held.max_hlc().next(), Origin::new("there")), tags));
                     let change = Version { tags, ..Version::blank(&key, held.id) };
-                    Box::pin(objects.apply(VERSIONED, change, None, None)).await.map(|_| held.id).unwrap()
+                    Box::pin(objects.replicas.apply(VERSIONED, change, None, None)).await.map(|_| held.id).unwrap()
                 }
                 _ => self.rig.put(VERSIONED, &key, 4 * began + 1).await.id,
             };
             let acked = self.step();
-            let state = Box::pin(objects.stat(VERSIONED, &key, id)).await.unwrap().unwrap();
+            let state = Box::pin(objects.reader.stat(VERSIONED, &key, id)).await.unwrap().unwrap();
             self.changes.borrow_mut().push(Change { began, acked, state });
         }
     }
@@ -104,7 +107,7 @@ impl World {
     async fn read(&self, limit: usize) -> OrderedBatch {
         let cursor = Some(self.cursor.borrow().clone());
         if self.is_unordered {
-            let batch = Box::pin(self.rig.objects.changes(VERSIONED, cursor.as_ref(), limit)).await.unwrap();
+            let batch = Box::pin(self.rig.objects.feed.changes(VERSIONED, cursor.as_ref(), limit)).await.unwrap();
             let cuts = vec![batch.events.len()];
             return OrderedBatch { batch, cuts, ordered_from: Hlc::ZERO };
         }
@@ -126,7 +129,7 @@ impl World {
             from = cut;
         }
         assert_eq!(from, batch.events.len());
-        Box::pin(self.rig.objects.commit(VERSIONED, CONSUMER, &batch.cursor, &batch.cursor)).await.unwrap();
+        Box::pin(self.rig.objects.feed.commit(VERSIONED, CONSUMER, &batch.cursor, &batch.cursor)).await.unwrap();
         self.cursor.replace(batch.cursor);
     }
 
@@ -136,7 +139,8 @@ impl World {
         if let Some(bytes) = value_of(version).map(bytes_of).filter(|_| known.is_none() && !self.is_unordered) {
             assert!(version.is_live(), "{} was never delivered with its data", version.key);
             let bucket = format!("{VERSIONED}{WITH_KEPT}");
-            let body = Box::pin(self.rig.objects.version_range(&bucket, &version.key, id, 0..bytes.len() as u64)).await;
+            let body =
+                Box::pin(self.rig.objects.reader.version_range(&bucket, &version.key, id, 0..bytes.len() as u64)).await;
             assert_eq!(body.unwrap().try_collect::<Vec<Bytes>>().await.unwrap().concat(), bytes);
         }
         let mut state = known.unwrap_or_else(|| version.clone());
@@ -156,7 +160,7 @@ impl World {
 
     async fn round(&mut self) {
         let versioning = [Versioning::Enabled, Versioning::Enabled, Versioning::Suspended][self.roll(3)];
-        self.rig.objects.set_versioning(VERSIONED, versioning).await.unwrap();
+        self.rig.objects.bucket_admin.set_versioning(VERSIONED, versioning).await.unwrap();
         let bays: Vec<_> = self.rig.pools.values().flat_map(|pool| pool.sets.iter().flatten()).collect();
         let disk = bays[self.roll(bays.len())].0.disk();
         let has_fault = self.roll(2) == 0;
@@ -216,7 +220,7 @@ impl World {
 
     async fn drain_first_pool(&mut self) {
         self.rig.add(2, 1).await;
-        self.rig.objects.drain_pool(1).await.unwrap();
+        self.rig.objects.pools.drain_pool(1).await.unwrap();
     }
 }
 
@@ -251,7 +255,7 @@ fn a_delete_keeps_the_data_only_until_the_consumer_has_committed_it() {
         let is_kept_after_delete = async |version: &Version| {
             rig.delete(VERSIONED, &version.key, Some(version.id)).await.unwrap();
             let bucket = format!("{VERSIONED}{WITH_KEPT}");
-            Box::pin(rig.objects.version_range(&bucket, &version.key, version.id, 0..1)).await.is_ok()
+            Box::pin(rig.objects.reader.version_range(&bucket, &version.key, version.id, 0..1)).await.is_ok()
         };
         let [unsent, sent] = [rig.put(VERSIONED, "unsent", 1).await, rig.put(VERSIONED, "sent", 5).await];
 

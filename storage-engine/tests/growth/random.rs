@@ -58,7 +58,7 @@ impl World {
     async fn new(seed: u64) -> World {
         let mut dice = Dice(seed);
         let rig = Rig::new(format(1 + dice.roll(2), 4)).await;
-        rig.objects.register(VERSIONED, CONSUMER, false).await.unwrap();
+        rig.objects.feed.register(VERSIONED, CONSUMER, false).await.unwrap();
         let key = |(bucket, number)| Key {
             bucket,
             name: format!("k{number}"),
@@ -67,7 +67,7 @@ impl World {
         };
         World {
             keys: (0..KEYS).flat_map(|number| [(VERSIONED, number), (PLAIN, number)]).map(key).collect(),
-            cursor: rig.objects.end().into(),
+            cursor: rig.objects.feed.end().into(),
             dice: dice.into(),
             writes: 0.into(),
             won: Default::default(),
@@ -97,7 +97,7 @@ impl World {
     }
 
     async fn versions(&self, key: &Key) -> Result<Vec<Version>, Error> {
-        let mut versions = self.rig.objects.versions(key.bucket, &key.name).await?;
+        let mut versions = self.rig.objects.reader.versions(key.bucket, &key.name).await?;
         versions.retain(Version::is_live);
         let found = history(&versions);
         if key.unsure.take().as_ref() == Some(&found) {
@@ -116,7 +116,8 @@ impl World {
                 next[at].1 = Some(value.to_string());
                 key.unsure.replace(Some(next));
                 rig.objects
-                    .set_tags(bucket, name, Some(version.id), [("tag".into(), value.to_string())].into())
+                    .operations
+                    .set_tags(bucket, name, Some(version.id), [("tag".into(), value.to_string())].into(), None)
                     .await?;
             }
             (1 | 2, Some(version)) => {
@@ -187,7 +188,7 @@ impl World {
     /// Reads and commits one batch of the feed, and returns the number of its events.
     async fn follow(&self) -> Result<usize, Error> {
         let (objects, cursor) = (&self.rig.objects, self.cursor.borrow().clone());
-        let read = Box::pin(objects.changes_in_order(VERSIONED, Some(&cursor), 4 + self.roll(40)));
+        let read = Box::pin(objects.feed.changes_in_order(VERSIONED, Some(&cursor), 4 + self.roll(40)));
         let Ok(batch) = timeout(Duration::from_millis(if self.roll(4) == 0 { 400 } else { 80 }), read).await else {
             return Ok(0);
         };
@@ -200,7 +201,7 @@ impl World {
             merge::join(delivered.entry(version.id).or_insert_with(|| version.clone()), version);
         }
         self.cursor.replace(batch.cursor.clone());
-        objects.commit(VERSIONED, CONSUMER, &batch.cursor, &batch.cursor).await?;
+        objects.feed.commit(VERSIONED, CONSUMER, &batch.cursor, &batch.cursor).await?;
         Ok(batch.events.len())
     }
 
@@ -216,13 +217,13 @@ impl World {
         if let Some(pool) = self.pick(&active).filter(|_| active.len() > 1 && self.may_split_keys) {
             match self.roll(3) {
                 0 => rig.set_free(pool, Some(1 << 30)),
-                _ => rig.objects.drain_pool(pool).await?,
+                _ => rig.objects.pools.drain_pool(pool).await?,
             }
         }
         let cancel = async {
             sleep(Duration::from_millis(self.roll(40) as u64)).await;
             if let Some(pool) = self.pick(&rig.in_state(PoolState::Draining)).filter(|_| self.roll(3) == 0) {
-                drop(rig.objects.cancel_drain(pool).await);
+                drop(rig.objects.sets.cancel_drain(pool).await);
             }
         };
         tokio::join!(rig.step(), cancel).0
@@ -308,15 +309,15 @@ impl World {
     async fn finish(&mut self) {
         let (objects, everything) = (self.rig.objects.clone(), Interest::default());
         let cursor = |world: &World| world.cursor.borrow().clone();
-        while objects.backlog(VERSIONED, Some(&cursor(self)), &everything).await.unwrap().versions > 0 {
+        while objects.feed.backlog(VERSIONED, Some(&cursor(self)), &everything).await.unwrap().versions > 0 {
             self.follow().await.unwrap();
         }
-        objects.commit(VERSIONED, CONSUMER, &cursor(self), &cursor(self)).await.unwrap();
-        let end = objects.end();
+        objects.feed.commit(VERSIONED, CONSUMER, &cursor(self), &cursor(self)).await.unwrap();
+        let end = objects.feed.end();
         self.attach();
         self.rig.step().await.unwrap();
         for pool in self.rig.in_state(PoolState::Active).into_iter().filter(|pool| *pool != self.pools) {
-            objects.drain_pool(pool).await.unwrap();
+            objects.pools.drain_pool(pool).await.unwrap();
         }
         for passes in 0.. {
             self.rig.step().await.unwrap();
@@ -330,11 +331,14 @@ impl World {
         assert_eq!(self.rig.pools.len(), 1);
         self.rig.restart(Loss::All);
         self.rig.heal().await;
-        assert!(!self.rig.objects.end().has_lost(&end) && self.rig.objects.end().has_passed(&end));
+        assert!(!self.rig.objects.feed.end().has_lost(&end) && self.rig.objects.feed.end().has_passed(&end));
         for version in self.purged.take() {
             assert!(self.delivered.borrow()[&version.id].purged().is_some(), "a delete was not delivered");
             let data = value_of(&version).map(|value| body(bytes_of(value)));
-            assert_eq!(self.rig.objects.apply(VERSIONED, version, data, None).await.unwrap(), Applied::Superseded);
+            assert_eq!(
+                self.rig.objects.replicas.apply(VERSIONED, version, data, None).await.unwrap(),
+                Applied::Superseded
+            );
         }
         self.check().await;
         for version in self.rig.list(VERSIONED, true, 1_000).await.unwrap() {

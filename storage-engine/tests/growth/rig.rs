@@ -66,8 +66,8 @@ impl Hardware {
 impl Rig {
     pub async fn new(disks: Disks) -> Rig {
         let rig = Rig::start(&[(1, disks)].into(), Later::default());
-        rig.objects.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
-        rig.objects.create_bucket(PLAIN, Versioning::Unversioned).await.unwrap();
+        rig.objects.buckets.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
+        rig.objects.buckets.create_bucket(PLAIN, Versioning::Unversioned).await.unwrap();
         rig
     }
 
@@ -99,7 +99,7 @@ impl Rig {
 
     pub fn attach(&mut self, id: u8, disks: &Disks) {
         let pool = Hardware::start(id, disks);
-        self.objects.attach_pool(pool.opened()).unwrap();
+        self.objects.sets.attach_pool(pool.opened()).unwrap();
         self.pools.extend([pool.healed_by(&self.objects)]);
     }
 
@@ -114,28 +114,28 @@ impl Rig {
     }
 
     pub async fn drain(&self, id: u8) {
-        self.objects.drain_pool(id).await.unwrap();
+        self.objects.pools.drain_pool(id).await.unwrap();
         self.step().await.unwrap();
         assert!(self.in_state(PoolState::Drained).contains(&id), "{:?}", self.obstacle());
     }
 
     pub fn obstacle(&self) -> Option<String> {
-        self.objects.pools().into_iter().find_map(|pool| pool.drain?.waiting_for)
+        self.objects.pools.statuses().into_iter().find_map(|pool| pool.drain?.waiting_for)
     }
 
     pub async fn remove(&mut self, id: u8) {
-        self.objects.remove_pool(id).await.unwrap();
+        self.objects.sets.remove_pool(id).await.unwrap();
         self.pools.remove(&id);
     }
 
     pub fn in_state(&self, state: PoolState) -> Vec<u8> {
-        self.objects.pools().iter().filter(|pool| pool.state == state).map(|pool| pool.id).collect()
+        self.objects.pools.statuses().iter().filter(|pool| pool.state == state).map(|pool| pool.id).collect()
     }
 
     pub fn set_free(&self, pool: u8, bytes: Option<u64>) {
         self.pools[&pool].sets.iter().flatten().for_each(|(bay, _)| bay.disk().set_free(bytes));
         // This measures the space again.
-        self.objects.pools();
+        self.objects.pools.statuses();
     }
 
     fn healers(&self) -> impl Iterator<Item = &Healer> {
@@ -157,7 +157,7 @@ impl Rig {
                 return;
             }
         }
-        panic!("healing does not finish: {:?}", self.objects.redundancy());
+        panic!("healing does not finish: {:?}", self.objects.redundancy.current());
     }
 
     pub async fn scrub(&self) {
@@ -182,7 +182,7 @@ impl Rig {
 
     pub async fn put_with(&self, bucket: &str, key: &str, value: u64, put: NewObject) -> Result<Version, Error> {
         let put = NewObject { metadata: [("value".to_owned(), value.to_string())].into(), ..put };
-        Ok(Box::pin(self.objects.put(bucket, key, put, body(bytes_of(value)))).await?.version)
+        Ok(Box::pin(self.objects.operations.put(bucket, key, put, body(bytes_of(value)))).await?.version)
     }
 
     pub async fn put(&self, bucket: &str, key: &str, value: u64) -> Version {
@@ -190,11 +190,11 @@ impl Rig {
     }
 
     pub async fn delete(&self, bucket: &str, key: &str, id: Option<VersionId>) -> Result<(), Error> {
-        Box::pin(self.objects.delete(bucket, key, id, Default::default(), false)).await.map(drop)
+        Box::pin(self.objects.operations.delete(bucket, key, id, Default::default(), false)).await.map(drop)
     }
 
     pub async fn read(&self, bucket: &str, key: &str, id: Option<VersionId>) -> Result<(Version, Vec<u8>), Error> {
-        let opened = Box::pin(self.objects.open(bucket, key, id)).await?;
+        let opened = Box::pin(self.objects.reader.open(bucket, key, id)).await?;
         let size = opened.version().birth.as_ref().unwrap().size_bytes;
         let read: Vec<Bytes> = opened.read(0..size).try_collect().await.unwrap();
         Ok((opened.version().clone(), read.concat()))
@@ -213,9 +213,10 @@ impl Rig {
     pub async fn list(&self, bucket: &str, versions: bool, limit: usize) -> Result<Vec<Version>, Error> {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
-            let page =
-                Box::pin(self.objects.list(bucket, ListQuery { versions, limit, after, ..ListQuery::default() }))
-                    .await?;
+            let page = Box::pin(
+                self.objects.reader.list(bucket, ListQuery { versions, limit, after, ..ListQuery::default() }),
+            )
+            .await?;
             found.extend(page.entries.into_iter().map(|entry| entry.version));
             let Some(next) = page.next else { return Ok(found) };
             after = Some(next);
@@ -224,9 +225,9 @@ impl Rig {
 
     /// Returns each live version of a key with the pool that has it, as the drives tell after healing.
     pub async fn homes(&self, bucket: &str, key: &str) -> Vec<(VersionId, u8)> {
-        self.objects.settle().await;
-        let (bucket, mut homes) = (self.objects.bucket(bucket).await.unwrap().id, Vec::new());
-        for set in self.objects.pools().into_iter().flat_map(|pool| pool.sets) {
+        self.objects.sets.settle().await;
+        let (bucket, mut homes) = (self.objects.buckets.bucket_to_read(bucket).await.unwrap().id, Vec::new());
+        for set in self.objects.pools.statuses().into_iter().flat_map(|pool| pool.sets) {
             let mut records = set.drives[0].read_key(bucket, key).await.unwrap().records;
             records.sort_by_key(|record| record.ballot);
             let newest: BTreeMap<_, _> =

@@ -6,16 +6,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use storage_drive::memory::Loss;
 use storage_model::version::VersionId;
 use storage_object::copies::{Restore, RestoreSource, Restored};
-use storage_object::{DocumentKind, Expirer, ObjectServices};
+use storage_object::{DocumentKind, Expirer};
 
 /// Restores a version of the key `k`, and returns the new version's ID.
 async fn restore(rig: &Rig, id: VersionId) -> VersionId {
-    rig.objects.settle().await;
-    let latest = async || rig.objects.versions(VERSIONED, "k").await.unwrap().remove(0);
+    rig.objects.sets.settle().await;
+    let latest = async || rig.objects.reader.versions(VERSIONED, "k").await.unwrap().remove(0);
     let expected = latest().await.birth.map(|birth| birth.order);
     let source = RestoreSource::Stored { bucket: VERSIONED.into(), id };
     let restore = Restore { bucket: VERSIONED.into(), key: "k".into(), expected, source, tags: None, is_cover: false };
-    assert_eq!(rig.objects.copies().restore_version(restore, None).await.unwrap(), Restored::Written);
+    assert_eq!(rig.objects.copies.restore_version(restore, None).await.unwrap(), Restored::Written);
     latest().await.id
 }
 
@@ -30,7 +30,7 @@ async fn either_version_moves_to_a_tier_and_is_restored_from_there_behind_a_mark
             "<LifecycleConfiguration><Rule><ID>cold</ID><Status>Enabled</Status><Filter/><{action}><{days}>0</{days}>\
              <StorageClass>COLD</StorageClass></{action}></Rule></LifecycleConfiguration>"
         );
-        rig.objects.set_bucket_document(VERSIONED, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
+        rig.objects.buckets.set_bucket_document(VERSIONED, DocumentKind::Lifecycle, Some(rules)).await.unwrap();
         for _ in 0..2 {
             rig.clock.0.fetch_add(1, Relaxed);
             Expirer::new(rig.objects.clone()).take_turns(DEADLINE).await.unwrap();

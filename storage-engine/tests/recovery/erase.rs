@@ -1,7 +1,7 @@
 //! Erasure, judged by searching the files of all drives.
 use super::*;
 use storage_object::publication::{Slot, Stage, Ticket};
-use storage_object::{ObjectServices, PartRef, Protection, piece_layout_of};
+use storage_object::{PartRef, PieceLayout, Protection};
 
 async fn erase(rig: &Rig, bucket: &str, key: &str, dry_run: bool) -> (u64, u64, Vec<String>) {
     let is_prefix = key.ends_with('/');
@@ -103,18 +103,20 @@ fn parts_tiered_data_and_what_was_deleted_long_ago_are_erased_without_a_window()
         rig.purge(VERSIONED, &rig.put(VERSIONED, "k", INLINE).await).await;
         rig.collect().await;
         let objects = &rig.objects;
-        let upload = objects.create_upload(VERSIONED, "k", NewObject::default(), None).await.unwrap();
-        let part = objects.upload_part(VERSIONED, "k", &upload.id, 1, Default::default(), body(bytes_of(INLINE)));
+        let upload = objects.operations.create_upload(VERSIONED, "k", NewObject::default(), None, None).await.unwrap();
+        let part =
+            objects.operations.upload_part(VERSIONED, "k", &upload.id, 1, Default::default(), body(bytes_of(INLINE)));
         let parts = vec![PartRef { number: 1, etag: part.await.unwrap().etag, checksums: Default::default() }];
         objects
+            .operations
             .complete_upload(VERSIONED, "k", &upload.id, parts, Default::default(), Default::default())
             .await
             .unwrap();
-        objects.create_upload(VERSIONED, "k", NewObject::default(), None).await.unwrap();
+        objects.operations.create_upload(VERSIONED, "k", NewObject::default(), None, None).await.unwrap();
         assert_eq!((tier.count(), rig.has_bytes(INLINE)), (1, true));
         assert_eq!(erase(&rig, VERSIONED, "k", false).await, (2, 0, vec![]));
         assert_eq!((tier.count(), rig.has_bytes(INLINE), rig.has_bytes(IN_FILES)), (0, false, false));
-        assert!(objects.uploads(VERSIONED, "").await.unwrap().is_empty());
+        assert!(objects.operations.uploads(VERSIONED, "").await.unwrap().is_empty());
     });
 }
 
@@ -122,12 +124,12 @@ fn parts_tiered_data_and_what_was_deleted_long_ago_are_erased_without_a_window()
 fn a_locked_version_and_an_offline_drive_are_reported() {
     block_on(async {
         let mut rig = Rig::with_windows(1).await;
-        rig.objects.set_lock(VERSIONED, Default::default()).await.unwrap();
+        rig.objects.buckets.set_lock(VERSIONED, Default::default()).await.unwrap();
         let protection = Protection { legal_hold: true, ..Default::default() };
         let held = rig.put_with(VERSIONED, "k", 3, NewObject { protection, ..Default::default() }).await.unwrap();
         rig.put(VERSIONED, "k", INLINE).await;
         rig.delete(VERSIONED, "k", None).await.unwrap();
-        rig.objects.settle().await;
+        rig.objects.sets.settle().await;
         rig.set_failing(2, true);
         let (versions, locked, remaining) = erase(&rig, VERSIONED, "k", false).await;
         assert_eq!((versions, locked, remaining.is_empty()), (1, 1, false));
@@ -147,24 +149,24 @@ fn unfinished_transfers_and_staged_versions_are_erased() {
         let (source, rig) = (Rig::new(format(1, 4)).await, Rig::with_windows(1).await);
         for (key, value) in [("dir/k", INLINE), ("dir/other", 3)] {
             let version = source.put(VERSIONED, key, value).await;
-            let layout = piece_layout_of(&version, 1 << 20).unwrap();
+            let layout = PieceLayout::of_version(&version, 1 << 20).unwrap();
             let crc = version.birth.as_ref().unwrap().crc64nvme;
-            let chunk = rig.objects.put_piece(VERSIONED, version.id, layout, 0, crc, body(bytes_of(value)));
+            let chunk = rig.objects.replicas.put_piece(VERSIONED, version.id, layout, 0, crc, body(bytes_of(value)));
             Box::pin(chunk).await.unwrap();
         }
         let version = Box::new(source.put(VERSIONED, "dir/k", IN_FILES).await);
         let ticket = Ticket { link: "link".into(), epoch: 1, slot: Slot::default() };
         let stage = Stage { ticket, bucket: VERSIONED.into(), version, piece_bytes: None, traceparent: None };
-        rig.objects.publisher().stage(stage, Some(body(bytes_of(IN_FILES)))).await.unwrap();
+        rig.objects.publisher.stage(stage, Some(body(bytes_of(IN_FILES)))).await.unwrap();
         for dry_run in [true, false] {
             assert_eq!(erase(&rig, VERSIONED, "dir/k", dry_run).await, (1, 0, vec![]));
             assert_eq!([INLINE, IN_FILES].map(|value| rig.has_bytes(value)), [dry_run; 2]);
         }
-        let other = source.objects.versions(VERSIONED, "dir/other").await.unwrap().remove(0);
-        let layout = piece_layout_of(&other, 1 << 20).unwrap();
-        assert_eq!(rig.objects.pieces(VERSIONED, other.id, layout).await.unwrap(), [0]);
+        let other = source.objects.reader.versions(VERSIONED, "dir/other").await.unwrap().remove(0);
+        let layout = PieceLayout::of_version(&other, 1 << 20).unwrap();
+        assert_eq!(rig.objects.replicas.pieces(VERSIONED, other.id, layout).await.unwrap(), [0]);
         assert_eq!(erase(&rig, VERSIONED, "dir/", false).await, (0, 0, vec![]));
-        assert!(rig.objects.pieces(VERSIONED, other.id, layout).await.unwrap().is_empty());
+        assert!(rig.objects.replicas.pieces(VERSIONED, other.id, layout).await.unwrap().is_empty());
     });
 }
 
@@ -191,11 +193,11 @@ fn the_descriptions_of_packed_tombstones_and_of_many_versions_are_erased_for_goo
     block_on(async {
         let mut rig = Rig::new(format(1, 4)).await;
         // Only a bucket that has had a peer packs its tombstones.
-        rig.objects.register(VERSIONED, "ams", true).await.unwrap();
-        rig.objects.deregister(VERSIONED, "ams").await.unwrap();
+        rig.objects.feed.register(VERSIONED, "ams", true).await.unwrap();
+        rig.objects.feed.deregister(VERSIONED, "ams").await.unwrap();
         rig.purge(VERSIONED, &rig.put_with(VERSIONED, "packed", 1, described()).await.unwrap()).await;
         rig.collect().await;
-        assert!(rig.objects.bucket(VERSIONED).await.unwrap().packed_through.is_some());
+        assert!(rig.objects.buckets.bucket_to_read(VERSIONED).await.unwrap().packed_through.is_some());
         for value in 0..6 {
             rig.put_with(VERSIONED, "many", value, described()).await.unwrap();
         }
@@ -209,7 +211,7 @@ fn the_descriptions_of_packed_tombstones_and_of_many_versions_are_erased_for_goo
         rig.heal().await;
         assert!(!has_secret(&rig));
 
-        let tombstones = rig.objects.stretch(VERSIONED, "", None, 99).await.unwrap().versions;
+        let tombstones = rig.objects.packs.stretch(VERSIONED, "", None, 99).await.unwrap().versions;
         assert_eq!(tombstones.iter().filter(|it| it.purged().is_some() && !it.has_description()).count(), 7);
         assert!(run(&rig, both).await.matched.is_empty());
     });

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use futures::future::join_all;
 use storage_model::version::Encryption;
 use storage_object::execute_recovery_window;
-use storage_object::{Conditions, ObjectServices, Quota};
+use storage_object::{Conditions, Quota};
 
 #[test]
 fn removed_data_stays_for_the_window_that_it_was_removed_under() {
@@ -83,13 +83,11 @@ fn a_peer_cannot_backdate_the_window_and_its_unsent_versions_show_as_gaps() {
         let (rig, peer) = (Rig::with_windows(1).await, Rig::new(format(1, 4)).await);
         let (old, unsent) = (rig.put(VERSIONED, "a", 1).await, peer.put(VERSIONED, "b", 2).await);
         let (null, long_ago) = (rig.put(PLAIN, "c", 5).await, Hlc::from_millis(1));
-        for (bucket, version, hlc) in [
-            (VERSIONED, old, long_ago),
-            (PLAIN, null, long_ago),
-            (VERSIONED, unsent, rig.objects.hlc_clock().present()),
-        ] {
+        for (bucket, version, hlc) in
+            [(VERSIONED, old, long_ago), (PLAIN, null, long_ago), (VERSIONED, unsent, rig.objects.clock.present())]
+        {
             let purged = Version { purges: Stamp::new(hlc, Origin::new("peer")).into(), ..version };
-            rig.objects.apply(bucket, purged, None, None).await.unwrap();
+            rig.objects.replicas.apply(bucket, purged, None, None).await.unwrap();
         }
         rig.pass_days(DAYS - 1).await;
         rig.collect().await;
@@ -106,27 +104,30 @@ fn a_deleted_bucket_frees_its_name_and_returns_with_its_settings_and_encrypted_d
         std::fs::write(&keys, format!("first:{}\n", base64::engine::general_purpose::STANDARD.encode([1; 32])))
             .unwrap();
         rig.objects.keys().set_file(keys.path().into());
-        rig.objects.read_master_keys().await.unwrap();
-        rig.objects.set_bucket_document(VERSIONED, DocumentKind::Policy, Some("{}".into())).await.unwrap();
+        rig.objects.encryptor.read_master_keys().await.unwrap();
+        rig.objects.buckets.set_bucket_document(VERSIONED, DocumentKind::Policy, Some("{}".into())).await.unwrap();
         let encrypted = NewObject { encryption: Some(Encryption::by_store()), ..Default::default() };
         rig.purge(VERSIONED, &rig.put_with(VERSIONED, "k", 3, encrypted).await.unwrap()).await;
-        rig.objects.delete_bucket(VERSIONED).await.unwrap();
-        rig.objects.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
+        rig.objects.bucket_admin.delete_bucket(VERSIONED).await.unwrap();
+        rig.objects.buckets.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
         let all = ask!(rig, Incarnations { bucket: VERSIONED.into() });
         assert_eq!(Vec::from_iter(all.iter().map(|it| it.deleted_millis.is_some())), [true, false]);
         let revive =
             Request::Revive { bucket: VERSIONED.into(), incarnation: all[0].id.clone(), as_of_millis: u64::MAX };
         assert!(matches!(execute_recovery_window(&rig.objects, revive.clone()).await, Err(Error::BucketExists)));
 
-        rig.objects.delete_bucket(VERSIONED).await.unwrap();
+        rig.objects.bucket_admin.delete_bucket(VERSIONED).await.unwrap();
         rig.pass_days(DAYS - 1).await;
         rig.collect().await;
         assert!(rig.recoverable(VERSIONED).await.unwrap().is_deleted);
         execute_recovery_window(&rig.objects, revive).await.unwrap();
-        assert_eq!(rig.objects.bucket_document(VERSIONED, DocumentKind::Policy).await.unwrap().as_deref(), Some("{}"));
+        assert_eq!(
+            rig.objects.buckets.bucket_document(VERSIONED, DocumentKind::Policy).await.unwrap().as_deref(),
+            Some("{}")
+        );
         assert_eq!(rig.kept(VERSIONED).await, [3]);
 
-        rig.objects.delete_bucket(VERSIONED).await.unwrap();
+        rig.objects.bucket_admin.delete_bucket(VERSIONED).await.unwrap();
         rig.pass_days(DAYS + 1).await;
         assert_eq!(
             (ask!(rig, Incarnations { bucket: VERSIONED.into() }), rig.recoverable(VERSIONED).await),
@@ -140,7 +141,7 @@ fn deletes_free_the_quota_until_the_limit_and_a_full_store_can_be_freed() {
     block_on(async {
         let rig = Rig::with_windows(1).await;
         let size = bytes_of(IN_FILES).len() as u64;
-        rig.objects.set_quota(VERSIONED, Quota { bytes: Some(size), objects: None }).await.unwrap();
+        rig.objects.quotas.set_quota(VERSIONED, Quota { bytes: Some(size), objects: None }).await.unwrap();
         rig.put(PLAIN, "k", 1).await;
         for _ in 0..2 {
             rig.purge(VERSIONED, &rig.put(VERSIONED, "k", IN_FILES).await).await;
@@ -177,12 +178,12 @@ fn tiered_data_is_kept_through_a_drain_and_the_deletion_of_its_bucket() {
         }
         rig.pass_days(2).await;
         rig.add(2, 1).await;
-        rig.objects.drain_pool(1).await.unwrap();
+        rig.objects.pools.drain_pool(1).await.unwrap();
         rig.collect().await;
         assert_eq!((tier.count(), rig.has_bytes(IN_FILES)), (2, false));
         for (bucket, version) in versions {
             rig.purge(bucket, &version).await;
-            rig.objects.delete_bucket(bucket).await.unwrap();
+            rig.objects.bucket_admin.delete_bucket(bucket).await.unwrap();
         }
         rig.drain(1).await;
         rig.remove(1).await;
@@ -204,7 +205,7 @@ fn drives_that_missed_the_write_or_the_delete_get_the_kept_data() {
         rig.set_failing(0, true);
         let versions = [rig.put(VERSIONED, "a", INLINE).await, rig.put(VERSIONED, "b", IN_FILES).await];
         // Without their flags, the writes would be in doubt once another drive fails.
-        rig.objects.settle().await;
+        rig.objects.sets.settle().await;
         rig.restart(Loss::None);
         rig.set_failing(1, true);
         for version in &versions {
@@ -212,7 +213,7 @@ fn drives_that_missed_the_write_or_the_delete_get_the_kept_data() {
         }
         rig.restart(Loss::None);
         rig.collect().await;
-        rig.objects.settle().await;
+        rig.objects.sets.settle().await;
         for slot in [2, 3] {
             rig.bay(slot).replace(MemoryDisk::default());
         }
@@ -225,19 +226,23 @@ fn drives_that_missed_the_write_or_the_delete_get_the_kept_data() {
 fn a_late_legal_hold_brings_back_a_freed_version_which_can_be_kept_again() {
     block_on(async {
         let rig = Rig::with_windows(1).await;
-        rig.objects.set_lock(VERSIONED, Default::default()).await.unwrap();
+        rig.objects.buckets.set_lock(VERSIONED, Default::default()).await.unwrap();
         let version = rig.put(VERSIONED, "k", IN_FILES).await;
-        rig.objects.apply(VERSIONED, version.clone(), None, None).await.unwrap();
+        rig.objects.replicas.apply(VERSIONED, version.clone(), None, None).await.unwrap();
         rig.purge(VERSIONED, &version).await;
         for is_freed in [false, true] {
             if is_freed {
                 rig.free_all(VERSIONED, false).await;
                 rig.collect().await;
             }
-            let stamp = Stamp::new(rig.objects.hlc_clock().present(), Origin::new(&format!("peer-{is_freed}")));
+            let stamp = Stamp::new(rig.objects.clock.present(), Origin::new(&format!("peer-{is_freed}")));
             let mut later_guards = Guards::default().hold(true, &stamp);
             later_guards.join(&later_guards.hold(false, &stamp));
-            rig.objects.apply(VERSIONED, Version { later_guards, ..version.clone() }, None, None).await.unwrap();
+            rig.objects
+                .replicas
+                .apply(VERSIONED, Version { later_guards, ..version.clone() }, None, None)
+                .await
+                .unwrap();
             assert_eq!(
                 (rig.get(VERSIONED, "k", None).await.unwrap(), rig.kept(VERSIONED).await),
                 (Some(IN_FILES), vec![])

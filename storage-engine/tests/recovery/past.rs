@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use storage_model::version::guard::RetentionMode;
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::copies::{Restore, RestoreSource, Restored};
-use storage_object::{BucketLock, ListQuery, ObjectServices, Quota};
+use storage_object::{BucketLock, ListQuery, Quota};
 use storage_services::account::{AccountRequest, Accounts};
 
 impl Rig {
@@ -74,7 +74,7 @@ fn earlier_tags_are_kept_for_one_window_and_outlast_their_version() {
         let mut moments = vec![(rig.moment().await, BTreeMap::new())];
         for value in ["good", "bad"] {
             let tags = BTreeMap::from([("state".to_owned(), value.to_owned())]);
-            rig.objects.set_tags(VERSIONED, "k", None, tags.clone()).await.unwrap();
+            rig.objects.operations.set_tags(VERSIONED, "k", None, tags.clone(), None).await.unwrap();
             moments.push((rig.moment().await, tags));
         }
 
@@ -99,12 +99,12 @@ fn a_deleted_bucket_returns_with_the_settings_of_that_time() {
     block_on(async {
         let rig = Rig::with_windows(1).await;
         let set = async |kind, text: Option<&str>| {
-            Box::pin(rig.objects.set_bucket_document(VERSIONED, kind, text.map(String::from))).await.unwrap();
+            Box::pin(rig.objects.buckets.set_bucket_document(VERSIONED, kind, text.map(String::from))).await.unwrap();
         };
         let quota = Quota { bytes: Some(1 << 30), objects: None };
         set(DocumentKind::PublicAccess, Some("blocked")).await;
         set(DocumentKind::Tags, Some("same")).await;
-        rig.objects.set_quota(VERSIONED, quota).await.unwrap();
+        rig.objects.quotas.set_quota(VERSIONED, quota).await.unwrap();
         let good = rig.moment().await;
 
         set(DocumentKind::PublicAccess, Some("open")).await;
@@ -112,9 +112,9 @@ fn a_deleted_bucket_returns_with_the_settings_of_that_time() {
         set(DocumentKind::Cors, Some("anybody")).await;
         set(DocumentKind::Tags, Some("same")).await;
         let default_retention = Some(DefaultRetention { mode: RetentionMode::Compliance, period: Period::Years(50) });
-        rig.objects.set_lock(VERSIONED, BucketLock { default_retention }).await.unwrap();
-        rig.objects.set_quota(VERSIONED, Quota::default()).await.unwrap();
-        rig.objects.delete_bucket(VERSIONED).await.unwrap();
+        rig.objects.buckets.set_lock(VERSIONED, BucketLock { default_retention }).await.unwrap();
+        rig.objects.quotas.set_quota(VERSIONED, Quota::default()).await.unwrap();
+        rig.objects.bucket_admin.delete_bucket(VERSIONED).await.unwrap();
 
         let expected = [
             ("Object Lock", Revival::Unset, false),
@@ -127,18 +127,18 @@ fn a_deleted_bucket_returns_with_the_settings_of_that_time() {
 
         let incarnation = ask!(rig, Incarnations { bucket: VERSIONED.into() }).remove(0).id;
         ask!(rig, Revive { bucket: VERSIONED.into(), incarnation, as_of_millis: good });
-        let bucket = rig.objects.bucket(VERSIONED).await.unwrap();
+        let bucket = rig.objects.buckets.bucket_to_read(VERSIONED).await.unwrap();
         assert_eq!((bucket.lock, bucket.quota), (None, quota));
         for (kind, text) in [
             (DocumentKind::PublicAccess, Some("blocked")),
             (DocumentKind::Tags, Some("same")),
             (DocumentKind::Cors, None),
         ] {
-            assert_eq!(rig.objects.bucket_document(VERSIONED, kind).await.unwrap().as_deref(), text);
+            assert_eq!(rig.objects.buckets.bucket_document(VERSIONED, kind).await.unwrap().as_deref(), text);
         }
 
         rig.pass_days(DAYS + 1).await;
-        assert!(rig.objects.system().documents("earlier-setting/").await.unwrap().is_empty());
+        assert!(rig.objects.system.documents("earlier-setting/").await.unwrap().is_empty());
     });
 }
 
@@ -190,7 +190,7 @@ fn a_full_store_takes_a_restore_and_account_changes_until_their_share_of_the_res
                 tags: None,
                 is_cover: false,
             };
-            rig.objects.copies().restore_version(restore, None).await
+            rig.objects.copies.restore_version(restore, None).await
         };
 
         // The reserve of these drives is 512 MiB.
@@ -227,7 +227,7 @@ fn a_listing_of_the_past_that_runs_out_of_time_continues_behind_the_later_keys()
             rig.put(VERSIONED, &format!("later-{number}"), 1).await;
         }
 
-        let past = rig.objects.reader().past_bucket(VERSIONED, then).await.unwrap();
+        let past = rig.objects.reader.past_bucket(VERSIONED, then).await.unwrap();
         let (mut pages, mut after) = (Vec::new(), None);
         while pages.is_empty() || after.is_some() {
             let query = ListQuery { limit: 2, after, ..ListQuery::default() };
@@ -253,22 +253,22 @@ fn a_bucket_that_a_peer_has_created_again_gets_back_the_transitions_and_inventor
         let with_transition = rules("<Transition><Days>30</Days><StorageClass>COLD</StorageClass></Transition>");
         let own = [(DocumentKind::Lifecycle, with_transition.as_str()), (DocumentKind::Inventories, "daily")];
         for (kind, text) in own {
-            Box::pin(rig.objects.set_bucket_document(VERSIONED, kind, Some(text.into()))).await.unwrap();
+            Box::pin(rig.objects.buckets.set_bucket_document(VERSIONED, kind, Some(text.into()))).await.unwrap();
         }
         let then = rig.moment().await;
-        let old = rig.objects.bucket_service().stored_name(VERSIONED).await.unwrap();
-        rig.objects.delete_bucket(VERSIONED).await.unwrap();
+        let old = rig.objects.buckets.stored_name(VERSIONED).await.unwrap();
+        rig.objects.bucket_admin.delete_bucket(VERSIONED).await.unwrap();
 
         // The peer sends only the expiry, under the stamp that the whole configuration had.
-        rig.objects.bucket_service().make_bucket(VERSIONED, Versioning::Enabled, None, None, None).await.unwrap();
+        rig.objects.buckets.make_bucket(VERSIONED, Versioning::Enabled, None, None, None).await.unwrap();
         let mut shared = old.documents[&DocumentKind::Lifecycle].document.clone();
         shared.text = Some(rules(""));
-        let new = rig.objects.bucket(VERSIONED).await.unwrap();
-        Box::pin(rig.objects.bucket_service().swap_bucket_document(&new, &shared, None, None)).await.unwrap();
+        let new = rig.objects.buckets.bucket_to_read(VERSIONED).await.unwrap();
+        Box::pin(rig.objects.buckets.swap_bucket_document(&new, &shared, None, None)).await.unwrap();
 
         ask!(rig, ReviveOwnSettings { bucket: VERSIONED.into(), as_of_millis: then });
         for (kind, text) in own {
-            assert_eq!(rig.objects.bucket_document(VERSIONED, kind).await.unwrap().as_deref(), Some(text));
+            assert_eq!(rig.objects.buckets.bucket_document(VERSIONED, kind).await.unwrap().as_deref(), Some(text));
         }
     });
 }

@@ -1,6 +1,5 @@
 //! A seeded simulation: after any writes, deletes, faults and drains, the history gives every listing within the window.
 use super::*;
-use storage_object::ObjectServices;
 use storage_test_support::SplitMix;
 
 const STEPS: u64 = 70;
@@ -23,14 +22,14 @@ async fn change(rig: &mut Rig, dice: &mut SplitMix, bucket: &str, value: u64) {
             // A window refuses to suspend versioning, but a key can have a null version from before it.
             rig.set_window(VERSIONED, None).await;
             let versioning = [Versioning::Enabled, Versioning::Suspended][dice.roll(2)];
-            rig.objects.set_versioning(VERSIONED, versioning).await.unwrap();
+            rig.objects.bucket_admin.set_versioning(VERSIONED, versioning).await.unwrap();
             rig.set_window(VERSIONED, Some(DAYS)).await;
         }
         24 => {
             for version in &listed {
                 rig.purge(bucket, version).await;
             }
-            rig.objects.delete_bucket(bucket).await.unwrap();
+            rig.objects.bucket_admin.delete_bucket(bucket).await.unwrap();
             let incarnation = ask!(rig, Incarnations { bucket: bucket.into() }).pop().unwrap().id;
             ask!(rig, Revive { bucket: bucket.into(), incarnation, as_of_millis: u64::MAX });
         }
@@ -57,10 +56,8 @@ async fn change(rig: &mut Rig, dice: &mut SplitMix, bucket: &str, value: u64) {
 
 /// Waits until the clock has passed the dates of all these versions, and returns a time at which nothing happens.
 async fn quiet_moment(rig: &Rig, versions: &[Version]) -> u64 {
-    let millis = versions
-        .iter()
-        .map(|version| version.max_hlc().millis())
-        .fold(rig.objects.hlc_clock().present().millis(), u64::max);
+    let millis =
+        versions.iter().map(|version| version.max_hlc().millis()).fold(rig.objects.clock.present().millis(), u64::max);
     while rig.objects.now_millis() <= millis {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -1,6 +1,6 @@
 //! Freeing the noncurrent versions that only a recovery window holds.
 use super::*;
-use storage_object::{ObjectServices, Protection};
+use storage_object::Protection;
 
 async fn free_old(rig: &Rig, before_millis: u64, dry_run: bool) -> (u64, u64, u64) {
     let freed = ask!(rig, FreeOld(FreeOld { bucket: VERSIONED.into(), before_millis, dry_run, place: None }));
@@ -12,18 +12,16 @@ async fn free_old(rig: &Rig, before_millis: u64, dry_run: bool) -> (u64, u64, u6
 fn only_what_the_window_alone_holds_is_freed_and_nothing_of_it_is_kept() {
     block_on(async {
         let rig = Rig::new(format(1, 4)).await;
-        rig.objects.set_lock(VERSIONED, Default::default()).await.unwrap();
+        rig.objects.buckets.set_lock(VERSIONED, Default::default()).await.unwrap();
         // The first version is history from before the window.
         for value in [1, 2] {
             rig.put(VERSIONED, "k", value).await;
         }
-        let held = rig.objects.bucket_service().stored_bucket(VERSIONED).await.unwrap();
+        let held = rig.objects.buckets.stored_bucket(VERSIONED).await.unwrap();
         let mut sharing = Arc::unwrap_or_clone(held.sharing.unwrap_or_default());
-        sharing.set_recovery(Some(DAYS), rig.objects.hlc_clock().present());
-        sharing.set_window(None, rig.objects.hlc_clock().present());
-        Box::pin(rig.objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)))
-            .await
-            .unwrap();
+        sharing.set_recovery(Some(DAYS), rig.objects.clock.present());
+        sharing.set_window(None, rig.objects.clock.present());
+        Box::pin(rig.objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order))).await.unwrap();
 
         let protection = Protection { legal_hold: true, ..Default::default() };
         rig.put_with(VERSIONED, "k", 3, NewObject { protection, ..Default::default() }).await.unwrap();
@@ -31,9 +29,9 @@ fn only_what_the_window_alone_holds_is_freed_and_nothing_of_it_is_kept() {
         rig.pass_days(2).await;
         let yesterday = rig.objects.now_millis() - 86_400_000;
         rig.put(VERSIONED, "k", 5).await;
-        rig.objects.register(VERSIONED, "peer", true).await.unwrap();
+        rig.objects.feed.register(VERSIONED, "peer", true).await.unwrap();
         assert_eq!(free_old(&rig, u64::MAX, false).await, (0, 1, 2));
-        rig.objects.deregister(VERSIONED, "peer").await.unwrap();
+        rig.objects.feed.deregister(VERSIONED, "peer").await.unwrap();
 
         assert_eq!(free_old(&rig, u64::MAX, true).await, (2, 1, 0));
         assert_eq!(free_old(&rig, yesterday, false).await, (1, 1, 0));

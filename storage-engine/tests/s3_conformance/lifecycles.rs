@@ -95,14 +95,14 @@ async fn a_stored_rule_with_a_misplaced_prefix_expires_nothing_until_it_is_repla
     };
 
     // The admin API of earlier releases stored this as it was sent.
-    days.objects.set_bucket_document("box", DocumentKind::Lifecycle, rules("logs/")).await.unwrap();
+    days.objects.buckets.set_bucket_document("box", DocumentKind::Lifecycle, rules("logs/")).await.unwrap();
     for day in [0, 3, 3, 3] {
         days.clock.0.store(day, Ordering::Relaxed);
         days.look().await;
     }
     assert_eq!(days.store.get("/box").await.all("Key"), ["logs/a", "photos/a"]);
     let mut question = LifecycleQuestion { bucket: "box".into(), ..Default::default() };
-    let error = days.objects.lifecycle(&question).await.unwrap_err().to_string();
+    let error = days.objects.lifecycles.lifecycle(&question).await.unwrap_err().to_string();
     assert!(error.contains("`isthmus bucket lifecycle box --rules FILE --apply`"), "{error}");
     // A client that adds a rule must not write this one back with an empty filter.
     let read = days.call(Call::new("GET", "/box").query("lifecycle", "")).await.error(500, "InternalError");
@@ -111,9 +111,9 @@ async fn a_stored_rule_with_a_misplaced_prefix_expires_nothing_until_it_is_repla
     // The command previews the rules first. Sites on earlier releases would skip a CDATA section.
     question.rules = rules("<Prefix><![CDATA[logs/]]></Prefix>");
     for sets in [false, true] {
-        days.objects.lifecycle(&LifecycleQuestion { sets, ..question.clone() }).await.unwrap();
+        days.objects.lifecycles.lifecycle(&LifecycleQuestion { sets, ..question.clone() }).await.unwrap();
     }
-    let stored = days.objects.bucket_document("box", DocumentKind::Lifecycle).await.unwrap();
+    let stored = days.objects.buckets.bucket_document("box", DocumentKind::Lifecycle).await.unwrap();
     assert_eq!(stored, rules("<Prefix>logs/</Prefix>"));
     days.look().await;
     days.until(4, (1, 0)).await;

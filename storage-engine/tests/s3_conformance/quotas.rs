@@ -100,7 +100,7 @@ async fn concurrent_writes_fill_the_quota_exactly() {
 async fn usage_shows_open_uploads_until_a_lifecycle_aborts_them() {
     let days = Days::begin().await;
     days.call(Call::new("PUT", "/box")).await.expect(200);
-    days.objects.set_quota("box", Quota { bytes: Some(1000), objects: None }).await.unwrap();
+    days.objects.quotas.set_quota("box", Quota { bytes: Some(1000), objects: None }).await.unwrap();
     let abort =
         "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
     days.set(&format!("<Rule><Status>Enabled</Status><Filter><Prefix></Prefix></Filter>{abort}</Rule>"))
@@ -109,10 +109,10 @@ async fn usage_shows_open_uploads_until_a_lifecycle_aborts_them() {
     days.look().await;
     let upload = begin(&days.store, "/box/a").await;
     days.call(part("/box/a", &upload, 1, 900)).await.expect(200);
-    assert_eq!(days.objects.usage().await.unwrap()[0].bytes, 900);
+    assert_eq!(days.objects.quotas.usage().await.unwrap()[0].bytes, 900);
     days.clock.0.store(3, Ordering::Relaxed);
     let aborted = async {
-        while days.objects.usage().await.unwrap()[0].bytes > 0 {
+        while days.objects.quotas.usage().await.unwrap()[0].bytes > 0 {
             days.look().await;
             tokio::task::yield_now().await;
         }
@@ -124,7 +124,7 @@ async fn usage_shows_open_uploads_until_a_lifecycle_aborts_them() {
 async fn a_body_of_unknown_size_is_cut_off_at_the_quota() {
     let days = Days::begin().await;
     days.call(Call::new("PUT", "/box")).await.expect(200);
-    days.objects.set_quota("box", Quota { bytes: Some(150), objects: None }).await.unwrap();
+    days.objects.quotas.set_quota("box", Quota { bytes: Some(150), objects: None }).await.unwrap();
     let form = |key| Call::new("POST", "/box").body(&[7; 100]).form(days.store.addr, key);
     days.store.send(&form("up/a")).await.expect(204);
     days.store.send(&form("up/a")).await.expect(204);
@@ -140,8 +140,9 @@ async fn a_body_of_unknown_size_is_cut_off_at_the_quota() {
         chunks.boxed()
     };
     let upload = begin(&days.store, "/box/large").await;
-    let object = days.objects.put("box", "large", NewObject::default(), body()).await.map(drop);
-    let part = days.objects.upload_part("box", "large", &upload, 1, BodyClaims::default(), body()).await.map(drop);
+    let object = days.objects.operations.put("box", "large", NewObject::default(), body()).await.map(drop);
+    let part =
+        days.objects.operations.upload_part("box", "large", &upload, 1, BodyClaims::default(), body()).await.map(drop);
     for refused in [object, part] {
         let Err(Error::Body(cause)) = refused else { panic!("{refused:?}") };
         assert!(matches!(cause.downcast::<Error>(), Ok(Error::QuotaReached(_))));

@@ -50,7 +50,7 @@ async fn a_repeated_tag_key_and_missing_days_are_refused_with_a_reason() {
     let xml = format!("<LifecycleConfiguration>{twice}</LifecycleConfiguration>");
     let by_command =
         LifecycleQuestion { bucket: "box".into(), rules: Some(xml.clone()), sets: true, ..Default::default() };
-    assert!(days.objects.lifecycle(&by_command).await.is_err());
+    assert!(days.objects.lifecycles.lifecycle(&by_command).await.is_err());
     // A configuration that an earlier version stored still loads and replicates.
     assert_eq!(storage_core::lifecycle::Lifecycle::parse(&xml).unwrap().rules[0].covers.tags["k"], "b");
     assert_eq!(storage_s3::check_document(storage_object::DocumentKind::Lifecycle, &xml), Ok(()));

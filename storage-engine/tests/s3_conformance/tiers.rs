@@ -24,7 +24,7 @@ pub async fn next_day(days: &Days) {
     keeper.check(|_| true).await;
     Expirer::new(days.objects.clone()).take_turns(Duration::from_secs(60)).await.unwrap();
     keeper.sweep().await.unwrap();
-    days.objects.settle().await;
+    days.objects.sets.settle().await;
     Collector::with_grace(days.objects.clone(), Duration::ZERO).collect().await.unwrap();
 }
 

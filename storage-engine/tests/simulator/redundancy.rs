@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
 use storage_drive::disk::Disk;
+use storage_drive::interface::DriveMirror;
 use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_drive::{Drive, DriveSlot};
 use storage_model::quorum::Quorum;
@@ -91,11 +92,15 @@ impl Store {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        assert!(timeout(DEADLINE, healed).await.is_ok(), "healing does not end: {:?}", self.objects.redundancy());
+        assert!(
+            timeout(DEADLINE, healed).await.is_ok(),
+            "healing does not end: {:?}",
+            self.objects.redundancy.current()
+        );
     }
 
     pub(super) async fn read(&self, key: &str, id: VersionId) -> Result<Vec<u8>, String> {
-        let opened = self.objects.open(BUCKET, key, Some(id)).await.map_err(|error| error.to_string())?;
+        let opened = self.objects.reader.open(BUCKET, key, Some(id)).await.map_err(|error| error.to_string())?;
         let size = opened.version().birth.as_ref().expect("it was written").size_bytes;
         let read: Result<Vec<_>, _> = opened.read(0..size).try_collect().await;
         read.map(|chunks| chunks.concat()).map_err(|error| error.to_string())
@@ -105,7 +110,7 @@ impl Store {
     pub(super) async fn lost(&self) -> BTreeSet<(String, VersionId)> {
         let (mut lost, mut after) = (BTreeSet::new(), None);
         loop {
-            let page = self.objects.lost_versions(after.as_deref(), 2).await.expect("a read quorum");
+            let page = self.objects.damage.lost_versions(after.as_deref(), 2).await.expect("a read quorum");
             let versions = page.versions.into_iter().filter(|version| version.bucket == BUCKET);
             lost.extend(versions.map(|version| (version.key, version.version)));
             after = page.next;
@@ -148,7 +153,7 @@ impl World {
         let mut dice = Dice(seed);
         let (drives, parity) = [(4, 2), (8, 4), (6, 3), (6, 2)][dice.roll(4)];
         let store = Store::start(&MemoryBay::format(drives, parity), parity.into());
-        store.objects.create_bucket(BUCKET, Versioning::Enabled).await.expect("a write quorum");
+        store.objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.expect("a write quorum");
         store.heal_all().await;
         let quorum = Quorum { n: drives.into(), k: usize::from(drives - parity) };
         let (watchdog, versions, uploads, writes, confirmed) = Default::default();
@@ -225,7 +230,7 @@ impl World {
     async fn put(&mut self) {
         self.writes += 1;
         let (value, key) = (self.writes, key_of(self.writes));
-        let put = self.store.objects.put(BUCKET, &key, NewObject::default(), body(value));
+        let put = self.store.objects.operations.put(BUCKET, &key, NewObject::default(), body(value));
         if let Ok(Ok(written)) = timeout(CLIENT_TIMEOUT, put).await {
             self.versions.insert((key, written.version.id), value);
         }
@@ -235,8 +240,8 @@ impl World {
         self.writes += 1;
         let (value, key, objects) = (self.writes, key_of(self.writes), &self.store.objects);
         let upload = async {
-            let id = objects.create_upload(BUCKET, &key, NewObject::default(), None).await?.id;
-            let part = objects.upload_part(BUCKET, &key, &id, 1, Default::default(), body(value)).await?;
+            let id = objects.operations.create_upload(BUCKET, &key, NewObject::default(), None, None).await?.id;
+            let part = objects.operations.upload_part(BUCKET, &key, &id, 1, Default::default(), body(value)).await?;
             Ok::<_, Error>((id, PartRef { number: 1, etag: part.etag, checksums: BTreeMap::new() }, value))
         };
         self.uploads.extend(timeout(CLIENT_TIMEOUT, upload).await.ok().and_then(Result::ok));
@@ -245,7 +250,8 @@ impl World {
     async fn complete_upload(&mut self) {
         let Some((id, part, value)) = self.uploads.pop() else { return };
         let (key, objects) = (key_of(value), &self.store.objects);
-        let complete = objects.complete_upload(BUCKET, &key, &id, vec![part], BTreeMap::new(), Conditions::default());
+        let complete =
+            objects.operations.complete_upload(BUCKET, &key, &id, vec![part], BTreeMap::new(), Conditions::default());
         if let Ok(Ok(written)) = timeout(CLIENT_TIMEOUT, complete).await {
             self.versions.insert((key, written.version.id), value);
         }
@@ -319,7 +325,7 @@ impl World {
 
     /// Starts a second store on copies of the disks, without as many as the store says that it can lose.
     async fn check_verdict(&mut self) {
-        let redundancy = self.store.objects.redundancy_apart_from(Duration::ZERO);
+        let redundancy = self.store.objects.redundancy.redundancy_apart_from(Duration::ZERO);
         let Some(tolerated) = redundancy.tolerated_failures.filter(|_| redundancy.lost_versions == 0) else { return };
         // The drives that had no fault for the longest time are the most likely to be needed.
         let online = self.by_last_fault.iter().copied().filter(|slot| self.is_online(*slot));
@@ -348,18 +354,18 @@ impl World {
             assert_ne!(is_readable, listed.contains(version), "version {value} is readable and listed, or neither");
         }
         for version @ (key, id) in &listed {
-            self.store.objects.delete(BUCKET, key, Some(*id), Conditions::default(), false).await.unwrap();
+            self.store.objects.operations.delete(BUCKET, key, Some(*id), Conditions::default(), false).await.unwrap();
             self.versions.remove(version);
         }
         let collector = Collector::new(self.store.objects.clone());
-        for upload in self.store.objects.uploads(BUCKET, "").await.unwrap() {
-            _ = self.store.objects.abort_upload(BUCKET, &upload.key, &upload.id).await;
+        for upload in self.store.objects.operations.uploads(BUCKET, "").await.unwrap() {
+            _ = self.store.objects.operations.abort_upload(BUCKET, &upload.key, &upload.id).await;
         }
         collector.clean().await.unwrap();
         self.store.heal_all().await;
         self.store.heal_all().await;
-        let redundancy = self.store.objects.redundancy();
-        assert!(redundancy.is_full(), "{redundancy:?}: {:?}", self.store.objects.lost_versions(None, 10).await);
+        let redundancy = self.store.objects.redundancy.current();
+        assert!(redundancy.is_full(), "{redundancy:?}: {:?}", self.store.objects.damage.lost_versions(None, 10).await);
         self.check_verdict().await;
         self.confirmed
     }

@@ -3,8 +3,8 @@ use super::redundancy::{LARGE, Store, body, shard_files};
 use super::{BUCKET, bytes_of};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use storage_drive::Drive;
 use storage_drive::disk::Disk;
+use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
 use storage_drive::memory::{Loss, MemoryBay, MemoryDisk};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::record::Record;
@@ -14,10 +14,10 @@ use storage_object::{Conditions, NewObject, PartRef, Versioning};
 /// Starts a store of 2+2 drives with `count` large objects, whose keys are their numbers.
 async fn store_with(count: usize, versioning: Versioning) -> (Store, Vec<VersionId>) {
     let store = Store::start(&MemoryBay::format(4, 2), 2);
-    store.objects.create_bucket(BUCKET, versioning).await.unwrap();
+    store.objects.buckets.create_bucket(BUCKET, versioning).await.unwrap();
     let mut ids = Vec::new();
     for key in 0..count {
-        let put = store.objects.put(BUCKET, &key.to_string(), NewObject::default(), body(LARGE)).await;
+        let put = store.objects.operations.put(BUCKET, &key.to_string(), NewObject::default(), body(LARGE)).await;
         ids.push(put.unwrap().version.id);
     }
     store.heal_all().await;
@@ -25,7 +25,7 @@ async fn store_with(count: usize, versioning: Versioning) -> (Store, Vec<Version
 }
 
 fn tolerated(store: &Store) -> Option<u32> {
-    store.objects.redundancy_apart_from(Duration::ZERO).tolerated_failures
+    store.objects.redundancy.redundancy_apart_from(Duration::ZERO).tolerated_failures
 }
 
 fn delete_files(disk: &MemoryDisk) {
@@ -52,13 +52,14 @@ async fn a_corrupt_block_that_a_read_meets_is_rewritten() {
         }
     }
     assert!(repaired >= 2, "a read meets at least the two data shards, not {repaired}");
-    assert!(store.objects.redundancy().is_full());
+    assert!(store.objects.redundancy.current().is_full());
 }
 
 #[tokio::test]
 async fn one_absent_shard_gets_all_shards_of_its_drive_checked() {
     let (store, ids) = store_with(3, Versioning::Enabled).await;
-    let view = store.slots[0].read_key(store.objects.bucket(BUCKET).await.unwrap().id, "0").await.unwrap();
+    let view =
+        store.slots[0].read_key(store.objects.buckets.bucket_to_read(BUCKET).await.unwrap().id, "0").await.unwrap();
     let disk = store.bays[view.records[0].blobs[0].slot(0, 4)].disk();
     let before = contents(&disk);
     delete_files(&disk);
@@ -96,17 +97,17 @@ async fn a_lost_version_is_listed_across_restarts_until_it_is_overwritten_or_del
 
         let store = Store::start(&store.kill(Loss::All), 2);
         store.heal_all().await;
-        let redundancy = store.objects.redundancy();
+        let redundancy = store.objects.redundancy.current();
         assert_eq!((redundancy.tolerated_failures, redundancy.lost_versions), (Some(0), 1));
         assert_eq!(store.lost().await, BTreeSet::from([("0".to_owned(), ids[0])]));
 
         if versioning == Versioning::Enabled {
-            store.objects.delete(BUCKET, "0", Some(ids[0]), Conditions::default(), false).await.unwrap();
+            store.objects.operations.delete(BUCKET, "0", Some(ids[0]), Conditions::default(), false).await.unwrap();
         } else {
-            store.objects.put(BUCKET, "0", NewObject::default(), body(1)).await.unwrap();
+            store.objects.operations.put(BUCKET, "0", NewObject::default(), body(1)).await.unwrap();
         }
         store.heal_all().await;
-        assert!(store.objects.redundancy().is_full() && store.lost().await.is_empty());
+        assert!(store.objects.redundancy.current().is_full() && store.lost().await.is_empty());
     }
 }
 
@@ -119,11 +120,11 @@ async fn a_lost_version_is_repaired_everywhere_once_enough_shards_are_back() {
     disks[..3].iter().for_each(|disk| disk.flip(&name, 1_000));
     assert!(store.read("0", ids[0]).await.is_err());
     store.healer.repair().await.unwrap();
-    assert_eq!(store.objects.redundancy().lost_versions, 1);
+    assert_eq!(store.objects.redundancy.current().lost_versions, 1);
     disks[0].flip(&name, 1_000);
     store.healer.repair().await.unwrap();
     assert!(disks.iter().map(|disk| contents(disk)).eq(before));
-    assert!(store.objects.redundancy().is_full());
+    assert!(store.objects.redundancy.current().is_full());
 }
 
 #[tokio::test]
@@ -134,7 +135,7 @@ async fn a_loss_is_listed_although_the_store_is_read_only() {
     store.bays[2..].iter().for_each(|bay| bay.replace(MemoryDisk::default()));
     assert!(store.read("0", ids[0]).await.is_err());
     _ = store.healer.repair().await;
-    let redundancy = store.objects.redundancy();
+    let redundancy = store.objects.redundancy.current();
     assert_eq!((redundancy.tolerated_failures, redundancy.damaged_versions), (None, 1), "{redundancy:?}");
     store.heal_all().await;
     assert_eq!(store.lost().await.len(), 1);
@@ -144,14 +145,15 @@ async fn a_loss_is_listed_although_the_store_is_read_only() {
 async fn an_upload_that_is_completed_during_a_rebuild_gets_its_shard() {
     let (store, _) = store_with(0, Versioning::Enabled).await;
     let objects = &store.objects;
-    let upload = objects.create_upload(BUCKET, "k", NewObject::default(), None).await.unwrap().id;
-    let etag = objects.upload_part(BUCKET, "k", &upload, 1, Default::default(), body(2)).await.unwrap().etag;
+    let upload = objects.operations.create_upload(BUCKET, "k", NewObject::default(), None, None).await.unwrap().id;
+    let etag = objects.operations.upload_part(BUCKET, "k", &upload, 1, Default::default(), body(2)).await.unwrap().etag;
     store.heal_all().await;
     store.bays[0].replace(MemoryDisk::default());
     store.open_drives().await;
     // The new drive accepts the version's record, but never saw the part that holds the data.
     let parts = vec![PartRef { number: 1, etag, checksums: Default::default() }];
-    let written = objects.complete_upload(BUCKET, "k", &upload, parts, Default::default(), Default::default()).await;
+    let written =
+        objects.operations.complete_upload(BUCKET, "k", &upload, parts, Default::default(), Default::default()).await;
     storage_object::Collector::new(objects.clone()).clean().await.unwrap();
     store.heal_all().await;
     assert_eq!(tolerated(&store), Some(2));
@@ -162,11 +164,11 @@ async fn an_upload_that_is_completed_during_a_rebuild_gets_its_shard() {
 #[tokio::test]
 async fn an_interrupted_write_that_only_a_new_drive_received_is_aborted_by_its_rebuild() {
     let (store, _) = store_with(0, Versioning::Enabled).await;
-    let bucket = store.objects.bucket(BUCKET).await.unwrap().id;
+    let bucket = store.objects.buckets.bucket_to_read(BUCKET).await.unwrap().id;
     store.bays[0].replace(MemoryDisk::default());
     store.open_drives().await;
-    store.objects.put(BUCKET, "complete", NewObject::default(), body(2)).await.unwrap();
-    store.objects.settle().await;
+    store.objects.operations.put(BUCKET, "complete", NewObject::default(), body(2)).await.unwrap();
+    store.objects.sets.settle().await;
     let complete = store.slots[1].read_key(bucket, "complete").await.unwrap().records[0].clone();
     let mut record = Record { acked: false, ..complete.into_record() };
     record.version.key = "interrupted".into();
@@ -176,7 +178,7 @@ async fn an_interrupted_write_that_only_a_new_drive_received_is_aborted_by_its_r
 
     let store = Store::start(&store.kill(Loss::None), 2);
     store.heal_all().await;
-    store.objects.settle().await;
+    store.objects.sets.settle().await;
     let view = store.slots[0].read_key(bucket, "interrupted").await.unwrap();
     assert_eq!((view.records.len(), view.aborts.len()), (0, 1));
 }
@@ -185,7 +187,7 @@ async fn an_interrupted_write_that_only_a_new_drive_received_is_aborted_by_its_r
 async fn the_scrubber_verifies_a_shard_that_its_drive_received_late() {
     let (store, _) = store_with(0, Versioning::Enabled).await;
     store.unplug(0);
-    store.objects.put(BUCKET, "late", NewObject::default(), body(LARGE)).await.unwrap();
+    store.objects.operations.put(BUCKET, "late", NewObject::default(), body(LARGE)).await.unwrap();
     store.heal_all().await;
     let disk = store.bays[0].disk();
     let before = contents(&disk);
@@ -199,7 +201,7 @@ async fn the_scrubber_verifies_a_shard_that_its_drive_received_late() {
 async fn is_rebuilt_while_it_changes() -> bool {
     let (store, _) = store_with(0, Versioning::Enabled).await;
     let objects = &store.objects;
-    let id = objects.put(BUCKET, "k", NewObject::default(), body(2)).await.unwrap().version.id;
+    let id = objects.operations.put(BUCKET, "k", NewObject::default(), body(2)).await.unwrap().version.id;
     // The version becomes older than the garbage collection floor, below which a drive accepts no unknown version.
     for _ in 0..2 {
         store.heal_all().await;
@@ -211,7 +213,11 @@ async fn is_rebuilt_while_it_changes() -> bool {
     store.bays[0].slow_down(Duration::from_millis(30));
     let tag = async {
         for round in 0..u32::MAX {
-            objects.set_tags(BUCKET, "k", Some(id), [("round".to_owned(), round.to_string())].into()).await.unwrap();
+            objects
+                .operations
+                .set_tags(BUCKET, "k", Some(id), [("round".to_owned(), round.to_string())].into(), None)
+                .await
+                .unwrap();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -244,10 +250,10 @@ async fn a_version_that_changes_during_a_rebuild_is_not_skipped() {
 async fn is_healed_after_a_change() -> bool {
     let (store, _) = store_with(0, Versioning::Enabled).await;
     let objects = &store.objects;
-    let bucket = objects.bucket(BUCKET).await.unwrap().id;
+    let bucket = objects.buckets.bucket_to_read(BUCKET).await.unwrap().id;
     let empty = Box::pin(futures::stream::empty());
-    let id = objects.put(BUCKET, "template", NewObject::default(), empty).await.unwrap().version.id;
-    objects.settle().await;
+    let id = objects.operations.put(BUCKET, "template", NewObject::default(), empty).await.unwrap().version.id;
+    objects.sets.settle().await;
     store.heal_all().await;
     let mut record = store.slots[1].read_key(bucket, "template").await.unwrap().records[0].clone().into_record();
     record.version.key = "k".into();
@@ -255,8 +261,12 @@ async fn is_healed_after_a_change() -> bool {
         let op = DriveOp::Insert { record: record.clone().into(), shards: Vec::new() };
         slot.call(DriveRequest { epoch: slot.epoch(), bucket, key: "k".into(), op }).await.unwrap();
     }
-    objects.set_tags(BUCKET, "k", Some(id), [("team".to_owned(), "red".to_owned())].into()).await.unwrap();
-    objects.settle().await;
+    objects
+        .operations
+        .set_tags(BUCKET, "k", Some(id), [("team".to_owned(), "red".to_owned())].into(), None)
+        .await
+        .unwrap();
+    objects.sets.settle().await;
     store.heal_all().await;
     store.slots[3].read_key(bucket, "k").await.unwrap().records.iter().any(|record| record.version.birth.is_some())
 }
@@ -278,10 +288,10 @@ async fn store_with_dead_shard() -> (Store, String, u64) {
     let (store, _) = store_with(0, Versioning::Enabled).await;
     for n in 0..20u8 {
         let (key, data) = (format!("object-{n}"), futures::stream::iter([Ok(vec![n; 30_000].into())]).boxed());
-        let id = store.objects.put(BUCKET, &key, NewObject::default(), data).await.unwrap().version.id;
+        let id = store.objects.operations.put(BUCKET, &key, NewObject::default(), data).await.unwrap().version.id;
         store.heal_all().await;
         if n == 5 {
-            store.objects.delete(BUCKET, &key, Some(id), Conditions::default(), false).await.unwrap();
+            store.objects.operations.delete(BUCKET, &key, Some(id), Conditions::default(), false).await.unwrap();
         }
     }
     let disk = store.bays[0].disk();
@@ -312,7 +322,7 @@ async fn a_bad_sector_in_a_dead_shard_costs_one_segment_and_the_log_still_restor
         }
         let store = Store::start(&disks, 2);
         assert_eq!(store.slots[0].incarnation(), incarnation);
-        let bucket = store.objects.bucket(BUCKET).await.unwrap().id;
+        let bucket = store.objects.buckets.bucket_to_read(BUCKET).await.unwrap().id;
         assert_eq!(store.slots[0].count(bucket).versions, 19);
         let head = *store.slots[0].head().borrow();
         assert!(store.healer.scrub(&store.slots[0], 0, head).await);

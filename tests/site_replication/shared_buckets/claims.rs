@@ -77,7 +77,7 @@ async fn assign(store: &Store, class: &str, namespace: &str) {
 }
 
 async fn values(store: &Store) -> String {
-    let bucket = store.objects.bucket(BUCKET).await.unwrap();
+    let bucket = store.objects.buckets.bucket_to_read(BUCKET).await.unwrap();
     let documents = [store.get(Cors).await, store.get(Lifecycle).await];
     format!("{:?}", (bucket.lock, bucket.encryption, bucket.quota, documents))
 }
@@ -85,11 +85,11 @@ async fn values(store: &Store) -> String {
 async fn assert_no_writes(stores: &[&Store], work: impl Future<Output = ()>) {
     let mut tokens = Vec::new();
     for store in stores {
-        tokens.push(store.objects.activity("", Duration::ZERO).await.unwrap().token);
+        tokens.push(store.objects.feed.activity("", Duration::ZERO).await.unwrap().token);
     }
     work.await;
     for (store, token) in stores.iter().zip(tokens) {
-        let activity = store.objects.activity(&token, Duration::ZERO).await.unwrap();
+        let activity = store.objects.feed.activity(&token, Duration::ZERO).await.unwrap();
         assert!(activity.is_complete && activity.settings.is_empty(), "at {}: {activity:?}", store.name);
     }
 }
@@ -192,11 +192,11 @@ async fn different_revisions_stay_as_they_are_until_one_is_removed() {
     apply(&ams, []).await;
     mesh().await;
     assert_eq!([&values(&fra).await, &values(&ams).await, &values(&waw).await], [&first; 3]);
-    let refusal = waw.objects.set_encryption(BUCKET, None).await.unwrap_err().to_string();
+    let refusal = waw.objects.bucket_admin.set_encryption(BUCKET, None).await.unwrap_err().to_string();
     assert!(refusal.contains("a Bucket resource at fra"), "{refusal}");
     apply(&fra, []).await;
     mesh().await;
-    waw.objects.set_encryption(BUCKET, None).await.unwrap();
+    waw.objects.bucket_admin.set_encryption(BUCKET, None).await.unwrap();
 }
 
 #[tokio::test]
@@ -231,18 +231,18 @@ async fn a_class_gives_its_peer_nothing_but_its_own_buckets() {
     };
     let public = || declaring(Declared { public_read: true, ..Declared::default() });
     fra.share(everything()).await;
-    fra.objects.create_bucket("ordinary", Versioning::Enabled).await.unwrap();
+    fra.objects.buckets.create_bucket("ordinary", Versioning::Enabled).await.unwrap();
     bind(&fra, public()).await;
     ams.create().await;
     assert_no_writes(&[&ams], expect(Conflict, "outside the class")).await;
     ams.share(class("ml", "")).await;
-    ams.objects.delete_bucket(BUCKET).await.unwrap();
+    ams.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
     expect(Conflict, "does not allow the namespace").await;
     ams.share(class("*", "{namespace}-")).await;
     expect(Conflict, "outside the prefix").await;
     ams.share(Scope::default()).await;
     expect(Declined, "does not share").await;
-    assert_eq!(ams.objects.buckets().await.unwrap(), []);
+    assert_eq!(ams.objects.buckets.list().await.unwrap(), []);
 
     ams.share(class("*", "")).await;
     expect(InSync, "each site keeps its own policy").await;
@@ -262,7 +262,7 @@ async fn a_class_gives_its_peer_nothing_but_its_own_buckets() {
     ams.advance(1000);
     bind(&ams, claim("web", BUCKET)).await;
     expect(InSync, "each site keeps its own policy").await;
-    assert!(fra.objects.set_bucket_document(BUCKET, Policy, Some(policy("Deny", "*"))).await.is_err());
+    assert!(fra.objects.buckets.set_bucket_document(BUCKET, Policy, Some(policy("Deny", "*"))).await.is_err());
     assign(&fra, "another", "web").await;
     expect(Blocked, "a change of the class").await;
     assert_eq!(held(&ams).await.unwrap().team.class, CLASS);
@@ -293,12 +293,12 @@ async fn an_empty_bucket_is_deleted_with_its_last_claim() {
     }
     exchange(&fra, &ams).await;
     exchange(&fra, &waw).await;
-    let id = ams.objects.bucket(BUCKET).await.unwrap().id;
+    let id = ams.objects.buckets.bucket_to_read(BUCKET).await.unwrap().id;
     apply(&fra, []).await;
     assert_eq!(held(&fra).await, None);
     exchange(&fra, &ams).await;
     ams.expect(&fra, InSync, "").await;
-    assert_eq!(ams.objects.bucket(BUCKET).await.unwrap().id, id);
+    assert_eq!(ams.objects.buckets.bucket_to_read(BUCKET).await.unwrap().id, id);
 
     apply(&ams, []).await;
     exchange(&fra, &ams).await;

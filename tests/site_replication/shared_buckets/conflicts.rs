@@ -18,23 +18,26 @@ async fn a_deletion_removes_only_empty_copies_and_can_be_undone() {
     exchange(&ams, &waw).await;
     assert!(ams.resolve(None).await.is_err(), "there is nothing to resolve");
     ams.put().await;
-    assert!(matches!(ams.objects.delete_bucket(BUCKET).await, Err(Error::BucketNotEmpty)));
-    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    assert!(matches!(ams.objects.bucket_admin.delete_bucket(BUCKET).await, Err(Error::BucketNotEmpty)));
+    fra.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
     let fra = fra.restart().await;
     exchange(&fra, &ams).await;
     exchange(&ams, &waw).await;
     ams.expect(&fra, Conflict, "isthmus bucket resolve media --keep").await;
     fra.expect(&ams, Conflict, "ams has kept its copy").await;
     assert_eq!((ams.count_versions().await, ams.cleared(&fra).await), (1, None));
-    assert!(fra.objects.bucket(BUCKET).await.is_err() && waw.objects.bucket(BUCKET).await.is_err());
+    assert!(
+        fra.objects.buckets.bucket_to_read(BUCKET).await.is_err()
+            && waw.objects.buckets.bucket_to_read(BUCKET).await.is_err()
+    );
 
     ams.resolve(None).await.unwrap();
     for other in [&fra, &waw] {
         exchange(&ams, other).await;
         other.expect(&ams, InSync, "").await;
     }
-    waw.objects.create_upload(BUCKET, "large", NewObject::default(), None).await.unwrap();
-    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    waw.objects.operations.create_upload(BUCKET, "large", NewObject::default(), None, None).await.unwrap();
+    fra.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
     exchange(&fra, &waw).await;
     waw.expect(&fra, Conflict, "has kept its copy").await;
 }
@@ -49,11 +52,11 @@ async fn nothing_of_a_deleted_bucket_enters_its_successor() {
     exchange(&fra, &waw).await;
     let old_name = fra.cleared(&waw).await.unwrap().exact_name(BUCKET);
     waw.put().await;
-    fra.objects.delete_bucket(BUCKET).await.unwrap();
-    fra.objects.create_bucket_of("bob", BUCKET, false).await.unwrap();
+    fra.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
+    fra.objects.buckets.create_bucket_of("bob", BUCKET, false).await.unwrap();
     assert_eq!(fra.cleared(&waw).await, None);
-    let version = waw.objects.versions(BUCKET, "waw").await.unwrap().remove(0);
-    assert!(matches!(fra.objects.apply(&old_name, version, None, None).await, Err(Error::NoSuchBucket(_))));
+    let version = waw.objects.reader.versions(BUCKET, "waw").await.unwrap().remove(0);
+    assert!(matches!(fra.objects.replicas.apply(&old_name, version, None, None).await, Err(Error::NoSuchBucket(_))));
 
     exchange(&fra, &ams).await;
     exchange(&ams, &waw).await;
@@ -79,7 +82,7 @@ async fn the_remedy_for_a_kept_bucket_fits_an_archive_and_a_successor_at_a_third
         exchange(&fra, other).await;
         other.put().await;
     }
-    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    fra.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
     exchange(&fra, &waw).await;
     waw.expect(&fra, Conflict, "--keep` to keep it at this site").await;
     fra.create().await;
@@ -104,7 +107,7 @@ async fn buckets_of_one_name_merge_only_if_they_have_the_same_owner() {
         let (fra, ams) = pair().await;
         for (store, user, secret) in [(&fra, "ann", "one"), (&ams, user, secret)] {
             store.add_user(user, secret).await;
-            store.objects.create_bucket_of(user, BUCKET, false).await.unwrap();
+            store.objects.buckets.create_bucket_of(user, BUCKET, false).await.unwrap();
         }
         fra.put().await;
         exchange(&fra, &ams).await;
@@ -136,18 +139,18 @@ async fn a_restored_store_brings_nothing_back_and_catches_up() {
     let (fra, ams) = pair().await;
     fra.create().await;
     fra.set(Policy, Some(policy("Allow", "*"))).await;
-    fra.objects.create_bucket("old", Versioning::Enabled).await.unwrap();
+    fra.objects.buckets.create_bucket("old", Versioning::Enabled).await.unwrap();
     exchange(&fra, &ams).await;
     let fra = fra.restart_after("cp -a drive backup").await;
     fra.set(Policy, None).await;
-    fra.objects.delete_bucket("old").await.unwrap();
-    fra.objects.create_bucket("new", Versioning::Enabled).await.unwrap();
+    fra.objects.bucket_admin.delete_bucket("old").await.unwrap();
+    fra.objects.buckets.create_bucket("new", Versioning::Enabled).await.unwrap();
     exchange(&fra, &ams).await;
     let fra = fra.restart_after("rm -r drive && mv backup drive").await;
     assert_eq!((fra.get(Policy).await, fra.cleared(&ams).await), (policy("Allow", "*"), None));
     exchange(&ams, &fra).await;
     for store in [&fra, &ams] {
-        let names = Vec::from_iter(store.objects.buckets().await.unwrap().into_iter().map(|bucket| bucket.name));
+        let names = Vec::from_iter(store.objects.buckets.list().await.unwrap().into_iter().map(|bucket| bucket.name));
         assert_eq!(names, [BUCKET, "new"]);
         assert_eq!(store.get(Policy).await, "");
     }
@@ -163,19 +166,19 @@ async fn internal_and_unselected_buckets_stay_at_their_site() {
     fra.share(Scope { exclude: vec!["scratch-*".into()], ..everything() }).await;
     ams.share(Scope { exclude: vec![BUCKET.into()], ..everything() }).await;
     for name in [BUCKET, "scratch-1", "isthmus-drill-1"] {
-        fra.objects.create_bucket(name, Versioning::Unversioned).await.unwrap();
+        fra.objects.buckets.create_bucket(name, Versioning::Unversioned).await.unwrap();
     }
     assert!(!fra.message_for(&ams).await.notices.contains_key("scratch-1"));
     exchange(&fra, &ams).await;
     let status = fra.status(&ams).await;
     let states = Vec::from_iter(status.buckets.iter().map(|(name, it)| (name.as_str(), it.state)));
     assert_eq!(states, [("audit", Skipped), ("isthmus-drill-1", Skipped), (BUCKET, Declined)]);
-    assert!(ams.objects.buckets().await.unwrap().is_empty());
-    assert_eq!(fra.objects.bucket("scratch-1").await.unwrap().versioning, Versioning::Unversioned);
+    assert!(ams.objects.buckets.list().await.unwrap().is_empty());
+    assert_eq!(fra.objects.buckets.bucket_to_read("scratch-1").await.unwrap().versioning, Versioning::Unversioned);
 
-    assert!(fra.objects.set_versioning(BUCKET, Versioning::Suspended).await.is_err());
+    assert!(fra.objects.bucket_admin.set_versioning(BUCKET, Versioning::Suspended).await.is_err());
     fra.share(Scope::default()).await;
-    fra.objects.set_versioning(BUCKET, Versioning::Suspended).await.unwrap();
+    fra.objects.bucket_admin.set_versioning(BUCKET, Versioning::Suspended).await.unwrap();
 }
 
 #[tokio::test]
@@ -193,17 +196,18 @@ async fn a_malformed_notice_creates_nothing() {
     ams.expect(&fra, Blocked, "too far in the future").await;
     message.notices.insert("a/b".into(), Default::default());
     assert!(ams.try_ask(Request::Answer { peer: "fra".into(), message }).await.is_err());
-    assert!(ams.objects.buckets().await.unwrap().is_empty());
+    assert!(ams.objects.buckets.list().await.unwrap().is_empty());
 }
 
 async fn share_many(count: usize) {
     let (fra, ams) = pair().await;
     let names = Vec::from_iter((0..count).map(|number| format!("bucket-{number}")));
     for some in names.chunks(50) {
-        let created = join_all(some.iter().map(|name| fra.objects.create_bucket(name, Versioning::Unversioned))).await;
+        let created =
+            join_all(some.iter().map(|name| fra.objects.buckets.create_bucket(name, Versioning::Unversioned))).await;
         assert!(created.iter().all(Result::is_ok));
     }
-    let log_ends = || [&fra, &ams].map(|store| *store.objects.drives()[0].head().borrow());
+    let log_ends = || [&fra, &ams].map(|store| *store.objects.sets.drives()[0].head().borrow());
     let began = Instant::now();
     exchange(&fra, &ams).await;
     eprintln!("{count} buckets were shared in {:?}", began.elapsed());

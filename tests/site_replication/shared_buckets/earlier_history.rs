@@ -3,7 +3,7 @@ use super::stores::{BUCKET, Store, everything, exchange};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 use storage_core::shared_buckets::Request;
-use storage_object::{DocumentKind, Expirer, NewObject, ObjectServices, Versioning};
+use storage_object::{DocumentKind, Expirer, NewObject, Versioning};
 use test_support::pair::body;
 
 const DAY_MILLIS: u64 = 86_400_000;
@@ -24,12 +24,12 @@ fn request(json: Json) -> Request {
 /// Writes a version whose size identifies it.
 async fn put(store: &Store, key: &str, size: usize) {
     store.advance(1_000);
-    Box::pin(store.objects.put(BUCKET, key, NewObject::default(), body("x".repeat(size)))).await.unwrap();
+    Box::pin(store.objects.operations.put(BUCKET, key, NewObject::default(), body("x".repeat(size)))).await.unwrap();
     store.advance(1_000);
 }
 
 async fn delete(store: &Store, key: &str) {
-    store.objects.delete(BUCKET, key, None, Default::default(), false).await.unwrap();
+    store.objects.operations.delete(BUCKET, key, None, Default::default(), false).await.unwrap();
     store.advance(1_000);
 }
 
@@ -41,7 +41,7 @@ async fn left_after(store: &Store, days: u64) -> Vec<u64> {
         while Box::pin(expirer.take_turns(Duration::from_secs(60))).await.unwrap() {}
     }
 
-    let versions = store.objects.stretch(BUCKET, "", None, 100).await.unwrap().versions;
+    let versions = store.objects.packs.stretch(BUCKET, "", None, 100).await.unwrap().versions;
     let readable = versions.into_iter().filter(|it| it.is_live() && !it.is_delete_marker());
     let mut sizes = Vec::from_iter(readable.map(|it| it.birth.unwrap().size_bytes));
     sizes.sort_unstable();
@@ -119,7 +119,7 @@ async fn a_new_expiry_rule_frees_objects_from_before_the_window() {
 async fn the_object_of_an_unversioned_bucket_expires_once_it_is_replaced() {
     let store = Store::simulated("fra").await;
     store.ask(Request::Configure { peers: Default::default() }).await;
-    store.objects.create_bucket(BUCKET, Versioning::Unversioned).await.unwrap();
+    store.objects.buckets.create_bucket(BUCKET, Versioning::Unversioned).await.unwrap();
     put(&store, "key", 1).await;
     assert_eq!(preview(&store, Some(30), None).await[0]["enables_versioning"], true);
 
@@ -161,7 +161,7 @@ async fn a_new_copy_continues_the_window_of_its_source_but_keeps_all_of_an_unpro
         protect(&ams, 30, None).await;
         exchange(&fra, &ams).await;
 
-        let limit = ams.objects.bucket_service().stored_bucket(BUCKET).await.unwrap().history_limit().unwrap();
+        let limit = ams.objects.buckets.stored_bucket(BUCKET).await.unwrap().history_limit().unwrap();
         let expected = if is_source_protected { began } else { ams.objects.now_millis() };
         assert_eq!(limit.spares_until.unwrap().millis(), expected);
     }

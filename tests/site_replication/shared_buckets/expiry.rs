@@ -30,7 +30,7 @@ async fn store_with_window(history_days: Option<u32>) -> Store {
 }
 
 async fn put(store: &Store, key: &str) {
-    Box::pin(store.objects.put(BUCKET, key, NewObject::default(), body(key.to_owned()))).await.unwrap();
+    Box::pin(store.objects.operations.put(BUCKET, key, NewObject::default(), body(key.to_owned()))).await.unwrap();
 }
 
 /// Applies the rules now and after these days. Returns the key of each version that still has data.
@@ -40,15 +40,15 @@ async fn left_after(store: &Store, days: u64) -> Vec<String> {
         store.advance(millis);
         while Box::pin(expirer.take_turns(Duration::from_secs(60))).await.unwrap() {}
     }
-    let versions = store.objects.stretch(BUCKET, "", None, 100).await.unwrap().versions;
+    let versions = store.objects.packs.stretch(BUCKET, "", None, 100).await.unwrap().versions;
     versions.into_iter().filter(|it| it.is_live() && !it.is_delete_marker()).map(|it| it.key).collect()
 }
 
 /// Checks that the object `old` disappears in `days`, and that its data then stays for exactly 30 days.
 async fn expires_and_stays_for_30_days(store: &mut Store, days: u64, removes_rule: bool) {
-    assert!(store.objects.open(BUCKET, "old", None).await.is_ok());
+    assert!(store.objects.reader.open(BUCKET, "old", None).await.is_ok());
     left_after(store, days).await;
-    assert!(store.objects.open(BUCKET, "old", None).await.is_err());
+    assert!(store.objects.reader.open(BUCKET, "old", None).await.is_err());
     store.cut_power().await;
     if removes_rule {
         store.set(DocumentKind::Lifecycle, None).await;
@@ -56,7 +56,7 @@ async fn expires_and_stays_for_30_days(store: &mut Store, days: u64, removes_rul
     }
     for (days, purges) in [(29, 0), (1, 1)] {
         assert_eq!(left_after(store, days).await, ["old"]);
-        assert_eq!(store.objects.forecast(BUCKET, None, None).await.unwrap().rules[0].purges, purges);
+        assert_eq!(store.objects.lifecycles.forecast(BUCKET, None, None).await.unwrap().rules[0].purges, purges);
     }
     assert!(left_after(store, 1).await.is_empty());
 }
@@ -80,7 +80,12 @@ async fn noncurrent_days_count_from_when_the_object_was_hidden_after_a_late_tag_
         store.set(DocumentKind::Lifecycle, Some(rules(&[("", &noncurrent(30)), (tag, EXPIRE)]))).await;
         put(&store, "old").await;
         left_after(&store, untagged_days).await;
-        store.objects.set_tags(BUCKET, "old", None, [("done".into(), "yes".into())].into()).await.unwrap();
+        store
+            .objects
+            .operations
+            .set_tags(BUCKET, "old", None, [("done".into(), "yes".into())].into(), None)
+            .await
+            .unwrap();
         expires_and_stays_for_30_days(&mut store, outage_days, false).await;
     }
 }
@@ -97,13 +102,13 @@ async fn the_window_covers_the_versions_that_no_rule_of_the_bucket_matches() {
         assert!(matches!(store.ask(Request::UnboundedHistory).await, Response::Buckets(names) if names.is_empty()));
         for key in ["data", "tax", "tmp"] {
             put(&store, key).await;
-            store.objects.delete(BUCKET, key, None, Default::default(), false).await.unwrap();
+            store.objects.operations.delete(BUCKET, key, None, Default::default(), false).await.unwrap();
         }
         assert_eq!(left_after(&store, 2).await, ["data", "tax"]);
         assert_eq!(left_after(&store, 28).await, ["data", "tax"]);
         assert_eq!(left_after(&store, 1).await, ["tax"]);
         if site_window.is_some() {
-            let preview = store.objects.forecast(BUCKET, Some(Lifecycle::default()), None).await.unwrap();
+            let preview = store.objects.lifecycles.forecast(BUCKET, Some(Lifecycle::default()), None).await.unwrap();
             assert!(preview.rules[0].examples.contains(&"tax".to_owned()), "without its rule, the window applies");
         }
         assert_eq!(left_after(&store, 59).await, ["tax"]);

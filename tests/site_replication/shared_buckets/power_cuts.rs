@@ -2,9 +2,8 @@
 use super::stores::{BUCKET, Store, exchange, policy};
 use std::collections::BTreeSet;
 use storage_object::DocumentKind::Policy;
+use storage_object::Error;
 use storage_object::site_roles::{Consent, Event, Group, Patterns, Plan, Request, Role};
-use storage_object::{Error, ObjectServices};
-use storage_services::account::sharing::share_accounts;
 use storage_services::account::{AccountRequest, members, sharing};
 
 async fn stores() -> [Store; 3] {
@@ -30,18 +29,22 @@ async fn a_setting_and_a_deletion_outlast_the_cut_and_an_outdated_peer() {
         assert!(store.get(Policy).await.contains("Deny"), "at {}", store.name);
     }
 
-    fra.objects.delete_bucket(BUCKET).await.unwrap();
+    fra.objects.bucket_admin.delete_bucket(BUCKET).await.unwrap();
     fra.cut_power().await;
     exchange(&ams, &fra).await;
     ams.cut_power().await;
     exchange(&waw, &ams).await;
     for store in [&fra, &ams, &waw] {
-        assert!(matches!(store.objects.bucket(BUCKET).await, Err(Error::NoSuchBucket(_))), "at {}", store.name);
+        assert!(
+            matches!(store.objects.buckets.bucket_to_read(BUCKET).await, Err(Error::NoSuchBucket(_))),
+            "at {}",
+            store.name
+        );
     }
 }
 
 async fn ask(store: &Store, request: members::Request) -> members::Response {
-    let response = Box::pin(share_accounts(&store.node.accounts(), sharing::Request::Members(request))).await.unwrap();
+    let response = Box::pin(store.node.accounts().share(sharing::Request::Members(request))).await.unwrap();
     let sharing::Response::Members(response) = response else { panic!("expected an answer about members") };
     response
 }
@@ -81,10 +84,11 @@ async fn a_revocation_outlasts_the_cut_and_an_outdated_peer() {
 
 /// Applies an event, cuts the power, and checks that the store still has the state with which it answered.
 async fn step(store: &mut Store, event: Event) -> Group {
-    let answered = store.objects.failover_roles().execute(Request::Step { group: "site".into(), event }).await.unwrap();
+    let answered =
+        store.objects.coordinator.site_roles.execute(Request::Step { group: "site".into(), event }).await.unwrap();
     store.cut_power().await;
     let (kept, _) =
-        store.objects.failover_roles().execute(Request::List).await.unwrap().remove("site").expect("the group");
+        store.objects.coordinator.site_roles.execute(Request::List).await.unwrap().remove("site").expect("the group");
     assert_eq!(kept, answered["site"].0, "at {}", store.name);
     kept
 }
@@ -103,7 +107,7 @@ async fn a_switch_ends_although_the_power_is_cut_after_each_step() {
         let theirs = step(&mut ams, Event::Hear(Box::new(own.clone()))).await;
         let ready = [own, theirs].map(|group| (group.site, group.switch.expect("the switch"))).into();
         own = step(&mut fra, Event::Votes { ready, waits_for: None }).await;
-        assert_eq!(fra.objects.failover_roles().role(Some(BUCKET)).await.unwrap(), role);
+        assert_eq!(fra.objects.coordinator.site_roles.role(Some(BUCKET)).await.unwrap(), role);
     }
     assert_eq!(step(&mut ams, Event::Hear(Box::new(own))).await.term.active.as_deref(), Some("ams"));
 }

@@ -47,13 +47,13 @@ async fn set_all(store: &Store, number: Option<u32>) {
     let retention = |days| DefaultRetention { mode: RetentionMode::Governance, period: Period::Days(days) };
     let encryption =
         |number: u32| DefaultEncryption { encryption: Encryption::by_store(), uses_bucket_key: number == 1 };
-    store.objects.set_lock(BUCKET, BucketLock { default_retention: number.map(retention) }).await.unwrap();
-    store.objects.set_encryption(BUCKET, number.map(encryption)).await.unwrap();
-    store.objects.set_quota(BUCKET, Quota { bytes: None, objects: number.map(u64::from) }).await.unwrap();
+    store.objects.buckets.set_lock(BUCKET, BucketLock { default_retention: number.map(retention) }).await.unwrap();
+    store.objects.bucket_admin.set_encryption(BUCKET, number.map(encryption)).await.unwrap();
+    store.objects.quotas.set_quota(BUCKET, Quota { bytes: None, objects: number.map(u64::from) }).await.unwrap();
 }
 
 async fn get_all(store: &Store) -> Vec<String> {
-    let bucket = store.objects.bucket(BUCKET).await.unwrap();
+    let bucket = store.objects.buckets.bucket_to_read(BUCKET).await.unwrap();
     let mut all = vec![format!("{:?}", (bucket.lock, bucket.encryption, bucket.quota))];
     for kind in KINDS {
         let text = store.get(kind).await;
@@ -116,7 +116,7 @@ async fn objects_wait_for_every_earlier_setting() {
     let (fra, ams) = pair().await;
     let encrypt = async |key: Option<&str>| {
         let default = key.map(|key| DefaultEncryption { encryption: Encryption::by_key(key), uses_bucket_key: false });
-        fra.objects.set_encryption(BUCKET, default).await.unwrap();
+        fra.objects.bucket_admin.set_encryption(BUCKET, default).await.unwrap();
         assert_eq!(fra.cleared(&ams).await, None);
         exchange(&fra, &ams).await;
         assert_eq!(fra.cleared(&ams).await.is_some(), key.is_none());
@@ -124,7 +124,7 @@ async fn objects_wait_for_every_earlier_setting() {
     fra.create().await;
     encrypt(Some("fra")).await;
     fra.expect(&ams, Blocked, "ams cannot apply the default encryption").await;
-    assert!(ams.objects.bucket(BUCKET).await.is_err());
+    assert!(ams.objects.buckets.bucket_to_read(BUCKET).await.is_err());
     encrypt(None).await;
     fra.set(Policy, Some(policy("Deny", "*"))).await;
     assert_eq!(fra.cleared(&ams).await, None);
@@ -140,12 +140,15 @@ async fn settings_need_the_consent_of_both_sites() {
         [&fra, &ams][refusing].share(Scope { settings: false, ..everything() }).await;
         fra.create().await;
         set_all(&fra, Some(1)).await;
-        let lock = fra.objects.bucket(BUCKET).await.unwrap().lock;
+        let lock = fra.objects.buckets.bucket_to_read(BUCKET).await.unwrap().lock;
         exchange(&fra, &ams).await;
         set_all(&fra, Some(2)).await;
         exchange(&fra, &ams).await;
         fra.expect(&ams, InSync, "each site keeps its own default retention").await;
-        assert_eq!((ams.get(Policy).await, ams.objects.bucket(BUCKET).await.unwrap().lock), (String::new(), lock));
+        assert_eq!(
+            (ams.get(Policy).await, ams.objects.buckets.bucket_to_read(BUCKET).await.unwrap().lock),
+            (String::new(), lock)
+        );
     }
 }
 
@@ -155,10 +158,10 @@ async fn a_declared_quota_stays() {
         settings.buckets = vec![BucketSettings { name: BUCKET.into(), quota_bytes: Some(7), ..Default::default() }];
     };
     let (fra, ams) = (Store::open("fra", configure).await, Store::open("ams", |_| {}).await);
-    let quota = async |store: &Store| store.objects.bucket(BUCKET).await.unwrap().quota.bytes;
+    let quota = async |store: &Store| store.objects.buckets.bucket_to_read(BUCKET).await.unwrap().quota.bytes;
     exchange(&fra, &ams).await;
     assert_eq!(quota(&ams).await, Some(7));
-    ams.objects.set_quota(BUCKET, Quota::default()).await.unwrap();
+    ams.objects.quotas.set_quota(BUCKET, Quota::default()).await.unwrap();
     exchange(&fra, &ams).await;
     assert_eq!([quota(&fra).await, quota(&ams).await], [Some(7), None]);
     ams.expect(&fra, InSync, "each site keeps its own quota").await;
@@ -169,13 +172,18 @@ async fn grants_reach_only_the_same_user_also_through_a_relay() {
     let (fra, ams) = pair().await;
     let waw = Store::open("waw", |_| {}).await;
     let expect = async |store: &Store, name: &str| {
-        assert_eq!(store.objects.bucket(BUCKET).await.unwrap().owner.as_deref(), Some(name), "at {}", store.name);
+        assert_eq!(
+            store.objects.buckets.bucket_to_read(BUCKET).await.unwrap().owner.as_deref(),
+            Some(name),
+            "at {}",
+            store.name
+        );
         assert_eq!(store.get(Policy).await, policy("Allow", &format!("arn:aws:iam:::user/{name}")));
     };
     for (store, secret) in [(&fra, "one"), (&ams, "other"), (&waw, "other")] {
         store.add_user("ann", secret).await;
     }
-    fra.objects.create_bucket_of("ann", BUCKET, false).await.unwrap();
+    fra.objects.buckets.create_bucket_of("ann", BUCKET, false).await.unwrap();
     fra.set(Policy, Some(policy("Allow", "arn:aws:iam:::user/ann"))).await;
     exchange(&fra, &ams).await;
     exchange(&ams, &waw).await;
@@ -237,11 +245,11 @@ async fn a_history_window_levels_off_usage_and_its_absence_is_reported() {
     let stores = [&fra, &ams, &waw].map(|store| (store, Expirer::new(store.objects.clone())));
     for _ in 0..60 {
         fra.put().await;
-        fra.objects.delete(BUCKET, "fra", None, Default::default(), false).await.unwrap();
-        for version in fra.objects.versions(BUCKET, "fra").await.unwrap().into_iter().take(2) {
+        fra.objects.operations.delete(BUCKET, "fra", None, Default::default(), false).await.unwrap();
+        for version in fra.objects.reader.versions(BUCKET, "fra").await.unwrap().into_iter().take(2) {
             for peer in [&ams, &waw] {
-                let body = fra.objects.version_bytes(BUCKET, "fra", version.id).await.ok().map(|(_, body)| body);
-                peer.objects.apply(BUCKET, version.clone(), body, None).await.unwrap();
+                let body = fra.objects.reader.version_bytes(BUCKET, "fra", version.id).await.ok().map(|(_, body)| body);
+                peer.objects.replicas.apply(BUCKET, version.clone(), body, None).await.unwrap();
             }
         }
         for (store, expirer) in &stores {

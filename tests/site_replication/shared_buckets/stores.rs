@@ -11,7 +11,6 @@ use storage_drive::memory::MemoryDrive;
 use storage_model::version::Origin;
 use storage_node::StoreNode;
 use storage_object::{DocumentKind, Error, NewObject, Objects, Versioning};
-use storage_s3::provision::{answer_sharing, answer_teams};
 use storage_services::account::{AccountRequest, GivenKey, Secret};
 use storage_services::config::Settings;
 
@@ -134,7 +133,7 @@ impl Store {
     }
 
     pub async fn try_ask(&self, request: Request) -> Result<Response, Error> {
-        answer_sharing(&self.node.provisioner(), serde_json::from_value(json!(request)).unwrap()).await
+        self.node.provisioner().share_buckets(serde_json::from_value(json!(request)).unwrap()).await
     }
 
     pub async fn ask(&self, request: Request) -> Response {
@@ -142,7 +141,7 @@ impl Store {
     }
 
     pub async fn teams(&self, request: team_buckets::Request) -> team_buckets::Response {
-        answer_teams(&self.node.provisioner(), serde_json::from_value(json!(request)).unwrap()).await.unwrap()
+        self.node.provisioner().team_buckets(serde_json::from_value(json!(request)).unwrap()).await.unwrap()
     }
 
     pub async fn share(&self, scope: Scope) {
@@ -201,24 +200,24 @@ impl Store {
     }
 
     pub async fn create(&self) {
-        self.objects.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+        self.objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
     }
 
     pub async fn put(&self) {
         let body = futures::stream::iter([Ok(Bytes::from_static(b"data"))]).boxed();
-        Box::pin(self.objects.put(BUCKET, self.name, NewObject::default(), body)).await.unwrap();
+        Box::pin(self.objects.operations.put(BUCKET, self.name, NewObject::default(), body)).await.unwrap();
     }
 
     pub async fn count_versions(&self) -> usize {
-        self.objects.versions_after(BUCKET, None, 1000).await.unwrap().len()
+        self.objects.reader.versions_after(BUCKET, None, 1000).await.unwrap().len()
     }
 
     pub async fn set(&self, kind: DocumentKind, text: Option<String>) {
-        Box::pin(self.objects.set_bucket_document(BUCKET, kind, text)).await.unwrap();
+        Box::pin(self.objects.buckets.set_bucket_document(BUCKET, kind, text)).await.unwrap();
     }
 
     /// Returns a configuration of the bucket, or the empty text.
     pub async fn get(&self, kind: DocumentKind) -> String {
-        self.objects.bucket_document(BUCKET, kind).await.unwrap().unwrap_or_default()
+        self.objects.buckets.bucket_document(BUCKET, kind).await.unwrap().unwrap_or_default()
     }
 }

@@ -55,7 +55,7 @@ pub fn objects_over(origin: &str, drives: &[Arc<MemoryDrive>]) -> Objects {
 pub async fn objects_with(origin: &str, buckets: &[&str]) -> Objects {
     let objects = objects(origin);
     for bucket in buckets {
-        objects.create_bucket(bucket, Versioning::Enabled).await.unwrap();
+        objects.buckets.create_bucket(bucket, Versioning::Enabled).await.unwrap();
     }
     objects
 }

@@ -118,6 +118,8 @@ fn drive_files_are_opened_by_the_drive_alone() {
 fn only_tests_and_simulations_turn_on_injected_bugs_and_fixtures() {
     for package in sources::packages().iter().filter(|package| *package != "tests/simulation/") {
         let manifest = sources::read(&format!("{package}Cargo.toml"));
+        // A crate's own feature `fixtures` may turn on that of another crate.
+        let manifest = Vec::from_iter(manifest.lines().filter(|line| !line.starts_with("fixtures = "))).join("\n");
         let enables =
             |table: &str, feature: &str| ['"', '/'].iter().any(|c| table.contains(&format!("{c}{feature}\"")));
         for table in manifest.split("\n[").filter(|table| !table.starts_with("dev-dependencies]")) {

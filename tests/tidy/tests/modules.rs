@@ -43,7 +43,7 @@ const CYCLES: &[(&str, &str)] = &[
     ("src/telemetry/src", "compact link_records link_series metrics report_gauges"),
     (
         "storage-engine/drive/src",
-        "commit compaction compat deadline descriptors disk floor folder index interface local log open queue \
+        "commit compaction deadline descriptors disk floor folder index interface local log open queue \
          reclaim shard slot space superblock",
     ),
     (

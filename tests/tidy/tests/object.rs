@@ -4,8 +4,7 @@ use crate::sources::{assert_only_in, code_lines, read};
 
 const DIRECTORY: &str = "storage-engine/object/src";
 /// The modules of the object layer, from the lowest to the highest.
-const LAYERS: [&str; 10] =
-    ["error", "body", "set", "pool", "metadata", "request", "background", "objects", "admin", "compat"];
+const LAYERS: [&str; 8] = ["body", "set", "pool", "metadata", "request", "background", "objects", "admin"];
 
 /// Returns the imports of each file. A name that `lib.rs` re-exports counts as an import of the file that it comes from.
 fn object_imports() -> Imports {

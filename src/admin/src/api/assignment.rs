@@ -5,7 +5,6 @@ use isthmus_report::teams::TeamsReport;
 use isthmus_routes::{BucketTeam, GET_TEAMS};
 use storage_core::team_buckets::Request;
 use storage_s3::admin::AdminCall;
-use storage_s3::provision::answer_teams;
 
 /// Stores the assignment of a bucket to a team. It checks the class first, because the bucket's current team loses it at once.
 pub async fn apply(call: &AdminCall, wanted: &BucketTeam) -> Result<(), ApiError> {
@@ -19,7 +18,7 @@ pub async fn apply(call: &AdminCall, wanted: &BucketTeam) -> Result<(), ApiError
         }
         None => Request::Unassign { bucket },
     };
-    answer_teams(&call.provisioner, request).await?;
+    call.provisioner.team_buckets(request).await?;
     Ok(())
 }
 

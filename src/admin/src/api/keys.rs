@@ -9,7 +9,7 @@ use isthmus_routes::UserKeys;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use storage_object::Error;
-use storage_s3::admin::{AdminCall, record_verdict};
+use storage_s3::admin::AdminCall;
 use storage_services::account::{AccountList, AccountRequest, GivenKey, KeyChange, ListedKey, ListedUser, NewKey};
 
 /// Why an operation on a key failed.
@@ -43,7 +43,7 @@ pub fn authorize(call: &AdminCall, action: &'static str, owner: Option<&str>) ->
 pub fn record(call: &AdminCall, action: &str, denial: Option<&str>) {
     match denial {
         None if call.caller.may(action) => _ = call.caller.require(&[action]),
-        _ => record_verdict(&call.caller, denial.unwrap_or(self_service::VERDICT)),
+        _ => call.caller.record_verdict(denial.unwrap_or(self_service::VERDICT)),
     }
 }
 

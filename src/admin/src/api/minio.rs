@@ -24,7 +24,7 @@ use bytes::Bytes;
 use error::MinioError;
 use hyper::{Response, StatusCode};
 use request::{Answer, Request};
-use storage_s3::admin::{AdminBody, AdminCall, confine_to};
+use storage_s3::admin::{AdminBody, AdminCall};
 use storage_services::account::ACCOUNTS_BYTES_MAX;
 use tokio::sync::Semaphore;
 
@@ -49,7 +49,7 @@ async fn dispatch(call: AdminCall, body: AdminBody) -> Answer {
     if matches!(route.operation, "MinioGetQuota" | "MinioSetQuota")
         && let Some(bucket) = request.parameter("bucket").map(String::from)
     {
-        confine_to(&mut request.call.caller, &bucket);
+        request.call.caller.confine_to(&bucket);
     }
     let answer = authorize_and_answer(route, &mut request, body).await;
     // A target that the handler has named takes precedence, so an unused parameter cannot falsify the audit log.

@@ -6,14 +6,10 @@ use hyper::Response;
 use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
-use storage_core::access::{BUCKET_ARN, NamedPolicy, action, allowed_resources};
+use storage_core::access::{BUCKET_ARN, NamedPolicy, action};
 use storage_core::shared_buckets::{Request, Response as StoreResponse};
-use storage_object::{ObjectServices, site_roles};
-use storage_s3::admin::{
-    AccessQuestion, AdminCall, Caller, accepts_deletes_as_standby, accepts_settings_as_standby, event_targets,
-    named_folders,
-};
-use storage_s3::provision::answer_sharing;
+use storage_object::site_roles;
+use storage_s3::admin::{AccessQuestion, AdminCall, Caller, accepts_deletes_as_standby, accepts_settings_as_standby};
 
 /// The most folders that are offered to a user.
 const FOLDERS_MAX: usize = 100;
@@ -85,16 +81,16 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
     }
     let mut body = json!({ "user": caller.user.name, "actions": actions });
     if !bucket.is_empty()
-        && let Ok(held) = call.objects.bucket_service().stored_bucket(&bucket).await
+        && let Ok(held) = call.objects.buckets.stored_bucket(&bucket).await
     {
         let facts = &mut body["bucket"];
         if key.is_empty() && actions.contains(&"s3:ListBucket") {
             let (bytes, sharing) =
-                (call.objects.quotas().used_bytes(&held.bucket).await.ok(), held.sharing.unwrap_or_default());
+                (call.objects.quotas.used_bytes(&held.bucket).await.ok(), held.sharing.unwrap_or_default());
             *facts = json!({ "bytes": bytes, "quota": held.bucket.quota.bytes, "history": sharing.window });
             // A store that no replicator has configured yet does not know where its windows come from.
             let request = Request::Settings { bucket: bucket.clone() };
-            if let Ok(StoreResponse::Settings(windows)) = answer_sharing(&call.provisioner, request).await {
+            if let Ok(StoreResponse::Settings(windows)) = call.provisioner.share_buckets(request).await {
                 facts["windows"] = json!({
                     "history_days": windows.history_days,
                     "history_source": windows.history_source.to_string(),
@@ -106,7 +102,7 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
             facts["may_lock"] = held.bucket.lock.is_some().into();
         }
         if actions.contains(&"s3:PutBucketNotification") {
-            facts["targets"] = json!(event_targets(call, &bucket));
+            facts["targets"] = json!(call.event_targets(&bucket));
         }
     }
     if let Some(standby) = Box::pin(standby(call, &bucket, &actions)).await {
@@ -122,11 +118,12 @@ pub async fn answer(call: &AdminCall) -> Response<Bytes> {
 /// A switch only delays writes, so it does not count.
 async fn standby(call: &AdminCall, bucket: &str, actions: &[&str]) -> Option<serde_json::Value> {
     let name = if bucket.is_empty() { "*" } else { bucket };
-    let role = call.objects.failover_roles().role((!bucket.is_empty()).then_some(bucket)).await.ok()?;
+    let role = call.objects.coordinator.site_roles.role((!bucket.is_empty()).then_some(bucket)).await.ok()?;
     if role.takes_clients() {
         return None;
     }
-    let groups = Box::pin(call.objects.failover_roles().execute(site_roles::Request::List)).await.unwrap_or_default();
+    let groups =
+        Box::pin(call.objects.coordinator.site_roles.execute(site_roles::Request::List)).await.unwrap_or_default();
     let group = groups.into_values().find(|(group, own)| *own == role && group.buckets().contains(name));
     let active_site = group.and_then(|(group, _)| group.term.active);
 
@@ -147,7 +144,7 @@ async fn standby(call: &AdminCall, bucket: &str, actions: &[&str]) -> Option<ser
 /// Returns the folders that the caller's policies name, if their bucket exists and the caller may use them.
 async fn own_folders(caller: &Caller) -> Vec<serde_json::Value> {
     let mut folders = Vec::new();
-    for (bucket, prefix) in named_folders(caller, FOLDERS_MAX) {
+    for (bucket, prefix) in caller.named_folders(FOLDERS_MAX) {
         let mut actions = Vec::new();
         for action in ["s3:ListBucket", "s3:GetObject", "s3:PutObject"] {
             let resource = format!("{bucket}/{prefix}");
@@ -177,12 +174,10 @@ async fn may_create_some_bucket(call: &AdminCall) -> bool {
 
 /// Whether a policy allows the creation of a bucket that does not exist yet. `s3:*` on an existing one does not.
 async fn allows_free_name(call: &AdminCall, policies: &[Arc<NamedPolicy>]) -> bool {
-    let patterns = Vec::from_iter(policies.iter().flat_map(|named| allowed_resources(&named.policy, CREATE_BUCKET)));
+    let patterns = Vec::from_iter(policies.iter().flat_map(|named| named.policy.allowed_resources(CREATE_BUCKET)));
     for pattern in patterns {
         let name = pattern.trim_start_matches(BUCKET_ARN);
-        if !name.contains('/')
-            && (name.contains(['*', '?', '$']) || !call.objects.bucket_service().has_bucket(name).await)
-        {
+        if !name.contains('/') && (name.contains(['*', '?', '$']) || !call.objects.buckets.has_bucket(name).await) {
             return true;
         }
     }

@@ -1,6 +1,6 @@
 //! Reads and changes bucket quotas at run time. The routes authorize the caller.
 use isthmus_routes::BucketQuota;
-use storage_object::{Error, ObjectServices, Quota};
+use storage_object::{Error, Quota};
 use storage_s3::admin::AdminCall;
 
 /// Returns the quota of a bucket.
@@ -8,13 +8,13 @@ use storage_s3::admin::AdminCall;
 /// # Errors
 /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
 pub async fn get(call: &AdminCall, bucket: &str) -> Result<BucketQuota, Error> {
-    let held = call.objects.bucket(bucket).await?;
-    let declared_in = if call.objects.is_quota_declared(bucket) {
+    let held = call.objects.buckets.bucket_to_read(bucket).await?;
+    let declared_in = if call.objects.quotas.is_quota_declared(bucket) {
         Some(call.accounts.place().to_owned())
     } else if held.is_migrating() {
         Some("the store that the bucket is migrating from".to_owned())
     } else {
-        call.objects.bucket_service().quota_resource(bucket).await?
+        call.objects.buckets.quota_resource(bucket).await?
     };
     Ok(BucketQuota { bytes: held.quota.bytes, objects: held.quota.objects, declared_in })
 }
@@ -37,7 +37,7 @@ pub(super) async fn update(
     let BucketQuota { bytes, objects, declared_in } = get(call, bucket).await?;
     let held = Quota { bytes, objects };
     match declared_in {
-        None => call.objects.manage_quota(bucket, change).await,
+        None => call.objects.quotas.manage_quota(bucket, change).await,
         Some(_) if change(held) == held => Ok(()),
         Some(place) => {
             Err(Error::Invalid(format!("the quota of bucket {bucket} is declared in {place}; change it there")))

@@ -3,7 +3,7 @@
 //! The checks in `escalation` apply as well.
 use super::escalation::Denied;
 use storage_object::Error;
-use storage_s3::admin::{AdminCall, is_denied};
+use storage_s3::admin::AdminCall;
 use storage_services::account::{Accounts, KeyChange, ListedKey, ListedUser};
 
 /// The largest body of a self-service request. Like the limits below, it keeps one user from filling the space that all accounts
@@ -23,7 +23,7 @@ pub fn admit(call: &AdminCall, action: &str) -> Result<(), Denied> {
     let caller = &call.caller;
     let roster = call.accounts.now();
     let secret = roster.secret_of_key(&caller.access_key, call.objects.now_millis());
-    if is_denied(caller, action) {
+    if caller.is_denied(action) {
         Err(Denied("a policy denies it"))
     } else if secret != Some(caller.secret_key.0.as_str()) {
         Err(Denied("temporary credentials, such as those of single sign-on, cannot manage keys"))

@@ -14,10 +14,7 @@ use isthmus_routes::ResolvedBucket;
 use serde::Serialize;
 use storage_core::shared_buckets;
 use storage_object::Error;
-use storage_s3::admin::{
-    AccessQuestion, AdminBody, AdminCall, Decision, check_without_bucket, confine_to, request_history,
-};
-use storage_s3::provision::answer_sharing;
+use storage_s3::admin::{AccessQuestion, AdminBody, AdminCall, Decision, request_history};
 use storage_services::account::AccountRequest;
 
 /// Returns the JSON response to a request.
@@ -28,7 +25,7 @@ pub async fn answer(call: &mut AdminCall, body: AdminBody) -> Result<Bytes, ApiE
     let body = admission.read(caller, route, body).await;
     let plan = body.and_then(|body| parse(call, route, body)).map_err(|error| admission.refuse(caller, error))?;
     if let Some(bucket) = &plan.only_bucket {
-        confine_to(&mut call.caller, bucket);
+        call.caller.confine_to(bucket);
     }
     authorize(call, route, &plan).await?;
     if matches!(plan.work, Work::ListAccounts | Work::ChangeAccounts(AccountRequest::List | AccountRequest::Export)) {
@@ -102,7 +99,7 @@ async fn further_denial(call: &AdminCall, route: &Route, plan: &Plan) -> Result<
     for question @ AccessQuestion { action, resource, .. } in &plan.s3_access {
         let Decision { allowed, why } = match call.caller.check_own(question).await {
             Err(Error::NoSuchBucket(_)) if matches!(route.handler, Handler::ReadHistory | Handler::Restore) => {
-                check_without_bucket(&call.caller, question)
+                call.caller.check_without_bucket(question)
             }
             decision => decision?,
         };
@@ -122,7 +119,7 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
             relayed(call, route.method.clone(), &format!("{}?{query}", route.path), body).await
         }
         Work::Store => to_json(&StoreReport::from(call.objects.health().await)),
-        Work::Locations => to_json(&call.objects.locations()),
+        Work::Locations => to_json(&call.objects.cluster.locations()),
         Work::RequestHistory => to_json(&request_history(call)),
         Work::Trace(request) => request.start(call).map(|()| Bytes::new()),
         Work::Pools(request) => to_json(&call.objects.administer_pools(request).await?),
@@ -136,9 +133,9 @@ async fn run(call: &AdminCall, route: &Route, work: Work) -> Result<Bytes, ApiEr
         Work::GetQuota { bucket } => to_json(&quota::get(call, &bucket).await?),
         Work::SetQuota { bucket, quota } => to_json(&quota::set(call, &bucket, quota).await?),
         Work::ResolveBucket { bucket, merge_with } => {
-            call.objects.bucket(&bucket).await?;
+            call.objects.buckets.bucket_to_read(&bucket).await?;
             let request = shared_buckets::Request::Resolve { bucket: bucket.clone(), merge_with: merge_with.clone() };
-            match answer_sharing(&call.provisioner, request).await? {
+            match call.provisioner.share_buckets(request).await? {
                 shared_buckets::Response::Done => to_json(&ResolvedBucket { bucket, merged_with: merge_with }),
                 _ => Err(ApiError::new(
                     ErrorCode::ReplicatorUnavailable,

@@ -9,7 +9,7 @@ use isthmus_routes::ViewKey;
 use std::collections::BTreeSet;
 use storage_core::access::view::{READ_HISTORY, View, reader_name, reader_policy};
 use storage_core::access::{self, ADMIN_BUCKET, User};
-use storage_object::{Error, ObjectServices};
+use storage_object::Error;
 use storage_s3::admin::{AccessQuestion, AdminCall, check_for_history};
 use storage_services::account::AccountRequest::{AddPolicy, AddUser};
 use storage_services::account::{GivenKey, KeyChange, NewKey, Transaction};
@@ -37,7 +37,7 @@ impl ViewRequest {
 
         // Only a caller who may read the history learns what it covers.
         check_reader(call, &call.caller.user, &view).await?;
-        Box::pin(call.objects.reader().past_bucket(&view.bucket, at_millis)).await.map_err(|error| match error {
+        Box::pin(call.objects.reader.past_bucket(&view.bucket, at_millis)).await.map_err(|error| match error {
             Error::Conflict(why) => Error::Invalid(why),
             Error::NoSuchBucket(name) => {
                 let advice = format!("if it was removed earlier, `isthmus bucket restore {name}` shows its history");

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use storage_core::clock::SystemClock;
-use storage_drive::open_store;
+use storage_drive::open_slots;
 use storage_model::version::Origin;
 use storage_object::Objects;
 
@@ -33,8 +33,8 @@ impl Site {
         for name in ["rules/site.yaml", RULE, "refs/secrets/own-tls/tls.key"] {
             write(dir.path().join("a").join(name), "1");
         }
-        let (drives, parity) = open_store(&[dir.path().join("drive")], None).unwrap();
-        let store = Arc::new(Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("fra")));
+        let opened = open_slots(&[dir.path().join("drive")], None, false).unwrap();
+        let store = Arc::new(Objects::new(opened.drives(), opened.parity, Arc::new(SystemClock), Origin::new("fra")));
         let stored = StoredJournal { store, owner: "a".into(), path: dir.path().join("journal") };
         assert!(stored.take_over().await.unwrap().is_none());
         let journal = Arc::new(stored.adopt().await.unwrap());

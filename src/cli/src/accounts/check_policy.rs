@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_core::access::acl::{Grant, Grantee};
 use storage_core::access::{
-    AccessRequest, Acl, BUCKET_ARN, CONDITION_KEYS, Lists, Owner, Permission, Policy, Terms, USER_ARN, User, action,
-    decide, is_condition_key,
+    AccessRequest, AccessSettings, Acl, BUCKET_ARN, CONDITION_KEYS, Lists, Owner, Permission, Policy, USER_ARN, User,
+    action, decide, is_condition_key,
 };
 use storage_s3::admin::Decision;
 use storage_services::account::AccountRequest;
@@ -110,7 +110,8 @@ fn explain(args: &Args, known: &Known) -> anyhow::Result<Decision> {
     let of_object = Some(of_object.as_ref().unwrap_or(&private));
     let lists = Lists { of_bucket: of_bucket.as_ref().unwrap_or(&private), of_object, ignore_public: false };
     let owner = args.bucket_owner.as_deref();
-    let verdict = decide(&request, Terms { policy: policy.as_ref(), owner, lists: are_counted.then_some(lists) });
+    let verdict =
+        decide(&request, AccessSettings { policy: policy.as_ref(), owner, lists: are_counted.then_some(lists) });
     Ok(Decision { allowed: verdict.is_allowed(), why: verdict.to_string() })
 }
 

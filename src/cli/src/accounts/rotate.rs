@@ -4,11 +4,8 @@ use crate::RequestArgs;
 use crate::shared::socket::Error;
 use crate::shared::target::hinted;
 use isthmus_support::words::{printable, shell_word};
-use storage_core::clock::{Clock, SystemClock};
+use storage_core::clock::{Clock, SKEW_MAX_MILLIS, SystemClock};
 use storage_services::account::{AccountList, AccountRequest};
-
-/// How far the site's clock may be ahead before a key that expires with the overlap is taken for a spared one.
-const SKEW_MILLIS: u64 = 60_000;
 
 pub(super) async fn run(request: &RequestArgs, user: &str, overlap: &str, key: &KeyArgs) -> Result<u8, Error> {
     let key = key.given().map_err(Error::refused)?;
@@ -16,7 +13,8 @@ pub(super) async fn run(request: &RequestArgs, user: &str, overlap: &str, key: &
     let overlap_millis = duration_millis(overlap).ok_or_else(invalid)?;
     let answer = ask(request, &AccountRequest::RotateKey { user: user.into(), key, overlap_millis }).await?;
 
-    let overlap_ends = SystemClock.now_millis().saturating_add(overlap_millis).saturating_add(SKEW_MILLIS);
+    // The site's clock may be ahead, and a key that expires with the overlap must not be taken for a spared one.
+    let overlap_ends = SystemClock.now_millis().saturating_add(overlap_millis).saturating_add(SKEW_MAX_MILLIS);
     let spared = accounts(request).await.map(|all| spared_keys(&all, user, overlap_ends));
     let exception = match spared.as_deref() {
         Ok([]) => String::new(),

@@ -13,14 +13,13 @@ use isthmus_support::words::printable;
 use isthmus_support::words::shell_word;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
+use storage_core::clock::SKEW_MAX_MILLIS;
 use verdict::{Verdict, has_found, judge};
 
 /// The size of the keys in one request. Encoded in its URL, they must fit the limit on headers.
 const BATCH_BYTES: usize = 3 << 10;
 /// What quoting adds to each key.
 const KEY_OVERHEAD_BYTES: usize = 3;
-/// How far another site's clock can move the beginning of the erasure.
-const SKEW_MAX_MILLIS: u64 = 60_000;
 /// The maximum number of times that a site is erased again because versions have arrived meanwhile.
 const REPEATS_MAX: usize = 2;
 const WHAT_STAYS: &str = "Names, sizes, checksums and dates stay in the tombstones, and names in delete logs, audit logs, events and \
@@ -200,6 +199,7 @@ async fn greet_peers(batches: &[Batch<'_>], greetings: &[RemovalStep]) -> Vec<Re
 fn latest_site_time(here: &[RemovalStep], at_peers: &[RemovalStep]) -> Option<u64> {
     let here = here.first()?.now_millis?;
     let latest = at_peers.iter().filter_map(|it| it.now_millis).fold(here, u64::max);
+    // Another site's clock can move the beginning of the erasure only by the tolerated skew.
     Some(latest.min(here + SKEW_MAX_MILLIS))
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_core::clock::SystemClock;
 use storage_drive::entropy;
-use storage_drive::open_store;
+use storage_drive::open_slots;
 use storage_model::version::Origin;
 use storage_object::Objects;
 use tempfile::TempDir;
@@ -27,8 +27,8 @@ impl JournalStore for Flaky {
         let failure = Err(storage_protocol::Error::Unavailable("injected".into()));
         match self.calls.fetch_add(1, Ordering::Relaxed).checked_rem(self.period.load(Ordering::Relaxed)) {
             Some(0) => failure,
-            Some(3) => self.objects.journal(request).await.and(failure),
-            _ => self.objects.journal(request).await,
+            Some(3) => self.objects.journal.execute(request).await.and(failure),
+            _ => self.objects.journal.execute(request).await,
         }
     }
 }
@@ -36,8 +36,8 @@ impl JournalStore for Flaky {
 impl Flaky {
     fn new() -> Arc<Flaky> {
         let dir = TempDir::new().unwrap();
-        let (drives, parity) = open_store(&[dir.path().join("drive")], None).unwrap();
-        let objects = Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("fra"));
+        let opened = open_slots(&[dir.path().join("drive")], None, false).unwrap();
+        let objects = Objects::new(opened.drives(), opened.parity, Arc::new(SystemClock), Origin::new("fra"));
         Arc::new(Flaky { dir, objects, calls: 0.into(), period: 0.into() })
     }
 

@@ -15,7 +15,7 @@ use isthmus_link::planted::{self, Planted};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use storage_protocol::Body;
-use storage_protocol::coordination::Terms;
+use storage_protocol::coordination::WritePreconditions;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -46,7 +46,7 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Connection::push`], and [`Error::NoDecidingSite`]: the peer's release is too old.
-    pub async fn propose(&self, outgoing: Outgoing, terms: Terms) -> Result<Ack, Error> {
+    pub async fn propose(&self, outgoing: Outgoing, terms: WritePreconditions) -> Result<Ack, Error> {
         if !self.decides() {
             return Err(Error::NoDecidingSite);
         }
@@ -56,7 +56,7 @@ impl Connection {
     async fn send_put(
         &self,
         outgoing: Outgoing,
-        terms: Option<Terms>,
+        terms: Option<WritePreconditions>,
         slot: Option<Slot>,
         priority: Priority,
     ) -> Result<Ack, Error> {

@@ -4,7 +4,7 @@ use crate::Portion;
 use bytes::Bytes;
 use storage_model::version::Version;
 use storage_model::wire::{self, Fields};
-use storage_protocol::coordination::Terms;
+use storage_protocol::coordination::WritePreconditions;
 
 /// How the object data of a Put frame is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Put {
     /// The part of the version that is sent. Chunks require the receiver's [`PIECES`](super::PIECES) feature.
     pub portion: Portion,
     /// The conditions of a forwarded write, which the receiver decides. They require its [`DECIDES`](super::DECIDES) feature.
-    pub terms: Option<Terms>,
+    pub terms: Option<WritePreconditions>,
     /// Unknown fields from a newer release.
     pub unknown: Fields,
 }

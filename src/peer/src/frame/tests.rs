@@ -257,13 +257,13 @@ fn contents_examples() -> Vec<(&'static str, Frame)> {
 /// One example of each frame for a deciding site, by name.
 fn deciding_examples() -> Vec<(&'static str, Frame)> {
     use storage_protocol::condition::Conditions;
-    use storage_protocol::coordination::{Outcome, RoleTerm, RoleView, Terms};
+    use storage_protocol::coordination::{Outcome, RoleTerm, RoleView, WritePreconditions};
     let term = Some(RoleTerm { number: 2, site: "fra".into(), ..RoleTerm::default() });
     let view = RoleView { named: "fra".into(), term, is_drained: true, ..RoleView::default() };
     let news = roles::RoleNews { link: "r/b".into(), bucket: "logs".into(), prefix: "t/".into(), view: view.clone() };
     let order = version().birth.map(|birth| birth.order);
     let Message::Put(mut forwarded) = put(PutBody::None) else { unreachable!("made as a Put") };
-    forwarded.terms = Some(Terms { conditions: Conditions::only_new(), after: order.clone() });
+    forwarded.terms = Some(WritePreconditions { conditions: Conditions::only_new(), after: order.clone() });
     let committed = Outcome::Committed { order, base: None, takeovers: 1, holders: ["waw".into()].into() };
     let messages = vec![
         ("roles", Message::Roles(vec![news])),

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use storage_core::clock::Clock;
 use storage_model::wire::Fields;
-use storage_object::coordination::Terms;
+use storage_object::coordination::WritePreconditions;
 use tokio::sync::watch;
 
 /// The receiving side of a site.
@@ -170,7 +170,7 @@ impl Receiver for SiteReceiver {
         self.take(incoming, |own, incoming| async move { own.stage(incoming, slot).await }).await
     }
 
-    async fn decide(&self, incoming: Incoming, terms: Terms) -> Ack {
+    async fn decide(&self, incoming: Incoming, terms: WritePreconditions) -> Ack {
         self.take(incoming, |own, incoming| async move { own.decide(incoming, terms).await }).await
     }
 

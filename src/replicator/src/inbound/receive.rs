@@ -48,10 +48,9 @@ use storage_core::clock::{Clock, DATE_AHEAD_MAX_MILLIS, SKEW_MAX_MILLIS};
 use storage_model::version::guard::GuardRefusal;
 use storage_model::version::{Birth, Guards, Stamp, Version, VersionId, VersionKind, merge};
 use storage_model::wire::Fields;
-use storage_object::coordination::Terms;
+use storage_object::coordination::WritePreconditions;
 use storage_object::copies::References;
 use storage_object::migration::{MigrationPhase, MigrationRequest};
-use storage_object::piece_layout_of;
 use storage_object::publication::{Stage, Ticket};
 use storage_object::site_roles::Group;
 use tracing::Instrument;
@@ -173,7 +172,7 @@ impl Receiver for SiteReceiver {
         crate::outbound::compare::content::answer(&*self.store, &self.site_id, peer, ask).await
     }
 
-    async fn decide(&self, incoming: Incoming, terms: Terms) -> Ack {
+    async fn decide(&self, incoming: Incoming, terms: WritePreconditions) -> Ack {
         self.decide_forwarded(incoming, terms).await
     }
 
@@ -392,7 +391,7 @@ impl SiteReceiver {
 
     fn layout(&self, version: &Version, piece_bytes: u64) -> Result<(&dyn Pieces, PieceLayout), Error> {
         let size = version.birth.as_ref().map_or(0, |b| b.sent_bytes());
-        let layout = piece_layout_of(version, piece_bytes)
+        let layout = PieceLayout::of_version(version, piece_bytes)
             .ok_or_else(|| Error::Invalid(format!("invalid chunk size {piece_bytes} for a version of {size} bytes")))?;
         let supported = self.store.pieces();
         let chunks = supported.ok_or_else(|| Error::Invalid("this store does not support chunked transfers".into()))?;

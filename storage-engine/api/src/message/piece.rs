@@ -5,8 +5,8 @@ use super::tag;
 use storage_model::version::order::version_id;
 use storage_model::version::{Version, VersionId};
 use storage_model::wire::{self, Fields};
+use storage_object::PieceLayout;
 use storage_object::pools::KeyHash;
-use storage_object::{PieceLayout, with_key_hash};
 
 /// An operation on the transfer chunks of one large version.
 #[derive(Clone, Debug, PartialEq)]
@@ -88,7 +88,7 @@ fn take_layout(f: &mut Fields) -> Result<PieceLayout, wire::Error> {
     let (size, piece) = (f.need(tag::SIZE_BYTES)?, f.need(tag::PIECE_BYTES)?);
     let is_encrypted = f.take(tag::ENCRYPTED)?.unwrap_or_default();
     let key_hash = f.take(tag::KEY_HASH)?.map(KeyHash);
-    let layout = PieceLayout::new(size, piece).map(|layout| with_key_hash(layout.encrypted(is_encrypted), key_hash));
+    let layout = PieceLayout::new(size, piece).map(|layout| layout.encrypted(is_encrypted).with_key_hash(key_hash));
     let why = || format!("invalid transfer layout: {size} bytes cannot be split into chunks of {piece} bytes");
     layout.ok_or_else(|| wire::Error::Malformed(why()))
 }

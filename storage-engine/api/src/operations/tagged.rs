@@ -1,4 +1,4 @@
-//! Converts the arguments and results of operations to and from the released types [`ApiCall`](crate::message::ApiCall) and
+//! Converts the arguments and results of operations to and from the tagged types [`ApiCall`](crate::message::ApiCall) and
 //! [`ApiAnswer`].
 use crate::message::{ApiAnswer, event_from_bytes, event_to_bytes};
 use crate::{BucketInfo, LostList, PoolList, StoreHealth};

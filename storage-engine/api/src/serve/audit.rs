@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) async fn record(server: &ApiServer, body: Incoming) -> RequestOutcome {
     let message = MessageReader::new(body).message().await?.unwrap_or_default();
     let entry = serde_json::from_slice(&message);
-    server.objects.audit(&entry.map_err(|error| Error::Invalid(format!("invalid audit entry: {error}")))?);
+    server.objects.audit.write_entry(&entry.map_err(|error| Error::Invalid(format!("invalid audit entry: {error}")))?);
     Ok((ApiAnswer::Done, Payload::Nothing))
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn answer(
     let changes = collected.take();
     if !changes.is_empty() {
         let status = response.status().as_u16();
-        server.objects.audit(&AuditEntry { changes, status, ..entry });
+        server.objects.audit.write_entry(&AuditEntry { changes, status, ..entry });
         response.headers_mut().insert(AUDIT_HEADER, HeaderValue::from_static("written"));
     }
     response

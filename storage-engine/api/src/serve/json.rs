@@ -5,7 +5,7 @@ use crate::framing::MessageReader;
 use crate::message::{ApiAnswer, UNKNOWN_OPERATION};
 use crate::operations::{Payload, account_server, bucket_server, decode, encode, object_server};
 use hyper::body::Incoming;
-use storage_object::{Error, ObjectServices, copies, journal, locations, publication, recovery_window};
+use storage_object::{Error, copies, journal, locations, publication, recovery_window};
 use storage_s3::admin::relay::SEND_OPERATION;
 use tokio_util::sync::CancellationToken;
 
@@ -37,13 +37,13 @@ pub(super) async fn answer(
     let reply = match name {
         copies::RESTORE_OPERATION => {
             let restore = decode(name, &request)?;
-            encode(name, &objects.copies().restore_version(restore, Some(reader.rest())).await?)?
+            encode(name, &objects.copies.restore_version(restore, Some(reader.rest())).await?)?
         }
         publication::STAGE_OPERATION => {
             let (stage, has_body): (_, bool) = decode(name, &request)?;
-            encode(name, &objects.publisher().stage(stage, has_body.then(|| reader.rest())).await?)?
+            encode(name, &objects.publisher.stage(stage, has_body.then(|| reader.rest())).await?)?
         }
-        journal::OPERATION => encode(name, &objects.journal(decode(name, &request)?).await?)?,
+        journal::OPERATION => encode(name, &objects.journal.execute(decode(name, &request)?).await?)?,
         SEND_OPERATION => {
             let (method, path, body) = decode(name, &request)?;
             let sent = server.relay.send(method, path, body).await;

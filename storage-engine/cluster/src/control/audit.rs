@@ -46,6 +46,6 @@ async fn audited(
     }
     let objects = shared.objects.clone();
     // The control thread sends the heartbeats, so it must not block on a disk.
-    tokio::task::spawn_blocking(move || objects.audit(&entry));
+    tokio::task::spawn_blocking(move || objects.audit.write_entry(&entry));
     answer
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use storage_drive::commit::weight;
 use storage_drive::interface::{
-    DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, StoreDrive,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream,
 };
 use storage_drive::{
     Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions,
@@ -154,7 +154,7 @@ impl NodeDrive {
     }
 }
 
-impl StoreDrive for NodeDrive {
+impl Drive for NodeDrive {
     /// The drive's node does the maintenance work, but the primary directs it, because only it knows which blobs are in use.
     fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
         Some(self)

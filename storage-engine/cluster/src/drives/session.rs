@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, RequestError, ShardStream};
 use storage_drive::local::LocalDrive;
-use storage_drive::planted::{self, InjectedBug, Planted};
+use storage_drive::planted::{self, Planted};
 use storage_drive::{DriveStatus, Lsn, entropy};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::record::BucketId;
@@ -92,11 +92,7 @@ impl Session {
 
     /// Returns the token that fences the requests which carry no epoch, and which the drive therefore cannot refuse itself.
     fn end_of_changes(&self) -> CancellationToken {
-        if planted::is_injected(InjectedBug::UnfencedOrders) {
-            CancellationToken::new()
-        } else {
-            self.state.ended.clone()
-        }
+        if planted::has(Planted::UnfencedOrders) { CancellationToken::new() } else { self.state.ended.clone() }
     }
 
     fn refusal(&self) -> Reply {

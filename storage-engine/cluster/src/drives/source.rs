@@ -5,7 +5,7 @@ use super::message::{Reply, Request, SourceOp};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::OpenError;
-use storage_drive::interface::{DriveMirror, SlotSource, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror, SlotSource};
 use storage_drive::slot::JoinPlan;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -41,14 +41,14 @@ impl NodeSource {
     }
 
     /// Checks the drive against the member list, fences it, and returns it.
-    pub async fn attach(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    pub async fn attach(&self) -> Result<Arc<dyn Drive>, OpenError> {
         let list = self.links.members.list().expect("sources are created after the member list is settled");
         // Shards have checksums, and only count once the primary has committed them, so any drive will do for them.
         let expected = if self.links.is_for_shards { Default::default() } else { list.places[self.slot] };
         self.admit(SourceOp::Open { expected, epoch: list.epoch }).await
     }
 
-    async fn admit(&self, op: SourceOp) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    async fn admit(&self, op: SourceOp) -> Result<Arc<dyn Drive>, OpenError> {
         let (link, opened) = match self.ask(op).await? {
             (link, Reply::Opened(opened)) => (link, *opened),
             (_, other) => return Err(self.error(other)),
@@ -64,7 +64,7 @@ impl NodeSource {
 }
 
 impl SlotSource for NodeSource {
-    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn open(&self) -> Result<Arc<dyn Drive>, OpenError> {
         self.runtime.block_on(self.attach())
     }
 
@@ -81,7 +81,7 @@ impl SlotSource for NodeSource {
         }
     }
 
-    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn Drive>, OpenError> {
         self.runtime.block_on(self.admit(SourceOp::Make(plan)))
     }
 

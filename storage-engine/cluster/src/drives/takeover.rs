@@ -13,7 +13,7 @@ use storage_drive::interface::DriveMirror;
 use storage_drive::slot::SlotState;
 use storage_model::quorum::SetQuorum;
 use storage_object::pools::{Pool, SetId};
-use storage_object::{Term, Watchdog};
+use storage_object::{SetInTerm, Watchdog};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
@@ -42,8 +42,8 @@ impl Placement {
 }
 
 /// Groups the drives of several sets, which must be in order, into the pools that the object layer expects.
-pub fn pool_terms<'a>(sets: impl IntoIterator<Item = (SetId, &'a ClusterDrives)>) -> Vec<Pool<Term>> {
-    let mut pools: Vec<Pool<Term>> = Vec::new();
+pub fn pool_terms<'a>(sets: impl IntoIterator<Item = (SetId, &'a ClusterDrives)>) -> Vec<Pool<SetInTerm>> {
+    let mut pools: Vec<Pool<SetInTerm>> = Vec::new();
     for (set, drives) in sets {
         match pools.last_mut().filter(|pool| pool.id == set.pool) {
             Some(pool) => pool.sets.push(drives.term.clone()),
@@ -66,7 +66,7 @@ pub enum TakeoverError {
 
 /// The drives of one erasure set, for one term. When it is dropped, heartbeats stop and lost sessions are not renewed.
 pub struct ClusterDrives {
-    pub term: Term,
+    pub term: SetInTerm,
     links: Arc<Links>,
     keepers: Vec<AbortOnDropHandle<()>>,
 }
@@ -150,12 +150,12 @@ impl ClusterDrives {
             let is_deposed = || links.deposed_by.borrow().is_some();
             drop(timeout(limit, current.wait_for(|all| all.iter().flatten().count() >= wanted || is_deposed())).await);
         }
-        let term = Term { slots: Vec::new(), quorum, epoch: fence.map(Fence::epoch), local_slots };
+        let term = SetInTerm { slots: Vec::new(), quorum, epoch: fence.map(Fence::epoch), local_slots };
         ClusterDrives { term, links, keepers }
     }
 
     async fn attach(&mut self) {
-        let Term { slots, quorum, epoch, .. } = &mut self.term;
+        let SetInTerm { slots, quorum, epoch, .. } = &mut self.term;
         self.links.members.settle(epoch.unwrap_or_default(), quorum.n);
         let mut attaching = FuturesUnordered::new();
         for slot in 0..quorum.n {

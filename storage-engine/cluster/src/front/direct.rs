@@ -131,7 +131,7 @@ impl Front {
         tokio::spawn(async move {
             replies.send(&Outcome::Reading).await?;
             let _ = ended.await;
-            replies.finish(&objects.take_faults()).await
+            replies.finish(&objects.direct.take_faults()).await
         });
         Some(s3s::Body::http_body_unsync(body.map_frame(move |frame| (frame, &reading).0)))
     }

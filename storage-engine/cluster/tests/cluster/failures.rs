@@ -265,17 +265,17 @@ async fn a_waiting_feed_reader_passes_the_log_of_a_node_that_returns(nodes: usiz
     let mut cluster = Cluster::healthy_on(nodes).await;
     let [primary, .., away] = cluster.until_healthy().await;
     let objects = cluster.handle(primary).primary_objects().unwrap();
-    let mut cursor = objects.head("box").await.unwrap();
+    let mut cursor = objects.feed.head("box").await.unwrap();
     cluster.put(primary, &["unread"]).await;
-    objects.settle().await;
+    objects.sets.settle().await;
     cluster.kill(away).await;
-    let attached = || objects.drives().iter().filter(|drive| drive.incarnation().is_some()).count();
+    let attached = || objects.sets.drives().iter().filter(|drive| drive.incarnation().is_some()).count();
     cluster.until("its drives are detached", || attached() == 2 * (nodes - 1)).await;
     // The reader ends up waiting, with nothing left to read on the other nodes.
-    while let Ok(batch) = timeout(Duration::from_secs(1), objects.changes("box", Some(&cursor), 10)).await {
+    while let Ok(batch) = timeout(Duration::from_secs(1), objects.feed.changes("box", Some(&cursor), 10)).await {
         cursor = batch.unwrap().cursor;
     }
-    let waiting = timeout(Duration::from_secs(60), objects.changes("box", Some(&cursor), 10));
+    let waiting = timeout(Duration::from_secs(60), objects.feed.changes("box", Some(&cursor), 10));
     let (batch, ()) = tokio::join!(waiting, cluster.start(away));
     assert_ne!(batch.expect("the reader notices the returned drives").unwrap().cursor, cursor);
 }

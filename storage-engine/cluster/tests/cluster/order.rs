@@ -26,8 +26,8 @@ async fn a_commit_follows_its_data_although_the_new_primary_is_thirty_seconds_be
     let mut cluster = Cluster::healthy().await;
     let [primary, ..] = cluster.until_healthy().await;
     let follow = async |objects: Objects| {
-        objects.set_versioning("box", Versioning::Enabled).await.is_ok()
-            && objects.register("box", "peer", true).await.is_ok()
+        objects.bucket_admin.set_versioning("box", Versioning::Enabled).await.is_ok()
+            && objects.feed.register("box", "peer", true).await.is_ok()
     };
     cluster.until_primary("the consumer is registered", follow).await;
     cluster.set_clock_ahead(primary, 30_000);

@@ -70,15 +70,20 @@ impl Cluster {
 
     async fn until_pool(&self, id: u8, state: PoolState) {
         self.until_primary(&format!("pool {id} is {state}"), async |objects| {
-            objects.load_pools().await.is_ok_and(|pools| pools.get(&id) == Some(&state))
+            objects.sets.load_pools().await.is_ok_and(|pools| pools.get(&id) == Some(&state))
         })
         .await;
     }
 
     async fn until_every_set_has_objects(&self) {
         self.until_primary("every set has objects", async |objects| {
-            let Ok(bucket) = objects.bucket("box").await else { return false };
-            objects.pools().iter().flat_map(|pool| &pool.sets).all(|set| set.drives[0].count(bucket.id).versions > 0)
+            let Ok(bucket) = objects.buckets.bucket_to_read("box").await else { return false };
+            objects
+                .pools
+                .statuses()
+                .iter()
+                .flat_map(|pool| &pool.sets)
+                .all(|set| set.drives[0].count(bucket.id).versions > 0)
         })
         .await;
     }
@@ -155,8 +160,10 @@ async fn the_elections_stay_with_their_nodes_until_the_last_pool_on_them_leaves(
     let s3 = cluster.s3(5);
     client.put(s3, &KEYS).await;
     let retire = async |pool| {
-        cluster.until_primary("the drain begins", async |objects| objects.drain_pool(pool).await.is_ok()).await;
-        cluster.until_primary("the pool is removed", async |objects| objects.remove_pool(pool).await.is_ok()).await;
+        cluster.until_primary("the drain begins", async |objects| objects.pools.drain_pool(pool).await.is_ok()).await;
+        cluster
+            .until_primary("the pool is removed", async |objects| objects.sets.remove_pool(pool).await.is_ok())
+            .await;
     };
     client.write_during(s3, retire(1)).await;
     cluster.until("only pool 3 is left on the node", || cluster.handle(5).report().nodes[0].slots == [3000]).await;
@@ -241,30 +248,30 @@ async fn a_store_moves_to_new_nodes_while_clients_write() {
     // A consumer of the change feed holds the drain up, so the primary certainly fails before its end.
     cluster
         .until_primary("it registers", async |objects| {
-            let Ok(head) = objects.head("box").await else { return false };
-            objects.register("box", "slow", false).await.is_ok()
-                && objects.commit("box", "slow", &head, &head).await.is_ok()
+            let Ok(head) = objects.feed.head("box").await else { return false };
+            objects.feed.register("box", "slow", false).await.is_ok()
+                && objects.feed.commit("box", "slow", &head, &head).await.is_ok()
         })
         .await;
     let s3 = cluster.s3(7);
     client.put(s3, &["a"]).await;
     let drain = async {
-        cluster.until_primary("the drain begins", async |objects| objects.drain_pool(1).await.is_ok()).await;
+        cluster.until_primary("the drain begins", async |objects| objects.pools.drain_pool(1).await.is_ok()).await;
         cluster
             .until_primary("a pass has ended", async |objects| {
-                objects.pools()[0].drain.as_ref().is_some_and(|drain| drain.waiting_for.is_some())
+                objects.pools.statuses()[0].drain.as_ref().is_some_and(|drain| drain.waiting_for.is_some())
             })
             .await;
         let (primary, _) = cluster.primary().await;
         cluster.kill(primary).await;
         cluster.until_pool(1, PoolState::Draining).await;
         cluster.start(primary).await;
-        cluster.until_primary("it leaves", async |objects| objects.deregister("box", "slow").await.is_ok()).await;
+        cluster.until_primary("it leaves", async |objects| objects.feed.deregister("box", "slow").await.is_ok()).await;
         cluster.until_pool(1, PoolState::Drained).await;
         assert!(cluster.handle(7).report().nodes.iter().all(|node| node.role != NodeRole::Removed));
         // The elections must move even without the node that would found the new group.
         cluster.kill(4).await;
-        cluster.until_primary("pool 1 is removed", async |objects| objects.remove_pool(1).await.is_ok()).await;
+        cluster.until_primary("pool 1 is removed", async |objects| objects.sets.remove_pool(1).await.is_ok()).await;
         cluster.until_readiness(0, Err(NotReady::PoolRemoved)).await;
         for node in 0..4 {
             cluster.kill(node).await;
@@ -328,8 +335,8 @@ async fn an_added_pool_is_formatted_once_and_needed_until_it_is_removed() {
     }
     cluster.configurations = volumes;
     cluster.start_all().await;
-    cluster.until_primary("the drain begins", async |objects| objects.drain_pool(2).await.is_ok()).await;
-    cluster.until_primary("pool 2 is removed", async |objects| objects.remove_pool(2).await.is_ok()).await;
+    cluster.until_primary("the drain begins", async |objects| objects.pools.drain_pool(2).await.is_ok()).await;
+    cluster.until_primary("pool 2 is removed", async |objects| objects.sets.remove_pool(2).await.is_ok()).await;
     cluster.until_role(4, NodeRole::Removed).await;
     for node in 4..8 {
         cluster.kill(node).await;
@@ -432,14 +439,16 @@ async fn three_pools_report_their_own_redundancy_and_two_leave_at_once() {
     cluster.start(11).await;
 
     for pool in [1, 3] {
-        cluster.until_primary("the drain begins", async |objects| objects.drain_pool(pool).await.is_ok()).await;
+        cluster.until_primary("the drain begins", async |objects| objects.pools.drain_pool(pool).await.is_ok()).await;
     }
     for pool in [1, 3] {
         cluster.until_pool(pool, PoolState::Drained).await;
     }
     // The elections move to pool 3, which is the newest, and from there to pool 2.
     for pool in [1, 3] {
-        cluster.until_primary("the pool is removed", async |objects| objects.remove_pool(pool).await.is_ok()).await;
+        cluster
+            .until_primary("the pool is removed", async |objects| objects.sets.remove_pool(pool).await.is_ok())
+            .await;
     }
     for node in (0..4).chain(8..12) {
         cluster.until_role(node, NodeRole::Removed).await;

@@ -368,7 +368,7 @@ impl Cluster {
         };
         let is_full = || {
             let mut objects = self.handles().filter_map(ClusterHandle::primary_objects);
-            objects.any(|objects| objects.redundancy_apart_from(Duration::ZERO).is_full())
+            objects.any(|objects| objects.redundancy.redundancy_apart_from(Duration::ZERO).is_full())
         };
         self.until("the store is healthy", || self.handles().all(is_well) && is_full()).await;
         let (primary, _) = self.primary().await;

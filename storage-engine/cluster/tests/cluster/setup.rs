@@ -40,7 +40,7 @@ pub async fn put_on_one_machine(cluster: &Cluster, drives: &[PathBuf], key: &str
     send(s3, &Call::new("PUT", &format!("/box/{key}")).body(&content(key)).sign(s3)).await.expect(200);
     stop.cancel();
     running.await.unwrap().unwrap();
-    objects.end()
+    objects.feed.end()
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn a_store_from_one_machine_keeps_its_objects_and_cursors() {
     cluster.start_all().await;
     let objects = cluster.handle(cluster.until_healthy().await[0]).primary_objects().unwrap();
     assert_eq!(objects.store_health().write_quorum, 6);
-    let changes = objects.changes("box", Some(&cursor), 10).await.unwrap();
+    let changes = objects.feed.changes("box", Some(&cursor), 10).await.unwrap();
     assert_eq!(changes.events.iter().map(|event| &event.version.key).collect::<Vec<_>>(), ["thin"]);
     drop(objects);
     for node in 0..NODES {

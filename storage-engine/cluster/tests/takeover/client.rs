@@ -74,7 +74,8 @@ impl Clients {
         self.known().sizes.insert(new, size);
         self.begin(key, action, new);
         let body = futures::stream::iter([Ok(body_of(new, size).into())]).boxed();
-        let written = objects.put(key.0, key.1, NewObject { conditions, ..NewObject::default() }, body).boxed().await;
+        let written =
+            objects.operations.put(key.0, key.1, NewObject { conditions, ..NewObject::default() }, body).boxed().await;
         match &written {
             Ok(written) => {
                 self.end(key, new);
@@ -93,7 +94,7 @@ impl Clients {
     pub async fn delete(&self, objects: &Objects, key: Key) {
         let begun = self.tick();
         self.begin(key, Action::Write(None), begun);
-        match objects.delete(key.0, key.1, None, Conditions::default(), false).boxed().await {
+        match objects.operations.delete(key.0, key.1, None, Conditions::default(), false).boxed().await {
             Ok(_) => self.end(key, begun),
             Err(Error::Unavailable(_)) => {}
             Err(error) => panic!("DELETE {key:?}: {error}"),
@@ -102,7 +103,7 @@ impl Clients {
 
     async fn read(&self, objects: &Objects, key: Key, version: Option<VersionId>) -> Result<Found, Violation> {
         let unreadable = |why: String| Violation::Unreadable(format!("{key:?}, version {version:?}: {why}"));
-        let opened = match objects.open(key.0, key.1, version).boxed().await {
+        let opened = match objects.reader.open(key.0, key.1, version).boxed().await {
             Ok(opened) => opened,
             Err(Error::NoSuchKey | Error::NoSuchVersion | Error::DeleteMarker { .. }) => return Ok(None),
             Err(Error::Unavailable(why)) => return Err(unreadable(why)),
@@ -130,7 +131,7 @@ impl Clients {
     /// Waits for the next batch of the change feed.
     pub async fn follow(&self, objects: &Objects) {
         let cursor = self.known().cursor.clone();
-        match objects.changes(VERSIONED, cursor.as_ref(), 100).boxed().await {
+        match objects.feed.changes(VERSIONED, cursor.as_ref(), 100).boxed().await {
             Ok(batch) => {
                 self.known()
                     .followed
@@ -166,7 +167,7 @@ impl Clients {
     pub async fn check_followed(&self, objects: &Objects) -> Verdict {
         let followed = self.known().followed.clone();
         for (id, key) in followed {
-            if matches!(objects.stat(VERSIONED, &key, id).boxed().await, Ok(None)) {
+            if matches!(objects.reader.stat(VERSIONED, &key, id).boxed().await, Ok(None)) {
                 return Err(Violation::NotLinearizable(format!("version {id} of {key} was in the feed, and is gone")));
             }
         }
@@ -189,7 +190,7 @@ impl Clients {
     pub async fn check_listing(&self, objects: &Objects) -> Verdict {
         let versions = self.known().versions.clone();
         let query = ListQuery { versions: true, limit: 1_000, ..ListQuery::default() };
-        let page = objects.list(VERSIONED, query).boxed().await;
+        let page = objects.reader.list(VERSIONED, query).boxed().await;
         let page = page.map_err(|error| Violation::Unreadable(format!("the listing: {error}")))?;
         for (id, put) in versions {
             let times = page.entries.iter().filter(|entry| entry.version.id == id).count();
@@ -204,8 +205,8 @@ impl Clients {
     pub async fn confirm_feed(&self, objects: &Objects) -> Result<(), Error> {
         let cursor = self.known().cursor.clone();
         match cursor {
-            None => objects.register(VERSIONED, "clients", false).boxed().await.map(drop),
-            Some(cursor) => objects.commit(VERSIONED, "clients", &cursor, &cursor).boxed().await,
+            None => objects.feed.register(VERSIONED, "clients", false).boxed().await.map(drop),
+            Some(cursor) => objects.feed.commit(VERSIONED, "clients", &cursor, &cursor).boxed().await,
         }
     }
 

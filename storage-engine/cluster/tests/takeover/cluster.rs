@@ -141,9 +141,9 @@ impl Cluster {
             cluster.start(node).await;
         }
         let primary = cluster.take_over(0).await;
-        primary.objects.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
-        primary.objects.create_bucket(UNVERSIONED, Versioning::Unversioned).await.unwrap();
-        primary.objects.settle().await;
+        primary.objects.buckets.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
+        primary.objects.buckets.create_bucket(UNVERSIONED, Versioning::Unversioned).await.unwrap();
+        primary.objects.sets.settle().await;
         (cluster, primary)
     }
 
@@ -290,7 +290,7 @@ impl Cluster {
     pub async fn views(&self, key: Key) -> Vec<KeyView> {
         let node = (0..NODES).find(|node| self.is_running(*node)).unwrap();
         let observer = self.serve(node, OBSERVER, None).await.unwrap();
-        let bucket = observer.objects.bucket(key.0).await.unwrap().id;
+        let bucket = observer.objects.buckets.bucket_to_read(key.0).await.unwrap().id;
         let mut views = Vec::new();
         for slot in observer.sets().flat_map(|(drives, _)| &drives.term.slots) {
             views.push(slot.read_key(bucket, key.1).await.unwrap_or_default());

@@ -27,7 +27,7 @@ pub async fn interrupt_write(
     expected: Option<Found>,
     holders: &[usize],
 ) {
-    primary.objects.settle().await;
+    primary.objects.sets.settle().await;
     let others: Vec<_> =
         (0..cluster.layout.nodes).filter(|node| cluster.is_running(*node) && !holders.contains(node)).collect();
     cluster.network.stall(primary.node, &others, Step::Accept);
@@ -60,7 +60,7 @@ pub async fn check_without(cluster: &mut Cluster, down: usize, key: Key) -> Verd
     cluster.clients.check_versions(&primary.objects).await?;
     assert!(cluster.clients.put(&primary.objects, (VERSIONED, "later"), SMALL, None).await);
     cluster.clients.check_feed(&primary.objects, DEADLINE).await?;
-    primary.objects.settle().await;
+    primary.objects.sets.settle().await;
     Ok(())
 }
 
@@ -81,7 +81,7 @@ async fn write_to_five_drives(has_quorum_of_one_machine: bool) -> Verdict {
         cluster.clients.put(&primary.objects, KEY, SMALL, None).await || !has_quorum_of_one_machine
     };
     assert!(crate::within(DEADLINE, is_written).await, "five drives do not acknowledge the write");
-    primary.objects.settle().await;
+    primary.objects.sets.settle().await;
     cluster.restart(2).await;
     check_without(&mut cluster, 0, KEY).await
 }
@@ -91,10 +91,10 @@ async fn recreate_a_cached_bucket(nodes: usize, keeps_cache: bool) -> Verdict {
     let (mut cluster, first) = Cluster::on(nodes, 1).await;
     cluster.clients.get(&first.objects, KEY).await?;
     let second = cluster.take_over(1).await;
-    second.objects.delete_bucket(VERSIONED).await.unwrap();
-    second.objects.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
+    second.objects.bucket_admin.delete_bucket(VERSIONED).await.unwrap();
+    second.objects.buckets.create_bucket(VERSIONED, Versioning::Enabled).await.unwrap();
     assert!(cluster.clients.put(&second.objects, KEY, SMALL, None).await);
-    second.objects.settle().await;
+    second.objects.sets.settle().await;
     drop(cluster.clients.get(&first.objects, KEY).await);
     let third = cluster.take_over(0).await;
     let mut objects = &third.objects;
@@ -141,7 +141,7 @@ async fn write_in_the_same_millisecond(nodes: usize) -> Verdict {
     cluster.clocks[1].least_millis.store(millis, Relaxed);
     assert!(cluster.clients.put(&second.objects, NULL_KEY, SMALL, None).await);
     // Without the flags, the next primary would adopt the first write, and so make all drives agree on it.
-    second.objects.settle().await;
+    second.objects.sets.settle().await;
     check_without(&mut cluster, 1, NULL_KEY).await?;
     // On three nodes, one shard is enough to read either write, so only another node shows that they differ.
     check_without(&mut cluster, 0, NULL_KEY).await
@@ -157,7 +157,7 @@ async fn fail_during_an_abort(nodes: usize) -> Verdict {
     cluster.network.stall(2, &[0, 1, 3], Step::Abort);
     // A listing reads the local drive and the first one, so it meets the attempt.
     let (objects, query) = (second.objects.clone(), ListQuery { limit: 10, ..ListQuery::default() });
-    cluster.spawn(2, &second.stop, async move { drop(objects.list(VERSIONED, query).await) }.boxed());
+    cluster.spawn(2, &second.stop, async move { drop(objects.reader.list(VERSIONED, query).await) }.boxed());
     cluster.until_stored(KEY, &[2], |view| view.aborts.iter().any(|(version, _)| *version != MARK)).await;
     check_without(&mut cluster, 2, KEY).await?;
     check_without(&mut cluster, 1, KEY).await
@@ -183,7 +183,7 @@ async fn overtake_a_conditional_write(key: Key) -> Verdict {
     let second = cluster.take_over(2).await;
     cluster.network.set(2, &[0, 1], Path { delay: Duration::from_millis(200), ..Path::default() });
     cluster.clients.put(&second.objects, key, SMALL, Some(found)).await;
-    second.objects.settle().await;
+    second.objects.sets.settle().await;
     check_without(&mut cluster, 3, key).await
 }
 

@@ -70,7 +70,7 @@ async fn interrupt_an_overwrite(nodes: usize) -> Verdict {
     let clients = cluster.clients.clone();
     assert!(clients.put(&primary.objects, NULL_KEY, SMALL, None).await);
     // A new primary does not remember a drive that was slow during that write.
-    primary.objects.settle().await;
+    primary.objects.sets.settle().await;
     let primary = cluster.take_over(0).await;
     let mut write = clients.put(&primary.objects, NULL_KEY, SMALL, None).boxed();
     run_until_stalled(&cluster, &mut write, nodes - 1).await;
@@ -114,7 +114,7 @@ fn shard_files_are_encoded_again_if_a_node_fails_before_their_record() -> Verdic
 
 async fn put_bytes(objects: &Objects, key: Key, new: NewObject, bytes: &[u8]) -> Result<(), Error> {
     let body = stream::iter([Ok(bytes.to_vec().into())]).boxed();
-    objects.put(key.0, key.1, new, body).boxed().await.map(drop)
+    objects.operations.put(key.0, key.1, new, body).boxed().await.map(drop)
 }
 
 #[test]
@@ -123,8 +123,8 @@ fn encrypted_data_is_readable_after_it_was_encoded_again() -> Verdict {
     std::fs::write(&keys, format!("key:{}=", "A".repeat(43))).unwrap();
     let load_keys = async |objects: &Objects| {
         objects.keys().set_file(keys.path().into());
-        objects.read_master_keys().boxed().await.unwrap();
-        objects.settle().await;
+        objects.encryptor.read_master_keys().boxed().await.unwrap();
+        objects.sets.settle().await;
     };
     simulate(async {
         // The shards stay inline, turn into files, and stay files.
@@ -144,7 +144,7 @@ fn encrypted_data_is_readable_after_it_was_encoded_again() -> Verdict {
             cluster.start(3).await;
             let primary = cluster.take_over(1).await;
             load_keys(&primary.objects).await;
-            let opened = primary.objects.open(KEY.0, KEY.1, None).boxed().await.unwrap();
+            let opened = primary.objects.reader.open(KEY.0, KEY.1, None).boxed().await.unwrap();
             let chunks: Vec<_> = opened.read(0..size as u64).try_collect().await.unwrap();
             assert!(opened.encryption().is_some() && chunks.concat() == bytes, "{size} bytes");
         }
@@ -168,7 +168,7 @@ fn one_full_node_adds_parity_and_two_refuse_writes_but_not_deletes() -> Verdict 
             let refused = put_bytes(objects, NULL_KEY, NewObject::default(), &vec![0; size]).await;
             assert!(matches!(refused, Err(Error::Full)), "{refused:?}");
             assert!(clients.get(objects, NULL_KEY).await?.is_some());
-            objects.delete(KEY.0, KEY.1, None, Conditions::default(), false).boxed().await.unwrap();
+            objects.operations.delete(KEY.0, KEY.1, None, Conditions::default(), false).boxed().await.unwrap();
 
             cluster.bays.iter().for_each(|bay| bay.disk().set_free(None));
             assert!(within(DEADLINE, async || put_bytes(objects, KEY, NewObject::default(), b"x").await.is_ok()).await);
@@ -184,7 +184,7 @@ fn parity_follows_the_working_drives_and_every_code_is_healed() -> Verdict {
         let (mut cluster, primary) = start(4).await;
         let write = async |cluster: &Cluster| {
             assert!(cluster.clients.put(&primary.objects, KEY, SMALL, None).await);
-            primary.objects.settle().await;
+            primary.objects.sets.settle().await;
             data_shards(cluster, KEY).await[0]
         };
         // On a busy machine, a drive can be late for one write.
@@ -193,11 +193,11 @@ fn parity_follows_the_working_drives_and_every_code_is_healed() -> Verdict {
         assert!(within(DEADLINE, async || write(&cluster).await == 11).await);
         switch_off(&mut cluster, &primary, 3).await;
         assert_eq!(write(&cluster).await, 8);
-        assert!(matches!(primary.objects.redundancy().tolerated_failures, None | Some(0)));
+        assert!(matches!(primary.objects.redundancy.current().tolerated_failures, None | Some(0)));
         cluster.bays[12..].iter().for_each(|bay| bay.replace(MemoryDisk::default()));
         cluster.start(3).await;
         heal(&primary).await;
-        assert_eq!(primary.objects.redundancy().tolerated_failures, Some(4));
+        assert_eq!(primary.objects.redundancy.current().tolerated_failures, Some(4));
         check_without(&mut cluster, 0, KEY).await
     })
 }
@@ -207,21 +207,30 @@ async fn miss_the_end_of_an_upload(nodes: usize) -> Verdict {
     let (mut cluster, primary) = start_on(nodes, 1).await;
     let last = nodes - 1;
     let (objects, (bucket, key)) = (&primary.objects, KEY);
-    let upload = objects.create_upload(bucket, key, NewObject::default(), None).await.unwrap().id;
+    let upload = objects.operations.create_upload(bucket, key, NewObject::default(), None, None).await.unwrap().id;
     let bodies = [vec![1; 5 << 20], vec![2; SMALL]];
     let mut parts = Vec::new();
     for (number, body) in (1..).zip(bodies.clone()) {
         let body = stream::iter([Ok(body.into())]).boxed();
-        let part =
-            objects.upload_part(bucket, key, &upload, number, BodyClaims::default(), body).boxed().await.unwrap();
+        let part = objects
+            .operations
+            .upload_part(bucket, key, &upload, number, BodyClaims::default(), body)
+            .boxed()
+            .await
+            .unwrap();
         parts.push(PartRef { number, etag: part.etag, checksums: BTreeMap::new() });
-        objects.settle().await;
+        objects.sets.settle().await;
         switch_off(&mut cluster, &primary, last).await;
     }
-    objects.complete_upload(bucket, key, &upload, parts, BTreeMap::new(), Conditions::default()).boxed().await.unwrap();
+    objects
+        .operations
+        .complete_upload(bucket, key, &upload, parts, BTreeMap::new(), Conditions::default())
+        .boxed()
+        .await
+        .unwrap();
     let collector = Collector::with_grace(objects.clone(), Duration::ZERO);
     collector.clean().boxed().await.unwrap();
-    objects.settle().await;
+    objects.sets.settle().await;
     assert_eq!(data_shards(&cluster, KEY).await, [last as u8, last as u8 - 1]);
 
     cluster.start(last).await;
@@ -237,7 +246,7 @@ async fn miss_the_end_of_an_upload(nodes: usize) -> Verdict {
     cluster.power_cut(0, Loss::None);
     cluster.restart(last).await;
     let primary = cluster.take_over(1).await;
-    let (opened, expected) = (primary.objects.open(bucket, key, None).await.unwrap(), bodies.concat());
+    let (opened, expected) = (primary.objects.reader.open(bucket, key, None).await.unwrap(), bodies.concat());
     let chunks: Result<Vec<_>, _> = opened.read(0..expected.len() as u64).try_collect().await;
     assert!(chunks.map_err(|error| Violation::Unreadable(error.to_string()))?.concat() == expected);
     Ok(())

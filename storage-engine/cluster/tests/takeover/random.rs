@@ -178,7 +178,7 @@ impl Simulation {
         let copies: Vec<_> = self.cluster.bays.iter().map(|bay| bay.disk().power_cut(Loss::All)).collect();
         // A copy is only recognised once the other nodes have saved a later position of its log. Two takeovers ensure that.
         assert!(self.cluster.clients.put(&primary.objects, KEYS[0], SMALL, None).await);
-        primary.objects.settle().await;
+        primary.objects.sets.settle().await;
         primary = self.cluster.take_over(0).await;
         for slot in &primary.drives.term.slots {
             assert!(slot.with_source(|source| source.open().is_ok()).await);

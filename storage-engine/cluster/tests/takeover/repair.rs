@@ -22,11 +22,11 @@ const HEALED: usize = 2;
 async fn put_both(cluster: &Cluster, primary: &Server) {
     assert!(cluster.clients.put(&primary.objects, IN_FILES, LARGE, None).await);
     assert!(cluster.clients.put(&primary.objects, IN_RECORDS, IN_RECORDS_BYTES, None).await);
-    primary.objects.settle().await;
+    primary.objects.sets.settle().await;
 }
 
 async fn blob_of(primary: &Server, key: Key) -> Uuid {
-    let bucket = primary.objects.bucket(key.0).await.unwrap().id;
+    let bucket = primary.objects.buckets.bucket_to_read(key.0).await.unwrap().id;
     primary.drives.term.slots[1].read_key(bucket, key.1).await.unwrap().records[0].blobs[0].id
 }
 
@@ -213,7 +213,7 @@ async fn free_a_rebuilt_file_in_an_ended_term() -> Verdict {
     heal(&first).await;
     cluster.power_cut(HEALED, Loss::None);
     assert!(cluster.clients.put(&first.objects, IN_FILES, LARGE, None).await);
-    first.objects.settle().await;
+    first.objects.sets.settle().await;
     return_after_outage(&mut cluster, &first).await;
     let second = cluster.take_over(1).await;
     let blob = blob_of(&second, IN_FILES).await;
@@ -232,11 +232,11 @@ async fn free_a_rebuilt_file_in_an_ended_term() -> Verdict {
 /// Runs a schedule as it is, and returns the verdict of a second run on nodes that obey a deposed primary.
 #[cfg(debug_assertions)]
 fn verdict_without_the_fence(schedule: impl AsyncFn() -> Verdict) -> Verdict {
-    use storage_drive::planted::{InjectedBug, inject};
+    use storage_drive::planted::{Planted, plant};
     simulate(schedule()).unwrap();
-    inject(Some(InjectedBug::UnfencedOrders));
+    plant(Some(Planted::UnfencedOrders));
     let verdict = simulate(schedule());
-    inject(None);
+    plant(None);
     verdict
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use storage_cluster::Layout;
 use storage_drive::interface::{DriveMirror, DriveRequests};
 use storage_drive::memory::{Loss, MemoryDisk};
-use storage_drive::planted::{InjectedBug, inject};
+use storage_drive::planted::{Planted, plant};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::record::Record;
 use storage_object::pools::PoolState;
@@ -24,12 +24,12 @@ const KEY: Key = (VERSIONED, "key");
 const NULL_KEY: Key = (UNVERSIONED, "key");
 
 /// Checks that a schedule passes as it is, and breaks an invariant with the bug.
-fn finds<F: Future<Output = Verdict>>(bug: InjectedBug, schedule: impl Fn() -> F) {
+fn finds<F: Future<Output = Verdict>>(bug: Planted, schedule: impl Fn() -> F) {
     simulate(schedule()).unwrap();
     if cfg!(debug_assertions) {
-        inject(Some(bug));
+        plant(Some(bug));
         let verdict = simulate(schedule());
-        inject(None);
+        plant(None);
         assert!(verdict.is_err(), "{bug:?} was not found");
     }
 }
@@ -48,8 +48,8 @@ async fn hide_a_rival(key: Key, drives_per_node: usize) -> Verdict {
 
 #[test]
 fn finds_a_hidden_rival_that_is_adopted_too() {
-    finds(InjectedBug::AdoptionWithoutMarks, || hide_a_rival(KEY, 2));
-    finds(InjectedBug::AdoptionWithoutMarks, || hide_a_rival(NULL_KEY, 1));
+    finds(Planted::AdoptionWithoutMarks, || hide_a_rival(KEY, 2));
+    finds(Planted::AdoptionWithoutMarks, || hide_a_rival(NULL_KEY, 1));
 }
 
 /// Starts a store with two active pools on the same three nodes.
@@ -58,9 +58,10 @@ async fn with_two_pools() -> Cluster {
     cluster.attached_pools = 2;
     let primary = cluster.take_over(0).await;
     cluster.spawn(0, &primary.stop, primary.clone().workers());
-    let is_active = async || primary.objects.load_pools().await.is_ok_and(|it| it.get(&2) == Some(&PoolState::Active));
+    let is_active =
+        async || primary.objects.sets.load_pools().await.is_ok_and(|it| it.get(&2) == Some(&PoolState::Active));
     assert!(within(DEADLINE, is_active).await);
-    primary.objects.settle().await;
+    primary.objects.sets.settle().await;
     primary.stop.cancel();
     cluster
 }
@@ -88,28 +89,34 @@ async fn hide_a_create_in_another_pool() -> Verdict {
 
     cluster.bays.iter().for_each(|bay| bay.disk().set_free(None));
     let third = cluster.take_over_without(0, 2).await;
-    let versions = third.objects.versions(KEY.0, KEY.1).boxed().await.unwrap();
+    let versions = third.objects.reader.versions(KEY.0, KEY.1).boxed().await.unwrap();
     if versions.len() != 1 {
         return Err(Violation::NotLinearizable(format!("{} conditional creates have succeeded", versions.len())));
     }
     // A delete by ID looks for the version in every pool, and must not need the node that is down either.
-    third.objects.delete(KEY.0, KEY.1, Some(versions[0].id), Conditions::default(), false).boxed().await.unwrap();
+    third
+        .objects
+        .operations
+        .delete(KEY.0, KEY.1, Some(versions[0].id), Conditions::default(), false)
+        .boxed()
+        .await
+        .unwrap();
     assert!(cluster.clients.get(&third.objects, KEY).await?.is_none());
     Ok(())
 }
 
 #[test]
 fn finds_a_hidden_create_that_a_write_to_another_pool_has_missed() {
-    finds(InjectedBug::PromisesWithoutMark, hide_a_create_in_another_pool);
+    finds(Planted::PromisesWithoutMark, hide_a_create_in_another_pool);
 }
 
 /// Deletes an object and collects the garbage. Returns whether the drive of node 1 still has its shard.
 async fn keeps_shard_after_delete(primary: &Server, key: Key) -> bool {
     let (objects, drive) = (&primary.objects, &primary.drives.term.slots[1]);
-    let bucket = objects.bucket(key.0).await.unwrap().id;
+    let bucket = objects.buckets.bucket_to_read(key.0).await.unwrap().id;
     let blob = drive.read_key(bucket, key.1).await.unwrap().records[0].blobs[0].id;
-    objects.delete(key.0, key.1, None, Conditions::default(), false).boxed().await.unwrap();
-    objects.settle().await;
+    objects.operations.delete(key.0, key.1, None, Conditions::default(), false).boxed().await.unwrap();
+    objects.sets.settle().await;
     primary.healer.heal().await;
     let collector = Collector::with_grace(objects.clone(), Duration::ZERO);
     let is_freed = async || {
@@ -125,7 +132,7 @@ async fn hide_a_copy() -> Verdict {
     let (mut cluster, first) = Cluster::on(3, 1).await;
     let has_two_data_shards = async || {
         assert!(cluster.clients.put(&first.objects, NULL_KEY, LARGE, None).await);
-        first.objects.settle().await;
+        first.objects.sets.settle().await;
         data_shards(&cluster, NULL_KEY).await == [2]
     };
     assert!(within(DEADLINE, has_two_data_shards).await);
@@ -141,18 +148,18 @@ async fn hide_a_copy() -> Verdict {
     // The absent node cannot know data that is written now. The clock must first pass the ceilings of the drives.
     cluster.clocks[1].ahead_millis.store(10_000, Relaxed);
     assert!(cluster.clients.put(&second.objects, (UNVERSIONED, "new"), LARGE, None).await);
-    second.objects.settle().await;
+    second.objects.sets.settle().await;
     assert!(!keeps_shard_after_delete(&second, (UNVERSIONED, "new")).await);
 
     let third = cluster.take_over_without(1, 0).await;
-    let opened = third.objects.open(UNVERSIONED, "copy", None).boxed().await.unwrap();
+    let opened = third.objects.reader.open(UNVERSIONED, "copy", None).boxed().await.unwrap();
     let chunks: Result<Vec<_>, _> = opened.read(0..LARGE as u64).try_collect().await;
     chunks.map(drop).map_err(|error| Violation::Unreadable(error.to_string()))
 }
 
 #[test]
 fn finds_shards_that_are_freed_although_a_hidden_copy_shares_them() {
-    finds(InjectedBug::HiddenSharersIgnored, hide_a_copy);
+    finds(Planted::HiddenSharersIgnored, hide_a_copy);
 }
 
 /// Leaves the creation of a bucket undecided on node 0, which loses power.
@@ -162,7 +169,11 @@ async fn interrupt_a_new_bucket() -> Cluster {
     cluster.network.stall(0, &[1], Step::Accept);
     let (objects, head) = (first.objects.clone(), first.drives.term.slots[0].head());
     let before = *head.borrow();
-    cluster.spawn(0, &first.stop, async move { drop(objects.create_bucket("new", Versioning::Enabled).await) }.boxed());
+    cluster.spawn(
+        0,
+        &first.stop,
+        async move { drop(objects.buckets.create_bucket("new", Versioning::Enabled).await) }.boxed(),
+    );
     cluster.network.until_stalled(0, 1).await;
     assert!(within(DEADLINE, async || *head.borrow() > before).await);
     cluster.power_cut(0, Loss::None);
@@ -174,18 +185,18 @@ fn an_adopted_bucket_only_ends_a_term_that_has_read_without_its_holder() -> Verd
     simulate(async {
         let mut cluster = interrupt_a_new_bucket().await;
         let primary = cluster.take_over_without(1, 2).await;
-        assert_eq!(primary.objects.buckets().await.unwrap().len(), 3);
-        assert!(!primary.objects.has_stale_caches());
+        assert_eq!(primary.objects.buckets.list().await.unwrap().len(), 3);
+        assert!(!primary.objects.sets.has_stale_caches());
 
         let mut cluster = interrupt_a_new_bucket().await;
         let primary = cluster.take_over_without(1, 0).await;
-        assert_eq!(primary.objects.buckets().await.unwrap().len(), 2);
+        assert_eq!(primary.objects.buckets.list().await.unwrap().len(), 2);
         cluster.start(0).await;
         primary.attach(0).await;
         switch_off(&mut cluster, &primary, 2).await;
-        drop(primary.objects.bucket("new").await);
+        drop(primary.objects.buckets.bucket_to_read("new").await);
         primary.healer.heal().await;
-        assert!(primary.objects.has_stale_caches());
+        assert!(primary.objects.sets.has_stale_caches());
         Ok(())
     })
 }
@@ -202,11 +213,11 @@ fn a_write_during_an_outage_survives_the_loss_of_another_node_and_is_healed() ->
             // Node 2 returns without the write, and node 0 is permanently lost before anything is healed.
             check_without(&mut cluster, 0, KEY).await?;
             let primary = cluster.take_over(1).await;
-            assert!(primary.objects.redundancy().tolerated_failures < Some(drives_per_node as u32));
+            assert!(primary.objects.redundancy.current().tolerated_failures < Some(drives_per_node as u32));
             cluster.bays_of(0).for_each(|bay| cluster.bays[bay].replace(MemoryDisk::default()));
             cluster.start(0).await;
             heal(&primary).await;
-            assert_eq!(primary.objects.redundancy().tolerated_failures, Some(tolerated));
+            assert_eq!(primary.objects.redundancy.current().tolerated_failures, Some(tolerated));
             check_without(&mut cluster, 1, KEY).await
         })?;
     }

@@ -9,7 +9,6 @@ use super::pattern::Pattern;
 use super::view::View;
 use super::{AccessRequest, Facts, Nothing, TeamScope, action};
 use anyhow::{Context, anyhow, bail, ensure};
-pub use folders::policy_folders;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -129,7 +128,7 @@ impl Policy {
 
     /// Whether a statement allows an S3 action for any resource and under any condition.
     pub fn allows_somewhere(&self, action: &str) -> bool {
-        !allowed_resources(self, action).is_empty()
+        !self.allowed_resources(action).is_empty()
     }
 
     /// Whether any statement has a condition on the existing tags of an object.
@@ -161,17 +160,17 @@ impl Policy {
         });
         named.flatten().map(String::as_str)
     }
-}
 
-/// Returns the patterns of the resources for which a statement allows an S3 action. A `NotResource` counts as `*`.
-pub fn allowed_resources(policy: &Policy, action: &str) -> Vec<String> {
-    let name = action.trim_start_matches("s3:");
-    let mut patterns = Vec::new();
-    for statement in policy.statements.iter().filter(|it| it.effect == Effect::Allow && it.actions.contains(name)) {
-        patterns.extend(statement.resources.is_negated.then(|| "*".to_owned()));
-        patterns.extend(statement.resources.named.iter().map(Pattern::to_string));
+    /// Returns the patterns of the resources for which a statement allows an S3 action. A `NotResource` counts as `*`.
+    pub fn allowed_resources(&self, action: &str) -> Vec<String> {
+        let name = action.trim_start_matches("s3:");
+        let mut patterns = Vec::new();
+        for statement in self.statements.iter().filter(|it| it.effect == Effect::Allow && it.actions.contains(name)) {
+            patterns.extend(statement.resources.is_negated.then(|| "*".to_owned()));
+            patterns.extend(statement.resources.named.iter().map(Pattern::to_string));
+        }
+        patterns
     }
-    patterns
 }
 
 impl Statement {

@@ -19,7 +19,7 @@ fn user(name: &str, statements: Value) -> User {
 fn said(user: Option<&User>, action: &str, at: &str, of_bucket: Option<&Policy>) -> String {
     let facts = BTreeMap::from([("aws:username".to_owned(), user.map(|user| user.name.clone()).into_iter().collect())]);
     let request = AccessRequest { user, action, resource: format!("{BUCKET_ARN}{at}"), facts: &facts };
-    decide(&request, Terms { policy: of_bucket, ..Terms::default() }).to_string()
+    decide(&request, AccessSettings { policy: of_bucket, ..AccessSettings::default() }).to_string()
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn owners_and_lists_open_what_no_policy_closes() {
     let hidden = Acl { owner: Some("bob".into()), ..private.clone() };
     let said = |user: Option<&User>, action: &str, lists: Option<(&Acl, Option<&Acl>, bool)>| {
         let lists = lists.map(|(of_bucket, of_object, ignore_public)| Lists { of_bucket, of_object, ignore_public });
-        let terms = Terms { policy: Some(&policy), owner: Some("ann"), lists };
+        let terms = AccessSettings { policy: Some(&policy), owner: Some("ann"), lists };
         let request = AccessRequest { user, action, resource: format!("{BUCKET_ARN}b/x"), facts: &BTreeMap::new() };
         decide(&request, terms).to_string()
     };

@@ -59,11 +59,11 @@ impl User {
         }
         (!is_allowed).then_some(Verdict::NothingAllows)
     }
-}
 
-/// Returns the claims that the user's policies and session policy read.
-pub fn needed_claims(user: &User) -> impl Iterator<Item = &str> {
-    user.policies.iter().chain(&user.session).flat_map(|named| named.policy.claims())
+    /// Returns the claims that the user's policies and session policy read.
+    pub fn needed_claims(&self) -> impl Iterator<Item = &str> {
+        self.policies.iter().chain(&self.session).flat_map(|named| named.policy.claims())
+    }
 }
 
 /// The definitions of users, groups and policies, before validation.
@@ -110,7 +110,7 @@ impl Users {
     /// # Errors
     /// One message for each invalid policy and each reference to an undefined name.
     pub fn new(declared: &Declared<'_>) -> Result<Users, Vec<String>> {
-        resolve_users(declared).map_err(|problems| problems.into_iter().map(|(_, message)| message).collect())
+        Users::resolve(declared).map_err(|problems| problems.into_iter().map(|(_, message)| message).collect())
     }
 
     pub fn policy(&self, name: &str) -> Option<&Arc<NamedPolicy>> {
@@ -134,84 +134,84 @@ impl Users {
     pub fn by_name(&self, name: &str) -> Option<&Arc<User>> {
         self.by_name.get(name)
     }
-}
 
-/// Builds the users like [`Users::new`]. Each problem comes with the kind of definition that has it.
-pub fn resolve_users(declared: &Declared<'_>) -> Result<Users, Vec<(Definition, String)>> {
-    let mut problems = Vec::new();
-    let policies = named_policies(&declared.policies, &mut problems);
-    let mut find = |kind: Definition, of: &str, names: &[String]| -> Vec<Arc<NamedPolicy>> {
-        let unknown = names.iter().filter(|name| !policies.contains_key(name.as_str()));
-        problems.extend(unknown.map(|name| {
-            (
-                kind,
-                format!(
-                    "{of} has the unknown policy {name}; define it under policies, or use one of {}",
-                    canned_policy_list()
-                ),
-            )
-        }));
-        names.iter().filter_map(|name| policies.get(name.as_str()).cloned()).collect()
-    };
-    let groups: BTreeMap<&str, Vec<Arc<NamedPolicy>>> = declared
-        .groups
-        .iter()
-        .map(|(name, names)| (*name, find(Definition::Group, &format!("the group {name}"), names)))
-        .collect();
-    let mut users = Users::default();
-    for user in &declared.users {
-        let of = format!("the user {}", user.name);
-        let mut policies = find(Definition::User, &of, user.policies.unwrap_or_default());
-        policies.extend(user.groups.iter().filter_map(|group| groups.get(group.as_str())).flatten().cloned());
-        let known = Arc::new(User {
-            name: user.name.to_owned(),
-            policies,
-            is_unrestricted: user.policies.is_none() && user.groups.is_empty(),
-            may_bypass: user.may_bypass,
-            ..User::default()
-        });
-        user.access_keys.iter().for_each(|key| set_key(&mut users, key, Some(known.clone())));
-        set_user(&mut users, user.name, Some(known));
+    /// Builds the users like [`Users::new`]. Each problem comes with the kind of definition that has it.
+    pub fn resolve(declared: &Declared<'_>) -> Result<Users, Vec<(Definition, String)>> {
+        let mut problems = Vec::new();
+        let policies = named_policies(&declared.policies, &mut problems);
+        let mut find = |kind: Definition, of: &str, names: &[String]| -> Vec<Arc<NamedPolicy>> {
+            let unknown = names.iter().filter(|name| !policies.contains_key(name.as_str()));
+            problems.extend(unknown.map(|name| {
+                (
+                    kind,
+                    format!(
+                        "{of} has the unknown policy {name}; define it under policies, or use one of {}",
+                        canned_policy_list()
+                    ),
+                )
+            }));
+            names.iter().filter_map(|name| policies.get(name.as_str()).cloned()).collect()
+        };
+        let groups: BTreeMap<&str, Vec<Arc<NamedPolicy>>> = declared
+            .groups
+            .iter()
+            .map(|(name, names)| (*name, find(Definition::Group, &format!("the group {name}"), names)))
+            .collect();
+        let mut users = Users::default();
+        for user in &declared.users {
+            let of = format!("the user {}", user.name);
+            let mut policies = find(Definition::User, &of, user.policies.unwrap_or_default());
+            policies.extend(user.groups.iter().filter_map(|group| groups.get(group.as_str())).flatten().cloned());
+            let known = Arc::new(User {
+                name: user.name.to_owned(),
+                policies,
+                is_unrestricted: user.policies.is_none() && user.groups.is_empty(),
+                may_bypass: user.may_bypass,
+                ..User::default()
+            });
+            user.access_keys.iter().for_each(|key| users.set_key(key, Some(known.clone())));
+            users.set_user(user.name, Some(known));
+        }
+        for user in &declared.users {
+            let unknown = user.groups.iter().filter(|group| !groups.contains_key(group.as_str()));
+            problems.extend(unknown.map(|group| {
+                (
+                    Definition::User,
+                    format!("the user {} is in the group {group}, which is not defined under groups", user.name),
+                )
+            }));
+        }
+        users.policies = policies.into_iter().collect();
+        if problems.is_empty() { Ok(users) } else { Err(problems) }
     }
-    for user in &declared.users {
-        let unknown = user.groups.iter().filter(|group| !groups.contains_key(group.as_str()));
-        problems.extend(unknown.map(|group| {
-            (
-                Definition::User,
-                format!("the user {} is in the group {group}, which is not defined under groups", user.name),
-            )
-        }));
+
+    /// Sets or removes the user of an access key.
+    pub fn set_key(&mut self, access_key: &str, user: Option<Arc<User>>) {
+        set(&mut self.by_key, access_key, user);
     }
-    users.policies = policies.into_iter().collect();
-    if problems.is_empty() { Ok(users) } else { Err(problems) }
-}
 
-/// Sets or removes the user of an access key.
-pub fn set_key(users: &mut Users, access_key: &str, user: Option<Arc<User>>) {
-    set(&mut users.by_key, access_key, user);
-}
-
-/// Sets or removes a user, without changing its keys.
-pub fn set_user(users: &mut Users, name: &str, user: Option<Arc<User>>) {
-    set(&mut users.by_name, name, user);
-}
-
-/// Sets or removes a policy, without changing the users who have it.
-pub fn set_policy(users: &mut Users, name: &str, policy: Option<Arc<NamedPolicy>>) {
-    let pair = |it: &Arc<NamedPolicy>| Some((it.policy.team_scope.as_ref()?.web_user.clone()?, name.to_owned()));
-    if let Some(old) = users.policies.get(name).and_then(pair) {
-        users.bound.remove_mut(&old);
+    /// Sets or removes a user, without changing its keys.
+    pub fn set_user(&mut self, name: &str, user: Option<Arc<User>>) {
+        set(&mut self.by_name, name, user);
     }
-    if let Some(new) = policy.as_ref().and_then(pair) {
-        users.bound.insert_mut(new);
-    }
-    set(&mut users.policies, name, policy);
-}
 
-/// Returns the names of the policies that BucketAccess resources give a web identity.
-pub fn bound_policies(users: &Users, web_user: &str) -> Vec<String> {
-    let pairs = users.bound.range((web_user.to_owned(), String::new())..);
-    pairs.take_while(|(user, _)| user == web_user).map(|(_, policy)| policy.clone()).collect()
+    /// Sets or removes a policy, without changing the users who have it.
+    pub fn set_policy(&mut self, name: &str, policy: Option<Arc<NamedPolicy>>) {
+        let pair = |it: &Arc<NamedPolicy>| Some((it.policy.team_scope.as_ref()?.web_user.clone()?, name.to_owned()));
+        if let Some(old) = self.policies.get(name).and_then(pair) {
+            self.bound.remove_mut(&old);
+        }
+        if let Some(new) = policy.as_ref().and_then(pair) {
+            self.bound.insert_mut(new);
+        }
+        set(&mut self.policies, name, policy);
+    }
+
+    /// Returns the names of the policies that BucketAccess resources give a web identity.
+    pub fn bound_policies(&self, web_user: &str) -> Vec<String> {
+        let pairs = self.bound.range((web_user.to_owned(), String::new())..);
+        pairs.take_while(|(user, _)| user == web_user).map(|(_, policy)| policy.clone()).collect()
+    }
 }
 
 fn set<T>(map: &mut RedBlackTreeMapSync<String, T>, name: &str, value: Option<T>) {

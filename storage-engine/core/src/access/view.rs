@@ -76,7 +76,7 @@ pub fn reader_policy(bucket: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{AccessRequest, NamedPolicy, Owner, Policy, Terms, User, decide};
+    use crate::access::{AccessRequest, AccessSettings, NamedPolicy, Owner, Policy, User, decide};
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
@@ -105,7 +105,7 @@ mod tests {
         for action in ["s3:GetObject", "s3:ListBucket", "s3:PutObject", READ_HISTORY] {
             let resource = resource("photos", Some("a,b/c"));
             let request = AccessRequest { user: Some(&administrator), action, resource, facts: &BTreeMap::new() };
-            assert!(!decide(&request, Terms::default()).is_allowed(), "{action}");
+            assert!(!decide(&request, AccessSettings::default()).is_allowed(), "{action}");
         }
     }
 }

@@ -5,6 +5,7 @@
 //! destination if its current state was logged before those positions. A change to its tags or retention logs it again,
 //! which makes it pending again. `object/src/metadata/feed/delivery.rs` stores the reports and looks up log positions.
 use super::Cursor;
+use crate::clock::SKEW_MAX_MILLIS;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -14,9 +15,6 @@ use storage_model::version::{Version, VersionId};
 /// The maximum number of pending and failed versions that one [`Progress`] report lists. The list is written with every
 /// commit of its consumer, and takes 10 KiB at this length.
 pub const EXCEPTIONS_MAX: usize = 512;
-
-/// How far the date of a version may be ahead of the clock of a consumer.
-const SKEW_MAX_MILLIS: u64 = 60_000;
 
 /// The replication destinations of each bucket that has any, by bucket name.
 pub type Destinations = BTreeMap<String, Vec<Destination>>;

@@ -10,7 +10,7 @@ use super::FeedEvent;
 use std::collections::BTreeMap;
 use storage_drive::{Logged, Lsn};
 use storage_model::quorum::participant::{has_no_components, later_components};
-use storage_model::record::{EncodedRecord, Record, reading};
+use storage_model::record::{EncodedRecord, Record};
 use storage_model::version::{Hlc, Version, VersionId, merge};
 
 /// A page of one drive's log.
@@ -190,7 +190,7 @@ impl VersionGroup<'_> {
         // Drives may have got the change at different times; lag is counted from the first.
         let pending_since = self.shown.iter().map(|(_, _, r)| r.pending_since).min().unwrap_or(record.pending_since);
         let version = record.version.clone();
-        let traceparent = reading::split(record.traceparent.as_deref()).1.map(str::to_owned);
+        let traceparent = record.traceparent.clone();
         SettledChange { event: FeedEvent { version, pending_since, traceparent }, record, seen }
     }
 }

@@ -3,7 +3,7 @@
 //! The actions and their dates depend only on the rules and the versions, so sites with the same rules and versions write the
 //! same records. A store may add a delete marker long after its date, for example under a new rule. Clients could read the
 //! object until then, so the actions on the hidden version wait until their days have also passed since that moment.
-use super::{Lifecycle, Noncurrent, rule_applies};
+use super::{Lifecycle, Noncurrent};
 use storage_model::version::{Hlc, Order, Version, VersionKind};
 
 const DAY_MILLIS: u64 = 86_400_000;
@@ -89,7 +89,7 @@ struct RemovedMarker {
 impl<'r> History<'r> {
     /// Starts the evaluation of one key.
     pub fn new(rules: &'r Lifecycle) -> Self {
-        history_until(rules, u64::MAX)
+        History::until(rules, u64::MAX)
     }
 
     /// Whether the next version is beyond the number of versions and days that a rule keeps.
@@ -156,7 +156,7 @@ impl<'r> History<'r> {
         let born = marker.birth.as_ref()?.order.hlc.millis();
         let (at, rule) = self.rules.earliest(|rule| {
             let days = match rule.expires {
-                _ if !rule_applies(self.rules, rule, &marker) => None,
+                _ if !self.rules.applies(rule, &marker) => None,
                 // Within the window, a version that the marker hides may still arrive from a peer.
                 _ if rule.removes_markers && rule.id == super::HISTORY_RULE => rule.noncurrent.map(|it| it.days),
                 _ if rule.removes_markers => Some(0),
@@ -187,8 +187,7 @@ impl<'r> History<'r> {
 
     fn purge(&self, version: &Version, newer_at: Hlc) -> Option<Due> {
         let (at, rule) = self.rules.earliest(|rule| {
-            let limit =
-                rule.noncurrent.filter(|limit| self.exceeds(*limit) && rule_applies(self.rules, rule, version))?;
+            let limit = rule.noncurrent.filter(|limit| self.exceeds(*limit) && self.rules.applies(rule, version))?;
             Some(midnight_after(newer_at.millis(), limit.days))
         })?;
         action_for(version, Fate::Purge, at, Some(rule))
@@ -202,20 +201,28 @@ impl<'r> History<'r> {
         let is_due_too = self.rules.expiry(below).is_some_and(|(at, _)| at <= above.order.hlc);
         if was_unknown && !is_due_too { action_for(marker, Fate::Uncover, above.order.hlc, None) } else { None }
     }
-}
 
-/// Starts an evaluation that leaves out the noncurrent versions whose days have not passed by `until_millis`.
-pub fn history_until(rules: &Lifecycle, until_millis: u64) -> History<'_> {
-    History { rules, removed: Vec::new(), successor: None, noncurrent_since: 0, until_millis, marker: None, newer: 0 }
-}
-
-/// Evaluates a version like [`History::take`], given the time at which this store committed it.
-pub fn take_stored(history: &mut History<'_>, version: &Version, stored_millis: u64) -> Option<Due> {
-    let due = history.take(version);
-    if let Some(birth) = version.birth.as_ref().filter(|_| version.is_live()) {
-        history.noncurrent_since = if version.is_expiry_marker() { stored_millis } else { birth.order.hlc.millis() };
+    /// Starts an evaluation that leaves out the noncurrent versions whose days have not passed by `until_millis`.
+    pub fn until(rules: &'r Lifecycle, until_millis: u64) -> History<'r> {
+        History {
+            rules,
+            removed: Vec::new(),
+            successor: None,
+            noncurrent_since: 0,
+            until_millis,
+            marker: None,
+            newer: 0,
+        }
     }
-    due
+
+    /// Evaluates a version like [`History::take`], given the time at which this store committed it.
+    pub fn take_stored(&mut self, version: &Version, stored_millis: u64) -> Option<Due> {
+        let due = self.take(version);
+        if let Some(birth) = version.birth.as_ref().filter(|_| version.is_live()) {
+            self.noncurrent_since = if version.is_expiry_marker() { stored_millis } else { birth.order.hlc.millis() };
+        }
+        due
+    }
 }
 
 fn action_for(version: &Version, fate: Fate, at: Hlc, rule: Option<usize>) -> Option<Due> {

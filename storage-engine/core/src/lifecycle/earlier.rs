@@ -110,7 +110,7 @@ fn decide_expiry(version: &Order, successor: Option<&Successor>, until: Hlc) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lifecycle::{Lifecycle, add_history_window, history_until, midnight_after, take_stored};
+    use crate::lifecycle::{History, Lifecycle, midnight_after};
     use proptest::prelude::*;
     use std::collections::BTreeSet;
     use storage_model::version::{Birth, Origin, VersionId, VersionKind};
@@ -143,14 +143,14 @@ mod tests {
     /// Scans on each of these days. What expires leaves no tombstone, as if they were collected at once.
     fn scan(mut versions: Vec<Version>, days: impl Iterator<Item = u64>) -> BTreeSet<u64> {
         let mut rules = Lifecycle::default();
-        add_history_window(&mut rules, WINDOW_DAYS);
+        rules.add_history_window(WINDOW_DAYS);
         for day in days {
-            let mut history = history_until(&rules, day * DAY);
+            let mut history = History::until(&rules, day * DAY);
             let mut sieve = Sieve::new(Some(EarlierHistory { rule: 0, until: Hlc::from_millis(BEGAN) }));
             let mut due = Vec::new();
             for version in versions.iter().filter(|it| day_of(it) <= day) {
                 let stored_millis = day_of(version) * DAY;
-                due.extend(sieve.take(version, stored_millis, take_stored(&mut history, version, stored_millis)));
+                due.extend(sieve.take(version, stored_millis, history.take_stored(version, stored_millis)));
             }
             due.extend(sieve.end(history.end()).0);
             versions.retain(|version| due.iter().all(|it| it.version.id != version.id));

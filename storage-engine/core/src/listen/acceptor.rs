@@ -105,12 +105,12 @@ impl<L: ListeningSocket> Acceptor<L> {
             connections.shutdown().await;
         }
     }
-}
 
-/// Exempts these networks from the limit per address.
-pub fn exempt_networks<L: ListeningSocket>(acceptor: Acceptor<L>, networks: &[ipnet::IpNet]) -> Acceptor<L> {
-    acceptor.slots.exempt(networks);
-    acceptor
+    /// Exempts these networks from the limit per address.
+    pub fn exempting(self, networks: &[ipnet::IpNet]) -> Acceptor<L> {
+        self.slots.exempt(networks);
+        self
+    }
 }
 
 /// Lets the panic of a connection's task end the process, because a restart from the drives is the tested way to recover.

@@ -40,11 +40,11 @@ impl OpenFileLimit {
         let left = self.0.saturating_sub((SHARES_OF_LISTENERS + SHARES_SPARE) * self.share() + files_of_drives);
         wanted.min(left.max(SHARES_OF_S3_MIN * self.share()))
     }
-}
 
-/// Returns how many spool files the S3 listener may open: what its connections leave, or else one of the spare shares.
-pub fn files_for_spools(limit: OpenFileLimit, connections: usize, files_of_drives: usize) -> usize {
-    limit.for_s3(usize::MAX, files_of_drives).saturating_sub(connections).max(limit.share()).min(connections)
+    /// Returns how many spool files the S3 listener may open: what its connections leave, or else one of the spare shares.
+    pub fn for_spools(self, connections: usize, files_of_drives: usize) -> usize {
+        self.for_s3(usize::MAX, files_of_drives).saturating_sub(connections).max(self.share()).min(connections)
+    }
 }
 
 #[cfg(test)]

@@ -108,11 +108,11 @@ impl DataKey {
             Unopened
         })
     }
-}
 
-/// Returns the bytes from which another node of the store can create the same key.
-pub fn random_of(key: &DataKey) -> &[u8; RANDOM_BYTES] {
-    &key.random
+    /// Returns the bytes from which another node of the store can create the same key.
+    pub fn random(&self) -> &[u8; RANDOM_BYTES] {
+        &self.random
+    }
 }
 
 /// Derives the single-use key that wraps one data key, from the master key, a salt and the associated data.

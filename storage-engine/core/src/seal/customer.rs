@@ -31,11 +31,11 @@ impl CustomerKey {
     fn mac(&self) -> hmac::Key {
         hmac::Key::new(hmac::HMAC_SHA256, &self.0)
     }
-}
 
-/// Returns the key's bytes, which wrap the object's data keys in place of a master key.
-pub fn master_of(key: &CustomerKey) -> &[u8; KEY_BYTES] {
-    &key.0
+    /// Returns the key's bytes, which wrap the object's data keys in place of a master key.
+    pub fn master(&self) -> &[u8; KEY_BYTES] {
+        &self.0
+    }
 }
 
 impl fmt::Debug for CustomerKey {

@@ -151,22 +151,22 @@ impl Keyring {
     fn master(&self, name: &str) -> Option<[u8; KEY_BYTES]> {
         self.held().keys.iter().find(|key| key.name == name).map(|key| key.bytes)
     }
-}
 
-/// Copies the key file's path, the KMS and the loaded master keys from `other` to `keyring`.
-pub fn copy_keys(keyring: &Keyring, other: &Keyring) {
-    if let Some(file) = other.file() {
-        keyring.set_file(file.clone());
+    /// Copies the key file's path, the KMS and the loaded master keys from `other`.
+    pub fn copy_from(&self, other: &Keyring) {
+        if let Some(file) = other.file() {
+            self.set_file(file.clone());
+        }
+        if let Some(service) = other.service.get() {
+            let _ = self.service.set(service.clone());
+        }
+        self.hold(other.held().clone());
     }
-    if let Some(service) = other.service.get() {
-        let _ = keyring.service.set(service.clone());
-    }
-    keyring.hold(other.held().clone());
-}
 
-/// Replaces the loaded master keys after a load. `unusable` names the keys that `held.troubles` is about.
-pub fn hold_loaded(keyring: &Keyring, held: HeldKeys, unusable: BTreeSet<String>) {
-    let mut current = keyring.held.write();
-    *keyring.unusable.write() = unusable;
-    *current = held;
+    /// Replaces the loaded master keys after a load. `unusable` names the keys that `held.troubles` is about.
+    pub fn hold_loaded(&self, held: HeldKeys, unusable: BTreeSet<String>) {
+        let mut current = self.held.write();
+        *self.unusable.write() = unusable;
+        *current = held;
+    }
 }

@@ -7,7 +7,7 @@ use super::scope::Rejection;
 /// The ending of the detail of a declined bucket that the peer's SiteReplication leaves out.
 const NOT_SELECTED: &str = "its SiteReplication does not select it in this direction";
 
-/// Why a peer declines a bucket. The released status carries it only in its detail.
+/// Why a peer declines a bucket. The status that sites exchange carries it only in its detail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeclineCause {
     /// The peer's SiteReplication leaves the bucket out.

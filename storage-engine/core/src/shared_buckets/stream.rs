@@ -54,11 +54,6 @@ pub struct Leftovers {
 }
 
 impl Message {
-    /// Whether the sender had further changes that did not fit.
-    pub fn has_more(&self) -> bool {
-        self.has_more
-    }
-
     /// Whether this answer completes a comparison: each store has every notice that the other had when `sent` was made.
     pub fn completes(&self, sent: &Message) -> bool {
         let has_no_gap = self.after == 0

@@ -2,7 +2,7 @@
 use super::{Kind, Monitor};
 use crate::commit::weight;
 use crate::interface::{
-    DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream, StoreDrive,
+    Drive, DriveMaintenance, DriveMirror, DriveRequests, OrderLease, Probe, RequestError, ShardStream,
 };
 use crate::slot::maintenance_of;
 use crate::{Count, DriveStatus, DroppedBlob, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions};
@@ -21,17 +21,17 @@ use uuid::Uuid;
 
 /// A local or remote drive behind a [`Monitor`]. A slot wraps every drive that is put into it.
 pub struct WatchedDrive {
-    drive: Arc<dyn StoreDrive>,
+    drive: Arc<dyn Drive>,
     monitor: Arc<Monitor>,
 }
 
 impl WatchedDrive {
-    pub(crate) fn new(slot: usize, drive: Arc<dyn StoreDrive>) -> WatchedDrive {
+    pub(crate) fn new(slot: usize, drive: Arc<dyn Drive>) -> WatchedDrive {
         WatchedDrive { drive, monitor: Arc::new(Monitor::new(slot)) }
     }
 
     /// Returns the drive without its deadlines.
-    pub fn inner(&self) -> &Arc<dyn StoreDrive> {
+    pub fn inner(&self) -> &Arc<dyn Drive> {
         &self.drive
     }
 
@@ -53,7 +53,7 @@ impl WatchedDrive {
     }
 }
 
-impl StoreDrive for WatchedDrive {
+impl Drive for WatchedDrive {
     fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
         self.drive.maintenance().and(Some(self as &dyn DriveMaintenance))
     }

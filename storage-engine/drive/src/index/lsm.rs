@@ -62,10 +62,6 @@ pub struct LsmTree {
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// The former name of [`LsmTree`].
-#[deprecated(note = "renamed to `LsmTree`")]
-pub type Layers = LsmTree;
-
 /// The state that an index's readers, the committer and the writer thread share.
 struct SharedRows {
     sizes: Sizes,

@@ -1,9 +1,5 @@
-//! The [`RowTable`] trait, an ordered key-value map with atomic write batches, and its in-memory implementation. Keys
-//! and values are opaque to it.
+//! The [`RowTable`] trait, an ordered key-value map with atomic write batches. Keys and values are opaque to it.
 use crate::disk::is_full;
-use parking_lot::RwLock;
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// An error from a drive's index.
@@ -88,32 +84,4 @@ pub trait RowTable: Send + Sync + 'static {
     }
     /// Closes the table. Afterwards it modifies no files, so another table may open them.
     fn close(&self) {}
-}
-
-/// A [`RowTable`] that is kept entirely in memory.
-#[derive(Default)]
-pub struct MemoryTable(RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
-
-impl RowTable for MemoryTable {
-    fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        Ok(self.0.read().get(name).cloned())
-    }
-    fn visit(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(), Error> {
-        let tree = self.0.read();
-        if from < to {
-            let bounds = (Bound::Included(from), Bound::Excluded(to));
-            tree.range::<[u8], _>(bounds).take(most).for_each(|(name, value)| see(name, value));
-        }
-        Ok(())
-    }
-    fn commit(&self, rows: RowChanges) -> Result<(), Error> {
-        let mut tree = self.0.write();
-        for (name, value) in rows {
-            match value {
-                Some(value) => tree.insert(name, value),
-                None => tree.remove(&name),
-            };
-        }
-        Ok(())
-    }
 }

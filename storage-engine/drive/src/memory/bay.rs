@@ -2,7 +2,7 @@
 //! hang.
 use super::{MemoryDisk, Response, SimulatedTable};
 use crate::folder::SetLayout;
-use crate::interface::{LocalSource, SlotSource, StoreDrive};
+use crate::interface::{Drive, LocalSource, SlotSource};
 use crate::local::{LocalDrive, SharedByDrives};
 use crate::open::members;
 use crate::slot::{DriveSlot, JoinPlan};
@@ -154,7 +154,7 @@ impl LocalSource for MemoryBay {
 }
 
 impl SlotSource for MemoryBay {
-    fn open(&self) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn open(&self) -> Result<Arc<dyn Drive>, OpenError> {
         Ok(Arc::new(self.open_local()?))
     }
 
@@ -170,7 +170,7 @@ impl SlotSource for MemoryBay {
         }
     }
 
-    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn StoreDrive>, OpenError> {
+    fn make(&self, plan: JoinPlan) -> Result<Arc<dyn Drive>, OpenError> {
         Ok(Arc::new(self.make_local(plan)?))
     }
 

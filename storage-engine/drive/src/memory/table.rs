@@ -1,9 +1,12 @@
-//! [`SimulatedTable`]: selects the storage that a simulated drive uses for its index.
+//! [`SimulatedTable`]: selects the storage that a simulated drive uses for its index, which may be a [`MemoryTable`].
 use super::MemoryDisk;
 use crate::disk::Disk;
 use crate::index::Error;
 use crate::index::lsm::{FOLDER, LsmTree, Sizes};
-use crate::index::table::{MemoryTable, RowTable};
+use crate::index::table::{RowChanges, RowTable, SeeRow};
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// The index sizes of a simulated drive. They are small, so that a few dozen objects cause checkpoints and compactions.
@@ -29,5 +32,33 @@ impl SimulatedTable {
             disk.list(FOLDER)?.iter().try_for_each(|file| disk.remove(&format!("{FOLDER}/{file}")))?;
         }
         Ok(Arc::new(LsmTree::with_sizes(disk.clone(), SIZES, 0)?))
+    }
+}
+
+/// A [`RowTable`] that is kept entirely in memory.
+#[derive(Default)]
+pub struct MemoryTable(RwLock<BTreeMap<Vec<u8>, Vec<u8>>>);
+
+impl RowTable for MemoryTable {
+    fn get(&self, name: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self.0.read().get(name).cloned())
+    }
+    fn visit(&self, from: &[u8], to: &[u8], most: usize, see: SeeRow<'_>) -> Result<(), Error> {
+        let tree = self.0.read();
+        if from < to {
+            let bounds = (Bound::Included(from), Bound::Excluded(to));
+            tree.range::<[u8], _>(bounds).take(most).for_each(|(name, value)| see(name, value));
+        }
+        Ok(())
+    }
+    fn commit(&self, rows: RowChanges) -> Result<(), Error> {
+        let mut tree = self.0.write();
+        for (name, value) in rows {
+            match value {
+                Some(value) => tree.insert(name, value),
+                None => tree.remove(&name),
+            };
+        }
+        Ok(())
     }
 }

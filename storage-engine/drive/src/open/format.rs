@@ -2,7 +2,7 @@
 use super::{OpenError, OpenedStore, folders};
 use crate::disk::{Directory, Disk};
 use crate::folder::{FoundDrive, LOCK, SetLayout, holds_drive, inspect, lock};
-use crate::interface::StoreDrive;
+use crate::interface::Drive;
 use crate::local::SharedByDrives;
 use crate::slot::DriveSlot;
 use crate::superblock::Superblock;
@@ -95,7 +95,7 @@ fn start(dirs: &[PathBuf], layout: SetLayout, found: Vec<FoundDrive>) -> Result<
     let mut slots = Vec::new();
     for (slot, (folder, found)) in folders(dirs, layout, &SharedByDrives::default()).into_iter().zip(found).enumerate()
     {
-        let drive: Arc<dyn StoreDrive> = Arc::new(folder.start(found)?);
+        let drive: Arc<dyn Drive> = Arc::new(folder.start(found)?);
         slots.push(Arc::new(DriveSlot::with_storage(slot, folder, Ok(drive))));
     }
     Ok(OpenedStore { slots, parity: layout.parity.into() })

@@ -168,6 +168,6 @@ async fn a_lost_index_is_not_reported_as_lost_data() {
     drive.close().await;
     let drive = open(drive.disk().power_cut(Loss::All));
     drive.disk().list("index").unwrap().iter().for_each(|file| drive.disk().remove(&format!("index/{file}")).unwrap());
-    assert!(matches!(drive.read_shard(Uuid::from_u128(2), 0..10).await, Err(Error::Offline { .. })));
+    assert!(matches!(drive.read_shard(Uuid::from_u128(2), 0..10).await, Err(Failed(Error::Offline { .. }))));
     assert!(drive.health().has_lost_folder, "the healer opens it again");
 }

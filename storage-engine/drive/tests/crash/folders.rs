@@ -31,7 +31,7 @@ async fn large_shards_survive_when_named_and_vanish_when_not() {
     let (drives, _) = open_store(&dirs, None).unwrap();
     assert_eq!(drives[0].read_shard(Uuid::from_u128(1), 0..600_000).await.unwrap(), bytes);
     assert_eq!(drives[0].read_shard(Uuid::from_u128(1), 5..9).await.unwrap(), bytes.slice(5..9));
-    assert!(matches!(drives[0].read_shard(Uuid::from_u128(2), 0..1).await, Err(Error::NoShard { .. })));
+    assert!(matches!(drives[0].read_shard(Uuid::from_u128(2), 0..1).await, Err(Failed(Error::NoShard { .. }))));
     assert_eq!(count_files(&dirs[0].join("data")), 1, "orphans are deleted at open");
 }
 
@@ -110,12 +110,12 @@ fn bytes_in(dir: &Path) -> u64 {
 
 type Shown = (Vec<(String, KeyView)>, Vec<(u64, EncodedRecord)>);
 
-async fn shown(drive: &Arc<dyn Drive>) -> Shown {
+async fn shown(drive: &Arc<DriveSlot>) -> Shown {
     let feed = drive.tail(BUCKET, 0, 1_000).await.unwrap();
     (all(&**drive).await, feed.into_iter().map(|l| (l.lsn, l.record)).collect())
 }
 
-async fn close(drives: Vec<Arc<dyn Drive>>) {
+async fn close(drives: Vec<Arc<DriveSlot>>) {
     for drive in drives {
         drive.close().await;
     }

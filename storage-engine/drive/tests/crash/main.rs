@@ -14,12 +14,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_drive::disk::{Directory, Disk};
+use storage_drive::interface::RequestError::{self, Failed};
+use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests};
 use storage_drive::local::SharedByDrives;
 use storage_drive::log::segment::{self, LogEntry};
 use storage_drive::memory::{DiskStep, Loss, MemoryDisk, MemoryDrive, SimulatedTable};
 use storage_drive::planted::{Planted, plant};
 use storage_drive::superblock::Superblock;
-use storage_drive::{Drive, DroppedBlob, Error, Heads, Logged, OpenError, open_store};
+use storage_drive::{Drive, DriveSlot, DroppedBlob, Error, Heads, Logged, OpenError, open_slots};
 use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict, Effect, KeyView, VersionState};
 use storage_model::record::{BucketId, EncodedRecord, Record};
@@ -29,6 +31,11 @@ use storage_test_support::blob;
 use uuid::Uuid;
 
 const BUCKET: BucketId = BucketId(Uuid::from_u128(0xb0c));
+
+/// Opens or formats the drives in these directories, and returns them with their parity.
+fn open_store(dirs: &[PathBuf], parity: Option<u8>) -> Result<(Vec<Arc<DriveSlot>>, usize), OpenError> {
+    open_slots(dirs, parity, false).map(|store| (store.slots, store.parity))
+}
 
 fn at(millis: u64) -> Ballot {
     Hlc::from_millis(millis)
@@ -96,7 +103,7 @@ fn request(epoch: u64, key: &str, op: DriveOp) -> DriveRequest {
     DriveRequest { epoch, bucket: BUCKET, key: key.into(), op }
 }
 
-async fn ask(drive: &dyn Drive, key: &str, op: DriveOp) -> Result<DriveVerdict, Error> {
+async fn ask(drive: &dyn Drive, key: &str, op: DriveOp) -> Result<DriveVerdict, RequestError> {
     Ok(drive.call(request(1, key, op)).await?.verdict)
 }
 
@@ -392,15 +399,18 @@ async fn a_failed_sync_ends_the_drive_and_a_full_disk_does_not() {
     let drive = MemoryDrive::new(0);
     ask(&drive, "k", put("k", 1, 100)).await.unwrap();
     drive.disk().set_free(Some(1 << 20));
-    assert!(matches!(ask(&drive, "k", put("k", 2, 100)).await, Err(Error::Full { .. })));
+    assert!(matches!(ask(&drive, "k", put("k", 2, 100)).await, Err(Failed(Error::Full { .. }))));
     assert_eq!(ask(&drive, "k", purge("k", 1, 3)).await.unwrap(), DriveVerdict::Ok, "a delete fits into the reserve");
     drive.disk().set_free(None);
     assert_eq!(ask(&drive, "k", put("k", 4, 100)).await.unwrap(), DriveVerdict::Ok);
     drive.disk().set_fault(Some(std::io::ErrorKind::Other));
-    assert!(matches!(ask(&drive, "k", put("k", 5, 100)).await, Err(Error::Offline { .. })));
+    assert!(matches!(ask(&drive, "k", put("k", 5, 100)).await, Err(Failed(Error::Offline { .. }))));
     drive.disk().set_fault(None);
-    assert!(matches!(ask(&drive, "k", put("k", 6, 100)).await, Err(Error::Offline { .. })), "it is never tried again");
-    assert!(matches!(drive.read_key(BUCKET, "k").await, Err(Error::Offline { .. })));
+    assert!(
+        matches!(ask(&drive, "k", put("k", 6, 100)).await, Err(Failed(Error::Offline { .. }))),
+        "it is never tried again"
+    );
+    assert!(matches!(drive.read_key(BUCKET, "k").await, Err(Failed(Error::Offline { .. }))));
 }
 
 #[tokio::test]

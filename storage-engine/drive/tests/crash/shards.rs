@@ -2,7 +2,7 @@
 //! log without copying.
 use super::*;
 use std::os::unix::fs::MetadataExt;
-use storage_drive::ShardSink;
+use storage_drive::interface::ShardStream;
 use storage_drive::shard::{ShardFiles, shard_name};
 use storage_drive::state::DriveState;
 
@@ -19,13 +19,13 @@ fn files(disk: Arc<dyn Disk>) -> ShardFiles {
 }
 
 /// `direct`: the least length of a shard that skips the cache.
-async fn sink(disk: Arc<dyn Disk>, direct: Option<usize>) -> Box<dyn ShardSink> {
-    let mut sink = files(disk).create(BLOB).await;
+async fn sink(disk: Arc<dyn Disk>, direct: Option<usize>) -> Box<dyn ShardStream> {
+    let mut sink = files(disk).stream(BLOB).await;
     direct.into_iter().for_each(|len| sink.skip_cache(len as u64));
     sink
 }
 
-async fn write(sink: &mut Box<dyn ShardSink>, mut bytes: Bytes, piece_bytes: usize) -> Result<(), Error> {
+async fn write(sink: &mut Box<dyn ShardStream>, mut bytes: Bytes, piece_bytes: usize) -> Result<(), RequestError> {
     while !bytes.is_empty() {
         sink.write(bytes.split_to(piece_bytes.min(bytes.len()))).await?;
     }
@@ -61,7 +61,7 @@ async fn a_write_that_fails_after_its_caller_went_on_fails_the_seal() {
             tokio::task::yield_now().await;
         }
         disk.set_free(None);
-        assert!(matches!(sink.seal().await, Err(Error::Full { .. })));
+        assert!(matches!(sink.seal().await, Err(Failed(Error::Full { .. }))));
     }
 }
 
@@ -85,11 +85,11 @@ async fn a_shard_that_is_begun_again_is_not_removed_by_its_first_try() {
     let files = files(disk.clone());
     // The first try is dropped amid a slow sync.
     disk.set_delay(std::time::Duration::from_millis(300));
-    let mut first = files.create(BLOB).await;
+    let mut first = files.stream(BLOB).await;
     write(&mut first, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
     drop(first);
     disk.set_delay(std::time::Duration::ZERO);
-    let mut second = files.create(BLOB).await;
+    let mut second = files.stream(BLOB).await;
     write(&mut second, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
     second.seal().await.unwrap();
     drop(files);
@@ -109,7 +109,7 @@ async fn a_shard_that_is_about_to_be_removed_does_not_count_as_held() {
     let mut sink = drive.create_shard(BLOB).await.unwrap();
     write(&mut sink, content(20 * PIECE_BYTES), PIECE_BYTES).await.unwrap();
     drop(sink);
-    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Error::NoShard { .. })));
+    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Failed(Error::NoShard { .. }))));
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn the_length_of_a_shard_is_what_the_drive_has_of_it() {
     let drive = MemoryDrive::new(0);
     let DriveOp::Accept { record, .. } = put("k", 9, 700) else { panic!("a put is an accept") };
     ask(&drive, "k", DriveOp::Accept { record, shards: Vec::new() }).await.unwrap();
-    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Error::NoShard { .. })));
+    assert!(matches!(drive.shard_bytes(BLOB).await, Err(Failed(Error::NoShard { .. }))));
     drive.disk().write_at(&shard_name(BLOB), 0, &[9; 300]).unwrap();
     ask(&drive, "k", put("k", 10, 700)).await.unwrap();
     assert_eq!(drive.shard_bytes(BLOB).await.unwrap(), 300);
@@ -170,7 +170,7 @@ async fn the_length_of_a_shard_is_what_the_drive_has_of_it() {
     for segment in drive.disk().list("log").unwrap() {
         drive.disk().remove(&format!("log/{segment}")).unwrap();
     }
-    assert!(matches!(drive.shard_bytes(Uuid::from_u128(10)).await, Err(Error::NoShard { .. })));
+    assert!(matches!(drive.shard_bytes(Uuid::from_u128(10)).await, Err(Failed(Error::NoShard { .. }))));
 }
 
 #[test]

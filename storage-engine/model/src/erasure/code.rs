@@ -55,10 +55,6 @@ impl Code {
     pub fn k(&self) -> usize {
         self.k
     }
-    /// Returns the number of parity shards.
-    pub fn m(&self) -> usize {
-        self.m
-    }
     /// Returns the total number of data and parity shards.
     pub fn shards(&self) -> usize {
         self.k + self.m

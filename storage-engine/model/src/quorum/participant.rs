@@ -37,6 +37,8 @@ pub enum DriveOp {
     /// Merge a permanent delete, tags or Object Lock state into the version, even if the drive does not have the
     /// version yet (commit protocol rule 7). `passed` is the LSN up to which all change feed consumers have durably
     /// processed this drive's log.
+    ///
+    /// `traceparent` includes the clock reading of the change, as [`reading::encode`] writes it.
     Join { version: Box<Version>, pending_since: u64, passed: u64, traceparent: Option<String> },
     /// Record that a write quorum has these tag, Object Lock and delete changes (commit protocol rule 7). The drive
     /// flags the version as `settled`, but only if it has exactly the same changes.
@@ -249,14 +251,19 @@ pub fn decide(view: &KeyView, context: &DriveContext, request: &DriveRequest) ->
         DriveOp::Abort { version, ballot } => abort(view, *version, *ballot),
         DriveOp::Join { version, pending_since, passed, traceparent } => {
             let mut record = Record::new(request.bucket, strip_birth(version), NO_BIRTH);
-            (record.pending_since, record.traceparent) = (*pending_since, traceparent.clone());
+            record.pending_since = *pending_since;
+            (record.merged_at, record.traceparent) = reading::decode(traceparent.as_deref());
             if context.place > *passed && !view.records.iter().any(|r| r.id() == version.id && r.is_moved()) {
                 // The version has a change that a feed consumer has not processed yet. It keeps the age of that change,
                 // and its traceparent if the new change has none.
                 let since = view.pending_since(version.id);
                 record.pending_since = since.map_or(*pending_since, |since| since.min(*pending_since));
-                if let (at, None) = reading::split(traceparent.as_deref()) {
-                    record.traceparent = reading::add(at, view.traceparent(version.id).as_deref());
+                if record.traceparent.is_none()
+                    && let Some(earlier) = view.last_changed(version.id)
+                {
+                    let merged_at = record.merged_at;
+                    record.copy_last_change(earlier);
+                    record.note_merge(merged_at);
                 }
             }
             join(view, record)
@@ -441,8 +448,7 @@ fn with_held_components(view: &KeyView, record: &EncodedRecord) -> EncodedRecord
     for held in view.records.iter().filter(|r| r.id() == id && !id.is_null()) {
         let joined = joined.get_or_insert_with(|| (**record).clone());
         if merge::join(&mut joined.version, &later_components(&held.version)).changed {
-            let (at, _) = reading::split(held.traceparent.as_deref());
-            joined.traceparent = reading::add(at, joined.traceparent.as_deref());
+            joined.note_merge(held.merged_at);
         }
     }
     joined.map_or_else(|| record.clone(), EncodedRecord::from)

@@ -4,7 +4,7 @@
 //! Every drive stores each record twice, in its log and in its index, so for small objects the metadata outweighs the
 //! data. The short form has no field tags and stores no value twice. It is only used on the drives and is never
 //! extended: any other record uses tagged fields. `storage-engine/README.md` documents the layout.
-use super::{Blob, BucketId, Record};
+use super::{Blob, BucketId, Record, reading};
 use crate::version::{Ballot, Birth, Hlc, MadeBy, Order, Origin, Part, Version, VersionId, VersionKind};
 use crate::wire::Fields;
 use crate::wire::plain::{Plain, put_number, put_sized};
@@ -30,7 +30,7 @@ const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 /// Encodes a record in the short form. Returns `None` if that form cannot represent it.
 pub fn write(record: &Record) -> Option<Vec<u8>> {
-    let Record { version, ballot, tested, traceparent, .. } = record;
+    let Record { version, ballot, tested, .. } = record;
     let (birth, [blob]) = (version.birth.as_ref()?, &record.blobs[..]) else { return None };
     if !can_represent(record, birth, blob) {
         return None;
@@ -38,6 +38,7 @@ pub fn write(record: &Record) -> Option<Vec<u8>> {
     let maps = [&birth.checksums, &birth.headers, &birth.metadata];
     let has_maps = maps.iter().any(|map| !map.is_empty());
     let own_ballot = (*ballot != birth.order.hlc).then_some(*ballot);
+    let traceparent = reading::encode(record.merged_at, record.traceparent.as_deref());
     let flags = [
         (ACKED, record.acked),
         (HAS_ID, !version.id.is_null()),
@@ -90,6 +91,7 @@ fn can_represent(record: &Record, birth: &Birth, blob: &Blob) -> bool {
         pending_since: _,
         settled: false,
         traceparent: _,
+        merged_at: _,
         is_late: false,
         default_encryption: None,
         unknown: of_record,
@@ -159,7 +161,7 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
     }
     let ballot = if has(HAS_BALLOT) { hlc(rest)? } else { birth.order.hlc };
     let tested = if has(HAS_TESTED) { Some(hlc(rest)?) } else { None };
-    let traceparent = if has(HAS_TRACE) { Some(rest.text()?.to_owned()) } else { None };
+    let (merged_at, traceparent) = reading::decode(if has(HAS_TRACE) { Some(rest.text()?) } else { None });
     let (etag, checksums, unknown) = (birth.etag.clone(), birth.checksums.clone(), Fields::default);
     birth.parts = vec![Part { number: 1, size_bytes, etag, checksums, seal: None, unknown: unknown() }];
     let blob = Blob { id: blob, size_bytes, k, m, first, stripe_bytes: STRIPE_BYTES, seal: None, unknown: unknown() };
@@ -170,6 +172,7 @@ pub fn read(bytes: &[u8]) -> Option<Record> {
         missing,
         pending_since: pending ^ ballot.millis(),
         traceparent,
+        merged_at,
         ..Record::new(bucket, Version { birth: Some(birth), ..Version::blank(key, id) }, ballot)
     })
 }

@@ -134,13 +134,14 @@ fn later() -> Fields {
 }
 
 /// Changes that the short form can say.
-const SAID: [fn(&mut Record); 12] = [
+const SAID: [fn(&mut Record); 13] = [
     |r| r.acked = true,
     |r| r.missing = 0x8001,
     |r| r.tested = Some(Hlc::ZERO),
     |r| r.ballot = r.ballot.next(),
     |r| r.pending_since = 3,
-    |r| r.traceparent = Some(String::new()),
+    |r| (r.merged_at, r.traceparent) = (Hlc::ZERO, Some(String::new())),
+    |r| (r.merged_at, r.traceparent) = (Hlc::from_bits(9), Some("00-1".into())),
     |r| (r.version.id, birth(r).order.version_id) = (VersionId::NULL, VersionId::NULL),
     |r| birth(r).base = Some(birth(r).order.clone()),
     |r| birth(r).headers = pair(),

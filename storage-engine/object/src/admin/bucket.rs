@@ -16,9 +16,9 @@ pub struct BucketInfo {
 }
 
 pub(super) async fn bucket_info(objects: &Objects, name: &str) -> Result<BucketInfo, Error> {
-    let bucket = objects.bucket(name).await?;
+    let bucket = objects.buckets.bucket_to_read(name).await?;
     let versioned = bucket.versioning == Versioning::Enabled;
     let (id, object_lock) = (bucket.id.0.as_simple().to_string(), bucket.lock.is_some());
-    let documents = objects.bucket_documents(name).await?;
+    let documents = objects.buckets.bucket_documents(name).await?;
     Ok(BucketInfo { id, name: bucket.name, versioned, object_lock, documents })
 }

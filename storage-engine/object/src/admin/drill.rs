@@ -12,8 +12,8 @@ use std::io;
 use std::time::Duration;
 use storage_core::percent::{encode_component, encode_path};
 use storage_model::version::VersionId;
-use storage_protocol::drill::{PLACE, is_drill_key};
 pub use storage_protocol::drill::{OBJECT_BYTES_MAX, PREFIX, is_id, place};
+use storage_protocol::drill::{PLACE, is_drill_key};
 
 /// One step of a failover drill on a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub fn check_scope(bucket: &str, request: &DrillRequest) -> Result<(), Error> {
 pub(super) async fn drill(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
     check_scope(bucket, &request)?;
     let path = |key: &str| format!("/{}/{}", encode_component(bucket), encode_path(key));
-    let written = match (objects.0.s3_client.get(), request) {
+    let written = match (objects.s3_client.get(), request) {
         (Some(s3), DrillRequest::Put { key, bytes }) if bytes.len() <= OBJECT_BYTES_MAX => {
             call(s3, Method::PUT, path(&key), bytes).await?
         }
@@ -109,7 +109,9 @@ async fn call(s3: &S3Client, method: Method, target: String, body: Bytes) -> Res
 
 async fn drill_step(objects: &Objects, bucket: &str, request: DrillRequest) -> Result<DrillReply, Error> {
     match request {
-        DrillRequest::Make => objects.create_bucket(bucket, Versioning::Enabled).await.map(|_| DrillReply::Nothing),
+        DrillRequest::Make => {
+            objects.buckets.create_bucket(bucket, Versioning::Enabled).await.map(|_| DrillReply::Nothing)
+        }
         DrillRequest::Remove => remove_drill_bucket(objects, bucket).await.map(|()| DrillReply::Nothing),
         DrillRequest::Put { bytes, .. } if bytes.len() > OBJECT_BYTES_MAX => Err(Error::Invalid(format!(
             "a drill object of {} bytes exceeds the limit of {OBJECT_BYTES_MAX} bytes",
@@ -117,10 +119,10 @@ async fn drill_step(objects: &Objects, bucket: &str, request: DrillRequest) -> R
         ))),
         DrillRequest::Put { key, bytes } => {
             let body = futures::stream::iter([Ok::<_, io::Error>(bytes)]).boxed();
-            Ok(DrillReply::Made(objects.put(bucket, &key, NewObject::default(), body).await?.version.id))
+            Ok(DrillReply::Made(objects.operations.put(bucket, &key, NewObject::default(), body).await?.version.id))
         }
         DrillRequest::Delete { key } => {
-            let deleted = objects.delete(bucket, &key, None, Conditions::default(), false).await?;
+            let deleted = objects.operations.delete(bucket, &key, None, Conditions::default(), false).await?;
             let made = deleted.version_id.map(DrillReply::Made);
             made.ok_or_else(|| {
                 Error::Invalid(format!(
@@ -150,7 +152,7 @@ async fn clear_prefix(objects: &Objects, bucket: &str, prefix: String) -> Result
     let mut after = None;
     loop {
         let list = ListQuery { prefix: prefix.clone(), after, limit: PAGE, versions: true, ..ListQuery::default() };
-        let page = match objects.list(bucket, list).await {
+        let page = match objects.reader.list(bucket, list).await {
             Err(Error::NoSuchBucket(_)) => return Ok(()),
             page => page?,
         };
@@ -171,7 +173,7 @@ async fn clear_key(objects: &Objects, bucket: &str, versions: Vec<ListEntry>) ->
     let (markers, with_data): (Vec<_>, Vec<_>) = versions.iter().partition(|entry| entry.version.is_delete_marker());
     let mut is_all_gone = true;
     for entry in with_data {
-        match objects.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await {
+        match objects.operations.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await {
             Ok(_) => {}
             Err(Error::Guarded(_)) => is_all_gone = false,
             Err(other) => return Err(other),
@@ -179,28 +181,29 @@ async fn clear_key(objects: &Objects, bucket: &str, versions: Vec<ListEntry>) ->
     }
     if is_all_gone {
         for entry in markers {
-            objects.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await?;
+            objects.operations.delete(bucket, &key, Some(entry.version.id), Conditions::default(), false).await?;
         }
     } else if !versions[0].version.is_delete_marker() {
-        objects.delete(bucket, &key, None, Conditions::default(), false).await?;
+        objects.operations.delete(bucket, &key, None, Conditions::default(), false).await?;
     }
     Ok(())
 }
 
 async fn remove_drill_bucket(objects: &Objects, bucket: &str) -> Result<(), Error> {
     loop {
-        let page = match objects.versions_after(bucket, None, PAGE).await {
+        let page = match objects.reader.versions_after(bucket, None, PAGE).await {
             Err(Error::NoSuchBucket(_)) => return Ok(()),
             page => page?,
         };
         if page.is_empty() {
-            return match objects.delete_bucket(bucket).await {
+            return match objects.bucket_admin.delete_bucket(bucket).await {
                 Err(Error::NoSuchBucket(_)) => Ok(()),
                 deleted => deleted,
             };
         }
         let purges = futures::stream::iter(page).map(|version| async move {
-            let purged = objects.delete(bucket, &version.key, Some(version.id), Conditions::default(), false);
+            let purged =
+                objects.operations.delete(bucket, &version.key, Some(version.id), Conditions::default(), false);
             purged.await.map(drop)
         });
         purges.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
@@ -208,7 +211,7 @@ async fn remove_drill_bucket(objects: &Objects, bucket: &str) -> Result<(), Erro
 }
 
 async fn read_whole(objects: &Objects, bucket: &str, key: &str) -> Result<Bytes, Error> {
-    let opened = objects.open(bucket, key, None).await?;
+    let opened = objects.reader.open(bucket, key, None).await?;
     let size = opened.version().birth.as_ref().map_or(0, |birth| birth.size_bytes);
     if size > OBJECT_BYTES_MAX as u64 {
         return Err(Error::Invalid(format!("the object has {size} bytes, which is too large for a drill to read")));
@@ -239,13 +242,13 @@ mod tests {
     #[tokio::test]
     async fn in_a_users_bucket_a_drill_writes_and_clears_only_its_own_keys() {
         let objects = Set::new().start();
-        objects.create_bucket("orders", Versioning::Enabled).await.unwrap();
+        objects.buckets.create_bucket("orders", Versioning::Enabled).await.unwrap();
         let (place, mine) = (place("a/", "0123456789ab"), "a/isthmus-drill/notes");
         let put = |key: &str| DrillRequest::Put { key: key.into(), bytes: "x".into() };
         for key in [mine, "a/1", "isthmus-drill/"] {
             assert!(matches!(objects.drill("orders", put(key)).await, Err(Error::Invalid(_))), "{key}");
             let body = futures::stream::iter([Ok::<_, io::Error>(Bytes::from("users"))]).boxed();
-            objects.put("orders", key, NewObject::default(), body).await.unwrap();
+            objects.operations.put("orders", key, NewObject::default(), body).await.unwrap();
         }
         for act in [DrillRequest::Make, DrillRequest::Remove, DrillRequest::Clear { prefix: "a/".into() }] {
             assert!(matches!(objects.drill("orders", act.clone()).await, Err(Error::Invalid(_))), "{act:?}");
@@ -265,19 +268,19 @@ mod tests {
     #[tokio::test]
     async fn what_is_guarded_in_a_place_is_hidden_by_one_marker_and_stays_so() {
         let objects = Set::new().start();
-        objects.create_bucket("locked", Versioning::Enabled).await.unwrap();
-        objects.set_lock("locked", BucketLock::default()).await.unwrap();
+        objects.buckets.create_bucket("locked", Versioning::Enabled).await.unwrap();
+        objects.buckets.set_lock("locked", BucketLock::default()).await.unwrap();
         let place = place("", "0123456789ab");
         let hold = Protection { legal_hold: true, ..Protection::default() };
         for (key, protection) in [("held", hold), ("free", Protection::default())] {
             let body = futures::stream::iter([Ok::<_, io::Error>(Bytes::from("x"))]).boxed();
             let put = NewObject { protection, ..NewObject::default() };
-            objects.put("locked", &format!("{place}{key}"), put, body).await.unwrap();
+            objects.operations.put("locked", &format!("{place}{key}"), put, body).await.unwrap();
         }
         for _ in 0..2 {
             objects.drill("locked", DrillRequest::Clear { prefix: place.clone() }).await.unwrap();
             let list = ListQuery { prefix: place.clone(), limit: 10, versions: true, ..ListQuery::default() };
-            let left = objects.list("locked", list).await.unwrap().entries;
+            let left = objects.reader.list("locked", list).await.unwrap().entries;
             let shown: Vec<_> = left.iter().map(|e| (&*e.version.key, e.version.is_delete_marker())).collect();
             let held = format!("{place}held");
             assert_eq!(shown, [(&*held, true), (&*held, false)]);

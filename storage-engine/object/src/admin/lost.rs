@@ -35,8 +35,8 @@ impl From<LostVersion> for LostEntry {
 }
 
 pub(super) async fn lost_list(objects: &Objects, after: Option<&str>) -> Result<LostList, Error> {
-    let page = objects.lost_versions(after, PAGE_VERSIONS_MAX).await?;
-    let redundancy = objects.redundancy();
+    let page = objects.damage.lost_versions(after, PAGE_VERSIONS_MAX).await?;
+    let redundancy = objects.redundancy.current();
     let is_empty = after.is_none() && page.next.is_none() && page.versions.is_empty();
     let incomplete = if redundancy.tolerated_failures.is_none() {
         Some(redundancy.reason.unwrap_or_else(|| "the drives have not been compared yet".into()))

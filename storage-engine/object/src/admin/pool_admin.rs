@@ -34,15 +34,15 @@ pub struct PoolList {
 
 pub(super) async fn administer_pools(objects: &Objects, request: PoolRequest) -> Result<PoolList, Error> {
     match request {
-        PoolRequest::List => drop(Box::pin(objects.load_pools()).await?),
-        PoolRequest::Drain(id) => Box::pin(objects.drain_pool(id)).await?,
-        PoolRequest::Cancel(id) => Box::pin(objects.cancel_drain(id)).await?,
-        PoolRequest::Remove(id) => Box::pin(objects.remove_pool(id)).await?,
+        PoolRequest::List => drop(Box::pin(objects.sets.load_pools()).await?),
+        PoolRequest::Drain(id) => Box::pin(objects.pools.drain_pool(id)).await?,
+        PoolRequest::Cancel(id) => Box::pin(objects.sets.cancel_drain(id)).await?,
+        PoolRequest::Remove(id) => Box::pin(objects.sets.remove_pool(id)).await?,
     }
     Ok(PoolList {
-        pools: objects.pools().iter().map(PoolReport::from).collect(),
-        spans_nodes: objects.cluster_report().is_some(),
-        problem: objects.pools_problem(),
+        pools: objects.pools.statuses().iter().map(PoolReport::from).collect(),
+        spans_nodes: objects.cluster.cluster_report().is_some(),
+        problem: objects.sets.pools_problem(),
         configuration_error: pool_configuration_error(objects),
     })
 }

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use storage_drive::interface::{DriveMirror, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror, RequestError};
 use storage_drive::slot::{JoinPlan, SlotState};
 use storage_drive::{Count, DriveSlot, HealingStage, Membership, OpenError, REST_MAX, entropy};
 use storage_model::quorum::participant::{DriveOp, DriveRequest};
@@ -138,7 +138,7 @@ impl Healer {
     /// Heals drives until `stop` is cancelled. The future may be dropped at any time.
     pub async fn run(&self, stop: &CancellationToken) {
         let occupied = join_all(self.slots.iter().map(|slot| self.watch_slot(slot)));
-        // Boxed, or a program that spawns this future would exceed the compiler's default recursion limit.
+        // Boxed, or a crate that spawns this future would exceed the compiler's default recursion limit.
         let scrubbed = join_all(self.slots.iter().map(|slot| self.keep_scrubbed(slot).boxed()));
         let all =
             async { tokio::join!(occupied, self.run_healing_rounds().boxed(), self.repairer.run().boxed(), scrubbed) };
@@ -268,7 +268,7 @@ impl Healer {
     }
 
     /// Puts a drive, or the reason why there is none, into its slot.
-    fn install_opened_drive(&self, slot: &DriveSlot, opened: Result<Arc<dyn StoreDrive>, OpenError>) {
+    fn install_opened_drive(&self, slot: &DriveSlot, opened: Result<Arc<dyn Drive>, OpenError>) {
         let state = SlotState::of(opened);
         match &state {
             SlotState::Voting { .. } => {
@@ -297,7 +297,7 @@ impl Healer {
     }
 
     /// Formats a new drive for a slot, in a new epoch (rule 27). Returns `None` if too few of the other drives answer.
-    async fn join(&self, slot: &Arc<DriveSlot>) -> Result<Option<Arc<dyn StoreDrive>>, OpenError> {
+    async fn join(&self, slot: &Arc<DriveSlot>) -> Result<Option<Arc<dyn Drive>>, OpenError> {
         slot.with_source(|source| source.check_vacancy()).await?;
         let one_at_a_time = self.joins.lock().await;
         let voters = self.voters();
@@ -331,7 +331,7 @@ impl Healer {
     }
 
     /// Returns the drives that count towards quorum and are online.
-    fn voters(&self) -> Vec<Arc<dyn StoreDrive>> {
+    fn voters(&self) -> Vec<Arc<dyn Drive>> {
         let voter = |slot: &Arc<DriveSlot>| match slot.state() {
             SlotState::Voting { drive, .. } if drive.health().offline.is_none() => Some(drive),
             _ => None,
@@ -355,7 +355,7 @@ impl Healer {
     /// Changes the membership state of a drive. Healing and scrubbing each own a part of it.
     async fn change_membership(
         &self,
-        drive: &dyn StoreDrive,
+        drive: &dyn Drive,
         change: impl FnOnce(Membership) -> Membership,
     ) -> Result<(), RequestError> {
         let _one_at_a_time = self.memberships[drive.slot()].lock().await;
@@ -363,7 +363,7 @@ impl Healer {
     }
 
     /// Saves how far a drive has been healed or scrubbed. Returns `false`, and fails the current pass, if the drive cannot.
-    async fn save_progress(&self, drive: &dyn StoreDrive, change: impl FnOnce(Membership) -> Membership) -> bool {
+    async fn save_progress(&self, drive: &dyn Drive, change: impl FnOnce(Membership) -> Membership) -> bool {
         let saved = self.change_membership(drive, change).await;
         if let Err(err) = &saved {
             let warning = "Cannot save the progress of healing or scrubbing.";
@@ -371,11 +371,11 @@ impl Healer {
         }
         saved.is_ok()
     }
-}
 
-/// Makes rebuilds follow a rate in bytes per second, which may change at any time.
-pub fn with_rebuild_rate(healer: Healer, rebuild_rate: Arc<AtomicU64>) -> Healer {
-    Healer { rebuild_rate, ..healer }
+    /// Makes rebuilds follow a rate in bytes per second, which may change at any time.
+    pub fn with_rebuild_rate(self, rebuild_rate: Arc<AtomicU64>) -> Healer {
+        Healer { rebuild_rate, ..self }
+    }
 }
 
 /// Estimates the work of reading versions, in bytes. Each costs about as much as 64 KiB apart from its data.
@@ -407,7 +407,7 @@ async fn is_replaced(slot: &DriveSlot, incarnation: Option<uuid::Uuid>) -> bool 
 
 /// Ensures that a slot's drive accepts no new requests, so that it can be replaced. Returns `true` if the drive was
 /// closed. A drive that another process maintains cannot be closed, and is taken out of the slot instead.
-async fn retire(slot: &DriveSlot, drive: &dyn StoreDrive) -> bool {
+async fn retire(slot: &DriveSlot, drive: &dyn Drive) -> bool {
     let Some(local) = drive.maintenance() else {
         let why = drive.health().offline.unwrap_or_else(|| "the drive is being replaced".into());
         slot.set_state(SlotState::Nobody { why });
@@ -419,7 +419,7 @@ async fn retire(slot: &DriveSlot, drive: &dyn StoreDrive) -> bool {
 }
 
 /// Makes a drive adopt an epoch. Returns `false` if it does not answer.
-async fn confirm_epoch(drive: &dyn StoreDrive, epoch: u64) -> bool {
+async fn confirm_epoch(drive: &dyn Drive, epoch: u64) -> bool {
     let request = DriveRequest { epoch, bucket: BucketId::SYSTEM, key: String::new(), op: DriveOp::Read };
     matches!(timeout(CONFIRM_MAX, drive.call(request)).await, Ok(Ok(reply)) if reply.epoch >= epoch)
 }

@@ -36,7 +36,7 @@ pub struct PoolAdmin {
 
 impl PoolAdmin {
     /// Describes all pools without accessing a drive.
-    pub fn pools(&self) -> Vec<PoolStatus> {
+    pub fn statuses(&self) -> Vec<PoolStatus> {
         let view = self.sets.view();
         let describe_set = |set: &Arc<ErasureSet>| {
             let capacity = set.capacity().measure();
@@ -67,6 +67,9 @@ impl PoolAdmin {
     }
 
     /// Starts moving everything out of a pool, unless that has begun already.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the other pools cannot take its data. [`Error::Invalid`] for an unknown pool.
     pub async fn drain_pool(&self, id: PoolId) -> Result<(), Error> {
         let sets = &self.sets;
         if !matches!(sets.state_of(id).await?, PoolState::Joining | PoolState::Active) {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
 use storage_drive::deadline::{Responsiveness, WatchedDrive};
-use storage_drive::interface::{DriveMirror, DriveRequests, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror, DriveRequests};
 use storage_drive::{DriveSlot, HealingStage};
 use storage_model::quorum::{Quorum, SetQuorum};
 use tokio::time::sleep;
@@ -90,12 +90,12 @@ impl Watchdog {
             }
         }
     }
-}
 
-/// Creates the watchdog for the drives of an erasure set.
-pub fn watchdog_of(set: &ErasureSet) -> Watchdog {
-    let watchdog = Watchdog::new(set.slots.clone(), set.quorum.n - set.quorum.k).with_quorum(set.quorum);
-    Watchdog { name: set.worker_name(WORKER), first_drive: set.drive_number(0), ..watchdog }
+    /// Creates the watchdog for the drives of an erasure set.
+    pub fn of_set(set: &ErasureSet) -> Watchdog {
+        let watchdog = Watchdog::new(set.slots.clone(), set.quorum.n - set.quorum.k).with_quorum(set.quorum);
+        Watchdog { name: set.worker_name(WORKER), first_drive: set.drive_number(0), ..watchdog }
+    }
 }
 
 impl WatchedSlot {

@@ -160,7 +160,7 @@ impl Fences {
     /// Registers an in-flight write. Call it before [`Fences::check`], so that a drill that blocks the bucket at the
     /// same time either rejects the write or can wait for it.
     pub fn write(&self, bucket: &str) -> WriteInProgress {
-        enter_write(self, bucket, false).0
+        self.enter(bucket, false).0
     }
 
     pub(crate) fn skip_roles(&self, has_no_group: bool) {
@@ -202,14 +202,14 @@ impl Fences {
         let Reason::Drill { ref id, shuts_reads } = fence.reason else { return None };
         (is_write || shuts_reads).then(|| Fenced { drill: id.clone(), shuts_reads, left })
     }
-}
 
-/// Registers a write like [`Fences::write`], and returns whether the site's role must still admit it.
-pub fn enter_write(fences: &Fences, bucket: &str, obeys_roles: bool) -> (WriteInProgress, bool) {
-    let mut state = fences.0.lock();
-    let _unchecked = (obeys_roles && state.skips_roles).then(|| state.unchecked.clone());
-    let _begun = state.count(bucket, |writes| &writes.begun);
-    (WriteInProgress { _begun, _unchecked }, obeys_roles && !state.skips_roles)
+    /// Registers a write like [`Fences::write`], and returns whether the site's role must still admit it.
+    pub fn enter(&self, bucket: &str, obeys_roles: bool) -> (WriteInProgress, bool) {
+        let mut state = self.0.lock();
+        let _unchecked = (obeys_roles && state.skips_roles).then(|| state.unchecked.clone());
+        let _begun = state.count(bucket, |writes| &writes.begun);
+        (WriteInProgress { _begun, _unchecked }, obeys_roles && !state.skips_roles)
+    }
 }
 
 fn is_held(counter: &Counter) -> bool {
@@ -282,12 +282,12 @@ mod tests {
     async fn a_switch_waits_for_unchecked_writes_and_its_own_tickets_also_during_a_drill() {
         let fences = Fences::default();
         let is_drained = || fences.drain_tickets(DRAIN_TIMEOUT, |bucket| bucket == "orders");
-        let (_uploading, needs_role) = enter_write(&fences, "orders", true);
+        let (_uploading, needs_role) = fences.enter("orders", true);
         assert!(needs_role, "the groups have not been read yet");
         fences.skip_roles(true);
         let _others = (fences.write("orders"), fences.ticket("logs"));
         assert!(is_drained().await);
-        let (unchecked, needs_role) = enter_write(&fences, "logs", true);
+        let (unchecked, needs_role) = fences.enter("logs", true);
         assert!(!needs_role && !fences.drain_writes("logs").await && !is_drained().await);
         drop(unchecked);
         let ticket = fences.ticket("orders");

@@ -95,14 +95,15 @@ impl Auditor {
         }
         match CHANGES.try_with(RequestChanges::clone) {
             Ok(request) => request.0.lock().extend(changes),
-            Err(_) => {
-                self.audit(&AuditEntry { changes, ..AuditEntry::new(source, "ApplyChanges", self.clock.now_millis()) })
-            }
+            Err(_) => self.write_entry(&AuditEntry {
+                changes,
+                ..AuditEntry::new(source, "ApplyChanges", self.clock.now_millis())
+            }),
         }
     }
 
     /// Writes a line to the audit log, if the store has one.
-    pub fn audit(&self, entry: &AuditEntry) {
+    pub fn write_entry(&self, entry: &AuditEntry) {
         let is_command = entry.origin == "socket" && entry.status == 200;
         if is_command && let Ok(time) = entry.time.parse::<jiff::Timestamp>() {
             let by = || DeleteAuthor::Socket { uid: entry.uid };

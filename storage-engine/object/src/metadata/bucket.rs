@@ -67,17 +67,26 @@ impl Buckets {
     }
 
     /// Creates a bucket.
+    ///
+    /// # Errors
+    /// [`Error::InvalidBucketName`], [`Error::BucketExists`], [`Error::Unavailable`] (it may exist later).
     pub async fn create_bucket(&self, name: &str, versioning: Versioning) -> Result<Bucket, Error> {
         self.make_bucket(name, versioning, None, None, None).await
     }
 
     /// Creates a bucket with versioning and Object Lock enabled.
+    ///
+    /// # Errors
+    /// As [`Self::create_bucket`].
     pub async fn create_locked_bucket(&self, name: &str) -> Result<Bucket, Error> {
         self.make_bucket(name, Versioning::Enabled, Some(BucketLock::default()), None, None).await
     }
 
     /// Creates a bucket that a user owns, as CreateBucket does. The bucket is unversioned, unless Object Lock is
     /// requested.
+    ///
+    /// # Errors
+    /// As [`Self::create_bucket`].
     pub async fn create_bucket_of(&self, owner: &str, name: &str, is_locked: bool) -> Result<Bucket, Error> {
         let (versioning, lock) = match is_locked {
             true => (Versioning::Enabled, Some(BucketLock::default())),
@@ -126,7 +135,7 @@ impl Buckets {
         self.bucket_by_name(name).await.is_ok()
     }
 
-    /// Lists the buckets for a client. Unlike `Objects::buckets`, it does not fail if a change to one is in doubt, and
+    /// Lists the buckets for a client. Unlike [`Self::list`], it does not fail if a change to one is in doubt, and
     /// includes a bucket that exists in either outcome.
     pub async fn listed_buckets(&self) -> Result<Vec<Bucket>, Error> {
         let documents = self.system.documents_with(PREFIX, InDoubt::ListObjects).await?;
@@ -134,6 +143,9 @@ impl Buckets {
     }
 
     /// Enables Object Lock, or changes the default retention for new versions. Object Lock cannot be disabled.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] unless versioning is enabled, and [`Error::Invalid`] for an invalid retention period.
     pub async fn set_lock(&self, bucket: &str, lock: BucketLock) -> Result<(), Error> {
         if lock.default_retention.is_some_and(|d| !d.period.is_valid()) {
             return Err(Error::Invalid(format!(
@@ -155,7 +167,7 @@ impl Buckets {
     ///
     /// # Errors
     /// [`Error::Unavailable`]. A partial list is never returned.
-    pub(crate) async fn list(&self) -> Result<Vec<Bucket>, Error> {
+    pub async fn list(&self) -> Result<Vec<Bucket>, Error> {
         let (generation, cached) = self.cache.list();
         if let Some(cached) = cached.filter(|list| list.to_read.len() * SCANNED_PER_READ <= list.current.len()) {
             return Box::pin(self.complete_list(generation, cached)).await;
@@ -201,7 +213,7 @@ impl Buckets {
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-    pub(crate) async fn bucket_to_read(&self, name: &str) -> Result<Bucket, Error> {
+    pub async fn bucket_to_read(&self, name: &str) -> Result<Bucket, Error> {
         self.stored_to_read(name).await.map(|held| held.bucket)
     }
 

@@ -49,7 +49,7 @@ impl CompletenessState {
     }
 
     /// Returns whether the store is complete, or `None` if it does not track that.
-    pub fn completeness(&self) -> Option<Completeness> {
+    pub fn current(&self) -> Option<Completeness> {
         match self.current.load(Ordering::Acquire) {
             0 => None,
             state if state == Completeness::Complete as u8 => Some(Completeness::Complete),
@@ -78,7 +78,7 @@ impl CompletenessState {
     /// [`Error::Unavailable`], [`Error::Full`]: call again.
     pub async fn load_completeness(&self) -> Result<(), Error> {
         let mut is_loaded = self.is_loaded.lock().await;
-        if *is_loaded || self.completeness().is_none() {
+        if *is_loaded || self.current().is_none() {
             return Ok(());
         }
         let waits = !self.trusts_empty_drives.load(Ordering::Relaxed);
@@ -104,7 +104,7 @@ impl CompletenessState {
     /// [`Error::Unavailable`], [`Error::Full`]: the state is unchanged; call again.
     pub async fn set_completeness(&self, state: Completeness, checked_end: &Cursor) -> Result<(), Error> {
         let _saving = self.is_loaded.lock().await;
-        if self.completeness().is_none_or(|current| current == state) || self.feed.end().has_lost(checked_end) {
+        if self.current().is_none_or(|current| current == state) || self.feed.end().has_lost(checked_end) {
             return Ok(());
         }
         self.save_completeness(state).await?;
@@ -131,31 +131,31 @@ mod tests {
     use crate::Objects;
     use std::sync::Arc;
     use storage_core::clock::SystemClock;
-    use storage_drive::open_store;
+    use storage_drive::open_slots;
     use storage_model::version::Origin;
 
     fn empty_store(dir: &tempfile::TempDir, name: &str) -> Objects {
-        let (drives, parity) = open_store(&[dir.path().join(name)], None).unwrap();
-        Objects::new(drives, parity, Arc::new(SystemClock), Origin::new("fra"))
+        let opened = open_slots(&[dir.path().join(name)], None, false).unwrap();
+        Objects::new(opened.drives(), opened.parity, Arc::new(SystemClock), Origin::new("fra"))
     }
 
     /// Returns the state that a process finds when it starts on the drives of `store`.
     async fn after_restart(store: &Objects) -> Option<Completeness> {
-        let restarted = Objects::new(store.drives().to_vec(), 0, Arc::new(SystemClock), Origin::new("fra"));
-        restarted.0.completeness.track_completeness().await.unwrap();
-        restarted.completeness()
+        let restarted = Objects::new(store.sets.drives(), 0, Arc::new(SystemClock), Origin::new("fra"));
+        restarted.completeness.track_completeness().await.unwrap();
+        restarted.completeness.current()
     }
 
     #[tokio::test]
     async fn an_empty_store_is_unchecked_until_a_result_for_its_own_drives_arrives() {
         let dir = tempfile::tempdir().unwrap();
         let (store, former) = (empty_store(&dir, "new"), empty_store(&dir, "former"));
-        store.0.completeness.track_completeness().await.unwrap();
-        store.0.completeness.set_completeness(Complete, &former.end()).await.unwrap();
-        assert_eq!([store.completeness(), after_restart(&store).await], [Some(Unchecked); 2]);
+        store.completeness.track_completeness().await.unwrap();
+        store.completeness.set_completeness(Complete, &former.feed.end()).await.unwrap();
+        assert_eq!([store.completeness.current(), after_restart(&store).await], [Some(Unchecked); 2]);
         for state in [Resyncing, Complete] {
-            store.0.completeness.set_completeness(state, &store.end()).await.unwrap();
-            assert_eq!([store.completeness(), after_restart(&store).await], [Some(state); 2]);
+            store.completeness.set_completeness(state, &store.feed.end()).await.unwrap();
+            assert_eq!([store.completeness.current(), after_restart(&store).await], [Some(state); 2]);
         }
     }
 
@@ -163,10 +163,10 @@ mod tests {
     async fn a_store_that_trusts_empty_drives_still_remembers_a_resync() {
         let dir = tempfile::tempdir().unwrap();
         let store = empty_store(&dir, "new");
-        store.0.completeness.trust_empty_drives();
-        store.0.completeness.track_completeness().await.unwrap();
-        assert_eq!(store.completeness(), Some(Complete));
-        store.0.completeness.set_completeness(Resyncing, &store.end()).await.unwrap();
+        store.completeness.trust_empty_drives();
+        store.completeness.track_completeness().await.unwrap();
+        assert_eq!(store.completeness.current(), Some(Complete));
+        store.completeness.set_completeness(Resyncing, &store.feed.end()).await.unwrap();
         assert_eq!(after_restart(&store).await, Some(Resyncing));
     }
 
@@ -174,8 +174,8 @@ mod tests {
     async fn a_store_that_held_data_before_it_was_tracked_is_complete() {
         let dir = tempfile::tempdir().unwrap();
         let store = empty_store(&dir, "old");
-        store.0.system.put_document("any", &DocumentContent::default()).await.unwrap();
-        store.0.completeness.set_completeness(Resyncing, &store.end()).await.unwrap();
-        assert_eq!((store.completeness(), after_restart(&store).await), (None, Some(Complete)));
+        store.system.put_document("any", &DocumentContent::default()).await.unwrap();
+        store.completeness.set_completeness(Resyncing, &store.feed.end()).await.unwrap();
+        assert_eq!((store.completeness.current(), after_restart(&store).await), (None, Some(Complete)));
     }
 }

@@ -3,7 +3,7 @@ use crate::Error;
 use crate::set::resolve::newest;
 use storage_model::record::Record;
 use storage_model::version::VersionKind;
-pub use storage_protocol::condition::{Conditions, has_conditions};
+pub use storage_protocol::condition::Conditions;
 
 const IF_NONE_MATCH: &str = "If-None-Match";
 const IF_MATCH: &str = "If-Match";

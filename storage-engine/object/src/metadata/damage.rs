@@ -268,6 +268,9 @@ impl DamageList {
     }
 
     /// Lists up to `limit` versions whose data is lost, grouped by bucket. `after` is the `next` of the previous page.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] without a read quorum.
     pub async fn lost_versions(&self, after: Option<&str>, limit: usize) -> Result<LostPage, Error> {
         let (mut entries, next) = self.page(after, limit.clamp(1, PAGE)).await?;
         entries.retain(|entry| entry.damage == Damage::Lost);

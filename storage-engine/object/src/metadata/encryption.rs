@@ -15,7 +15,6 @@ use crate::{Body, BodyClaims, Error};
 use sealed::{customer_place, plain_bytes};
 use std::sync::Arc;
 use storage_core::seal::block::sealed_bytes;
-use storage_core::seal::customer::master_of;
 use storage_core::seal::{DataKey, Keyring};
 use storage_drive::entropy;
 use storage_model::record::{Blob, Record, Seal};
@@ -96,7 +95,7 @@ impl Encryptor {
                 let seal = PartSeal {
                     size_bytes: sealed_bytes(size_bytes),
                     crc64nvme: stored.sealed_crc,
-                    data_key: key.wrap(master_of(customer), &customer_place(name, size_bytes)),
+                    data_key: key.wrap(customer.master(), &customer_place(name, size_bytes)),
                     unknown: Fields::default(),
                 };
                 Ok((stored, Some(seal)))

@@ -29,7 +29,10 @@ pub enum Request {
 }
 
 /// Executes a request, and returns the holds that it has asked for.
-pub(crate) async fn execute(system: &SystemObjects, request: Request) -> Result<Holds, Error> {
+///
+/// # Errors
+/// After [`Error::Unavailable`], a change may still take effect.
+pub async fn execute(system: &SystemObjects, request: Request) -> Result<Holds, Error> {
     let found = match request {
         Request::Get { name } => Vec::from_iter(system.document(&format!("{PREFIX}{name}")).await?),
         Request::List { prefix } => system.documents(&format!("{PREFIX}{prefix}")).await?,

@@ -50,7 +50,10 @@ impl Journal {
     }
 
     /// Executes a request for the journal. A change is durable when it returns.
-    pub fn journal(&self, request: JournalRequest) -> futures::future::BoxFuture<'_, Result<Vec<String>, Error>> {
+    ///
+    /// # Errors
+    /// After [`Error::Unavailable`], a change may still take effect.
+    pub fn execute(&self, request: JournalRequest) -> futures::future::BoxFuture<'_, Result<Vec<String>, Error>> {
         let system = &self.system;
         Box::pin(async move {
             match request {

@@ -11,7 +11,7 @@ use storage_core::metrics::Metrics;
 /// The current problems with accounts, notification targets and inventory reports.
 pub struct Problems {
     metrics: Arc<Metrics>,
-    pub(crate) accounts: Mutex<Option<String>>,
+    accounts: Mutex<Option<String>>,
     /// Why notification targets refuse the events of buckets, by target and bucket.
     events: Mutex<BTreeMap<(String, String), String>>,
     /// The last error of each inventory report that cannot be written.
@@ -23,8 +23,18 @@ impl Problems {
         Problems { metrics, accounts: Mutex::default(), events: Mutex::default(), inventories: LastErrors::default() }
     }
 
+    /// Returns a problem with the store's accounts that an operator must fix, if there is one.
+    pub fn accounts(&self) -> Option<String> {
+        self.accounts.lock().clone()
+    }
+
+    /// Sets or clears the problem with the store's accounts. The health report shows this message.
+    pub fn set_accounts(&self, problem: Option<String>) {
+        *self.accounts.lock() = problem;
+    }
+
     /// Returns one error message for each notification target that is not accepting events.
-    pub(crate) fn events(&self) -> Vec<String> {
+    pub fn events(&self) -> Vec<String> {
         let held = self.events.lock();
         let mut by_target: BTreeMap<&str, (&str, Vec<&str>)> = BTreeMap::new();
         for ((receiver, bucket), why) in &*held {

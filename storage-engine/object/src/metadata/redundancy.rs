@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::DriveSlot;
-use storage_drive::interface::{DriveMirror, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror};
 use storage_drive::planted::{self, Planted};
 use storage_model::quorum::SetQuorum;
 pub use storage_protocol::health::Redundancy;
@@ -61,7 +61,7 @@ struct Evidence {
     has_overdue_write: bool,
 }
 
-fn drive_content(drive: &dyn StoreDrive, lag: impl FnOnce() -> Lag, recent: Duration) -> Content {
+fn drive_content(drive: &dyn Drive, lag: impl FnOnce() -> Lag, recent: Duration) -> Content {
     let status = drive.health();
     if drive.incarnation().is_none() && status.healing.is_some() {
         return Content::Rebuilding;
@@ -188,7 +188,7 @@ impl RedundancyMonitor {
     }
 
     /// Returns how safe the data is, from memory. A disk that was removed a moment ago may still count.
-    pub fn redundancy(&self) -> Redundancy {
+    pub fn current(&self) -> Redundancy {
         self.redundancy_apart_from(RECENT_WRITES)
     }
 

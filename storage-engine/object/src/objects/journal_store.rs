@@ -6,6 +6,6 @@ use storage_protocol::journal::{JournalRequest, JournalStore};
 #[async_trait::async_trait]
 impl JournalStore for Objects {
     async fn call(&self, request: JournalRequest) -> Result<Vec<String>, Error> {
-        self.journal(request).await
+        self.journal.execute(request).await
     }
 }

@@ -1,5 +1,5 @@
 //! Passes each request about recoverable data to the service that answers it.
-use super::Store;
+use super::Services;
 use crate::background::erase::Eraser;
 use crate::background::recovery_window::{Request, Response};
 use crate::metadata::audit::deletes::DeleteAuthor;
@@ -10,7 +10,7 @@ use storage_model::version::VersionId;
 
 /// Executes a request about recoverable data or the ordered change feed.
 pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
-    let Store { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*objects.0;
+    let Services { sets, system, cluster, buckets, tiers, writer, operations, reader, windows, feed, .. } = &*objects.0;
     Box::pin(async move {
         Ok(match request {
             Request::History(query) => Response::History(reader.history(&query).await?),
@@ -35,9 +35,9 @@ pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture
                 Response::Changes(feed.ordered_changes(&bucket, &consumer, cursor.as_ref(), limit).await?)
             }
             Request::Free(request) => Response::Free(windows.free(request).await?),
-            Request::Space => Response::Space(objects.0.space.report().await?),
+            Request::Space => Response::Space(objects.space.report().await?),
             Request::FreeOld(request) => {
-                Response::FreeOld(Box::pin(objects.0.lifecycles.free_old(writer, request)).await?)
+                Response::FreeOld(Box::pin(objects.lifecycles.free_old(writer, request)).await?)
             }
             Request::FreeWritten(request) => {
                 Response::FreeWritten(DeleteAuthor::Free.scope(Box::pin(windows.free_written(request))).await?)
@@ -47,7 +47,7 @@ pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture
                 Response::Removal(windows.removal(&bucket, &key, VersionId::from_bytes(id)).await?)
             }
             Request::Erase(request) => {
-                let publisher = &objects.0.publisher;
+                let publisher = &objects.publisher;
                 let eraser =
                     with_clones!(Eraser { sets, system, cluster, buckets, tiers, writer, operations, publisher });
                 Response::Erase(DeleteAuthor::Erase.scope(Box::pin(eraser.erase(request))).await?)

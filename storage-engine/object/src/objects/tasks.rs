@@ -1,5 +1,5 @@
 //! Creates the background tasks, and gives each the services that it uses.
-use super::Store;
+use super::Services;
 use crate::background::collect::GRACE;
 use crate::background::heal::HealerServices;
 use crate::background::pools::keeper::PoolKeeper;
@@ -13,7 +13,7 @@ use storage_drive::DriveSlot;
 impl Healer {
     /// Creates a healer for the drive slots of one erasure set of `objects`.
     pub fn new(objects: Objects, slots: Vec<Arc<DriveSlot>>, scrub_days: u32) -> Self {
-        let Store { sets, system, buckets, feed, tiers, packs, damage, redundancy, .. } = &*objects.0;
+        let Services { sets, system, buckets, feed, tiers, packs, damage, redundancy, .. } = &*objects.0;
         let services = with_clones!(HealerServices { sets, system, buckets, feed, tiers, packs, damage, redundancy });
         Healer::over(services, slots, scrub_days)
     }
@@ -27,7 +27,7 @@ impl Collector {
 
     /// Creates a collector with a custom grace period, which gives readers time to start before data is freed.
     pub fn with_grace(objects: Objects, grace: Duration) -> Self {
-        let Store { sets, system, buckets, feed, operations, .. } = &*objects.0;
+        let Services { sets, system, buckets, feed, operations, .. } = &*objects.0;
         let (by_set, searched) = Default::default();
         with_clones!(Collector { sets, system, buckets, feed, operations; grace, by_set, searched })
     }
@@ -36,7 +36,7 @@ impl Collector {
 impl Expirer {
     /// Creates an expirer for the buckets of `objects`.
     pub fn new(objects: Objects) -> Self {
-        let Store { sets, system, buckets, feed, tiers, writer, lifecycles, freshness, .. } = &*objects.0;
+        let Services { sets, system, buckets, feed, tiers, writer, lifecycles, freshness, .. } = &*objects.0;
         let (windows, passes) = (with_clones!(Windows::new(sets, buckets, writer)), Default::default());
         with_clones!(Expirer { sets, system, buckets, feed, tiers, writer, lifecycles, freshness; windows, passes })
     }
@@ -44,13 +44,13 @@ impl Expirer {
 
 impl TierKeeper {
     pub fn new(objects: Objects) -> Self {
-        let Store { sets, system, buckets, tiers, .. } = &*objects.0;
+        let Services { sets, system, buckets, tiers, .. } = &*objects.0;
         with_clones!(TierKeeper::over(sets, system, buckets, tiers))
     }
 }
 
 impl PoolKeeper {
     pub fn new(objects: Objects) -> PoolKeeper {
-        PoolKeeper(objects.0.pools.clone())
+        PoolKeeper(objects.pools.clone())
     }
 }

@@ -31,6 +31,9 @@ impl Sets {
     }
 
     /// Gives a running store on one machine the drives of a pool. [`PoolKeeper`](super::PoolKeeper) adds a new pool to the map.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the ID is in use, or the pool has no sets or too many.
     pub fn attach_pool(&self, pool: Pool<OpenedStore>) -> Result<(), Error> {
         if pool.id == 0 || !(1..=SETS_MAX).contains(&pool.sets.len()) {
             return Err(Error::Invalid(format!("a pool needs an ID from 1, and 1 to {SETS_MAX} erasure sets")));
@@ -52,6 +55,9 @@ impl Sets {
     }
 
     /// Returns the states in the stored pool map, even if some of its pools are missing.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if no set that has the current map can be read.
     pub async fn load_pools(&self) -> Result<BTreeMap<PoolId, PoolState>, Error> {
         Ok(self.load().await?.entries().map(|(id, pool)| (id, pool.state)).collect())
     }
@@ -62,6 +68,9 @@ impl Sets {
     }
 
     /// Stops a drain. The pool takes new objects again, and what has moved stays where it is.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the drain has finished. [`Error::Invalid`] for an unknown pool.
     pub async fn cancel_drain(&self, id: PoolId) -> Result<(), Error> {
         if matches!(self.state_of(id).await?, PoolState::Joining | PoolState::Active) {
             return Ok(());
@@ -80,6 +89,9 @@ impl Sets {
     }
 
     /// Removes a pool that is drained, and closes its local drives.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if it is not drained, or a client still transfers its data. [`Error::Invalid`] for an unknown pool.
     pub async fn remove_pool(&self, id: PoolId) -> Result<(), Error> {
         match self.state_of(id).await? {
             PoolState::Drained | PoolState::Removed => {}

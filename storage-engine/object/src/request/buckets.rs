@@ -72,6 +72,11 @@ impl BucketAdmin {
     }
 
     /// Deletes an empty bucket, along with its incomplete multipart uploads.
+    ///
+    /// # Errors
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::BucketNotEmpty`] if any version or delete marker exists.
+    /// - [`Error::Conflict`] if the bucket was written to or modified concurrently; retry.
     pub async fn delete_bucket(&self, name: &str) -> Result<(), Error> {
         let mut held = self.buckets.stored_bucket(name).await?;
         for _ in 0..RACES_MAX {
@@ -108,6 +113,10 @@ impl BucketAdmin {
     }
 
     /// Enables or suspends versioning.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`] when suspending, if a change feed consumer or Object Lock requires versioning.
+    /// - [`Error::Invalid`] for [`Versioning::Unversioned`], because S3 does not allow going back to it.
     pub async fn set_versioning(&self, name: &str, versioning: Versioning) -> Result<(), Error> {
         let bucket = self.buckets.bucket_by_name(name).await?;
         if versioning != Versioning::Enabled {
@@ -151,6 +160,10 @@ impl BucketAdmin {
     }
 
     /// Sets the bucket's default encryption for new versions. Existing versions are not changed.
+    ///
+    /// # Errors
+    /// [`Error::Keys`] if the store has no suitable master key. Also [`Error::NoSuchBucket`] and
+    /// [`Error::Unavailable`].
     pub async fn set_encryption(&self, bucket: &str, encryption: Option<DefaultEncryption>) -> Result<(), Error> {
         if encryption.is_some() {
             self.encryptor.keys.check()?;

@@ -1,7 +1,7 @@
 //! Writes whose result depends on other sites: conditional writes that one site decides, and synchronous replication.
 //!
 //! Both are options of a bucket's replication destinations, and a bucket without them never gets past
-//! [`Coordinator::policy`]. The store does not connect to other sites. Its replicators call `Objects::coordinate` to report on
+//! [`Coordinator::policy`]. The store does not connect to other sites. Its replicators call [`Self::coordinate`] to report on
 //! their links, to carry messages, and to fetch the conditional writes that another site must decide.
 //!
 //! - `policy` derives the options of a key from the destinations, and `links` keeps what the replicators report.
@@ -23,7 +23,7 @@ mod synchronous;
 pub(crate) use policy::{Change, Policy};
 pub use storage_protocol::coordination::{
     Barrier, LinkState, Outcome, Proposal, Receipt, Reply, Request, RoleStatus, RoleTerm, RoleView, Status,
-    SynchronousStatus, Terms,
+    SynchronousStatus, WritePreconditions,
 };
 pub(crate) use synchronous::{Admitted, Expected};
 
@@ -63,7 +63,7 @@ pub struct Coordinator {
     waiters: synchronous::Waiters,
     roles: roles::Roles,
     queue: queue::Queue,
-    pub(crate) site_roles: FailoverRoles,
+    pub site_roles: FailoverRoles,
 }
 
 impl Coordinator {
@@ -77,6 +77,10 @@ impl Coordinator {
 
     /// Executes a replicator's request. `body` is the data of [`Request::Decide`], and the returned body is that of
     /// [`Reply::Proposal`].
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] refuses a [`Request::Move`] and says why. After [`Error::Unavailable`], a request may still take
+    /// effect.
     pub async fn coordinate(
         self: &Arc<Self>,
         request: Request,
@@ -145,6 +149,9 @@ impl Coordinator {
     }
 
     /// Replaces the replication destinations of all buckets. Only the lists that have changed are written.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`], [`Error::Full`]: the change applies, but may be lost at a restart; call again.
     pub async fn set_destinations(&self, mut all: Destinations) -> Result<(), Error> {
         all.retain(|_, list| !list.is_empty());
         let prepare = async {

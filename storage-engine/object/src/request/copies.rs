@@ -13,8 +13,7 @@ use super::read::Reader;
 use super::replica::Replicas;
 use super::replica::apply::BytesSource;
 use crate::metadata::bucket::Buckets;
-use crate::request::replica::pieces::piece_layout_of;
-use crate::{Applied, Body, Error, OpenedVersion};
+use crate::{Applied, Body, Error, OpenedVersion, PieceLayout};
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -59,7 +58,7 @@ impl ReplicaCopy {
     /// Returns the ranges that the request reads, or `None` if the version's references do not cover its data.
     pub fn sources(&self) -> Option<Vec<(Source, Range<u64>)>> {
         References::of(&self.version).covering(match self.chunk {
-            Some(chunk) => piece_layout_of(&self.version, chunk.piece_bytes)?.range(chunk.number)?,
+            Some(chunk) => PieceLayout::of_version(&self.version, chunk.piece_bytes)?.range(chunk.number)?,
             None => 0..sent_bytes(&self.version),
         })
     }
@@ -112,7 +111,7 @@ impl Copies {
         }
         let _turn = self.copying_bytes.acquire_many(size_bytes.min(WHOLE_BYTES_MAX) as u32).await;
         let body = self.read(&bucket.name, sources).await?;
-        match chunk.and_then(|chunk| Some((chunk, piece_layout_of(version, chunk.piece_bytes)?))) {
+        match chunk.and_then(|chunk| Some((chunk, PieceLayout::of_version(version, chunk.piece_bytes)?))) {
             Some((Chunk { number, crc64nvme, .. }, layout)) => {
                 self.replicas.put_piece(target, version.id, layout, number, crc64nvme, body).await?;
                 Ok(Applied::Applied)

@@ -16,11 +16,13 @@ use std::sync::Arc;
 use storage_core::seal::{CustomerKey, DataKey};
 use storage_model::record::EncodedRecord;
 
-/// Returns whether the node that has forwarded the request sends this range to the client itself.
-pub async fn is_sent_directly(opened: &OpenedVersion, range: Range<u64>) -> bool {
-    let is_on_drives = opened.cold.is_none() && opened.elsewhere.is_none();
-    let Some(set) = opened.reader.sets.set_with_data_of(&opened.record).filter(|_| is_on_drives) else { return false };
-    set.blobs().delegate_read(&opened.record, range, opened.customer_key.as_ref()).await
+impl OpenedVersion {
+    /// Returns whether the node that has forwarded the request sends this range to the client itself.
+    pub async fn is_sent_directly(&self, range: Range<u64>) -> bool {
+        let is_on_drives = self.cold.is_none() && self.elsewhere.is_none();
+        let Some(set) = self.reader.sets.set_with_data_of(&self.record).filter(|_| is_on_drives) else { return false };
+        set.blobs().delegate_read(&self.record, range, self.customer_key.as_ref()).await
+    }
 }
 
 /// Executes the primary's read and write orders on this node.
@@ -71,6 +73,9 @@ impl DirectTransfers {
 
     /// Writes the shard files of `order` from those that `source` has written for an `earlier` order of the same request. The
     /// garbage collector may take those at any time, so they are copied instead of being committed.
+    ///
+    /// # Errors
+    /// [`Error::Full`], or else [`Error::Unavailable`].
     pub fn store_again<'a>(
         &'a self,
         order: WriteOrder,

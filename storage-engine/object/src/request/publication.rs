@@ -14,8 +14,7 @@ pub use storage_protocol::publication::*;
 use super::replica::Replicas;
 use super::replica::apply::{BytesSource, drop_description};
 use crate::metadata::feed::Feed;
-use crate::request::replica::pieces::piece_layout_of;
-use crate::{Applied, Body, Error};
+use crate::{Applied, Body, Error, PieceLayout};
 use batch::{Batches, Target};
 use change::{Change, Holders, Prepared, Storage};
 use futures::future::BoxFuture;
@@ -148,9 +147,9 @@ impl Publisher {
     /// Stages a replica. Any outcome but [`Applied::NeedsBody`] means that it is staged, and none that it is visible or durable.
     ///
     /// # Errors
-    /// Those of `Objects::apply`, and [`Error::Unavailable`] for a [`Refusal`].
+    /// Those of `Replicas::apply`, and [`Error::Unavailable`] for a [`Refusal`].
     pub fn stage(self: &Arc<Self>, stage: Stage, body: Option<Body>) -> BoxFuture<'_, Result<Applied, Error>> {
-        let source = match stage.piece_bytes.and_then(|bytes| piece_layout_of(&stage.version, bytes)) {
+        let source = match stage.piece_bytes.and_then(|bytes| PieceLayout::of_version(&stage.version, bytes)) {
             Some(layout) => BytesSource::Pieces(layout),
             None => body.map_or(BytesSource::Nowhere, BytesSource::Stream),
         };

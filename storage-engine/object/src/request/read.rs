@@ -70,6 +70,11 @@ impl Reader {
     }
 
     /// Opens a version for reading, or the latest version for `version: None`.
+    ///
+    /// # Errors
+    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`]: a read quorum knows that it does not exist.
+    /// - [`Error::DeleteMarker`]: it is a delete marker.
+    /// - [`Error::Unavailable`]: too few drives to know.
     pub async fn open(
         self: &Arc<Self>,
         bucket: &str,
@@ -101,6 +106,9 @@ impl Reader {
 
     /// Opens a version for reading, or the latest version for `version: None`. If this store does not have the version
     /// and does not know that it was deleted, the read is proxied to another site.
+    ///
+    /// # Errors
+    /// As [`Self::open`], and [`Error::Incomplete`] if the version may exist at a site that is unreachable.
     pub async fn open_anywhere(
         self: &Arc<Self>,
         bucket: &str,
@@ -161,7 +169,7 @@ impl Reader {
 
     /// Whether this store has lost data and has not finished resyncing it.
     pub fn is_incomplete(&self) -> bool {
-        self.completeness.completeness().is_some_and(|state| state != Completeness::Complete)
+        self.completeness.current().is_some_and(|state| state != Completeness::Complete)
             || self.neighbour.get().is_some_and(|neighbour| neighbour.is_incomplete())
     }
 
@@ -186,6 +194,9 @@ impl Reader {
 
     /// Returns the full state of a version, even if it is a tombstone or only its tag or Object Lock changes have
     /// arrived so far. Returns `None` if the store has nothing for it.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn stat(&self, bucket: &str, key: &str, version: VersionId) -> Result<Option<Version>, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         match self.sets.read_one(bucket.id, key, version).await?.map(|(record, _)| record.into_record().version) {
@@ -195,6 +206,9 @@ impl Reader {
     }
 
     /// Returns all versions of a key that are visible in S3, including delete markers, newest first.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn versions(&self, bucket: &str, key: &str) -> Result<Vec<Version>, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         let records = self.sets.read_key(bucket.id, key).await?;
@@ -202,6 +216,10 @@ impl Reader {
     }
 
     /// Opens a version by ID for replication. A delete marker opens like an empty object.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchVersion`] if the version has not arrived or is permanently deleted. [`Error::Unavailable`] if too
+    /// few drives answered.
     pub async fn read_version(
         self: &Arc<Self>,
         bucket: &str,
@@ -215,6 +233,9 @@ impl Reader {
     }
 
     /// Reads a byte range of a version for replication. SSE-C data stays encrypted.
+    ///
+    /// # Errors
+    /// As [`Self::read_version`]; [`Error::Invalid`] for a range outside the object.
     pub async fn version_range(
         self: &Arc<Self>,
         bucket: &str,
@@ -238,6 +259,9 @@ impl Reader {
 
     /// Checks that a replicator may read this version. An old replicator without encryption support (`knows_encryption`
     /// is `false`) is refused encrypted versions, because the destination would store them unencrypted.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]: upgrade the replicator.
     pub async fn check_reader(
         &self,
         bucket: &str,
@@ -260,6 +284,9 @@ impl Reader {
     }
 
     /// Returns the size and data of a version for replication. A delete marker has no data.
+    ///
+    /// # Errors
+    /// As [`Self::read_version`].
     pub async fn version_bytes(self: &Arc<Self>, bucket: &str, key: &str, id: VersionId) -> Result<(u64, Body), Error> {
         let opened = self.read_version(bucket, key, id).await?;
         let size = opened.version().birth.as_ref().map_or(0, |b| b.sent_bytes());
@@ -268,6 +295,9 @@ impl Reader {
 
     /// Returns the versions of a key that are visible in S3 and were created at or after `since`, newest first. The
     /// result may also include some older versions. For `since: None`, it has all versions.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn versions_since(&self, bucket: &str, key: &str, since: Option<Hlc>) -> Result<Vec<Version>, Error> {
         let Some(since) = since else { return self.versions(bucket, key).await };
         let (bucket, mut from, mut found) = (self.buckets.bucket_by_name(bucket).await?.id, None, Vec::new());
@@ -366,9 +396,9 @@ impl OpenedVersion {
             None => self.reader.read_record(&self.record, self.cold.clone(), range),
         }
     }
-}
 
-/// Protects the data on the drives from garbage collection between several reads.
-pub fn pin_data(opened: &OpenedVersion) -> Option<Pin> {
-    opened.reader.sets.set_with_data_of(&opened.record).map(|set| set.pins.keep_all(&opened.record.blobs))
+    /// Protects the data on the drives from garbage collection between several reads.
+    pub fn pin_data(&self) -> Option<Pin> {
+        self.reader.sets.set_with_data_of(&self.record).map(|set| set.pins.keep_all(&self.record.blobs))
+    }
 }

@@ -16,7 +16,7 @@ use crate::pool::Sets;
 use std::sync::Arc;
 
 /// Stores the versions and data that other sites send.
-pub(crate) struct Replicas {
+pub struct Replicas {
     pub(crate) sets: Arc<Sets>,
     pub(crate) system: Arc<SystemObjects>,
     pub(crate) buckets: Arc<Buckets>,

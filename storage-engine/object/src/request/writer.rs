@@ -55,12 +55,14 @@ impl VersionWriter {
         merge::join(&mut version, &later_components(held));
         let _turn = self.feed.before_change(bucket, &version.key, version.id, false).boxed().await?;
         let traced = trace::commit(version.id, traceparent.as_deref());
+
         // A purge must not fail because the floors of consumers are unknown: its version may then look older than it is,
         // never younger.
         let floors = self.feed.recent_floors(bucket).await.ok();
         let passed =
             |set: &ErasureSet| floors.map_or_else(|| vec![0; set.drives.len()], |it| it.passed(set, bucket, held));
         let joined = self.sets.join(bucket, version, passed, traceparent).await;
+
         if let Some(work) = traced {
             match &joined {
                 Ok((acks, drives)) => work.acked(*acks, *drives),
@@ -75,11 +77,16 @@ impl VersionWriter {
     /// Other sites may hold the overwritten null version under a derived version ID, so a tombstone for that ID is
     /// written too. It keeps the old content from coming back, and replicates like any permanent delete.
     pub(crate) async fn write_for_client(&self, bucket: &Bucket, draft: RecordDraft<'_>) -> Result<Record, Error> {
-        if !matches!(draft.id, NewId::Null)
-            || !(bucket.may_share_null_versions() || self.buckets.recovery_window(&bucket.name).await?.is_some())
-        {
+        debug_assert!(draft.bucket == bucket.id, "the draft belongs to the bucket");
+
+        // An overwritten version matters only if another site may hold it, or a recovery window must keep it.
+        let may_overwrite = matches!(draft.id, NewId::Null);
+        let must_handle_overwritten = may_overwrite
+            && (bucket.may_share_null_versions() || self.buckets.recovery_window(&bucket.name).await?.is_some());
+        if !must_handle_overwritten {
             return self.sets.write(draft).await;
         }
+
         // Boxed, so that this rare path does not enlarge the future of every write.
         Box::pin(self.replace_null(bucket, draft, self.origin.clone(), Keeping::FromNow)).await
     }
@@ -93,16 +100,17 @@ impl VersionWriter {
         by: Origin,
         keeping: Keeping,
     ) -> Result<Record, Error> {
+        // A null version without a record may be a tombstone in a pack.
+        let is_shared = bucket.may_share_null_versions();
         let before = match self.null_record(bucket, draft.key).await? {
-            None if bucket.may_share_null_versions() => {
-                self.packs.packed(bucket, draft.key, VersionId::NULL, None).await?
-            }
+            None if is_shared => self.packs.packed(bucket, draft.key, VersionId::NULL, None).await?,
             held => held.map(|record| record.version),
         };
         let written = self.write_null(bucket, draft, None, keeping).await?;
+
+        // Only a version that is ordered before the new one was displaced by it.
         let order = |version: &Version| version.birth.as_ref().map(|birth| birth.order.clone());
-        let replaced =
-            before.filter(|before| bucket.may_share_null_versions() && order(before) < order(&written.version));
+        let replaced = before.filter(|before| is_shared && order(before) < order(&written.version));
         let stamp = Stamp::new(self.sets.clock.stamp(written.version.max_hlc()), by);
         if let Some(tombstone) = replaced.and_then(|before| before.displaced_tombstone(stamp)) {
             let held = self.sets.read_one(bucket.id, &tombstone.key, tombstone.id).await?;
@@ -131,11 +139,16 @@ impl VersionWriter {
         traceparent: Option<String>,
     ) -> Result<bool, Error> {
         const RACE: &str = "null version unchanged since it was read";
+        debug_assert!(seen.id().is_null(), "changes to other versions are merged");
+
+        // The change must be ordered after all that the version has seen, even if this store's clock is behind.
         let make = |hlc: Hlc, _, _| {
             let mut version = seen.version.clone();
             change(hlc.max(seen.version.max_hlc().next()), &mut version);
             version
         };
+
+        // Every write has its own ballot, so an equal ballot proves that the key was not written meanwhile.
         let unchanged = |records: &[Record]| match records.iter().find(|r| r.id().is_null()) {
             Some(now) if now.ballot == seen.ballot => Ok(()),
             _ => Err(Error::PreconditionFailed(RACE)),
@@ -149,6 +162,7 @@ impl VersionWriter {
             test: Some(&unchanged),
             traceparent,
         };
+
         let _turn = self.feed.before_change(bucket.id, seen.key(), VersionId::NULL, false).boxed().await?;
         match self.sets.rewrite(draft).await {
             Ok(_) => Ok(true),

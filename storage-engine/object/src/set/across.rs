@@ -7,8 +7,8 @@ use super::union::{hides_latest, order, union, unmatched_stubs};
 use crate::Error;
 use futures::future::try_join_all;
 use std::sync::Arc;
-use storage_drive::interface::StoreDrive;
-use storage_drive::planted::{self, InjectedBug, Planted};
+use storage_drive::interface::Drive;
+use storage_drive::planted::{self, Planted};
 use storage_model::quorum::absence::absence_mark;
 use storage_model::quorum::participant::KeyView;
 use storage_model::quorum::reader::ReadScope;
@@ -77,9 +77,8 @@ impl ErasureSet {
         epoch: u64,
     ) -> Result<Prepared, Error> {
         let needs_mark = || {
-            let is_usable = |drive: &&Arc<dyn StoreDrive>| {
-                drive.takes_writes() && drive.incarnation().is_some() && !drive.is_avoided()
-            };
+            let is_usable =
+                |drive: &&Arc<dyn Drive>| drive.takes_writes() && drive.incarnation().is_some() && !drive.is_avoided();
             self.quorum.is_on_three_nodes() && self.drives.iter().filter(is_usable).count() < self.wide_quorum()
         };
         if !needs_mark() {
@@ -99,7 +98,7 @@ impl ErasureSet {
         if adoptions.as_deref().copied() != adoptions_before {
             return Ok(Prepared::Stale { max: ballot });
         }
-        if !planted::is_injected(InjectedBug::PromisesWithoutMark) {
+        if !planted::has(Planted::PromisesWithoutMark) {
             self.abort_on_read_quorum(draft.bucket, draft.key, absence_mark(records), ballot.before()).await?;
         }
         Ok(prepared)

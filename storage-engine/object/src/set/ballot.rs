@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering;
 use storage_core::trace::{self, TracedWork};
 use storage_drive as drive;
 use storage_drive::entropy;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_drive::planted::{self, Planted};
 use storage_model::quorum::participant::{DriveOp, DriveReply, DriveRequest, DriveVerdict, KeyView};
 use storage_model::quorum::reader::{AttemptFate, ReadScope};
@@ -475,7 +475,7 @@ fn queue_now(mut call: DriveCall) -> DriveCall {
 
 /// Gives a decided record to the drives that refused its attempt. Returns those that took it, one bit per slot.
 async fn insert_where_refused(
-    drives: &[Arc<dyn StoreDrive>],
+    drives: &[Arc<dyn Drive>],
     epoch: u64,
     tally: &Tally,
     record: &EncodedRecord,

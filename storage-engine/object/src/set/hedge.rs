@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use tokio::time::{Instant, timeout};
 
 /// The shortest time that a read may take after the others of its group have been answered.
@@ -106,7 +106,7 @@ where
 /// Yields drives in their order, except that the avoided ones come last.
 struct AvoidedLast<I> {
     drives: std::iter::Fuse<I>,
-    avoided: VecDeque<Arc<dyn StoreDrive>>,
+    avoided: VecDeque<Arc<dyn Drive>>,
 }
 
 impl<I: Iterator> AvoidedLast<I> {
@@ -115,8 +115,8 @@ impl<I: Iterator> AvoidedLast<I> {
     }
 }
 
-impl<'d, I: Iterator<Item = &'d Arc<dyn StoreDrive>>> Iterator for AvoidedLast<I> {
-    type Item = Arc<dyn StoreDrive>;
+impl<'d, I: Iterator<Item = &'d Arc<dyn Drive>>> Iterator for AvoidedLast<I> {
+    type Item = Arc<dyn Drive>;
 
     fn next(&mut self) -> Option<Self::Item> {
         for drive in self.drives.by_ref() {
@@ -134,9 +134,9 @@ impl<'d, I: Iterator<Item = &'d Arc<dyn StoreDrive>>> Iterator for AvoidedLast<I
 /// # Errors
 /// [`Error::Unavailable`]: fewer answered.
 pub(crate) async fn ask_some<'d, T, Asked>(
-    drives: impl IntoIterator<Item = &'d Arc<dyn StoreDrive>>,
+    drives: impl IntoIterator<Item = &'d Arc<dyn Drive>>,
     wanted: usize,
-    ask: impl Fn(Arc<dyn StoreDrive>) -> Asked,
+    ask: impl Fn(Arc<dyn Drive>) -> Asked,
 ) -> Result<Vec<(usize, T)>, Error>
 where
     Asked: Future<Output = (usize, Result<T, RequestError>)>,
@@ -155,8 +155,8 @@ where
 /// # Errors
 /// [`Error::Unavailable`]: no drive answered.
 pub(super) async fn ask_one<'d, T, Asked>(
-    drives: impl Iterator<Item = &'d Arc<dyn StoreDrive>>,
-    ask: impl Fn(Arc<dyn StoreDrive>) -> Asked,
+    drives: impl Iterator<Item = &'d Arc<dyn Drive>>,
+    ask: impl Fn(Arc<dyn Drive>) -> Asked,
 ) -> Result<T, Error>
 where
     Asked: Future<Output = (usize, Result<T, RequestError>)>,
@@ -180,7 +180,7 @@ fn too_few(answers: usize, wanted: usize, last_error: Option<RequestError>) -> E
 /// The replies to requests that were sent to several drives. It ends without the replies of avoided drives, if enough
 /// others have succeeded. Unlike a hedge it never leaves out a drive that is merely late.
 pub(crate) struct Replies<'d, Asked> {
-    drives: &'d [Arc<dyn StoreDrive>],
+    drives: &'d [Arc<dyn Drive>],
     asked: FuturesUnordered<Asked>,
     /// A bitmask of the slots that have not replied.
     waiting: u64,
@@ -190,7 +190,7 @@ pub(crate) struct Replies<'d, Asked> {
 
 impl<'d, T, Asked: Future<Output = (usize, Result<T, RequestError>)>> Replies<'d, Asked> {
     /// Creates an empty set of requests, of which `needed` must succeed before any drive is left out.
-    pub(crate) fn new(drives: &'d [Arc<dyn StoreDrive>], needed: usize) -> Self {
+    pub(crate) fn new(drives: &'d [Arc<dyn Drive>], needed: usize) -> Self {
         Replies { drives, asked: FuturesUnordered::new(), waiting: 0, needed }
     }
 
@@ -229,9 +229,9 @@ impl<'d, T, Asked: Future<Output = (usize, Result<T, RequestError>)>> Replies<'d
 
 /// Sends a request to every drive. At least `needed` must succeed before an avoided drive is left out.
 pub(super) fn ask_every<T, Asked: Future<Output = (usize, Result<T, RequestError>)>>(
-    drives: &[Arc<dyn StoreDrive>],
+    drives: &[Arc<dyn Drive>],
     needed: usize,
-    ask: impl Fn(Arc<dyn StoreDrive>) -> Asked,
+    ask: impl Fn(Arc<dyn Drive>) -> Asked,
 ) -> Replies<'_, Asked> {
     let mut replies = Replies::new(drives, needed);
     drives.iter().for_each(|drive| replies.push(drive.slot(), ask(drive.clone())));

@@ -6,8 +6,7 @@ use super::resolve::{Extent, view_of};
 use crate::Error;
 use futures::future::{BoxFuture, join_all};
 use std::time::Duration;
-use storage_core::clock::is_of_other_term;
-use storage_drive::planted::{self, InjectedBug, Planted};
+use storage_drive::planted::{self, Planted};
 use storage_model::quorum::absence::{absence_mark_beside, adoption_mark, is_marked_absent};
 use storage_model::quorum::inherited::rivals;
 use storage_model::quorum::participant::{DriveOp, DriveVerdict, KeyView};
@@ -53,7 +52,7 @@ pub(super) struct Adoptions(RwLock<u64>);
 impl<'s> Adopter<'s> {
     /// Whether an attempt may come from an earlier process or an earlier primary.
     pub(super) fn is_from_earlier(self, ballot: Ballot) -> bool {
-        ballot <= self.set.started_at || is_of_other_term(&self.set.clock, ballot)
+        ballot <= self.set.started_at || self.set.clock.is_of_other_term(ballot)
     }
 
     /// Waits until no adoption is running, and keeps the next one from starting. The guard has the number of adoptions so far.
@@ -136,7 +135,7 @@ impl<'s> Adopter<'s> {
         if let Some(rival) = rivals.iter().find(|rival| !gone.contains(&rival.ballot)) {
             return Ok(Adoption::After((*rival).clone()));
         }
-        if self.set.quorum.is_on_three_nodes() && !planted::is_injected(InjectedBug::AdoptionWithoutMarks) {
+        if self.set.quorum.is_on_three_nodes() && !planted::has(Planted::AdoptionWithoutMarks) {
             self.mark_adoption(record, ballot, &views).await?;
         }
         // The attempt may replace an acknowledged null version, so it should be as safe as that one before it is committed.

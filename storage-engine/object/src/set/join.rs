@@ -34,7 +34,7 @@ impl ErasureSet {
         debug_assert!(!version.id.is_null(), "a null version has no later components");
         self.admission().check_writable()?;
         let pending_since = self.clock.now_millis();
-        let traceparent = reading::add(self.clock.tick(Hlc::ZERO), traceparent.as_deref());
+        let traceparent = reading::encode(self.clock.tick(Hlc::ZERO), traceparent.as_deref()).map(String::from);
         version.birth = None;
         let watch = self.misses.watch();
         self.changed.note(bucket, &version.key, version.id);

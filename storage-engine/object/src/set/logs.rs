@@ -13,7 +13,7 @@ use storage_core::feed::backlog::QuietSpans;
 use storage_core::feed::cursor::{DriveLog, Position, SetLogs};
 use storage_core::feed::merge::{Decisions, DriveTail, UndecidedChange};
 use storage_core::feed::sightings::Sightings;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_drive::{Logged, Lsn};
 use storage_model::quorum::reader::AttemptFate;
 use storage_model::record::{BucketId, EncodedRecord};
@@ -51,7 +51,7 @@ impl<'s> Logs<'s> {
 
     /// Returns the currently readable log of each drive, indexed by slot.
     pub(crate) fn readable(self) -> Vec<Option<DriveLog>> {
-        let log = |drive: &Arc<dyn StoreDrive>| {
+        let log = |drive: &Arc<dyn Drive>| {
             let incarnation = drive.incarnation()?;
             Some(DriveLog { incarnation, filled: drive.standing().filled })
         };
@@ -227,7 +227,7 @@ fn unflagged_on(tails: &[DriveTail], drives: usize) -> Vec<EncodedRecord> {
 }
 
 async fn read_drive_tail(
-    drive: &dyn StoreDrive,
+    drive: &dyn Drive,
     bucket: BucketId,
     after: Lsn,
     head: Lsn,

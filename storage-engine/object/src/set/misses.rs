@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage_drive::HealingStage;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_drive::planted::{self, Planted};
 use tokio::time::{Instant, sleep};
 
@@ -51,7 +51,7 @@ struct Period {
 }
 
 struct LaggingDrives {
-    drives: Vec<Arc<dyn StoreDrive>>,
+    drives: Vec<Arc<dyn Drive>>,
     lags: Mutex<Vec<DriveLag>>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct WriteWatch {
 
 impl Misses {
     /// Creates a tracker for writes to these drives. `is_new` tells that none of them has stored anything yet.
-    pub(crate) fn new(drives: &[Arc<dyn StoreDrive>], is_new: bool) -> Self {
+    pub(crate) fn new(drives: &[Arc<dyn Drive>], is_new: bool) -> Self {
         let lag = if is_new || planted::has(Planted::TrustedAtStart) { Lag::None } else { Lag::Unknown };
         let lags = Mutex::new(vec![DriveLag { lag, misses: 0, resets: 0 }; drives.len()]);
         let drives = Arc::new(LaggingDrives { drives: drives.to_vec(), lags });
@@ -189,7 +189,7 @@ mod tests {
 
     fn three_drives(is_new: bool) -> (Vec<Arc<DriveSlot>>, Misses) {
         let slots: Vec<_> = MemoryBay::start(&MemoryBay::format(3, 1)).into_iter().map(|(_, slot)| slot).collect();
-        let drives: Vec<_> = slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
+        let drives: Vec<_> = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
         (slots, Misses::new(&drives, is_new))
     }
 

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use storage_drive::interface::{DriveMirror, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror, RequestError};
 use storage_drive::slot::SlotState;
 use storage_drive::{DriveSlot, entropy};
 use storage_model::quorum::SetQuorum;
@@ -24,7 +24,7 @@ const SEND_LOCKS: usize = 32;
 #[derive(Default)]
 pub(super) struct AcrossNodes {
     /// The orders in which reads ask the drives. Each begins with the local ones, and goes on node by node.
-    orders: Vec<Vec<Arc<dyn StoreDrive>>>,
+    orders: Vec<Vec<Arc<dyn Drive>>>,
     local: Range<usize>,
     /// The primary's slots, as named by its last read order. Large reads avoid their data shards where local parity can
     /// replace them.
@@ -67,7 +67,7 @@ impl ErasureSet {
     }
 
     /// Returns all drives in the order in which a read asks them. It depends on the key, which spreads the reads.
-    pub(super) fn drives_from(&self, key: &str) -> impl Iterator<Item = &Arc<dyn StoreDrive>> {
+    pub(super) fn drives_from(&self, key: &str) -> impl Iterator<Item = &Arc<dyn Drive>> {
         let (drives, start) = match &self.nodes {
             Some(nodes) => (&nodes.orders[hash(key) % nodes.orders.len()], 0),
             None => (&self.drives, hash(key) % self.drives.len().max(1)),
@@ -76,7 +76,7 @@ impl ErasureSet {
     }
 
     /// Returns all drives in the order in which a scan asks them.
-    pub(super) fn drives_to_scan(&self) -> &[Arc<dyn StoreDrive>] {
+    pub(super) fn drives_to_scan(&self) -> &[Arc<dyn Drive>] {
         self.nodes.as_ref().map_or(&self.drives, |nodes| &nodes.orders[0])
     }
 
@@ -114,9 +114,9 @@ impl ErasureSet {
     pub(super) async fn ask_to_read<'d, T, Asked>(
         &self,
         bucket: BucketId,
-        drives: impl IntoIterator<Item = &'d Arc<dyn StoreDrive>>,
+        drives: impl IntoIterator<Item = &'d Arc<dyn Drive>>,
         mut wanted: usize,
-        ask: impl Fn(Arc<dyn StoreDrive>) -> Asked,
+        ask: impl Fn(Arc<dyn Drive>) -> Asked,
     ) -> Result<Vec<(usize, T)>, Error>
     where
         Asked: Future<Output = (usize, Result<T, RequestError>)>,

@@ -10,7 +10,7 @@ use crate::Error;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage_drive::OlderVersions;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::quorum::participant::KeyView;
 use storage_model::quorum::reader::ReadScope;
@@ -39,7 +39,7 @@ impl ErasureSet {
         in_doubt: InDoubt,
     ) -> Result<VersionsPage, Error> {
         let wanted = self.quorum.read();
-        let older = async |drive: Arc<dyn StoreDrive>| (drive.slot(), drive.read_older(bucket, key, from, limit).await);
+        let older = async |drive: Arc<dyn Drive>| (drive.slot(), drive.read_older(bucket, key, from, limit).await);
         let pages: Vec<(usize, OlderVersions)> = ask_some(self.drives_from(key), wanted, older).await?;
         // A drive's page does not cover the versions that are older than its last one.
         let through = pages.iter().filter_map(|(_, page)| page.through).max();

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
-use storage_drive::planted::{self, InjectedBug};
+use storage_drive::planted::{self, Planted};
 use storage_model::record::BucketId;
 use storage_model::version::Hlc;
 
@@ -84,7 +84,7 @@ impl QuietRanges {
                 scan.written = Some(key.to_owned());
             }
         }
-        if planted::is_injected(InjectedBug::DeletedRangeKept) {
+        if planted::has(Planted::DeletedRangeKept) {
             return;
         }
         let Some(kinds) = state.buckets.get_mut(&bucket) else { return };
@@ -193,7 +193,7 @@ impl ScanWatch<'_> {
                 start.clone_from(&scan.start);
             }
             if let Some(written) = scan.written.as_ref().filter(|written| **written < range.end)
-                && !planted::is_injected(InjectedBug::WriteDuringScanIgnored)
+                && !planted::has(Planted::WriteDuringScanIgnored)
             {
                 range.end.clone_from(written);
             }
@@ -349,7 +349,7 @@ mod tests {
     #[cfg(debug_assertions)]
     #[test]
     fn the_properties_find_a_write_that_the_cache_has_missed() {
-        for bug in [InjectedBug::DeletedRangeKept, InjectedBug::WriteDuringScanIgnored] {
+        for bug in [Planted::DeletedRangeKept, Planted::WriteDuringScanIgnored] {
             crate::fixture::assert_finds(bug, &pages(), check_ranges_ahead);
         }
     }

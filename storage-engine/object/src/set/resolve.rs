@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_model::quorum::absence::is_marked_absent;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::quorum::participant::{DriveOp, KeyView};
@@ -575,7 +575,7 @@ pub(crate) enum Extent {
 }
 
 pub(super) async fn view_of(
-    drive: Arc<dyn StoreDrive>,
+    drive: Arc<dyn Drive>,
     bucket: BucketId,
     key: &str,
     extent: Extent,

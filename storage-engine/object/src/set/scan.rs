@@ -9,7 +9,7 @@ use crate::Error;
 use futures::stream::{StreamExt, TryStreamExt};
 use std::ops::Range;
 use std::sync::Arc;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_drive::{Head, Heads};
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::quorum::participant::KeyView;
@@ -65,7 +65,7 @@ impl ErasureSet {
         in_doubt: InDoubt,
         skipped: &[Range<String>],
     ) -> Result<Scan, Error> {
-        let page = async |drive: Arc<dyn StoreDrive>| {
+        let page = async |drive: Arc<dyn Drive>| {
             if skipped.is_empty() {
                 return (drive.slot(), drive.scan(bucket, prefix, after, limit).await);
             }
@@ -178,8 +178,8 @@ mod tests {
     use proptest::{prop_assert_eq, proptest};
     use storage_drive::index::Index;
     use storage_drive::index::key::IndexedKey;
-    use storage_drive::index::table::MemoryTable;
     use storage_drive::log::segment::LogEntry;
+    use storage_drive::memory::MemoryTable;
     use storage_model::quorum::participant::Effect;
     use storage_model::quorum::reader::{KeyReader, ReadStep};
     use storage_model::version::{Hlc, Order, Origin, Stamp, VersionId};

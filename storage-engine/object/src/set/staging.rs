@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_drive::Space;
-use storage_drive::interface::StoreDrive;
-use storage_drive::planted::{self, InjectedBug, Planted};
+use storage_drive::interface::Drive;
+use storage_drive::planted::{self, Planted};
 use storage_model::quorum::participant::DriveOp;
 use storage_model::quorum::staging::{AfterStaging, STAGED};
 use storage_model::quorum::writer::TallyState;
@@ -74,7 +74,7 @@ impl Staging {
         of_key.map(|(_, end)| end.clone()).collect()
     }
 
-    fn can_rely_on(&self, drive: &dyn StoreDrive) -> bool {
+    fn can_rely_on(&self, drive: &dyn Drive) -> bool {
         let is_suspect = self.failed_at.lock().get(&drive.slot()).is_some_and(|at| at.elapsed() < SUSPECT_FOR);
         !is_suspect && drive.takes_writes() && !drive.is_avoided() && !Space::from(drive.space()).is_full()
     }
@@ -186,7 +186,7 @@ impl<'s> Stager<'s> {
         let begun = Instant::now();
         while asked.tally.holders() < needed && begun.elapsed() < STRAGGLER_WAIT_MAX {
             let unanswered = asked.tally.unanswered();
-            let is_awaited = |drive: &Arc<dyn StoreDrive>| unanswered & (1 << drive.slot()) != 0 && !drive.is_avoided();
+            let is_awaited = |drive: &Arc<dyn Drive>| unanswered & (1 << drive.slot()) != 0 && !drive.is_avoided();
             match timeout(STRAGGLER_CHECK, asked.next()).await {
                 Ok(Some(_)) => {}
                 Err(_) if self.set.drives.iter().any(is_awaited) => {}
@@ -218,20 +218,20 @@ impl<'s> Stager<'s> {
     /// Whether a drive must keep its shard of a blob that a record in `bucket` has stopped referencing (rule 44). The drive may
     /// have missed the version that has taken over the parts of an upload, and a write quorum of shards is not enough for that.
     /// A drive that is behind may also have missed a kept record or another version that shares the blob.
-    pub(crate) async fn is_needed_elsewhere(self, drive: &dyn StoreDrive, bucket: BucketId, blob: Uuid) -> bool {
+    pub(crate) async fn is_needed_elsewhere(self, drive: &dyn Drive, bucket: BucketId, blob: Uuid) -> bool {
         let is_part = self.set.quorum.adapts_code() && bucket == BucketId::SYSTEM;
         // On three nodes, an attempt that shares the blob can be adopted although only one node has it (rule 55).
         let is_in_sync = |slot| self.set.misses.lag(slot).lag == Lag::None;
         let may_have_hidden_attempt = self.set.quorum.is_on_three_nodes()
             && !(0..self.set.quorum.n).all(is_in_sync)
-            && !planted::is_injected(InjectedBug::HiddenSharersIgnored);
+            && !planted::has(Planted::HiddenSharersIgnored);
         let may_be_shared = is_part || may_have_hidden_attempt || !is_in_sync(drive.slot());
         if !may_be_shared || planted::has(Planted::SharedShardsFreed) {
             return false;
         }
         let needed = if may_have_hidden_attempt {
             // A drive that is being rebuilt has lost any hidden attempt that it had.
-            let is_rebuilt = |drive: &&Arc<dyn StoreDrive>| drive.takes_writes() && drive.incarnation().is_none();
+            let is_rebuilt = |drive: &&Arc<dyn Drive>| drive.takes_writes() && drive.incarnation().is_none();
             let hiding_nothing =
                 self.set.drives.iter().filter(is_rebuilt).count() + self.set.offline_since_before(blob);
             self.set.quorum.wide_read().saturating_sub(hiding_nothing).max(self.set.quorum.write())
@@ -245,7 +245,7 @@ impl<'s> Stager<'s> {
         if matches!(drive.needs_blob(blob).await, Ok(true)) {
             return false; // The drive keeps it by itself.
         }
-        let ask = move |drive: Arc<dyn StoreDrive>| async move { (drive.slot(), drive.needs_blob(blob).await) };
+        let ask = move |drive: Arc<dyn Drive>| async move { (drive.slot(), drive.needs_blob(blob).await) };
         let answers = ask_every(&self.set.drives, needed, ask).all().await;
         answers.iter().filter(|(_, needs)| matches!(needs, Ok(false))).count() < needed
     }

@@ -14,7 +14,7 @@ async fn born_at_another_site(versioning: Versioning) -> Version {
     put(&objects, b"bytes").await
 }
 async fn apply(objects: &Objects, version: &Version, bytes: Option<&'static [u8]>) -> Result<Applied, Error> {
-    objects.apply("bucket", version.clone(), bytes.map(body), None).await
+    objects.replicas.apply("bucket", version.clone(), bytes.map(body), None).await
 }
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn a_replica_keeps_id_and_order_and_a_second_one_is_already_present() {
     assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)), "nothing of a bad body is there");
     assert_eq!(apply(&objects, &born, Some(b"bytes")).await.expect("W"), Applied::Applied);
     assert_eq!(apply(&objects, &born, None).await.expect("R"), Applied::AlreadyPresent);
-    assert_eq!(objects.stat("bucket", "k", born.id).await.expect("R"), Some(born.clone()));
+    assert_eq!(objects.reader.stat("bucket", "k", born.id).await.expect("R"), Some(born.clone()));
     assert_eq!(get(&objects, Some(born.id)).await.expect("k shards"), b"bytes");
 }
 
@@ -55,7 +55,7 @@ async fn tags_before_their_birth_are_kept_unseen_and_older_ones_lose() {
     assert!(matches!(get(&objects, None).await, Err(Error::NoSuchKey)), "unborn is invisible");
     assert_eq!(apply(&objects, &born, Some(b"bytes")).await.expect("W"), Applied::Applied);
     assert_eq!(apply(&objects, &tags(8, "blue"), None).await.expect("R"), Applied::AlreadyPresent);
-    let held = objects.stat("bucket", "k", born.id).await.expect("R").expect("born");
+    let held = objects.reader.stat("bucket", "k", born.id).await.expect("R").expect("born");
     assert_eq!(held.tags, tags(9, "red").tags);
     assert_eq!(get(&objects, None).await.expect("k shards"), b"bytes");
 }
@@ -72,7 +72,7 @@ async fn of_null_versions_the_greater_order_wins_whole_in_whatever_order_they_co
         for version in turn {
             apply(&objects, version, Some(b"bytes")).await.expect("W");
         }
-        assert_eq!(objects.stat("bucket", "k", VersionId::NULL).await.expect("R"), Some(newer.clone()));
+        assert_eq!(objects.reader.stat("bucket", "k", VersionId::NULL).await.expect("R"), Some(newer.clone()));
         assert_eq!(apply(&objects, &older, None).await.expect("R"), Applied::Superseded);
         assert_eq!(apply(&objects, &newer, None).await.expect("R"), Applied::AlreadyPresent);
     }

@@ -14,7 +14,7 @@ fn etag(version: &Version) -> String {
 }
 async fn put_if(objects: &Objects, bytes: &[u8], conditions: Conditions) -> Result<Version, Error> {
     let put = NewObject { conditions, ..NewObject::default() };
-    objects.put("bucket", "k", put, body(bytes.to_vec())).await.map(|written| written.version)
+    objects.operations.put("bucket", "k", put, body(bytes.to_vec())).await.map(|written| written.version)
 }
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn if_match_asks_for_the_latest_etag_and_an_absent_key_is_no_such_key() {
         assert!(matches!(late, Err(Error::PreconditionFailed("If-Match"))), "{late:?}");
         assert_eq!(get(&objects, None).await.expect("two stands"), b"2");
         put_if(&objects, b"4", if_match("*")).await.expect("there is one");
-        objects.delete("bucket", "k", None, Conditions::default(), false).await.expect("deleted");
+        objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("deleted");
         let gone = put_if(&objects, b"5", if_match(&etag(&two))).await;
         assert!(matches!(gone, Err(Error::NoSuchKey)), "{gone:?}");
     }
@@ -39,13 +39,13 @@ async fn if_none_match_is_for_absent_and_deleted_keys() {
     for versioning in [Versioning::Enabled, Versioning::Unversioned, Versioning::Suspended] {
         let (_set, objects) = store(Versioning::Unversioned).await;
         if versioning != Versioning::Unversioned {
-            objects.set_versioning("bucket", versioning).await.expect("set");
+            objects.bucket_admin.set_versioning("bucket", versioning).await.expect("set");
         }
         put_if(&objects, b"1", if_absent()).await.expect("nothing there");
         let held = put_if(&objects, b"2", if_absent()).await;
         assert!(matches!(held, Err(Error::PreconditionFailed("If-None-Match"))), "{held:?}");
         assert_eq!(get(&objects, None).await.expect("one stands"), b"1");
-        objects.delete("bucket", "k", None, Conditions::default(), false).await.expect("deleted");
+        objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("deleted");
         put_if(&objects, b"3", if_absent()).await.expect("deleted is absent");
         assert_eq!(get(&objects, None).await.expect("three stands"), b"3");
     }
@@ -73,7 +73,7 @@ async fn a_replica_counts_for_conditions_like_a_version_born_here() {
     let (_elsewhere, origin) = store(Versioning::Enabled).await;
     let born = put(&origin, b"from elsewhere").await;
     let (_set, objects) = store(Versioning::Enabled).await;
-    objects.apply("bucket", born.clone(), Some(body(&b"from elsewhere"[..])), None).await.expect("applied");
+    objects.replicas.apply("bucket", born.clone(), Some(body(&b"from elsewhere"[..])), None).await.expect("applied");
     assert!(matches!(put_if(&objects, b"x", if_absent()).await, Err(Error::PreconditionFailed(_))));
     let next = put_if(&objects, b"y", if_match(&etag(&born))).await.expect("it matches");
     let (next, born) = (next.birth.expect("written"), born.birth.expect("written"));
@@ -83,7 +83,7 @@ async fn a_replica_counts_for_conditions_like_a_version_born_here() {
 #[tokio::test]
 async fn a_delete_has_conditions_too() {
     let (_set, objects) = store(Versioning::Enabled).await;
-    let delete = |version, conditions| objects.delete("bucket", "k", version, conditions, false);
+    let delete = |version, conditions| objects.operations.delete("bucket", "k", version, conditions, false);
     assert!(matches!(delete(None, if_match("*")).await, Err(Error::NoSuchKey)));
     let one = put(&objects, b"1").await;
     let two = put(&objects, b"2").await;
@@ -103,7 +103,7 @@ async fn a_conditional_write_is_born_above_the_newest_version_though_an_older_on
     old.birth.as_mut().expect("it was written").order.hlc = storage_model::version::Hlc::from_millis(1);
     let (_set, objects) = store(Versioning::Enabled).await;
     let new = put(&objects, b"new").await;
-    objects.apply("bucket", old.clone(), Some(body(b"old".to_vec())), None).await.expect("W");
+    objects.replicas.apply("bucket", old.clone(), Some(body(b"old".to_vec())), None).await.expect("W");
     let third = put_if(&objects, b"third", if_match(&etag(&new))).await.expect("new is the latest");
     let order = |version: &Version| version.birth.as_ref().expect("it was written").order.clone();
     assert_eq!(third.birth.as_ref().expect("it was written").base, Some(order(&new)), "a conflict too many");

@@ -17,7 +17,7 @@ async fn whole_store(versioning: Versioning) -> (Set, Objects) {
     let set = Set::new();
     let drives = set.drives.iter().map(|drive| drive.clone() as Arc<dyn Drive>).collect();
     let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
-    objects.create_bucket("bucket", versioning).await.unwrap();
+    objects.buckets.create_bucket("bucket", versioning).await.unwrap();
     (set, objects)
 }
 
@@ -37,7 +37,6 @@ async fn try_restore(
 ) -> Result<Restored, Error> {
     let expected = over.map(|version| birth(version).order.clone());
     objects
-        .0
         .copies
         .restore_version(
             Restore { bucket: bucket.into(), key: "k".into(), expected, source, tags: None, is_cover: false },
@@ -48,21 +47,21 @@ async fn try_restore(
 
 /// Makes `old` the latest version of the key `k` in a bucket, and returns the new record.
 async fn restore(objects: &Objects, bucket: &str, old: &Version) -> Record {
-    objects.settle().await;
-    let versions = objects.versions(bucket, "k").await.unwrap();
+    objects.sets.settle().await;
+    let versions = objects.reader.versions(bucket, "k").await.unwrap();
     assert_eq!(try_restore(objects, bucket, versions.first(), stored(old)).await.unwrap(), Restored::Written);
-    objects.open(bucket, "k", None).await.unwrap().record.into_record()
+    objects.reader.open(bucket, "k", None).await.unwrap().record.into_record()
 }
 
 async fn read(objects: &Objects, bucket: &str) -> Vec<u8> {
-    let mut opened = objects.open(bucket, "k", None).await.unwrap();
+    let mut opened = objects.reader.open(bucket, "k", None).await.unwrap();
     opened.customer_key = Some(CustomerKey::new([7; 32]));
     opened.read(0..birth(opened.version()).size_bytes).try_collect::<Vec<_>>().await.unwrap().concat()
 }
 
 async fn purge(objects: &Objects, id: VersionId) {
-    objects.delete("bucket", "k", Some(id), Conditions::default(), false).await.unwrap();
-    objects.settle().await;
+    objects.operations.delete("bucket", "k", Some(id), Conditions::default(), false).await.unwrap();
+    objects.sets.settle().await;
 }
 
 async fn collect(objects: &Objects) {
@@ -70,7 +69,7 @@ async fn collect(objects: &Objects) {
 }
 
 async fn refer(peer: &Objects, version: &Version, chunk: Option<Chunk>) -> Result<Applied, Error> {
-    peer.settle().await;
+    peer.sets.settle().await;
     let copy = ReplicaCopy {
         bucket: "bucket".into(),
         version: Box::new(version.clone()),
@@ -78,7 +77,7 @@ async fn refer(peer: &Objects, version: &Version, chunk: Option<Chunk>) -> Resul
         traceparent: None,
         ticket: None,
     };
-    peer.0.copies.copy_replica(copy).await
+    peer.copies.copy_replica(copy).await
 }
 
 fn crc(data: &[u8]) -> u64 {
@@ -88,7 +87,7 @@ fn crc(data: &[u8]) -> u64 {
 #[tokio::test]
 async fn a_restore_keeps_what_a_client_sees_under_every_kind_of_encryption() {
     let objects = with_keys(&store(Versioning::Enabled).await.0, &[("team", 1), ("2026", 2)]).await;
-    objects.create_bucket("other", Versioning::Unversioned).await.unwrap();
+    objects.buckets.create_bucket("other", Versioning::Unversioned).await.unwrap();
     let parts = [bytes(5 << 20), vec![9; 70_000]];
     let named = NewObject { encryption: Some(Encryption::by_key("team")), ..NewObject::default() };
     for new in plain_and_encrypted().into_iter().chain([named]) {
@@ -138,7 +137,7 @@ async fn a_restore_obeys_fences_and_the_quota() {
     objects.fences().set("bucket", "drill", false, Duration::from_secs(60));
     assert!(matches!(try_restore(&objects, "bucket", Some(&old), stored(&old)).await, Err(Error::Unavailable(_))));
     objects.fences().lift("bucket", "drill");
-    objects.set_quota("bucket", Quota { bytes: Some(15_000), objects: None }).await.unwrap();
+    objects.quotas.set_quota("bucket", Quota { bytes: Some(15_000), objects: None }).await.unwrap();
     let refused = try_restore(&objects, "bucket", Some(&old), stored(&old)).await;
     assert!(matches!(refused, Err(Error::QuotaReached { .. })), "{refused:?}");
 }
@@ -148,7 +147,7 @@ async fn a_null_version_and_an_empty_one_are_restored() {
     for data in [bytes(10_000), Vec::new()] {
         let (_, objects) = whole_store(Versioning::Unversioned).await;
         let null = put(&objects, &data).await;
-        objects.set_versioning("bucket", Versioning::Enabled).await.unwrap();
+        objects.bucket_admin.set_versioning("bucket", Versioning::Enabled).await.unwrap();
         put(&objects, b"mistake").await;
         restore(&objects, "bucket", &null).await;
         purge(&objects, VersionId::NULL).await;
@@ -170,8 +169,8 @@ async fn a_version_above_five_gibibytes_is_restored() {
     };
     let (bucket, data) = (one.bucket, BlobSet::held(vec![one.blobs[0].clone(); 2_200], 0));
     let draft = RecordDraft { bucket, key: "k", id: NewId::Fresh, make: &make, data, test: None, traceparent: None };
-    let id = restore(&objects, "bucket", &objects.0.sets.write(draft).await.unwrap().version).await.id();
-    let end = objects.version_range("bucket", "k", id, size_bytes - LARGE as u64..size_bytes).await.unwrap();
+    let id = restore(&objects, "bucket", &objects.sets.write(draft).await.unwrap().version).await.id();
+    let end = objects.reader.version_range("bucket", "k", id, size_bytes - LARGE as u64..size_bytes).await.unwrap();
     assert!(end.try_collect::<Vec<_>>().await.unwrap().concat() == bytes(LARGE));
 }
 
@@ -184,7 +183,7 @@ async fn shared_data_stays_until_both_versions_are_purged() {
         let new = restore(&objects, "bucket", &old).await;
         assert_eq!(new.blobs[0].id, blob);
         let ids = [old.id, new.id()];
-        objects.settle().await;
+        objects.sets.settle().await;
         set.drives[0].set_offline(true);
         purge(&objects, ids[first]).await;
         set.drives[0].set_offline(false);
@@ -201,7 +200,7 @@ async fn data_is_copied_if_a_drive_lacks_its_shard_or_the_bucket_has_object_lock
     let (set, objects) = store(Versioning::Enabled).await;
     put(&set.start_without(&[0]), &bytes(LARGE)).await;
     let locked = Set::new().start();
-    locked.create_locked_bucket("bucket").await.unwrap();
+    locked.buckets.create_locked_bucket("bucket").await.unwrap();
     put(&locked, &bytes(LARGE)).await;
     for objects in [objects, locked] {
         let old = record(&objects).await;
@@ -216,12 +215,12 @@ async fn a_replica_shares_encrypted_chunks_but_not_data_from_before_the_default_
         let (_, origin) = store(Versioning::Enabled).await;
         let peer = with_keys(&store(Versioning::Enabled).await.0, &[("2026", 1)]).await;
         let default = Some(DefaultEncryption { encryption: Encryption::by_store(), uses_bucket_key: false });
-        peer.set_encryption("bucket", default.clone().filter(|_| is_encrypted_first)).await.unwrap();
+        peer.bucket_admin.set_encryption("bucket", default.clone().filter(|_| is_encrypted_first)).await.unwrap();
         let (data, layout) = (bytes(10_000), PieceLayout::new(10_000, 1 << 20).unwrap());
         let old = put(&origin, &data).await;
-        peer.put_piece("bucket", old.id, layout, 0, crc(&data), body(data.clone())).await.unwrap();
-        peer.apply_pieces("bucket", old.clone(), layout, None).await.unwrap();
-        peer.set_encryption("bucket", default).await.unwrap();
+        peer.replicas.put_piece("bucket", old.id, layout, 0, crc(&data), body(data.clone())).await.unwrap();
+        peer.replicas.apply_pieces("bucket", old.clone(), layout, None).await.unwrap();
+        peer.bucket_admin.set_encryption("bucket", default).await.unwrap();
         let blob = record(&peer).await.blobs[0].id;
         let new = restore(&origin, "bucket", &old).await.version;
         assert_eq!(refer(&peer, &new, None).await.unwrap(), Applied::Applied);
@@ -243,7 +242,7 @@ async fn a_missing_purged_or_differing_source_gives_no_replica() {
         assert!(matches!(refer(&peer, &new, None).await, Err(Error::NoSuchVersion)));
         let differing = Birth { size_bytes: other.len() as u64, crc64nvme: crc(&other), ..birth(&old).clone() };
         let held = Version { birth: Some(differing), ..old.clone() };
-        peer.apply("bucket", held, Some(body(other.clone())), None).await.unwrap();
+        peer.replicas.apply("bucket", held, Some(body(other.clone())), None).await.unwrap();
         if other == data {
             purge(&peer, old.id).await;
         }
@@ -256,6 +255,6 @@ async fn a_missing_purged_or_differing_source_gives_no_replica() {
 async fn a_copy_does_not_name_a_key_of_a_bucket_that_is_not_replicated() {
     let (_, objects) = store(Versioning::Enabled).await;
     put(&objects, &bytes(10_000)).await;
-    let opened = objects.open("bucket", "k", None).await.unwrap();
-    assert_eq!(objects.0.copies.references("bucket", &opened, 0..10_000, "other").await, References::default());
+    let opened = objects.reader.open("bucket", "k", None).await.unwrap();
+    assert_eq!(objects.copies.references("bucket", &opened, 0..10_000, "other").await, References::default());
 }

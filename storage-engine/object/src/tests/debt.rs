@@ -18,7 +18,7 @@ fn lost_midway(set: &Set, slot: usize, bytes: &[u8]) -> Body {
 }
 
 async fn put_large(set: &Set, objects: &Objects, bytes: &[u8]) -> Result<WrittenVersion, Error> {
-    objects.put("bucket", "k", NewObject::default(), lost_midway(set, 1, bytes)).await
+    objects.operations.put("bucket", "k", NewObject::default(), lost_midway(set, 1, bytes)).await
 }
 
 #[tokio::test]
@@ -68,15 +68,26 @@ async fn too_few_shards_are_no_write_at_all() {
 async fn missing_shards_are_recorded_in_completed_uploads_and_rewritten_null_versions() {
     let (set, objects) = store(Versioning::Unversioned).await;
     let bytes = large();
-    let id = objects.create_upload("bucket", "k", NewObject::default(), None).await.expect("a quorum").id;
+    let id =
+        objects.operations.create_upload("bucket", "k", NewObject::default(), None, None).await.expect("a quorum").id;
     let expect = BodyClaims::default;
-    let one = objects.upload_part("bucket", "k", &id, 1, expect(), lost_midway(&set, 1, &bytes)).await.expect("W");
-    let two = objects.upload_part("bucket", "k", &id, 2, expect(), lost_midway(&set, 2, &bytes)).await.expect("W");
+    let one =
+        objects.operations.upload_part("bucket", "k", &id, 1, expect(), lost_midway(&set, 1, &bytes)).await.expect("W");
+    let two =
+        objects.operations.upload_part("bucket", "k", &id, 2, expect(), lost_midway(&set, 2, &bytes)).await.expect("W");
     let parts = [one, two].map(|p| PartRef { number: p.number, etag: p.etag, checksums: BTreeMap::new() });
     let stated = BTreeMap::new();
-    objects.complete_upload("bucket", "k", &id, parts.to_vec(), stated, Conditions::default()).await.expect("W");
+    objects
+        .operations
+        .complete_upload("bucket", "k", &id, parts.to_vec(), stated, Conditions::default())
+        .await
+        .expect("W");
     assert_eq!(record(&objects).await.missing, 0b0110);
-    objects.set_tags("bucket", "k", None, BTreeMap::from([("a".into(), "b".into())])).await.expect("W");
+    objects
+        .operations
+        .set_tags("bucket", "k", None, BTreeMap::from([("a".into(), "b".into())]), None)
+        .await
+        .expect("W");
     assert_eq!(record(&objects).await.missing, 0b0110);
     assert!(get(&set.start_without(&[1]), None).await.expect("k shards of each part") == [&bytes[..], &bytes].concat());
 }
@@ -88,10 +99,11 @@ async fn a_replica_is_acked_by_the_rule_of_a_put() {
     let born = put(&origin, &bytes).await;
     let (set, objects) = store(Versioning::Enabled).await;
     set.drives[3].set_mute(true);
-    let err = objects.apply("bucket", born.clone(), Some(lost_midway(&set, 1, &bytes)), None).await.unwrap_err();
+    let err =
+        objects.replicas.apply("bucket", born.clone(), Some(lost_midway(&set, 1, &bytes)), None).await.unwrap_err();
     assert!(matches!(err, Error::Unavailable(_)), "{err}");
     set.drives[3].set_mute(false);
-    let applied = objects.apply("bucket", born, Some(lost_midway(&set, 1, &bytes)), None).await.expect("W");
+    let applied = objects.replicas.apply("bucket", born, Some(lost_midway(&set, 1, &bytes)), None).await.expect("W");
     assert_eq!((applied, record(&objects).await.missing), (Applied::Applied, 0b0010));
     assert!(get(&set.start_without(&[1, 2]), None).await.expect("k shards") == bytes);
 }

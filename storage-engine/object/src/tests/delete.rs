@@ -5,7 +5,7 @@ use storage_model::quorum::participant::{DriveOp, DriveRequest};
 use storage_model::version::{Hlc, Origin, Stamp};
 
 async fn delete(objects: &Objects, version: Option<VersionId>) -> Deleted {
-    objects.delete("bucket", "k", version, Conditions::default(), false).await.expect("a write quorum")
+    objects.operations.delete("bucket", "k", version, Conditions::default(), false).await.expect("a write quorum")
 }
 
 #[tokio::test]
@@ -36,9 +36,9 @@ async fn a_version_deleted_stays_deleted_and_deleting_it_again_succeeds() {
     }
     let unknown = VersionId::from_bytes([9; 16]);
     delete(&objects, Some(unknown)).await;
-    assert_eq!(objects.stat("bucket", "k", unknown).await.expect("a read quorum"), None);
+    assert_eq!(objects.reader.stat("bucket", "k", unknown).await.expect("a read quorum"), None);
     assert_eq!(get(&objects, Some(one.id)).await.expect("untouched"), b"1");
-    let purged = objects.stat("bucket", "k", two.id).await.expect("a read quorum").expect("a tombstone is kept");
+    let purged = objects.reader.stat("bucket", "k", two.id).await.expect("a read quorum").expect("a tombstone is kept");
     assert!(purged.birth.is_some() && purged.purged().is_some());
 }
 
@@ -59,7 +59,7 @@ async fn without_versioning_a_delete_leaves_nothing_and_a_new_null_is_not_hidden
 async fn a_suspended_bucket_replaces_null_by_a_null_marker_and_keeps_the_others() {
     let (_set, objects) = store(Versioning::Enabled).await;
     let one = put(&objects, b"1").await;
-    objects.set_versioning("bucket", Versioning::Suspended).await.expect("set");
+    objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await.expect("set");
     put(&objects, b"null").await;
     let marker = delete(&objects, None).await;
     assert_eq!(marker, Deleted { version_id: Some(VersionId::NULL), delete_marker: true });
@@ -71,9 +71,9 @@ async fn a_suspended_bucket_replaces_null_by_a_null_marker_and_keeps_the_others(
 
 /// A delete of a version that reached only these drives before its process died.
 async fn leave_purge(set: &Set, objects: &Objects, id: VersionId, slots: &[usize]) {
-    let bucket = objects.bucket("bucket").await.expect("it was made").id;
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it was made").id;
     let mut version = Version::blank("k", id);
-    version.purges = Stamp::new(objects.0.clock.tick(Hlc::ZERO), Origin::new("here")).into();
+    version.purges = Stamp::new(objects.clock.tick(Hlc::ZERO), Origin::new("here")).into();
     for slot in slots {
         let op = DriveOp::Join { version: Box::new(version.clone()), pending_since: 1, passed: 0, traceparent: None };
         set.drives[*slot].call(DriveRequest { epoch: 1, bucket, key: "k".into(), op }).await.expect("it answers");
@@ -142,7 +142,7 @@ async fn a_delete_that_one_drive_missed_is_read_with_two_drives_lost() {
 
 /// Returns how many drives hold the delete.
 async fn holders(set: &Set, objects: &Objects, id: VersionId) -> usize {
-    let bucket = objects.bucket("bucket").await.expect("it was made").id;
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it was made").id;
     let mut holders = 0;
     for drive in &set.drives {
         holders += usize::from(drive.read_key(bucket, "k").await.expect("it answers").tombstoned(id));
@@ -152,7 +152,7 @@ async fn holders(set: &Set, objects: &Objects, id: VersionId) -> usize {
 
 /// Waits until these drives have flagged the delete as held by a write quorum, and every other version as acked.
 async fn until_settled(set: &Set, objects: &Objects, id: VersionId, slots: &[usize]) {
-    let bucket = objects.bucket("bucket").await.expect("it was made").id;
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it was made").id;
     let is_flagged = |r: &Record| r.acked && (r.settled || r.id() != id);
     let settled = async {
         for slot in slots {

@@ -22,7 +22,7 @@ fn key_file(keys: &[(&str, u8)]) -> NamedTempFile {
 pub(super) async fn with_keys(set: &Set, keys: &[(&str, u8)]) -> Objects {
     let (objects, file) = (set.start(), key_file(keys));
     objects.keys().set_file(file.path().into());
-    objects.read_master_keys().await.expect("four drives answer");
+    objects.encryptor.read_master_keys().await.expect("four drives answer");
     objects
 }
 
@@ -50,14 +50,15 @@ async fn what_is_sealed_reads_back_whole_and_in_every_range() {
     let (set, objects) = encrypted_store().await;
     for size in [0, 1, PLAIN_BYTES, PLAIN_BYTES + 1, 16 * PLAIN_BYTES, 3_000_000] {
         let whole = bytes(size);
-        let written = objects.put("bucket", "k", encrypted(), body(whole.clone())).await.expect("it has a key");
+        let written =
+            objects.operations.put("bucket", "k", encrypted(), body(whole.clone())).await.expect("it has a key");
         let birth = written.version.birth.expect("it was written");
         assert_eq!((birth.size_bytes, birth.kind), (size as u64, VersionKind::Object));
         assert_eq!(birth.crc64nvme, crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &whole));
         assert_eq!(get(&objects, None).await.expect("it has its key"), whole);
         let held = record(&objects).await;
         assert!(held.blobs.iter().all(|blob| blob.seal.is_some() && plain_bytes(blob.size_bytes) == size as u64));
-        let opened = objects.open("bucket", "k", None).await.expect("it is there");
+        let opened = objects.reader.open("bucket", "k", None).await.expect("it is there");
         for (start, end) in [(0, 1), (size / 2, size), (PLAIN_BYTES - 1, PLAIN_BYTES + 2), (size - size.min(1), size)] {
             let (start, end) = (start.min(size), end.min(size));
             let read: Vec<Bytes> = opened.read(start as u64..end as u64).try_collect().await.expect("it has its key");
@@ -73,21 +74,25 @@ async fn what_is_sealed_reads_back_whole_and_in_every_range() {
 async fn parts_and_copies_are_sealed_as_their_upload_and_bucket_say() {
     let (_set, objects) = encrypted_store().await;
     let default = DefaultEncryption { encryption: Encryption::by_store(), uses_bucket_key: false };
-    objects.set_encryption("bucket", Some(default)).await.expect("it has a key");
-    let upload = objects.create_upload("bucket", "k", NewObject::default(), None).await.expect("it is made");
-    objects.set_encryption("bucket", None).await.expect("four drives answer");
+    objects.bucket_admin.set_encryption("bucket", Some(default)).await.expect("it has a key");
+    let upload =
+        objects.operations.create_upload("bucket", "k", NewObject::default(), None, None).await.expect("it is made");
+    objects.bucket_admin.set_encryption("bucket", None).await.expect("four drives answer");
     let parts = [bytes(5 << 20), bytes(700_000)];
     let mut refs = Vec::new();
     for (number, part) in (1..).zip(&parts) {
         let claims = BodyClaims::default();
-        let part = objects.upload_part("bucket", "k", &upload.id, number, claims, body(part.clone())).await;
+        let part = objects.operations.upload_part("bucket", "k", &upload.id, number, claims, body(part.clone())).await;
         refs.push(PartRef { number, etag: part.expect("it is open").etag, checksums: BTreeMap::new() });
     }
-    let done = objects.complete_upload("bucket", "k", &upload.id, refs, BTreeMap::new(), Conditions::default()).await;
+    let done = objects
+        .operations
+        .complete_upload("bucket", "k", &upload.id, refs, BTreeMap::new(), Conditions::default())
+        .await;
     assert!(done.expect("it is whole").version.birth.is_some_and(|birth| birth.encryption.is_some()));
     let whole = parts.concat();
     assert!(get(&objects, None).await.expect("it has its key") == whole);
-    let opened = objects.open("bucket", "k", None).await.expect("it is there");
+    let opened = objects.reader.open("bucket", "k", None).await.expect("it is there");
     let across = (5 << 20) - 10..(5 << 20) + 70_000;
     let read: Vec<Bytes> = opened.read(across.start as u64..across.end as u64).try_collect().await.expect("it reads");
     assert!(read.concat() == whole[across]);
@@ -99,10 +104,10 @@ async fn parts_and_copies_are_sealed_as_their_upload_and_bucket_say() {
 #[tokio::test]
 async fn a_new_master_key_seals_and_the_old_one_still_opens() {
     let (set, objects) = encrypted_store().await;
-    objects.put("bucket", "k", encrypted(), body("first")).await.expect("it has a key");
+    objects.operations.put("bucket", "k", encrypted(), body("first")).await.expect("it has a key");
     let rotated = with_keys(&set, &[("2026", 1), ("2027", 2)]).await;
     assert_eq!(get(&rotated, None).await.expect("the old key is there"), b"first");
-    rotated.put("bucket", "k", encrypted(), body("second")).await.expect("it has a key");
+    rotated.operations.put("bucket", "k", encrypted(), body("second")).await.expect("it has a key");
     assert_eq!(record(&rotated).await.blobs[0].seal.as_ref().expect("it is sealed").master_key, "2027");
     assert_eq!(rotated.keys().held().troubles, [""; 0]);
 
@@ -114,11 +119,11 @@ async fn a_new_master_key_seals_and_the_old_one_still_opens() {
 #[tokio::test]
 async fn another_key_of_the_same_name_seals_nothing_and_opens_nothing() {
     let (set, objects) = encrypted_store().await;
-    objects.put("bucket", "k", encrypted(), body("first")).await.expect("it has a key");
+    objects.operations.put("bucket", "k", encrypted(), body("first")).await.expect("it has a key");
     let wrong = with_keys(&set, &[("2026", 9)]).await;
     assert!(wrong.keys().held().troubles[0].starts_with("master key 2026 in"));
     missing(get(&wrong, None).await);
-    let refused = wrong.put("bucket", "k", encrypted(), body("second")).await;
+    let refused = wrong.operations.put("bucket", "k", encrypted(), body("second")).await;
     assert!(matches!(refused, Err(Error::Keys(KeyError::Missing(_)))), "{refused:?}");
     assert_eq!(get(&objects, None).await.expect("nothing was written"), b"first");
 }
@@ -127,45 +132,48 @@ async fn another_key_of_the_same_name_seals_nothing_and_opens_nothing() {
 async fn without_keys_nothing_that_must_be_encrypted_is_taken() {
     let (set, objects) = encrypted_store().await;
     let large = bytes(3 << 20);
-    let written = objects.put("bucket", "k", encrypted(), body(large.clone())).await.expect("it has a key").version;
+    let written =
+        objects.operations.put("bucket", "k", encrypted(), body(large.clone())).await.expect("it has a key").version;
     let bare = set.start();
-    let refused = bare.put("bucket", "other", encrypted(), body("x")).await;
+    let refused = bare.operations.put("bucket", "other", encrypted(), body("x")).await;
     assert!(matches!(refused, Err(Error::Keys(KeyError::Unset))), "{refused:?}");
     missing(get(&bare, None).await);
 
     // The same for a version from another site, whole and in pieces.
     let (_there, keyless) = store(Versioning::Enabled).await;
-    let refused = keyless.apply("bucket", written.clone(), Some(body(large.clone())), None).await;
+    let refused = keyless.replicas.apply("bucket", written.clone(), Some(body(large.clone())), None).await;
     assert!(matches!(refused, Err(Error::Keys(KeyError::Unset))), "{refused:?}");
     let layout = PieceLayout::new(3 << 20, 1 << 20).expect("it is sound").encrypted(true);
-    let refused = keyless.put_piece("bucket", written.id, layout, 0, 0, body(large[..1 << 20].to_vec())).await;
+    let refused = keyless.replicas.put_piece("bucket", written.id, layout, 0, 0, body(large[..1 << 20].to_vec())).await;
     assert!(matches!(refused, Err(Error::Keys(KeyError::Unset))), "{refused:?}");
-    assert!(keyless.versions("bucket", "k").await.expect("four drives answer").is_empty());
+    assert!(keyless.reader.versions("bucket", "k").await.expect("four drives answer").is_empty());
 }
 
 #[tokio::test]
 async fn a_replica_is_sealed_under_the_keys_of_its_own_store() {
     let (_set, objects) = encrypted_store().await;
     let whole = bytes((2 << 20) + 5);
-    let written = objects.put("bucket", "k", encrypted(), body(whole.clone())).await.expect("it has a key").version;
+    let written =
+        objects.operations.put("bucket", "k", encrypted(), body(whole.clone())).await.expect("it has a key").version;
     for in_pieces in [false, true] {
         let (there, _) = store(Versioning::Enabled).await;
         let there = with_keys(&there, &[("of-another-site", 5)]).await;
         let layout = PieceLayout::new(whole.len() as u64, 1 << 20).expect("it is sound");
         let layout = layout.encrypted(true);
         let applied = match in_pieces {
-            false => there.apply("bucket", written.clone(), Some(body(whole.clone())), None).await,
+            false => there.replicas.apply("bucket", written.clone(), Some(body(whole.clone())), None).await,
             true => {
                 for number in 0..layout.count() {
                     let range = layout.range(number).expect("it is one of them");
                     let piece = whole[range.start as usize..range.end as usize].to_vec();
                     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &piece);
                     there
+                        .replicas
                         .put_piece("bucket", written.id, layout, number, crc, body(piece))
                         .await
                         .expect("it has a key");
                 }
-                there.apply_pieces("bucket", written.clone(), layout, None).await
+                there.replicas.apply_pieces("bucket", written.clone(), layout, None).await
             }
         };
         assert_eq!(applied.expect("it has a key"), Applied::Applied);
@@ -180,18 +188,18 @@ async fn a_replica_is_sealed_under_the_keys_of_its_own_store() {
 async fn sealed_bytes_in_the_place_of_others_are_no_answer() {
     let (_set, objects) = encrypted_store().await;
     for key in ["other", "k"] {
-        objects.put("bucket", key, encrypted(), body(key.repeat(100))).await.expect("it has a key");
+        objects.operations.put("bucket", key, encrypted(), body(key.repeat(100))).await.expect("it has a key");
     }
-    let bucket = objects.bucket("bucket").await.expect("it was made");
-    let other = objects.0.sets.read_latest(bucket.id, "other").await.expect("a read quorum").expect("it was written");
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it was made");
+    let other = objects.sets.read_latest(bucket.id, "other").await.expect("a read quorum").expect("it was written");
     let mut forged = record(&objects).await;
     forged.blobs = other.blobs.clone();
-    let read: Result<Vec<Bytes>, _> = objects.0.reader.read_record(&forged, None, 0..200).try_collect().await;
+    let read: Result<Vec<Bytes>, _> = objects.reader.read_record(&forged, None, 0..200).try_collect().await;
     assert!(read.expect_err("they belong to another key").to_string().contains("cannot decrypt"));
     // One byte less than was written.
     let mut cut = record(&objects).await;
     cut.blobs[0].size_bytes -= 1;
-    let read: Result<Vec<Bytes>, _> = objects.0.reader.read_record(&cut, None, 0..50).try_collect().await;
+    let read: Result<Vec<Bytes>, _> = objects.reader.read_record(&cut, None, 0..50).try_collect().await;
     assert!(read.is_err());
 }
 
@@ -202,15 +210,19 @@ async fn what_a_clients_key_sealed_travels_sealed_and_opens_there_with_that_key(
     let with_key = || BodyClaims { customer_key: Some(key.clone()), ..BodyClaims::default() };
     let parts = [bytes(5 << 20), bytes(300_000)];
     let put = NewObject { expect: with_key(), ..NewObject::default() };
-    let upload = objects.create_upload("bucket", "k", put, None).await.expect("it is made");
+    let upload = objects.operations.create_upload("bucket", "k", put, None, None).await.expect("it is made");
     let mut refs = Vec::new();
     for (number, part) in (1..).zip(&parts) {
-        let part = objects.upload_part("bucket", "k", &upload.id, number, with_key(), body(part.clone())).await;
+        let part =
+            objects.operations.upload_part("bucket", "k", &upload.id, number, with_key(), body(part.clone())).await;
         refs.push(PartRef { number, etag: part.expect("it is open").etag, checksums: BTreeMap::new() });
     }
-    let done = objects.complete_upload("bucket", "k", &upload.id, refs, BTreeMap::new(), Conditions::default()).await;
+    let done = objects
+        .operations
+        .complete_upload("bucket", "k", &upload.id, refs, BTreeMap::new(), Conditions::default())
+        .await;
     let written = done.expect("it is whole").version;
-    let (size, sent) = objects.version_bytes("bucket", "k", written.id).await.expect("it is there");
+    let (size, sent) = objects.reader.version_bytes("bucket", "k", written.id).await.expect("it is there");
     let sent: Vec<Bytes> = sent.try_collect().await.expect("four drives answer");
     let (sent, whole) = (sent.concat(), parts.concat());
     assert_eq!((size, sent.len()), (written.birth.as_ref().expect("it was born").sent_bytes(), size as usize));
@@ -221,21 +233,25 @@ async fn what_a_clients_key_sealed_travels_sealed_and_opens_there_with_that_key(
         let (_there, there) = store(Versioning::Enabled).await;
         let layout = PieceLayout::new(size, 1 << 20).expect("it is sound");
         let applied = match in_pieces {
-            false => there.apply("bucket", written.clone(), Some(body(sent.clone())), None).await,
+            false => there.replicas.apply("bucket", written.clone(), Some(body(sent.clone())), None).await,
             true => {
                 for number in 0..layout.count() {
                     let range = layout.range(number).expect("it is one of them");
                     let piece = sent[range.start as usize..range.end as usize].to_vec();
                     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &piece);
-                    there.put_piece("bucket", written.id, layout, number, crc, body(piece)).await.expect("it is taken");
+                    there
+                        .replicas
+                        .put_piece("bucket", written.id, layout, number, crc, body(piece))
+                        .await
+                        .expect("it is taken");
                 }
-                there.apply_pieces("bucket", written.clone(), layout, None).await
+                there.replicas.apply_pieces("bucket", written.clone(), layout, None).await
             }
         };
         assert_eq!(applied.expect("it is taken"), Applied::Applied);
         let refused = get(&there, None).await;
         assert!(matches!(refused, Err(Error::CustomerKey(_))), "{refused:?}");
-        let mut opened = there.open("bucket", "k", None).await.expect("it is there");
+        let mut opened = there.reader.open("bucket", "k", None).await.expect("it is there");
         assert!(key.is_of(opened.customer_check().expect("it needs a key")));
         opened.customer_key = Some(key.clone());
         for range in [0..whole.len(), (5 << 20) - 9..(5 << 20) + 9] {
@@ -243,8 +259,12 @@ async fn what_a_clients_key_sealed_travels_sealed_and_opens_there_with_that_key(
                 opened.read(range.start as u64..range.end as u64).try_collect().await.expect("it opens");
             assert!(read.concat() == whole[range]);
         }
-        let damaged =
-            there.apply("bucket", Version { key: "x".into(), ..written.clone() }, Some(body(whole.clone())), None);
+        let damaged = there.replicas.apply(
+            "bucket",
+            Version { key: "x".into(), ..written.clone() },
+            Some(body(whole.clone())),
+            None,
+        );
         assert!(
             matches!(damaged.await, Err(Error::BadDigest(_) | Error::Body(_))),
             "plain bytes are not what was sealed"
@@ -258,7 +278,8 @@ async fn a_version_under_a_named_key_has_it_at_every_site() {
     let objects = with_keys(&set, &[("tenant", 1), ("2026", 2)]).await;
     let by_name = NewObject { encryption: Some(Encryption::by_key("tenant")), ..NewObject::default() };
     let whole = bytes((1 << 20) + 9);
-    let written = objects.put("bucket", "k", by_name, body(whole.clone())).await.expect("it has the key").version;
+    let written =
+        objects.operations.put("bucket", "k", by_name, body(whole.clone())).await.expect("it has the key").version;
     let master =
         |held: &Record| held.blobs.iter().map(|b| b.seal.clone().expect("sealed").master_key).collect::<Vec<_>>();
     assert_eq!(master(&record(&objects).await), ["tenant"]);
@@ -272,12 +293,19 @@ async fn a_version_under_a_named_key_has_it_at_every_site() {
         let range = layout.range(number).expect("it is one of them");
         let piece = whole[range.start as usize..range.end as usize].to_vec();
         let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &piece);
-        there_without.put_piece("bucket", written.id, layout, number, crc, body(piece)).await.expect("it has a key");
+        there_without
+            .replicas
+            .put_piece("bucket", written.id, layout, number, crc, body(piece))
+            .await
+            .expect("it has a key");
     }
-    let refused = there_without.apply_pieces("bucket", written.clone(), layout, None).await;
+    let refused = there_without.replicas.apply_pieces("bucket", written.clone(), layout, None).await;
     assert!(matches!(refused, Err(Error::Keys(KeyError::Unknown(_)))), "{refused:?}");
     let there = with_keys(&there, &[("other", 7), ("tenant", 8)]).await;
-    assert_eq!(there.apply_pieces("bucket", written, layout, None).await.expect("it has the key"), Applied::Applied);
+    assert_eq!(
+        there.replicas.apply_pieces("bucket", written, layout, None).await.expect("it has the key"),
+        Applied::Applied
+    );
     assert_eq!(master(&record(&there).await), ["tenant", "tenant"]);
     assert!(get(&there, None).await.expect("it has the key") == whole);
 }

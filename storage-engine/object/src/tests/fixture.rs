@@ -11,11 +11,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use storage_core::clock::{HlcClock, SystemClock};
+use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
 use storage_drive::memory::MemoryDrive;
-use storage_drive::{self as drive, Drive, DriveStatus, Logged, Lsn, OlderVersions, ShardSink};
+use storage_drive::{
+    self as drive, Count, Drive, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions,
+};
+use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
+use storage_model::version::{Ballot, Birth, Hlc, Order, Origin, Version, VersionId, VersionKind};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -53,14 +57,14 @@ impl Set {
     fn process(&self, left: impl Fn(usize) -> Arc<AtomicI64>) -> Objects {
         let mortal =
             |d: &Arc<MemoryDrive>| Arc::new(Mortal { drive: d.clone(), left: left(d.slot()) }) as Arc<dyn Drive>;
-        let drives = self.drives.iter().map(mortal).map(drive::from_drive).collect();
+        let drives = self.drives.iter().map(mortal).collect();
         Objects::with_clock(drives, 2, self.clock.clone(), Origin::new("here"))
     }
 }
 
-/// Returns a drive that has only the requests of the released [`Drive`] trait.
-pub fn without_newer_requests(drive: Arc<MemoryDrive>) -> Arc<dyn drive::interface::StoreDrive> {
-    drive::from_drive(Arc::new(Mortal { drive, left: Arc::new(AtomicI64::new(i64::MAX)) }))
+/// Returns a drive that also sends the keys that a scan lets it skip.
+pub fn without_skipping(drive: Arc<MemoryDrive>) -> Arc<dyn Drive> {
+    Arc::new(Mortal { drive, left: Arc::new(AtomicI64::new(i64::MAX)) })
 }
 
 pub fn body(bytes: impl Into<Bytes>) -> Body {
@@ -98,144 +102,136 @@ pub(crate) async fn write(objects: &Objects, bucket: &Bucket, key: &str, id: New
         test: None,
         traceparent: None,
     };
-    objects.0.sets.write(draft).await.expect("four drives answer")
+    objects.sets.write(draft).await.expect("four drives answer")
 }
 
 /// Every live version of a bucket, as (key, id).
 pub async fn versions(objects: &Objects, bucket: &str) -> Vec<(String, VersionId)> {
-    let page =
-        objects.list(bucket, ListQuery { limit: 1_000, versions: true, ..ListQuery::default() }).await.expect("a list");
+    let page = objects
+        .reader
+        .list(bucket, ListQuery { limit: 1_000, versions: true, ..ListQuery::default() })
+        .await
+        .expect("a list");
     page.entries.into_iter().map(|l| (l.version.key.clone(), l.version.id)).collect()
 }
 
+/// A drive as a process sees it that dies after some calls. It counts no versions, and ignores garbage collection.
 struct Mortal {
-    drive: Arc<dyn Drive>,
+    drive: Arc<MemoryDrive>,
     left: Arc<AtomicI64>,
 }
 
 impl Mortal {
-    fn spend(&self) -> Result<(), drive::Error> {
+    fn spend(&self) -> Result<&MemoryDrive, RequestError> {
         if self.left.fetch_sub(1, Ordering::Relaxed) > 0 {
-            return Ok(());
+            return Ok(&self.drive);
         }
-        Err(drive::Error::Offline { slot: self.drive.slot(), why: "the process is dead".into() })
+        Err(drive::Error::Offline { slot: self.drive.slot(), why: "the process is dead".into() }.into())
     }
 }
 
-#[async_trait]
 impl Drive for Mortal {
-    fn slot(&self) -> usize {
-        self.drive.slot()
+    fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
+        None
     }
-    fn incarnation(&self) -> Option<Uuid> {
-        self.drive.incarnation()
+    fn note_miss(&self, _: HealingStage) {}
+}
+
+#[isthmus_macros::delegate(self.spend()?.METHOD(ARGS).await)]
+#[async_trait]
+impl DriveRequests for Mortal {
+    async fn call(&self, request: DriveRequest) -> Result<DriveReply, RequestError>;
+    async fn stand(&self, _: Membership) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn ceiling(&self) -> Hlc {
-        self.drive.ceiling()
-    }
-    async fn call(&self, request: DriveRequest) -> Result<DriveReply, drive::Error> {
-        self.spend()?;
-        self.drive.call(request).await
-    }
-    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, drive::Error> {
-        self.spend()?;
-        self.drive.create_shard(blob).await
-    }
-    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, drive::Error> {
-        self.spend()?;
-        self.drive.read_shard(blob, range).await
-    }
-    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, drive::Error> {
-        self.spend()?;
-        self.drive.shard_bytes(blob).await
-    }
-    async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), drive::Error> {
-        self.spend()?;
-        self.drive.mend_shard(blob, offset, bytes).await
-    }
-    fn health(&self) -> DriveStatus {
-        self.drive.health()
-    }
-    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, drive::Error> {
-        self.spend()?;
-        self.drive.read_key(bucket, key).await
-    }
+    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardStream>, RequestError>;
+    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError>;
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, RequestError>;
+    async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), RequestError>;
+    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError>;
     async fn scan(
         &self,
         bucket: BucketId,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<drive::Heads, drive::Error> {
-        self.spend()?;
-        self.drive.scan(bucket, prefix, after, limit).await
-    }
-    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, drive::Error> {
-        self.spend()?;
-        self.drive.read_newest(bucket, key, also).await
-    }
+    ) -> Result<Heads, RequestError>;
+    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError>;
     async fn read_older(
         &self,
         bucket: BucketId,
         key: &str,
         from: Option<Hlc>,
         limit: usize,
-    ) -> Result<OlderVersions, drive::Error> {
-        self.spend()?;
-        self.drive.read_older(bucket, key, from, limit).await
-    }
+    ) -> Result<OlderVersions, RequestError>;
     async fn last_change(
         &self,
         bucket: BucketId,
         key: &str,
         version: VersionId,
-    ) -> Result<Option<Logged>, drive::Error> {
-        self.spend()?;
-        self.drive.last_change(bucket, key, version).await
+    ) -> Result<Option<Logged>, RequestError>;
+    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError>;
+    async fn needs_blob(&self, _: Uuid) -> Result<bool, RequestError> {
+        Ok(true)
     }
-    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, drive::Error> {
-        self.spend()?;
-        self.drive.tail(bucket, after, limit).await
+    async fn release_blobs(&self, _: &Record) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn head(&self) -> watch::Receiver<Lsn> {
-        self.drive.head()
+    async fn refuse_through(&self, _: Ballot) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn> {
-        self.drive.head_of(bucket)
+    async fn raise_floor(&self, _: Ballot) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn space(&self) -> (u64, u64) {
-        self.drive.space()
+    async fn forget(&self, _: Ballot, _: Vec<DeletedVersion>) -> Result<usize, RequestError> {
+        Ok(0)
     }
-    async fn close(&self) {
-        self.drive.close().await;
+    async fn probe(&self, probe: Probe) -> Result<(), RequestError>;
+}
+
+#[isthmus_macros::delegate(self.drive.METHOD(ARGS))]
+impl DriveMirror for Mortal {
+    fn slot(&self) -> usize;
+    fn incarnation(&self) -> Option<Uuid>;
+    fn ceiling(&self) -> Hlc;
+    fn epoch(&self) -> u64;
+    fn standing(&self) -> Membership;
+    fn count(&self, _: BucketId) -> Count {
+        Count::default()
     }
+    fn head(&self) -> watch::Receiver<Lsn>;
+    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn>;
+    fn health(&self) -> DriveStatus;
+    fn takes_writes(&self) -> bool;
+    fn is_avoided(&self) -> bool;
+    fn space(&self) -> (u64, u64);
 }
 
 /// Gives a bucket a migration whose old store is never contacted.
 pub async fn begin_migration(objects: &Objects, bucket: &str) {
     let migration = Migration::new("test".into(), &OldBucket::default(), Default::default(), objects.now_millis());
-    objects.0.bucket_admin.begin_migration(bucket, false, migration).await.unwrap();
+    objects.bucket_admin.begin_migration(bucket, false, migration).await.unwrap();
 }
 
 pub async fn end_migration(objects: &Objects, bucket: &str) {
-    objects.migration(bucket, MigrationRequest::Abandon { revision: 1 }).await.unwrap();
+    objects.migrations.migration(bucket, MigrationRequest::Abandon { revision: 1 }).await.unwrap();
 }
 
 /// Asserts that a property fails for some input while the bug is injected, and holds for that input without it.
 #[cfg(all(test, debug_assertions))]
 pub(crate) fn assert_finds<S: proptest::strategy::Strategy>(
-    bug: storage_drive::planted::InjectedBug,
+    bug: storage_drive::planted::Planted,
     inputs: &S,
     property: impl Fn(S::Value) -> proptest::test_runner::TestCaseResult,
 ) {
     use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
-    use storage_drive::planted::inject;
+    use storage_drive::planted::plant;
 
     let config = Config { failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    inject(Some(bug));
+    plant(Some(bug));
     let outcome = runner.run(inputs, &property);
-    inject(None);
+    plant(None);
 
     let Err(TestError::Fail(_, input)) = outcome else { panic!("the property does not find {bug:?}") };
     assert!(property(input).is_ok(), "the property also fails without {bug:?}");

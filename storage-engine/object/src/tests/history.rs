@@ -37,13 +37,17 @@ async fn apply(objects: &Objects, bucket: &Bucket, key: &str, change: &Change, w
         Change::Write(id, kind) => written.push((key.into(), write(objects, bucket, key, *id, *kind).await.id())),
         Change::Purge(nth) if !written.is_empty() => {
             let (key, id) = nth.get(written);
-            objects.delete("bucket", key, Some(*id), Conditions::default(), false).await.expect("a write quorum");
+            objects
+                .operations
+                .delete("bucket", key, Some(*id), Conditions::default(), false)
+                .await
+                .expect("a write quorum");
         }
         Change::Tag(nth) if !written.is_empty() => {
             let (key, id) = nth.get(written);
             let tags = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
             // What is purged takes no tags.
-            drop(objects.set_tags("bucket", key, Some(*id), tags).await);
+            drop(objects.operations.set_tags("bucket", key, Some(*id), tags, None).await);
         }
         _ => {}
     }
@@ -72,7 +76,7 @@ proptest! {
         runtime.block_on(async {
             let set = Set::new();
             let (mut objects, mut written) = (set.start(), Vec::new());
-            let bucket = objects.create_bucket("bucket", Versioning::Enabled).await.expect("four drives");
+            let bucket = objects.buckets.create_bucket("bucket", Versioning::Enabled).await.expect("four drives");
             for (key, change) in &changes {
                 if let Change::Away(slot) = change {
                     objects = set.start_without(&[*slot]);
@@ -82,13 +86,13 @@ proptest! {
             let objects = set.start();
             let mut keys = Vec::new();
             for key in KEYS {
-                keys.push((key, objects.0.sets.read_key(bucket.id, key).await.expect("four drives")));
+                keys.push((key, objects.sets.read_key(bucket.id, key).await.expect("four drives")));
             }
             for marker in std::iter::once(&(String::new(), VersionId::NULL)).chain(&written) {
                 let all = expected(&keys, marker);
                 let after = (!marker.0.is_empty()).then(|| ListMarker { key: marker.0.clone(), version: Some(marker.1) });
                 let query = ListQuery { after, limit, versions: true, ..ListQuery::default() };
-                let page = objects.list("bucket", query).await.expect("four drives");
+                let page = objects.reader.list("bucket", query).await.expect("four drives");
                 let shown: Vec<_> = page.entries.iter().map(|e| (e.version.key.clone(), e.version.id, e.is_latest)).collect();
                 assert_eq!(shown[..], all[..limit.min(all.len())], "after {marker:?}");
                 let next = (all.len() > limit).then(|| &all[limit - 1]);
@@ -103,18 +107,18 @@ proptest! {
 async fn a_purge_on_one_drive_is_decided_before_it_hides_a_version() {
     for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
         let set = Set::new();
-        let bucket = set.start().create_bucket("bucket", Versioning::Enabled).await.unwrap();
+        let bucket = set.start().buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
         let mut ids = Vec::new();
         for _ in 0..6 {
             ids.push(write(&set.start_without(&[3]), &bucket, key, NewId::Fresh, VersionKind::Object).await.id());
         }
         let mut purge = Version::blank(key, ids[2]);
         purge.purges = Stamp::new(Hlc::from_millis(u64::MAX >> 20), Origin::new("here")).into();
-        let joined = set.start_without(&[1, 2, 3]).0.sets.first().join_components(bucket.id, purge, |_| 0).await;
+        let joined = set.start_without(&[1, 2, 3]).sets.first().join_components(bucket.id, purge, |_| 0).await;
         assert!(joined.is_err(), "one drive is no write quorum");
         let list = async |objects: Objects| {
             let query = ListQuery { limit: 9, versions: true, ..ListQuery::default() };
-            let page = objects.list("bucket", query).await.expect("a read quorum");
+            let page = objects.reader.list("bucket", query).await.expect("a read quorum");
             page.entries.iter().map(|entry| entry.version.id).collect::<Vec<_>>()
         };
         let mut is_hidden = !list(set.start()).await.contains(&ids[2]);
@@ -130,14 +134,14 @@ async fn a_purge_on_one_drive_is_decided_before_it_hides_a_version() {
 async fn the_versions_since_a_time_cost_by_their_number() {
     let set = Set::new();
     let objects = set.start();
-    let bucket = objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+    let bucket = objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
     for _ in 0..40 {
         write(&objects, &bucket, "k", NewId::Fresh, VersionKind::Object).await;
     }
-    objects.settle().await;
-    let all = objects.versions("bucket", "k").await.unwrap();
+    objects.sets.settle().await;
+    let all = objects.reader.versions("bucket", "k").await.unwrap();
     for (newer, version) in all.iter().enumerate() {
-        let found = objects.versions_since("bucket", "k", Some(version.max_hlc())).await.unwrap();
+        let found = objects.reader.versions_since("bucket", "k", Some(version.max_hlc())).await.unwrap();
         assert!(
             all.starts_with(&found) && (newer + 1..2 * newer + 8).contains(&found.len()),
             "{newer}: {}",

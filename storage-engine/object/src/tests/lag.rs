@@ -6,17 +6,17 @@ use storage_core::feed::{Cursor, Interest};
 async fn put_before(objects: &Objects) -> (VersionId, u64) {
     let version = put(objects, b"1").await;
     let put_at = version.max_hlc().millis();
-    while objects.0.clock.now_millis() <= put_at + 1 {
-        objects.0.clock.sleep(1).await;
+    while objects.clock.now_millis() <= put_at + 1 {
+        objects.clock.sleep(1).await;
     }
     (version.id, put_at + 1)
 }
 async fn tag(objects: &Objects, text: &str) {
     let set = BTreeMap::from([("colour".to_owned(), text.to_owned())]);
-    objects.set_tags("bucket", "k", None, set).await.expect("W");
+    objects.operations.set_tags("bucket", "k", None, set, None).await.expect("W");
 }
 async fn pending_since(objects: &Objects, floor: Option<&Cursor>) -> u64 {
-    let backlog = objects.backlog("bucket", floor, &Interest::default()).await.expect("a read quorum");
+    let backlog = objects.feed.backlog("bucket", floor, &Interest::default()).await.expect("a read quorum");
     backlog.oldest_pending_since.expect("something waits")
 }
 /// Waits until the last drive has the change too and the PUT no longer counts as waiting.
@@ -30,31 +30,31 @@ async fn until_nothing_waits_since(objects: &Objects, floor: Option<&Cursor>, pu
 }
 /// The consumer reads everything.
 async fn replicate(objects: &Objects, consumer: &str) -> Cursor {
-    let all = objects.changes("bucket", None, 100).await.expect("a change").cursor;
-    objects.commit("bucket", consumer, &all, &all).await.expect("W");
+    let all = objects.feed.changes("bucket", None, 100).await.expect("a change").cursor;
+    objects.feed.commit("bucket", consumer, &all, &all).await.expect("W");
     all
 }
 
 #[tokio::test]
 async fn a_tag_or_a_purge_does_not_make_an_unsent_version_look_young() {
     let (_set, objects) = store(Versioning::Enabled).await;
-    objects.register("bucket", "peer", true).await.expect("W");
+    objects.feed.register("bucket", "peer", true).await.expect("W");
     let (id, put_by) = put_before(&objects).await;
     tag(&objects, "red").await;
     assert!(pending_since(&objects, None).await <= put_by);
     tag(&objects, "blue").await;
     assert!(pending_since(&objects, None).await <= put_by);
-    let batch = objects.changes("bucket", None, 10).await.expect("a change");
+    let batch = objects.feed.changes("bucket", None, 10).await.expect("a change");
     assert!(batch.events.iter().all(|e| e.pending_since <= put_by), "the lag counted at its ack is as honest");
-    objects.delete("bucket", "k", Some(id), Conditions::default(), false).await.expect("W");
+    objects.operations.delete("bucket", "k", Some(id), Conditions::default(), false).await.expect("W");
     assert!(pending_since(&objects, None).await <= put_by);
 }
 
 #[tokio::test]
 async fn a_tag_on_a_version_that_every_consumer_has_waits_since_now() {
     let (_set, objects) = store(Versioning::Enabled).await;
-    objects.register("bucket", "one", true).await.expect("W");
-    objects.register("bucket", "two", true).await.expect("W");
+    objects.feed.register("bucket", "one", true).await.expect("W");
+    objects.feed.register("bucket", "two", true).await.expect("W");
     let (_, put_by) = put_before(&objects).await;
     let floor = replicate(&objects, "one").await;
     tag(&objects, "red").await;
@@ -75,8 +75,8 @@ async fn a_tag_waits_since_now_where_nobody_is_registered() {
 
 /// The places of the latest version in the logs of all drives, each moved by `offset`.
 async fn places(set: &Set, objects: &Objects, offset: i64) -> Cursor {
-    let bucket = objects.bucket("bucket").await.expect("it was made").id;
-    let mut position = objects.0.sets.first().logs().position(None).expect("of this store");
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it was made").id;
+    let mut position = objects.sets.first().logs().position(None).expect("of this store");
     for drive in &set.drives {
         let logged = drive.tail(bucket, 0, 10).await.expect("it answers");
         let place = logged.last().expect("it has the version").lsn;
@@ -90,13 +90,13 @@ async fn places(set: &Set, objects: &Objects, offset: i64) -> Cursor {
 async fn a_version_waits_for_a_consumer_until_its_floor_is_at_the_version() {
     for (offset, is_waiting) in [(-1, true), (0, false), (1, false)] {
         let (set, objects) = store(Versioning::Enabled).await;
-        objects.register("bucket", "peer", true).await.expect("W");
+        objects.feed.register("bucket", "peer", true).await.expect("W");
         let (id, put_by) = put_before(&objects).await;
         until_all_hold_it(&set, &objects).await;
         let floor = places(&set, &objects, offset).await;
-        objects.commit("bucket", "peer", &floor, &floor).await.expect("W");
+        objects.feed.commit("bucket", "peer", &floor, &floor).await.expect("W");
         tag(&objects, "red").await;
-        let bucket = objects.bucket("bucket").await.expect("it was made").id;
+        let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it was made").id;
         for drive in &set.drives {
             let view = loop {
                 let view = drive.read_key(bucket, "k").await.expect("it answers");

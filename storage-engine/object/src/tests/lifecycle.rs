@@ -31,7 +31,7 @@ impl Dated {
         let drives: Vec<_> = (0..4).map(|slot| Arc::new(MemoryDrive::new(slot))).collect();
         let clock = Arc::new(ManualClock::at(NOON));
         let objects = Dated::open(&drives, &clock, name);
-        objects.create_bucket("bucket", versioning).await.expect("W");
+        objects.buckets.create_bucket("bucket", versioning).await.expect("W");
         Dated { drives, clock, objects, name }
     }
     fn open(drives: &[Arc<MemoryDrive>], clock: &Arc<ManualClock>, name: &str) -> Objects {
@@ -43,7 +43,7 @@ impl Dated {
         self.objects = Dated::open(&self.drives, &self.clock, self.name);
     }
     async fn set_rules(&self, rules: &str) {
-        let set = self.objects.set_bucket_document("bucket", DocumentKind::Lifecycle, Some(text(rules))).await;
+        let set = self.objects.buckets.set_bucket_document("bucket", DocumentKind::Lifecycle, Some(text(rules))).await;
         set.expect("W");
         assert!(!self.look().await, "they settle first");
     }
@@ -56,21 +56,21 @@ impl Dated {
         self.clock.set(NOON + day * DAY);
         let expirer = Expirer::new(self.objects.clone());
         while expirer.take_turns(Duration::from_secs(60)).await.expect("R") {}
-        self.objects.lifecycle_state("bucket").await.expect("R").pass
+        self.objects.lifecycles.lifecycle_state("bucket").await.expect("R").pass
     }
     async fn put(&self, key: &str) -> Version {
-        let written = self.objects.put("bucket", key, NewObject::default(), body(key.to_owned())).await;
+        let written = self.objects.operations.put("bucket", key, NewObject::default(), body(key.to_owned())).await;
         written.expect("W").version
     }
     /// Keys and kinds of all versions that S3 shows.
     async fn shown(&self) -> Vec<(String, bool)> {
         let list = ListQuery { limit: 1_000, versions: true, ..ListQuery::default() };
-        let page = self.objects.list("bucket", list).await.expect("R");
+        let page = self.objects.reader.list("bucket", list).await.expect("R");
         page.entries.into_iter().map(|entry| (entry.version.key.clone(), entry.version.is_delete_marker())).collect()
     }
     /// All versions, deleted ones too, by key and id.
     async fn held(&self) -> Vec<Version> {
-        let mut held = self.objects.stretch("bucket", "", None, 1_000).await.expect("R").versions;
+        let mut held = self.objects.packs.stretch("bucket", "", None, 1_000).await.expect("R").versions;
         held.sort_by_key(|version| (version.key.clone(), version.id));
         held
     }
@@ -78,7 +78,7 @@ impl Dated {
     async fn send_all(&self, to: &Dated) {
         for version in self.held().await {
             let bytes = body(version.key.clone());
-            to.objects.apply("bucket", version, Some(bytes), None).await.expect("W");
+            to.objects.replicas.apply("bucket", version, Some(bytes), None).await.expect("W");
         }
     }
 }
@@ -105,7 +105,7 @@ async fn an_object_is_hidden_then_deleted_and_at_last_its_marker_goes() {
     let pass = site.on_day(4).await;
     assert_eq!((pass.expired, pass.bytes), (1, 6));
     assert_eq!(site.shown().await, named(&[("data/a", false), ("logs/a", true), ("logs/a", false)]));
-    let marker = site.objects.stat("bucket", "logs/a", VersionId::NULL).await.expect("R");
+    let marker = site.objects.reader.stat("bucket", "logs/a", VersionId::NULL).await.expect("R");
     assert_eq!(marker, None);
     assert_eq!(site.on_day(5).await.purged, 0);
     assert_eq!(site.on_day(7).await.purged, 1);
@@ -130,7 +130,7 @@ async fn the_delete_log_names_the_rule_for_each_step_of_an_expiry() {
         }
 
         let query = DeleteQuery { bucket: "bucket".into(), ..DeleteQuery::default() };
-        let records = site.objects.0.audit.delete_log().search(&query).await.expect("R");
+        let records = site.objects.audit.delete_log().search(&query).await.expect("R");
         assert_eq!(Vec::from_iter(records.iter().map(|it| it.effect)), effects);
         for record in records {
             assert_eq!(record.by, DeleteAuthor::Lifecycle { rule: Some("rule".into()) });
@@ -149,7 +149,7 @@ async fn a_late_write_does_not_expire_until_its_incident_is_closed() {
         Event::Configure { consent: Consent { peers: ["fra".into()].into(), buckets }, is_new: true, loss: 0 };
     let force = Event::Force { lost: [("fra".into(), Some(NOON))].into(), is_shared: false, feed_end: None };
     for event in [configure, force] {
-        ams.objects.0.coordinator.site_roles.execute(Request::Step { group: "site".into(), event }).await.expect("W");
+        ams.objects.coordinator.site_roles.execute(Request::Step { group: "site".into(), event }).await.expect("W");
     }
     fra.put("late").await;
     fra.send_all(&ams).await;
@@ -165,7 +165,6 @@ async fn a_late_write_does_not_expire_until_its_incident_is_closed() {
     let closed = format!(r#"{{"all": [{{"site": "fra", "forced_at": {NOON}, "is_closed": true}}]}}"#);
     let incidents: Incidents = serde_json::from_str(&closed).unwrap();
     ams.objects
-        .0
         .coordinator
         .site_roles
         .amend(Amendment::Incidents { group: "site".into(), incidents })
@@ -184,11 +183,11 @@ async fn without_versioning_an_object_is_deleted_and_with_suspended_versioning_h
 
     let site = Dated::new("ams", Versioning::Enabled).await;
     let kept = site.put("logs/a").await;
-    site.objects.set_versioning("bucket", Versioning::Suspended).await.expect("W");
+    site.objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await.expect("W");
     site.set_rules(&format!("{LOGS}{EXPIRE}|{LOGS}{PURGE}")).await;
     assert_eq!(site.on_day(4).await.expired, 1);
     assert_eq!(site.shown().await, named(&[("logs/a", true), ("logs/a", false)]));
-    assert!(site.objects.open("bucket", "logs/a", Some(kept.id)).await.is_ok());
+    assert!(site.objects.reader.open("bucket", "logs/a", Some(kept.id)).await.is_ok());
     site.on_day(7).await;
     assert_eq!(site.on_day(20).await.purged, 1, "the null marker");
     assert_eq!(site.shown().await, []);
@@ -198,12 +197,12 @@ async fn without_versioning_an_object_is_deleted_and_with_suspended_versioning_h
 async fn a_null_version_below_a_newer_one_is_deleted_for_good() {
     let site = Dated::new("ams", Versioning::Unversioned).await;
     site.put("logs/a").await;
-    site.objects.set_versioning("bucket", Versioning::Enabled).await.expect("W");
+    site.objects.bucket_admin.set_versioning("bucket", Versioning::Enabled).await.expect("W");
     let newer = site.put("logs/a").await;
     site.set_rules(&format!("{LOGS}{PURGE}")).await;
     assert_eq!(site.on_day(3).await.purged, 1);
-    assert!(site.objects.open("bucket", "logs/a", Some(VersionId::NULL)).await.is_err());
-    assert!(site.objects.open("bucket", "logs/a", Some(newer.id)).await.is_ok());
+    assert!(site.objects.reader.open("bucket", "logs/a", Some(VersionId::NULL)).await.is_err());
+    assert!(site.objects.reader.open("bucket", "logs/a", Some(newer.id)).await.is_ok());
 }
 
 #[tokio::test]
@@ -241,7 +240,7 @@ async fn a_newer_version_that_arrives_after_the_marker_is_read_again() {
     assert_eq!(ams.on_day(4).await.expired, 1);
     fra.send_all(&ams).await;
     ams.on_day(5).await;
-    let read = ams.objects.open("bucket", "logs/a", None).await.expect("the marker was not made for it");
+    let read = ams.objects.reader.open("bucket", "logs/a", None).await.expect("the marker was not made for it");
     assert_eq!(read.version().id, newer.id);
     assert_eq!(ams.on_day(6).await.expired, 1, "now it is due itself");
 }
@@ -249,16 +248,16 @@ async fn a_newer_version_that_arrives_after_the_marker_is_read_again() {
 #[tokio::test]
 async fn what_is_held_or_retained_waits() {
     let site = Dated::new("ams", Versioning::Enabled).await;
-    site.objects.set_lock("bucket", BucketLock::default()).await.expect("W");
+    site.objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");
     let old = site.put("logs/a").await;
     site.put("logs/a").await;
-    site.objects.set_hold("bucket", "logs/a", Some(old.id), true).await.expect("W");
+    site.objects.operations.set_hold("bucket", "logs/a", Some(old.id), true, None).await.expect("W");
     site.set_rules(&format!("{LOGS}{PURGE}")).await;
     let pass = site.on_day(5).await;
     assert_eq!((pass.purged, pass.guarded), (0, 1));
-    site.objects.set_hold("bucket", "logs/a", Some(old.id), false).await.expect("W");
+    site.objects.operations.set_hold("bucket", "logs/a", Some(old.id), false, None).await.expect("W");
     assert_eq!(site.on_day(6).await.purged, 1);
-    let deleted = site.objects.delete("bucket", "logs/a", Some(old.id), Conditions::default(), false).await;
+    let deleted = site.objects.operations.delete("bucket", "logs/a", Some(old.id), Conditions::default(), false).await;
     assert!(!matches!(deleted, Err(Error::Guarded(GuardRefusal::Hold))));
 }
 
@@ -266,16 +265,16 @@ async fn what_is_held_or_retained_waits() {
 async fn nothing_goes_that_a_consumer_does_not_have() {
     let site = Dated::new("ams", Versioning::Enabled).await;
     site.put("logs/a").await;
-    site.objects.register("bucket", "fra", true).await.expect("W");
+    site.objects.feed.register("bucket", "fra", true).await.expect("W");
     site.set_rules(&format!("{LOGS}{EXPIRE}")).await;
     let pass = site.on_day(4).await;
     assert_eq!((pass.expired, pass.lacking.get("fra")), (0, Some(&1)));
-    let read = site.objects.head("bucket").await.expect("R");
+    let read = site.objects.feed.head("bucket").await.expect("R");
     site.put("logs/b").await;
-    site.objects.commit("bucket", "fra", &read, &read).await.expect("W");
+    site.objects.feed.commit("bucket", "fra", &read, &read).await.expect("W");
     let pass = site.on_day(20).await;
     assert_eq!((pass.expired, pass.lacking.get("fra")), (1, Some(&1)), "it has the first one");
-    site.objects.deregister("bucket", "fra").await.expect("W");
+    site.objects.feed.deregister("bucket", "fra").await.expect("W");
     assert_eq!(site.on_day(21).await.expired, 1);
 }
 
@@ -286,7 +285,7 @@ async fn a_scan_in_progress_waits_for_a_new_consumer_and_for_a_floor_that_moved_
     site.put("logs/a").await;
     site.clock.set(NOON + 9 * DAY);
     let rules = Lifecycle::parse(&text(&format!("{LOGS}{PURGE}"))).expect("rules");
-    let (store, bucket) = (&site.objects.0, site.objects.bucket("bucket").await.expect("R"));
+    let (store, bucket) = (&site.objects, site.objects.buckets.bucket_to_read("bucket").await.expect("R"));
     let remover = Remover { sets: &store.sets, writer: &store.writer };
     let due = store
         .lifecycles
@@ -294,16 +293,16 @@ async fn a_scan_in_progress_waits_for_a_new_consumer_and_for_a_floor_that_moved_
         .await
         .expect("R")
         .due;
-    let head = site.objects.head("bucket").await.expect("R");
+    let head = site.objects.feed.head("bucket").await.expect("R");
     for floor in [None, head.rewound()] {
         let floors = store.feed.floors(bucket.id).await.expect("R");
-        site.objects.register("bucket", "fra", true).await.expect("W");
+        site.objects.feed.register("bucket", "fra", true).await.expect("W");
         if let Some(floor) = floor {
-            site.objects.commit("bucket", "fra", &head, &floor).await.expect("W");
+            site.objects.feed.commit("bucket", "fra", &head, &floor).await.expect("W");
         }
         assert_eq!(remover.remove(&bucket, &rules, &floors, &due[0]).await.1, Removed::Lacking("fra".into()));
         assert_eq!(site.shown().await.len(), 2);
-        site.objects.commit("bucket", "fra", &head, &head).await.expect("W");
+        site.objects.feed.commit("bucket", "fra", &head, &head).await.expect("W");
     }
 }
 
@@ -312,10 +311,10 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     let site = Dated::new("ams", Versioning::Enabled).await;
     let tag = "<Filter><Tag><Key>keep</Key><Value>no</Value></Tag></Filter>";
     let rules = Lifecycle::parse(&text(&format!("{tag}{EXPIRE}{PURGE}"))).expect("rules");
-    let (store, bucket) = (&site.objects.0, site.objects.bucket("bucket").await.expect("R"));
+    let (store, bucket) = (&site.objects, site.objects.buckets.bucket_to_read("bucket").await.expect("R"));
     for key in ["a", "b", "c", "d"] {
         let old = site.put(key).await;
-        site.objects.set_tags("bucket", key, Some(old.id), tagged("no")).await.expect("W");
+        site.objects.operations.set_tags("bucket", key, Some(old.id), tagged("no"), None).await.expect("W");
         if key > "b" {
             site.put(key).await;
         }
@@ -333,9 +332,9 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     let remove = async |number: usize| format!("{:?}", remover.remove(&bucket, &rules, &floors, &due[number]).await.1);
     site.put("a").await;
     assert_eq!(remove(0).await, "Changed", "a newer version came");
-    site.objects.set_tags("bucket", "b", None, tagged("yes")).await.expect("W");
+    site.objects.operations.set_tags("bucket", "b", None, tagged("yes"), None).await.expect("W");
     assert_eq!(remove(1).await, "Changed", "its tags changed");
-    site.objects.set_tags("bucket", "c", Some(due[2].version.id), tagged("yes")).await.expect("W");
+    site.objects.operations.set_tags("bucket", "c", Some(due[2].version.id), tagged("yes"), None).await.expect("W");
     assert_eq!(remove(2).await, "Changed", "below the latest one too");
 
     // The tags arrive while the purge is written.
@@ -344,11 +343,11 @@ async fn a_version_that_is_changed_on_the_way_stays() {
     let tags = Some(Tags::new(stamp, tagged("yes")));
     let late = Version { tags, ..Version::blank(&purged.key, purged.id) };
     store.writer.join(bucket.id, late, purged, None).await.expect("W");
-    assert!(site.objects.open("bucket", "d", Some(purged.id)).await.is_err());
+    assert!(site.objects.reader.open("bucket", "d", Some(purged.id)).await.is_err());
     let checked = remover.check_purge(bucket.id, &rules, &due[3]).await.expect("W");
     assert_eq!(format!("{checked:?}"), "Changed");
     Collector::with_grace(site.objects.clone(), Duration::ZERO).collect().await.expect("R");
-    let read = site.objects.open("bucket", "d", Some(purged.id)).await.expect("it lives again");
+    let read = site.objects.reader.open("bucket", "d", Some(purged.id)).await.expect("it lives again");
     let bytes: Vec<Bytes> = read.read(0..1).try_collect().await.expect("its bytes are there");
     assert_eq!(bytes.concat(), b"d");
     assert!(!read.version().guards().is_held());
@@ -359,13 +358,13 @@ async fn a_walk_goes_on_after_a_restart_and_changed_rules_begin_it_anew() {
     let mut site = Dated::new("ams", Versioning::Enabled).await;
     for number in 0..60 {
         let marker = Version::expiry_marker(&format!("logs/{number:02}"), &order(number), Hlc::from_millis(NOON - DAY));
-        site.objects.apply("bucket", marker, None, None).await.expect("W");
+        site.objects.replicas.apply("bucket", marker, None, None).await.expect("W");
     }
     site.set_rules(&format!("{LOGS}{EXPIRE}")).await;
     let turn = async |site: &Dated, day: u64| {
         site.clock.set(NOON + day * DAY);
         let is_busy = site.look().await;
-        let pass = site.objects.lifecycle_state("bucket").await.expect("R").pass;
+        let pass = site.objects.lifecycles.lifecycle_state("bucket").await.expect("R").pass;
         (is_busy, pass.keys, pass.begun_millis)
     };
     assert_eq!(turn(&site, 1).await, (true, 50, NOON + DAY));
@@ -386,21 +385,21 @@ fn order(number: u64) -> storage_model::version::Order {
 #[tokio::test]
 async fn old_uploads_are_aborted_and_a_forecast_counts_without_touching_anything() {
     let site = Dated::new("ams", Versioning::Enabled).await;
-    site.objects.create_upload("bucket", "logs/a", NewObject::default(), None).await.expect("W");
-    site.objects.create_upload("bucket", "data/a", NewObject::default(), None).await.expect("W");
+    site.objects.operations.create_upload("bucket", "logs/a", NewObject::default(), None, None).await.expect("W");
+    site.objects.operations.create_upload("bucket", "data/a", NewObject::default(), None, None).await.expect("W");
     site.put("logs/b").await;
     site.put("data/b").await;
     let abort =
         "<AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
     site.set_rules(&format!("{LOGS}{EXPIRE}{abort}")).await;
     site.clock.set(NOON + 3 * DAY);
-    let forecast = site.objects.forecast("bucket", None, None).await.expect("R");
+    let forecast = site.objects.lifecycles.forecast("bucket", None, None).await.expect("R");
     let rule = &forecast.rules[0];
     assert_eq!((rule.expires, rule.uploads, rule.objects, rule.bytes), (1, 1, 1, 6), "tonight");
     assert_eq!((rule.examples.as_slice(), &forecast.next), (&["logs/b".to_owned()][..], &None));
     assert_eq!(site.shown().await.len(), 2);
     assert_eq!(site.on_day(4).await.uploads, 1);
-    let left = site.objects.uploads("bucket", "").await.expect("R");
+    let left = site.objects.operations.uploads("bucket", "").await.expect("R");
     assert_eq!(left.iter().map(|upload| upload.key.as_str()).collect::<Vec<_>>(), ["data/a"]);
 }
 
@@ -408,11 +407,14 @@ async fn old_uploads_are_aborted_and_a_forecast_counts_without_touching_anything
 async fn rules_that_were_kept_without_effect_wait_for_a_midnight() {
     let site = Dated::new("ams", Versioning::Enabled).await;
     site.put("logs/a").await;
-    let set =
-        site.objects.set_bucket_document("bucket", DocumentKind::Lifecycle, Some(text(&format!("{LOGS}{EXPIRE}"))));
+    let set = site.objects.buckets.set_bucket_document(
+        "bucket",
+        DocumentKind::Lifecycle,
+        Some(text(&format!("{LOGS}{EXPIRE}"))),
+    );
     set.await.expect("W");
     assert_eq!(site.on_day(30).await.expired, 0, "somebody may want to look first");
-    let state = site.objects.lifecycle_state("bucket").await.expect("R");
+    let state = site.objects.lifecycles.lifecycle_state("bucket").await.expect("R");
     assert_eq!(state.next_millis, Some(NOON + 30 * DAY + DAY / 2));
     assert_eq!(site.on_day(31).await.expired, 1);
 }
@@ -436,7 +438,7 @@ async fn nothing_expires_in_a_migrating_bucket_before_its_cutover() {
 async fn the_expiry_of_a_noncurrent_null_version_leaves_the_current_version() {
     let site = Dated::new("ams", Versioning::Unversioned).await;
     site.put("logs/a").await;
-    site.objects.set_versioning("bucket", Versioning::Enabled).await.expect("W");
+    site.objects.bucket_admin.set_versioning("bucket", Versioning::Enabled).await.expect("W");
     site.put("logs/a").await;
     site.set_rules(&format!("{LOGS}{PURGE}")).await;
     assert_eq!(site.on_day(3).await.purged, 1);
@@ -453,7 +455,7 @@ async fn a_scan_reads_only_the_pages_that_have_changed_or_become_due() {
     site.set_rules(&format!("{LOGS}{PURGE}")).await;
     site.put("logs/070").await;
     let on_day = async |day| {
-        site.objects.settle().await;
+        site.objects.sets.settle().await;
         let pass = site.on_day(day).await;
         (pass.keys, pass.purged + pass.expired)
     };
@@ -469,7 +471,7 @@ async fn a_scan_reads_only_the_pages_that_have_changed_or_become_due() {
 async fn the_time_of_the_last_pass_is_the_same_after_a_restart() {
     use crate::metadata::system::passes::{Pass, PassKind};
     async fn open(site: &Dated) -> Pass<u64> {
-        Pass::open(&site.objects.0.system, PassKind::Lifecycle, "", Duration::from_hours(72)).await.expect("R")
+        Pass::open(&site.objects.system, PassKind::Lifecycle, "", Duration::from_hours(72)).await.expect("R")
     }
     let mut site = Dated::new("ams", Versioning::Enabled).await;
     // The first look, an idle one, one after a scan, and an idle one a day later.

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use std::sync::Arc;
 use storage_core::clock::SystemClock;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_drive::memory::MemoryDrive;
 use storage_model::quorum::doubt::InDoubt;
 use storage_model::version::{Origin, VersionId, VersionKind};
@@ -20,14 +20,14 @@ fn key(number: usize) -> String {
     format!("{}/{:02}/{}", number / 24, number / 3, ["a", "a\0", "b"][number % 3])
 }
 
-/// Starts a store whose first `unaware` drives send the skipped keys too, as those of an earlier release do.
+/// Starts a store whose first `unaware` drives send the skipped keys too, which `scan_except` allows.
 async fn store(unaware: usize) -> (Objects, Bucket) {
-    let drive = |slot| -> Arc<dyn StoreDrive> {
+    let drive = |slot| -> Arc<dyn Drive> {
         let drive = Arc::new(MemoryDrive::new(slot));
-        if slot < unaware { crate::fixture::without_newer_requests(drive) } else { drive }
+        if slot < unaware { crate::fixture::without_skipping(drive) } else { drive }
     };
-    let objects = Objects::over((0..4).map(drive).collect(), 2, Arc::new(SystemClock), Origin::new("here"));
-    let bucket = objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+    let objects = Objects::new((0..4).map(drive).collect(), 2, Arc::new(SystemClock), Origin::new("here"));
+    let bucket = objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
     (objects, bucket)
 }
 
@@ -60,8 +60,8 @@ fn rows(page: &ListPage) -> Vec<(&str, Option<VersionId>)> {
 
 async fn compare_all_pages(objects: &Objects, bucket: &Bucket, mut query: ListQuery) {
     loop {
-        let exact = crate::request::read::list::list_versions(&objects.0.sets, bucket.id, query.clone()).await.unwrap();
-        let page = objects.list("bucket", query.clone()).await.unwrap();
+        let exact = crate::request::read::list::list_versions(&objects.sets, bucket.id, query.clone()).await.unwrap();
+        let page = objects.reader.list("bucket", query.clone()).await.unwrap();
         assert_eq!((rows(&page), &page.next), (rows(&exact), &exact.next), "{query:?}");
         query.after = page.next;
         if query.after.is_none() {
@@ -89,7 +89,11 @@ fn compare_listings((unaware, steps): (usize, Vec<Step>)) {
                 Step::Purge(from, count) => {
                     for (number, ids) in versions.iter_mut().enumerate().skip(from).take(count) {
                         let Some(id) = ids.pop() else { continue };
-                        objects.delete("bucket", &key(number), Some(id), Default::default(), false).await.unwrap();
+                        objects
+                            .operations
+                            .delete("bucket", &key(number), Some(id), Default::default(), false)
+                            .await
+                            .unwrap();
                     }
                 }
                 Step::List(query) => compare_all_pages(&objects, &bucket, query).await,
@@ -109,7 +113,7 @@ proptest! {
 #[cfg(debug_assertions)]
 #[test]
 fn the_comparison_finds_a_range_of_deleted_keys_that_outlives_a_write() {
-    crate::fixture::assert_finds(storage_drive::planted::InjectedBug::DeletedRangeKept, &histories(), |history| {
+    crate::fixture::assert_finds(storage_drive::planted::Planted::DeletedRangeKept, &histories(), |history| {
         compare_listings(history);
         Ok(())
     });
@@ -122,8 +126,8 @@ async fn the_drives_seek_past_short_runs_of_deleted_keys_once_a_listing_has_pass
         let kind = if number % 6 == 0 { VersionKind::Object } else { VersionKind::DeleteMarker };
         write(&objects, &bucket, &key(number), NewId::Fresh, kind).await;
     }
-    objects.settle().await;
-    let (sets, live) = (&objects.0.sets, KEYS / 6);
+    objects.sets.settle().await;
+    let (sets, live) = (&objects.sets, KEYS / 6);
     compare_all_pages(&objects, &bucket, ListQuery { limit: 100, ..ListQuery::default() }).await;
 
     let skipped = sets.skipped.skip(bucket.id, Sought::Objects, "", &mut None, 0).ranges_ahead("", 100);

@@ -12,11 +12,11 @@ fn far(mode: RetentionMode) -> Retention {
 /// A store whose bucket has object lock.
 async fn locked() -> (Set, Objects) {
     let (set, objects) = store(Versioning::Enabled).await;
-    objects.set_lock("bucket", BucketLock::default()).await.expect("W");
+    objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");
     (set, objects)
 }
 async fn delete(objects: &Objects, id: VersionId, bypass: bool) -> Result<Deleted, Error> {
-    objects.delete("bucket", "k", Some(id), Conditions::default(), bypass).await
+    objects.operations.delete("bucket", "k", Some(id), Conditions::default(), bypass).await
 }
 /// Asks again while it is told to, as S3 clients do.
 async fn delete_at_last(objects: &Objects, id: VersionId, bypass: bool) -> Result<Deleted, Error> {
@@ -32,7 +32,7 @@ fn at_another_site(millis: u64) -> Stamp {
 }
 /// The answers of all drives to an operation that no coordinator checked.
 async fn directly(set: &Set, objects: &Objects, op: DriveOp) -> Vec<DriveVerdict> {
-    let bucket = objects.bucket("bucket").await.expect("it is there").id;
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it is there").id;
     let mut said = Vec::new();
     for drive in &set.drives {
         let request = DriveRequest { epoch: 1, bucket, key: "k".into(), op: op.clone() };
@@ -43,7 +43,7 @@ async fn directly(set: &Set, objects: &Objects, op: DriveOp) -> Vec<DriveVerdict
 
 /// Waits until every drive holds the guard: some may get it only after the ack.
 async fn until_guarded(set: &Set, objects: &Objects) {
-    let bucket = objects.bucket("bucket").await.expect("it is there").id;
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it is there").id;
     let guarded = async {
         for drive in &set.drives {
             let held = || async { drive.read_key(bucket, "k").await.expect("it answers").records };
@@ -59,12 +59,20 @@ async fn until_guarded(set: &Set, objects: &Objects) {
 async fn a_held_or_retained_version_is_not_deleted_and_its_marker_is() {
     let (_set, objects) = locked().await;
     let one = put(&objects, b"1").await;
-    objects.set_hold("bucket", "k", None, true).await.expect("W");
+    objects.operations.set_hold("bucket", "k", None, true, None).await.expect("W");
     assert!(matches!(delete(&objects, one.id, true).await, Err(Error::Guarded(GuardRefusal::Hold))));
-    objects.set_hold("bucket", "k", Some(one.id), false).await.expect("W");
-    objects.set_retention("bucket", "k", None, Some(far(RetentionMode::Governance)), false).await.expect("W");
+    objects.operations.set_hold("bucket", "k", Some(one.id), false, None).await.expect("W");
+    objects
+        .operations
+        .set_retention("bucket", "k", None, Some(far(RetentionMode::Governance)), false, None)
+        .await
+        .expect("W");
     assert!(matches!(delete(&objects, one.id, false).await, Err(Error::Guarded(GuardRefusal::Governance { .. }))));
-    objects.delete("bucket", "k", None, Conditions::default(), false).await.expect("a marker removes nothing");
+    objects
+        .operations
+        .delete("bucket", "k", None, Conditions::default(), false)
+        .await
+        .expect("a marker removes nothing");
     assert_eq!(get(&objects, Some(one.id)).await.expect("it is guarded"), b"1");
     delete(&objects, one.id, true).await.expect("governance is bypassed");
     assert!(matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion)));
@@ -74,7 +82,8 @@ async fn a_held_or_retained_version_is_not_deleted_and_its_marker_is() {
 async fn compliance_is_never_shortened_or_bypassed() {
     let (_set, objects) = locked().await;
     let one = put(&objects, b"1").await;
-    let retain = |retention, bypass| objects.set_retention("bucket", "k", Some(one.id), retention, bypass);
+    let retain =
+        |retention, bypass| objects.operations.set_retention("bucket", "k", Some(one.id), retention, bypass, None);
     retain(Some(far(RetentionMode::Compliance)), false).await.expect("W");
     for weaker in [
         None,
@@ -90,15 +99,19 @@ async fn compliance_is_never_shortened_or_bypassed() {
 async fn a_guarded_null_version_is_neither_deleted_nor_overwritten() {
     let (set, objects) = store(Versioning::Unversioned).await;
     put(&objects, b"1").await;
-    objects.set_versioning("bucket", Versioning::Enabled).await.expect("W");
-    objects.set_lock("bucket", BucketLock::default()).await.expect("W");
-    objects.set_retention("bucket", "k", None, Some(far(RetentionMode::Governance)), false).await.expect("W");
+    objects.bucket_admin.set_versioning("bucket", Versioning::Enabled).await.expect("W");
+    objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");
+    objects
+        .operations
+        .set_retention("bucket", "k", None, Some(far(RetentionMode::Governance)), false, None)
+        .await
+        .expect("W");
     assert!(matches!(delete(&objects, VersionId::NULL, false).await, Err(Error::Guarded(_))));
     let newer = {
         let (_set, other) = store(Versioning::Unversioned).await;
         put(&other, b"2").await
     };
-    let bucket = objects.bucket("bucket").await.expect("it is there").id;
+    let bucket = objects.buckets.bucket_to_read("bucket").await.expect("it is there").id;
     until_guarded(&set, &objects).await;
     let ballot = Hlc::from_millis(8_000_000_000_000);
     let record =
@@ -122,18 +135,18 @@ async fn a_bypass_deletes_a_governed_null_version_while_others_write_its_tags_an
     for round in 0..20u64 {
         let (_set, objects) = store(Versioning::Unversioned).await;
         put(&objects, b"1").await;
-        objects.set_versioning("bucket", Versioning::Enabled).await.expect("W");
-        objects.set_lock("bucket", BucketLock::default()).await.expect("W");
+        objects.bucket_admin.set_versioning("bucket", Versioning::Enabled).await.expect("W");
+        objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");
         let retain = |until_millis| {
             let longer = Some(Retention { until_millis, ..far(RetentionMode::Governance) });
-            objects.set_retention("bucket", "k", Some(VersionId::NULL), longer, false)
+            objects.operations.set_retention("bucket", "k", Some(VersionId::NULL), longer, false, None)
         };
         retain(8_000_000_000_000).await.expect("W");
         let others = async {
             // A version that no longer exists can be neither tagged nor retained.
             for n in 0..4 {
                 let tags = [("n".to_string(), n.to_string())].into();
-                let tagged = objects.set_tags("bucket", "k", Some(VersionId::NULL), tags).await;
+                let tagged = objects.operations.set_tags("bucket", "k", Some(VersionId::NULL), tags, None).await;
                 let retained = retain(8_000_000_000_001 + round + n).await;
                 for answer in [tagged, retained] {
                     assert!(matches!(answer, Ok(_) | Err(Error::NoSuchVersion | Error::Unavailable(_))), "{answer:?}");
@@ -150,9 +163,9 @@ async fn a_bypass_deletes_a_governed_null_version_while_others_write_its_tags_an
 async fn a_purge_sent_to_the_drives_directly_has_no_effect_on_a_guarded_version() {
     let (set, objects) = locked().await;
     let one = put(&objects, b"1").await;
-    objects.set_hold("bucket", "k", None, true).await.expect("W");
-    let guards = objects.stat("bucket", "k", one.id).await.expect("R").expect("it is there").guards();
-    let now = at_another_site(objects.0.clock.now_millis());
+    objects.operations.set_hold("bucket", "k", None, true, None).await.expect("W");
+    let guards = objects.reader.stat("bucket", "k", one.id).await.expect("R").expect("it is there").guards();
+    let now = at_another_site(objects.clock.now_millis());
     for seen in [Guards::default(), guards] {
         let purge = Version { purges: Purges::one(seen, now.clone()), ..Version::blank("k", one.id) };
         directly(
@@ -166,7 +179,9 @@ async fn a_purge_sent_to_the_drives_directly_has_no_effect_on_a_guarded_version(
     }
     // A drive neither aborts the attempt nor stores the version again without its guard.
     let held =
-        set.drives[0].read_key(objects.bucket("bucket").await.unwrap().id, "k").await.unwrap().records[0].clone();
+        set.drives[0].read_key(objects.buckets.bucket_to_read("bucket").await.unwrap().id, "k").await.unwrap().records
+            [0]
+        .clone();
     assert!(held.acked, "told before the client was read to");
     let said = directly(&set, &objects, DriveOp::Abort { version: one.id, ballot: held.ballot }).await;
     assert!(said.iter().all(|v| *v == DriveVerdict::Held { acked: true }), "{said:?}");
@@ -180,12 +195,12 @@ async fn a_version_born_guarded_voids_a_purge_that_came_before_it() {
     born.birth.as_mut().expect("born").guards = held;
     let (_set, objects) = store(Versioning::Enabled).await;
     let purge = Version { purges: at_another_site(6).into(), ..Version::blank("k", born.id) };
-    assert_eq!(objects.apply("bucket", purge, None, None).await.expect("W"), Applied::Applied);
+    assert_eq!(objects.replicas.apply("bucket", purge, None, None).await.expect("W"), Applied::Applied);
     let bytes = || Some(body(&b"bytes"[..]));
-    assert_eq!(objects.apply("bucket", born.clone(), bytes(), None).await.expect("W"), Applied::Applied);
+    assert_eq!(objects.replicas.apply("bucket", born.clone(), bytes(), None).await.expect("W"), Applied::Applied);
     assert_eq!(get(&objects, Some(born.id)).await.expect("its purge is void"), b"bytes");
     assert_eq!(objects.metrics().snapshot().purges_voided, 1);
-    assert_eq!(objects.apply("bucket", born.clone(), None, None).await.expect("R"), Applied::AlreadyPresent);
+    assert_eq!(objects.replicas.apply("bucket", born.clone(), None, None).await.expect("R"), Applied::AlreadyPresent);
     assert_eq!(objects.metrics().snapshot().purges_voided, 1, "said once");
 }
 
@@ -197,7 +212,7 @@ async fn a_hold_from_another_site_brings_back_a_version_purged_without_knowing_i
     assert!(matches!(get(&objects, Some(one.id)).await, Err(Error::NoSuchVersion)));
     let later_guards = Guards::default().hold(true, &at_another_site(5));
     let hold = Version { later_guards, ..Version::blank("k", one.id) };
-    assert_eq!(objects.apply("bucket", hold, None, None).await.expect("W"), Applied::Applied);
+    assert_eq!(objects.replicas.apply("bucket", hold, None, None).await.expect("W"), Applied::Applied);
     assert_eq!(get(&objects, Some(one.id)).await.expect("its purge is void"), b"1");
     assert_eq!(objects.metrics().snapshot().purges_voided, 1);
     for slot in 0..4 {
@@ -210,14 +225,20 @@ async fn object_lock_stays_on_and_keeps_versioning_on() {
     let (_set, objects) = store(Versioning::Unversioned).await;
     let asked = Protection { legal_hold: true, ..Protection::default() };
     let held = || NewObject { protection: asked, ..NewObject::default() };
-    let refused = objects.put("bucket", "k", held(), body(&b"1"[..])).await;
+    let refused = objects.operations.put("bucket", "k", held(), body(&b"1"[..])).await;
     assert!(matches!(refused, Err(Error::LockMissing(_))));
-    assert!(matches!(objects.create_upload("bucket", "k", held(), None).await, Err(Error::LockMissing(_))));
-    assert!(matches!(objects.set_lock("bucket", BucketLock::default()).await, Err(Error::Conflict(_))));
-    objects.set_versioning("bucket", Versioning::Enabled).await.expect("W");
-    objects.set_lock("bucket", BucketLock::default()).await.expect("W");
-    assert!(matches!(objects.set_versioning("bucket", Versioning::Suspended).await, Err(Error::Conflict(_))));
-    objects.put("bucket", "k", held(), body(&b"1"[..])).await.expect("W");
+    assert!(matches!(
+        objects.operations.create_upload("bucket", "k", held(), None, None).await,
+        Err(Error::LockMissing(_))
+    ));
+    assert!(matches!(objects.buckets.set_lock("bucket", BucketLock::default()).await, Err(Error::Conflict(_))));
+    objects.bucket_admin.set_versioning("bucket", Versioning::Enabled).await.expect("W");
+    objects.buckets.set_lock("bucket", BucketLock::default()).await.expect("W");
+    assert!(matches!(
+        objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await,
+        Err(Error::Conflict(_))
+    ));
+    objects.operations.put("bucket", "k", held(), body(&b"1"[..])).await.expect("W");
 }
 
 #[tokio::test]
@@ -225,15 +246,15 @@ async fn what_is_born_without_a_retention_gets_that_of_the_bucket() {
     let (_set, objects) = locked().await;
     let period = Period::Days(2);
     let default_retention = Some(DefaultRetention { mode: RetentionMode::Governance, period });
-    objects.set_lock("bucket", BucketLock { default_retention }).await.expect("W");
+    objects.buckets.set_lock("bucket", BucketLock { default_retention }).await.expect("W");
     let one = put(&objects, b"1").await;
     let born = one.birth.as_ref().expect("born").order.hlc.millis();
     let until_millis = born + 2 * 86_400_000;
     assert_eq!(one.guards().retention(), Some(Retention { mode: RetentionMode::Governance, until_millis }));
     let retention = Some(far(RetentionMode::Compliance));
     let asking = NewObject { protection: Protection { retention, legal_hold: false }, ..NewObject::default() };
-    let two = objects.put("bucket", "k", asking, body(&b"2"[..])).await.expect("W").version;
+    let two = objects.operations.put("bucket", "k", asking, body(&b"2"[..])).await.expect("W").version;
     assert_eq!(two.guards().retention(), retention);
-    let marker = objects.delete("bucket", "k", None, Conditions::default(), false).await.expect("W");
+    let marker = objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("W");
     delete(&objects, marker.version_id.expect("a marker"), false).await.expect("markers are not guarded");
 }

@@ -8,28 +8,28 @@ use storage_core::feed::delivery::Progress;
 use storage_model::version::Hlc;
 
 async fn follow(objects: &Objects, consumer: &str) -> Hlc {
-    objects.register("bucket", consumer, true).await.expect("W");
-    objects.0.feed.set_order("bucket", consumer, Setting::Ordered).await.expect("W")
+    objects.feed.register("bucket", consumer, true).await.expect("W");
+    objects.feed.set_order("bucket", consumer, Setting::Ordered).await.expect("W")
 }
 
 async fn write(objects: &Objects, key: &str) -> VersionId {
-    let written = objects.put("bucket", key, NewObject::default(), body("bytes")).await.expect("W");
-    objects.settle().await;
+    let written = objects.operations.put("bucket", key, NewObject::default(), body("bytes")).await.expect("W");
+    objects.sets.settle().await;
     written.version.id
 }
 
 async fn purge(objects: &Objects, key: &str, id: VersionId) {
-    objects.delete("bucket", key, Some(id), Conditions::default(), false).await.expect("W");
-    objects.settle().await;
+    objects.operations.delete("bucket", key, Some(id), Conditions::default(), false).await.expect("W");
+    objects.sets.settle().await;
 }
 
 async fn tag(objects: &Objects, key: &str) {
-    objects.set_tags("bucket", key, None, [("a".into(), "b".into())].into()).await.expect("W");
-    objects.settle().await;
+    objects.operations.set_tags("bucket", key, None, [("a".into(), "b".into())].into(), None).await.expect("W");
+    objects.sets.settle().await;
 }
 
 async fn read(objects: &Objects, cursor: Option<&Cursor>, limit: usize) -> OrderedBatch {
-    let reading = Box::pin(objects.0.feed.ordered_changes("bucket", "peer", cursor, limit));
+    let reading = Box::pin(objects.feed.ordered_changes("bucket", "peer", cursor, limit));
     tokio::time::timeout(Duration::from_secs(60), reading).await.expect("a change waits").expect("R")
 }
 
@@ -57,11 +57,11 @@ async fn cuts(objects: &Objects, count: usize) -> Vec<String> {
 
 /// Frees all that may be freed, and returns whether a link can still read the version of `data`.
 async fn is_kept(objects: &Objects, id: VersionId, memory_bytes: usize) -> bool {
-    Box::pin(objects.0.feed.free_sent(memory_bytes)).await.expect("W");
-    Box::pin(objects.0.windows.expire(Duration::from_secs(60))).await.expect("W");
-    objects.settle().await;
+    Box::pin(objects.feed.free_sent(memory_bytes)).await.expect("W");
+    Box::pin(objects.windows.expire(Duration::from_secs(60))).await.expect("W");
+    objects.sets.settle().await;
     Collector::with_grace(objects.clone(), Duration::ZERO).collect().await.expect("all drives answer");
-    match objects.version_range(&format!("bucket{WITH_KEPT}"), "data", id, 0..5).await {
+    match objects.reader.version_range(&format!("bucket{WITH_KEPT}"), "data", id, 0..5).await {
         Err(Error::NoSuchVersion) => return false,
         body => assert_eq!(body.expect("R").try_collect::<Vec<Bytes>>().await.expect("k shards").concat(), b"bytes"),
     }
@@ -69,21 +69,21 @@ async fn is_kept(objects: &Objects, id: VersionId, memory_bytes: usize) -> bool 
 }
 
 async fn commit_all(objects: &Objects, consumer: &str) {
-    objects.commit("bucket", consumer, &objects.end(), &objects.end()).await.expect("W");
+    objects.feed.commit("bucket", consumer, &objects.feed.end(), &objects.feed.end()).await.expect("W");
 }
 
 #[tokio::test]
 async fn a_tag_or_lock_does_not_move_data_behind_its_commit() {
     let set = Set::new();
     let objects = set.start();
-    objects.create_locked_bucket("bucket").await.expect("W");
+    objects.buckets.create_locked_bucket("bucket").await.expect("W");
     follow(&objects, "peer").await;
     write(&objects, "data").await;
     write(&objects, "commit").await;
     tag(&objects, "data").await;
     write(&objects, "next").await;
-    objects.set_hold("bucket", "data", None, true).await.expect("W");
-    objects.settle().await;
+    objects.operations.set_hold("bucket", "data", None, true, None).await.expect("W");
+    objects.sets.settle().await;
     assert_eq!(cuts(&set.start(), 5).await, ["data", "commit", "tag data", "next", "lock data"]);
 }
 
@@ -92,7 +92,7 @@ async fn purged_data_is_kept_until_every_ordered_consumer_has_passed_it_or_left(
     let (set, objects) = store(Versioning::Enabled).await;
     follow(&objects, "peer").await;
     follow(&objects, "other").await;
-    objects.register("bucket", "unordered", true).await.expect("W");
+    objects.feed.register("bucket", "unordered", true).await.expect("W");
     let id = write(&objects, "data").await;
     write(&objects, "commit").await;
     purge(&objects, "data", id).await;
@@ -101,13 +101,13 @@ async fn purged_data_is_kept_until_every_ordered_consumer_has_passed_it_or_left(
     assert_eq!(cuts(&objects, 3).await, ["data", "commit", "purge data"]);
     commit_all(&objects, "peer").await;
     assert!(is_kept(&objects, id, usize::MAX).await);
-    objects.deregister("bucket", "other").await.expect("W");
+    objects.feed.deregister("bucket", "other").await.expect("W");
     assert!(!is_kept(&objects, id, usize::MAX).await);
 
     let id = write(&objects, "data").await;
     commit_all(&objects, "peer").await;
     purge(&objects, "data", id).await;
-    assert_eq!(objects.0.system.documents("unsent/").await.expect("R").len(), 1, "a sent version needs no note");
+    assert_eq!(objects.system.documents("unsent/").await.expect("R").len(), 1, "a sent version needs no note");
 }
 
 #[tokio::test]
@@ -132,13 +132,13 @@ async fn a_batch_from_another_site_is_never_cut() {
     let (set, objects) = store(Versioning::Enabled).await;
     follow(&objects, "peer").await;
     let id = write(&objects, "before").await;
-    let begun = objects.0.sets.clock.tick(Hlc::ZERO);
+    let begun = objects.sets.clock.tick(Hlc::ZERO);
     write(&objects, "commit").await;
     purge(&objects, "before", id).await;
     write(&objects, "data").await;
-    objects.0.feed.note_batch(objects.bucket("bucket").await.expect("R").id, begun).await.expect("W");
+    objects.feed.note_batch(objects.buckets.bucket_to_read("bucket").await.expect("R").id, begun).await.expect("W");
     tag(&objects, "data").await;
-    objects.0.feed.free_sent(usize::MAX).await.expect("W");
+    objects.feed.free_sent(usize::MAX).await.expect("W");
     assert_eq!(cuts(&set.start(), 3).await, ["before", "commit + purge before + data", "tag data"]);
 }
 
@@ -151,9 +151,9 @@ async fn a_state_is_delivered_while_all_drives_that_located_it_are_offline() {
     tag(&set.start_without(&[1]), "data").await;
     // Drive 1 gets the tag by a repair, which moves its entry too.
     let objects = set.start();
-    let tagged = objects.open("bucket", "data", None).await.expect("R").record.clone();
-    objects.0.sets.first().join_components(tagged.bucket, tagged.version.clone(), |_| 0).await.expect("W");
-    objects.settle().await;
+    let tagged = objects.reader.open("bucket", "data", None).await.expect("R").record.clone();
+    objects.sets.first().join_components(tagged.bucket, tagged.version.clone(), |_| 0).await.expect("W");
+    objects.sets.settle().await;
     assert_eq!(cuts(&set.start_without(&[2, 3]), 2).await, ["data", "commit"]);
 }
 
@@ -163,14 +163,14 @@ async fn a_long_backlog_is_as_old_as_its_first_change_even_if_that_was_tagged_la
     follow(&objects, "peer").await;
     write(&objects, "k").await;
     let since = record(&objects).await.pending_since;
-    while objects.0.sets.clock.now_millis() <= since {
+    while objects.sets.clock.now_millis() <= since {
         tokio::task::yield_now().await;
     }
     for number in 0..260 {
         write(&objects, &number.to_string()).await;
     }
     tag(&objects, "k").await;
-    let backlog = objects.backlog("bucket", None, &Default::default()).await.expect("R");
+    let backlog = objects.feed.backlog("bucket", None, &Default::default()).await.expect("R");
     assert_eq!(backlog.oldest_pending_since, Some(since));
 }
 
@@ -178,16 +178,16 @@ async fn a_long_backlog_is_as_old_as_its_first_change_even_if_that_was_tagged_la
 async fn the_order_restarts_once_after_an_earlier_release_has_run_the_link() {
     let (set, objects) = store(Versioning::Enabled).await;
     let since = follow(&objects, "peer").await;
-    objects.0.feed.commit_progress("bucket", "peer", None, Progress::default()).await.expect("W");
-    objects.settle().await;
+    objects.feed.commit_progress("bucket", "peer", None, Progress::default()).await.expect("W");
+    objects.sets.settle().await;
     let objects = set.start();
     assert_eq!(follow(&objects, "peer").await, since);
 
     // That release saves the same report only if it differs from the saved one.
-    let mut saved = objects.0.system.documents("consumer/").await.expect("R").remove(0);
+    let mut saved = objects.system.documents("consumer/").await.expect("R").remove(0);
     let marked = saved.content.fields.insert("progress".into(), serde_json::to_string(&Progress::default()).unwrap());
     assert_ne!(serde_json::from_str::<Progress>(&marked.unwrap()).unwrap(), Progress::default());
-    objects.0.system.put_document(&saved.key, &saved.content).await.expect("W");
+    objects.system.put_document(&saved.key, &saved.content).await.expect("W");
     write(&objects, "k").await;
     let objects = set.start();
     let restarted = follow(&objects, "peer").await;
@@ -205,7 +205,7 @@ async fn freeing_counts_the_versions_that_are_still_unsent() {
     }
     for dry_run in [true, false] {
         let request = Free { bucket: "bucket".into(), before_millis: u64::MAX, dry_run, after: None };
-        let freed = Box::pin(objects.0.windows.free(request)).await.expect("W");
+        let freed = Box::pin(objects.windows.free(request)).await.expect("W");
         assert_eq!((freed.versions, freed.unsent), (2, 1));
     }
 }

@@ -4,11 +4,9 @@ use super::repair::bytes;
 use super::*;
 use crate::copies::{ReplicaCopy, Restore, RestoreSource};
 use crate::publication::{BATCH_TORN, Poll, Progress, Slot, Stage, Ticket};
-use crate::request::replica::pieces::piece_layout_of;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::SystemClock;
-use storage_core::seal::keyring::copy_keys;
 use storage_model::version::{Encryption, Origin};
 use tokio::time::{sleep, timeout};
 
@@ -29,12 +27,12 @@ async fn skip_time(duration: Duration) {
 async fn site(name: &str) -> Objects {
     let drives = Set::new().drives.into_iter().map(|drive| drive as Arc<dyn Drive>).collect();
     let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new(name));
-    objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+    objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
     objects
 }
 
 async fn write(source: &Objects, key: &str, new: NewObject, size: usize) -> Sent {
-    (source.put("bucket", key, new, body(bytes(size))).await.unwrap().version, Some(bytes(size)))
+    (source.operations.put("bucket", key, new, body(bytes(size))).await.unwrap().version, Some(bytes(size)))
 }
 
 async fn plain(source: &Objects, key: &str, size: usize) -> Sent {
@@ -53,7 +51,7 @@ fn request(ticket: Ticket, version: &Version) -> Stage {
 }
 
 async fn stage(peer: &Objects, ticket: Ticket, sent: &Sent) -> Result<Applied, Error> {
-    peer.0.publisher.stage(request(ticket, &sent.0), sent.1.clone().map(body)).await
+    peer.publisher.stage(request(ticket, &sent.0), sent.1.clone().map(body)).await
 }
 
 fn poll() -> Poll {
@@ -64,7 +62,7 @@ fn poll() -> Poll {
 async fn until_published(peer: &Objects, count: u64) -> Progress {
     let mut progress = Progress::default();
     for _ in 0..240 {
-        progress = peer.0.publisher.poll(Poll { published: progress.published, ..poll() }).await.unwrap().0;
+        progress = peer.publisher.poll(Poll { published: progress.published, ..poll() }).await.unwrap().0;
         if progress.published >= count || progress.error.is_some() {
             return progress;
         }
@@ -73,7 +71,7 @@ async fn until_published(peer: &Objects, count: u64) -> Progress {
 }
 
 async fn listed(objects: &Objects) -> Result<Vec<String>, Error> {
-    let page = objects.list("bucket", ListQuery { limit: 1_000, ..ListQuery::default() }).await?;
+    let page = objects.reader.list("bucket", ListQuery { limit: 1_000, ..ListQuery::default() }).await?;
     Ok(page.entries.iter().map(|entry| entry.version.key.clone()).collect())
 }
 
@@ -81,7 +79,7 @@ async fn listed(objects: &Objects) -> Result<Vec<String>, Error> {
 async fn contents(objects: &Objects) -> Result<Vec<Sent>, Error> {
     let mut all = Vec::new();
     for key in listed(objects).await? {
-        let opened = objects.open("bucket", &key, None).await?;
+        let opened = objects.reader.open("bucket", &key, None).await?;
         let size = opened.version().birth.as_ref().unwrap().size_bytes;
         let chunks: Vec<Bytes> = opened.read(0..size).try_collect().await.unwrap();
         all.push((opened.version().clone(), Some(chunks.concat())));
@@ -90,7 +88,7 @@ async fn contents(objects: &Objects) -> Result<Vec<Sent>, Error> {
 }
 
 async fn holders(peer: &Objects) -> usize {
-    peer.0.system.documents("piece/staged/").await.unwrap().len()
+    peer.system.documents("piece/staged/").await.unwrap().len()
 }
 
 #[tokio::test]
@@ -101,9 +99,9 @@ async fn a_batch_is_whole_or_absent_wherever_the_receiver_dies() {
     let before = contents(&source).await.unwrap();
     let mut batch = vec![write(&source, "large", encrypted(), HELD_BYTES).await];
     batch.push(write(&source, "small", encrypted(), 100).await);
-    source.delete("bucket", "pruned", Some(old.0.id), Conditions::default(), false).await.unwrap();
-    batch.push((source.stat("bucket", "pruned", old.0.id).await.unwrap().unwrap(), None));
-    source.set_versioning("bucket", Versioning::Suspended).await.unwrap();
+    source.operations.delete("bucket", "pruned", Some(old.0.id), Conditions::default(), false).await.unwrap();
+    batch.push((source.reader.stat("bucket", "pruned", old.0.id).await.unwrap().unwrap(), None));
+    source.bucket_admin.set_versioning("bucket", Versioning::Suspended).await.unwrap();
     batch.push(plain(&source, "null", 20).await);
     batch.push(plain(&source, "null", 30).await);
     let after = contents(&source).await.unwrap();
@@ -111,10 +109,10 @@ async fn a_batch_is_whole_or_absent_wherever_the_receiver_dies() {
     let mut redone = 0;
     for calls in (0..).step_by(3) {
         let (set, first) = store(Versioning::Enabled).await;
-        first.apply("bucket", old.0.clone(), old.1.clone().map(body), None).await.unwrap();
+        first.replicas.apply("bucket", old.0.clone(), old.1.clone().map(body), None).await.unwrap();
         let (dying, next) = (set.start_with(calls), set.start());
-        copy_keys(dying.keys(), source.keys());
-        copy_keys(next.keys(), source.keys());
+        dying.keys().copy_from(source.keys());
+        next.keys().copy_from(source.keys());
         let mut is_staged = true;
         for (number, sent) in batch.iter().enumerate().rev() {
             is_staged &= stage(&dying, ticket(number as u64, 5), sent).await.is_ok();
@@ -123,7 +121,7 @@ async fn a_batch_is_whole_or_absent_wherever_the_receiver_dies() {
 
         // The first request finds the log by itself, and must then wait.
         let has_found_log = async {
-            while next.0.buckets.batches.unfinished().is_empty() {
+            while next.buckets.batches.unfinished().is_empty() {
                 sleep(MOMENT).await;
             }
             sleep(MOMENT).await;
@@ -132,8 +130,8 @@ async fn a_batch_is_whole_or_absent_wherever_the_receiver_dies() {
             all = contents(&next) => Some(all.unwrap()),
             () = has_found_log => None,
         };
-        assert!(early.is_some() || timeout(MOMENT, next.open("bucket", "small", None)).await.is_err());
-        next.0.publisher.maintain().await.unwrap();
+        assert!(early.is_some() || timeout(MOMENT, next.reader.open("bucket", "small", None)).await.is_err());
+        next.publisher.maintain().await.unwrap();
         let seen = contents(&next).await.unwrap();
         assert!(seen == after || (seen == before && !is_confirmed), "after {calls} calls");
         redone += usize::from(early.is_none());
@@ -159,8 +157,8 @@ async fn concurrent_readers_only_see_whole_batches() {
     let reading = async {
         let mut count = 0;
         while count < 200 {
-            if peer.open("bucket", &key(count + 19), None).await.is_ok() {
-                assert!(peer.open("bucket", &key(count), None).await.is_ok());
+            if peer.reader.open("bucket", &key(count + 19), None).await.is_ok() {
+                assert!(peer.reader.open("bucket", &key(count), None).await.is_ok());
             }
             let keys = listed(&peer).await.unwrap();
             count = keys.len() as u64;
@@ -175,22 +173,22 @@ async fn concurrent_readers_only_see_whole_batches() {
 async fn staged_chunks_outlast_eight_days_behind_a_gap_until_it_is_skipped() {
     let (source, peer) = (site("source").await, site("peer").await);
     let (version, data) = plain(&source, "large", 1_100_000).await;
-    let layout = piece_layout_of(&version, 1 << 20).unwrap();
+    let layout = PieceLayout::of_version(&version, 1 << 20).unwrap();
     let assemble = Stage { piece_bytes: Some(1 << 20), ..request(ticket(1, 1), &version) };
     for (number, chunk) in (0..).zip(data.unwrap().chunks(1 << 20)) {
-        assert_eq!(peer.0.publisher.stage(assemble.clone(), None).await.unwrap(), Applied::NeedsBody);
+        assert_eq!(peer.publisher.stage(assemble.clone(), None).await.unwrap(), Applied::NeedsBody);
         let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, chunk);
-        peer.put_piece("bucket", version.id, layout, number, crc, body(chunk.to_vec())).await.unwrap();
+        peer.replicas.put_piece("bucket", version.id, layout, number, crc, body(chunk.to_vec())).await.unwrap();
     }
-    assert_eq!(peer.0.publisher.stage(assemble, None).await.unwrap(), Applied::Applied);
+    assert_eq!(peer.publisher.stage(assemble, None).await.unwrap(), Applied::Applied);
     // The collector does this to chunks that were assembled long ago.
-    let id = peer.bucket("bucket").await.unwrap().id;
-    crate::request::replica::pieces::clean_applied(&peer.0.system, id, version.id).await.unwrap();
+    let id = peer.buckets.bucket_to_read("bucket").await.unwrap().id;
+    crate::request::replica::pieces::clean_applied(&peer.system, id, version.id).await.unwrap();
     for _ in 0..8 * 48 {
         skip_time(Duration::from_secs(1_800)).await;
-        peer.0.publisher.maintain().await.unwrap();
+        peer.publisher.maintain().await.unwrap();
         tokio::time::pause();
-        let (progress, _) = peer.0.publisher.poll(poll()).await.unwrap();
+        let (progress, _) = peer.publisher.poll(poll()).await.unwrap();
         tokio::time::resume();
         assert_eq!(progress, Progress { staged_bytes: 1_100_000, ..Progress::default() });
     }
@@ -199,10 +197,10 @@ async fn staged_chunks_outlast_eight_days_behind_a_gap_until_it_is_skipped() {
     collector.collect().await.unwrap();
     assert!(listed(&peer).await.unwrap().is_empty());
 
-    peer.0.publisher.poll(Poll { skipped: vec![ticket(0, 1).slot], ..poll() }).await.unwrap();
+    peer.publisher.poll(Poll { skipped: vec![ticket(0, 1).slot], ..poll() }).await.unwrap();
     assert_eq!(until_published(&peer, 2).await, Progress { published: 2, ..Progress::default() });
-    peer.0.publisher.maintain().await.unwrap();
-    peer.settle().await;
+    peer.publisher.maintain().await.unwrap();
+    peer.sets.settle().await;
     collector.collect().await.unwrap();
     assert_eq!(holders(&peer).await, 0);
     assert!(contents(&peer).await.unwrap() == contents(&source).await.unwrap());
@@ -215,15 +213,15 @@ async fn what_a_deposed_or_silent_sender_has_staged_is_freed_and_never_confirmed
     stage(&peer, ticket(0, 2), &data).await.unwrap();
     stage(&peer, Ticket { epoch: 2, ..ticket(0, 2) }, &data).await.unwrap();
     assert!(matches!(stage(&peer, ticket(1, 2), &commit).await, Err(Error::Unavailable(_))));
-    assert_eq!(peer.apply("bucket", data.0.clone(), None, None).await.unwrap(), Applied::NeedsBody);
-    peer.0.publisher.maintain().await.unwrap();
+    assert_eq!(peer.replicas.apply("bucket", data.0.clone(), None, None).await.unwrap(), Applied::NeedsBody);
+    peer.publisher.maintain().await.unwrap();
     assert_eq!(holders(&peer).await, 1);
 
     skip_time(Duration::from_secs(3_601)).await;
-    peer.0.publisher.maintain().await.unwrap();
+    peer.publisher.maintain().await.unwrap();
     assert_eq!(holders(&peer).await, 0);
     stage(&peer, Ticket { epoch: 2, ..ticket(1, 2) }, &commit).await.unwrap();
-    let (progress, _) = peer.0.publisher.poll(Poll { epoch: 2, staged: 2, ..poll() }).await.unwrap();
+    let (progress, _) = peer.publisher.poll(Poll { epoch: 2, staged: 2, ..poll() }).await.unwrap();
     assert_eq!((progress.published, progress.is_lost), (0, true));
     assert!(listed(&peer).await.unwrap().is_empty());
 }
@@ -236,17 +234,17 @@ async fn a_reference_shares_published_data_but_not_staged_data() {
     let stored = RestoreSource::Stored { bucket: "bucket".into(), id: original.0.id };
     let restore =
         Restore { bucket: "bucket".into(), key: "k".into(), expected, source: stored, tags: None, is_cover: false };
-    source.0.copies.restore_version(restore, None).await.unwrap();
+    source.copies.restore_version(restore, None).await.unwrap();
     let (version, third) = (Box::new(record(&source).await.version), Some(ticket(2, 1)));
     let copy = ReplicaCopy { bucket: "bucket".into(), version, chunk: None, traceparent: None, ticket: third };
 
     stage(&peer, ticket(0, 2), &original).await.unwrap();
-    assert!(matches!(peer.0.copies.copy_replica(copy.clone()).await, Err(Error::NoSuchVersion)));
+    assert!(matches!(peer.copies.copy_replica(copy.clone()).await, Err(Error::NoSuchVersion)));
     stage(&peer, ticket(1, 2), &other).await.unwrap();
     until_published(&peer, 2).await;
-    peer.settle().await;
+    peer.sets.settle().await;
     let blobs = record(&peer).await.blobs;
-    assert_eq!(peer.0.copies.copy_replica(copy).await.unwrap(), Applied::Applied);
+    assert_eq!(peer.copies.copy_replica(copy).await.unwrap(), Applied::Applied);
     until_published(&peer, 3).await;
     assert_eq!(record(&peer).await.blobs, blobs);
     assert!(contents(&peer).await.unwrap() == contents(&source).await.unwrap());
@@ -262,7 +260,7 @@ async fn wrong_data_is_refused_when_staged_and_a_conflict_is_reported_when_publi
     put(&peer, b"concurrent").await;
     stage(&peer, ticket(1, 2), &second).await.unwrap();
     let (progress, conflicts) = loop {
-        let polled = peer.0.publisher.poll(poll()).await.unwrap();
+        let polled = peer.publisher.poll(poll()).await.unwrap();
         if polled.0.published > 0 || polled.0.error.is_some() {
             break polled;
         }
@@ -276,12 +274,12 @@ async fn a_full_store_publishes_the_deletes_that_free_it() {
     let mut deletes = Vec::new();
     for key in ["a", "b", "c"] {
         let (version, data) = plain(&source, key, 10).await;
-        source.delete("bucket", key, Some(version.id), Conditions::default(), false).await.unwrap();
-        deletes.push((source.stat("bucket", key, version.id).await.unwrap().unwrap(), None));
-        peer.apply("bucket", version, data.map(body), None).await.unwrap();
+        source.operations.delete("bucket", key, Some(version.id), Conditions::default(), false).await.unwrap();
+        deletes.push((source.reader.stat("bucket", key, version.id).await.unwrap().unwrap(), None));
+        peer.replicas.apply("bucket", version, data.map(body), None).await.unwrap();
     }
     set.drives.iter().for_each(|drive| drive.disk().set_free(Some(64 << 20)));
-    assert_eq!(peer.0.sets.first().capacity().measure().free_bytes, 0);
+    assert_eq!(peer.sets.first().capacity().measure().free_bytes, 0);
     for (number, delete) in deletes.iter().enumerate().rev() {
         stage(&peer, ticket(number as u64, 1), delete).await.unwrap();
     }
@@ -293,29 +291,29 @@ async fn a_full_store_publishes_the_deletes_that_free_it() {
 async fn a_batch_that_lacks_staged_data_is_reported_to_the_replicator_and_once_to_its_link() {
     let (source, peer) = (site("source").await, site("peer").await);
     stage(&peer, ticket(0, 2), &plain(&source, "data", HELD_BYTES).await).await.unwrap();
-    let holder = peer.0.system.documents("piece/staged/").await.unwrap().remove(0);
-    peer.0.system.delete_key(&holder.key).await.unwrap();
+    let holder = peer.system.documents("piece/staged/").await.unwrap().remove(0);
+    peer.system.delete_key(&holder.key).await.unwrap();
     stage(&peer, ticket(1, 2), &plain(&source, "commit", 10).await).await.unwrap();
     assert!(until_published(&peer, 2).await.error.is_some());
 
-    peer.0.publisher.maintain().await.unwrap();
+    peer.publisher.maintain().await.unwrap();
     assert_eq!(listed(&peer).await.unwrap(), ["commit"]);
-    assert_eq!(peer.0.publisher.torn_buckets(), ["bucket"]);
+    assert_eq!(peer.publisher.torn_buckets(), ["bucket"]);
     for is_told in [true, false] {
-        let (progress, _) = peer.0.publisher.poll(poll()).await.unwrap();
+        let (progress, _) = peer.publisher.poll(poll()).await.unwrap();
         assert_eq!(progress.error.as_deref() == Some(BATCH_TORN), is_told);
     }
 
     skip_time(Duration::from_secs(5)).await;
-    assert!(peer.0.publisher.torn_buckets().is_empty());
+    assert!(peer.publisher.torn_buckets().is_empty());
 }
 
 #[tokio::test]
 async fn a_holder_has_its_golden_key_and_fields() {
     let (source, peer) = (site("source").await, site("peer").await);
     stage(&peer, ticket(0, 2), &plain(&source, "data", HELD_BYTES).await).await.unwrap();
-    let prefix = format!("piece/staged/{:032x}/", peer.bucket("bucket").await.unwrap().id.0.as_u128());
-    let holder = peer.0.system.documents(&prefix).await.unwrap().remove(0);
+    let prefix = format!("piece/staged/{:032x}/", peer.buckets.bucket_to_read("bucket").await.unwrap().id.0.as_u128());
+    let holder = peer.system.documents(&prefix).await.unwrap().remove(0);
     assert_eq!(Vec::from_iter(holder.content.fields), [("key-hash".into(), "17987018494703063834".into())]);
     assert_eq!(holder.content.size_bytes, HELD_BYTES as u64);
 }

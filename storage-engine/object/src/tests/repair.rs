@@ -28,14 +28,14 @@ async fn store_with_keys() -> (Set, Objects) {
 
 /// Reads a version of the key `k` in the form in which it is replicated.
 async fn replicated(objects: &Objects, id: VersionId) -> std::io::Result<Vec<u8>> {
-    let (_, body) = objects.version_bytes("bucket", "k", id).await.expect("the version exists");
+    let (_, body) = objects.reader.version_bytes("bucket", "k", id).await.expect("the version exists");
     Ok(body.try_collect::<Vec<_>>().await?.concat())
 }
 
 /// Destroys three of the four shards of every blob of the latest version. Returns its record and replicated data.
 async fn lose(set: &Set, objects: &Objects) -> (Record, Vec<u8>) {
     until_all_hold_it(set, objects).await;
-    objects.settle().await;
+    objects.sets.settle().await;
     let lost = record(objects).await;
     let data = replicated(objects, lost.id()).await.expect("nothing is lost yet");
     for drive in &set.drives[..3] {
@@ -57,11 +57,15 @@ async fn lose_and_repair(set: &Set, objects: &Objects) {
         changes.iter().map(|change| change.lsn).collect::<Vec<_>>()
     };
     let before = [feed(0).await, feed(3).await];
-    objects.restore_data("bucket", "k", lost.id(), eventful(&data, Vec::new())).await.expect("the data is right");
+    objects
+        .replicas
+        .repair_data("bucket", "k", lost.id(), eventful(&data, Vec::new()))
+        .await
+        .expect("the data is right");
     assert_eq!(record(objects).await, lost);
     assert_eq!([feed(0).await, feed(3).await], before, "the change feed has no new entry");
     for offline in set.drives.chunks(2) {
-        let opened = objects.version_bytes("bucket", "k", lost.id()).await.expect("the version exists").1;
+        let opened = objects.reader.version_bytes("bucket", "k", lost.id()).await.expect("the version exists").1;
         offline.iter().for_each(|drive| drive.set_offline(true));
         assert!(opened.try_collect::<Vec<_>>().await.expect("two shards are enough").concat() == data);
         offline.iter().for_each(|drive| drive.set_offline(false));
@@ -70,14 +74,17 @@ async fn lose_and_repair(set: &Set, objects: &Objects) {
 
 pub(super) async fn upload(objects: &Objects, new: NewObject, parts: &[Vec<u8>]) {
     let customer_key = new.expect.customer_key.clone();
-    let upload = objects.create_upload("bucket", "k", new, None).await.expect("the bucket exists");
+    let upload = objects.operations.create_upload("bucket", "k", new, None, None).await.expect("the bucket exists");
     let mut refs = Vec::new();
     for (number, part) in (1..).zip(parts) {
         let claims = BodyClaims { customer_key: customer_key.clone(), ..BodyClaims::default() };
-        let part = objects.upload_part("bucket", "k", &upload.id, number, claims, body(part.clone())).await;
+        let part = objects.operations.upload_part("bucket", "k", &upload.id, number, claims, body(part.clone())).await;
         refs.push(PartRef { number, etag: part.expect("the upload is open").etag, checksums: BTreeMap::new() });
     }
-    let done = objects.complete_upload("bucket", "k", &upload.id, refs, BTreeMap::new(), Conditions::default()).await;
+    let done = objects
+        .operations
+        .complete_upload("bucket", "k", &upload.id, refs, BTreeMap::new(), Conditions::default())
+        .await;
     done.expect("all parts were uploaded");
 }
 
@@ -92,7 +99,7 @@ async fn small_and_large_versions_are_restored_under_every_kind_of_encryption() 
     let (set, objects) = store_with_keys().await;
     for size in [1_000, LARGE] {
         for new in plain_and_encrypted() {
-            objects.put("bucket", "k", new, body(bytes(size))).await.expect("the store has a key");
+            objects.operations.put("bucket", "k", new, body(bytes(size))).await.expect("the store has a key");
             lose_and_repair(&set, &objects).await;
         }
     }
@@ -112,9 +119,9 @@ async fn replicas_under_default_encryption_are_restored_whether_they_arrived_who
     let (_, origin) = store(Versioning::Enabled).await;
     let (set, objects) = store_with_keys().await;
     let default = DefaultEncryption { encryption: Encryption::by_store(), uses_bucket_key: false };
-    objects.set_encryption("bucket", Some(default)).await.expect("the store has a key");
+    objects.bucket_admin.set_encryption("bucket", Some(default)).await.expect("the store has a key");
     let small = put(&origin, b"small").await;
-    objects.apply("bucket", small, Some(body("small")), None).await.expect("the data is right");
+    objects.replicas.apply("bucket", small, Some(body("small")), None).await.expect("the data is right");
     lose_and_repair(&set, &objects).await;
 
     let data = bytes((16 << 20) + 5);
@@ -122,9 +129,13 @@ async fn replicas_under_default_encryption_are_restored_whether_they_arrived_who
     let layout = PieceLayout::new(data.len() as u64, 8 << 20).expect("the sizes are valid");
     for (number, chunk) in (0..).zip(data.chunks(8 << 20)) {
         let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, chunk);
-        objects.put_piece("bucket", large.id, layout, number, crc, body(chunk.to_vec())).await.expect("it is valid");
+        objects
+            .replicas
+            .put_piece("bucket", large.id, layout, number, crc, body(chunk.to_vec()))
+            .await
+            .expect("it is valid");
     }
-    objects.apply_pieces("bucket", large, layout, None).await.expect("all chunks are stored");
+    objects.replicas.apply_pieces("bucket", large, layout, None).await.expect("all chunks are stored");
     lose_and_repair(&set, &objects).await;
     assert!(record(&objects).await.blobs.iter().all(|blob| blob.seal.is_some()));
 }
@@ -133,15 +144,23 @@ async fn replicas_under_default_encryption_are_restored_whether_they_arrived_who
 async fn a_tagged_null_version_and_a_locked_version_keep_their_state() {
     let (set, objects) = store(Versioning::Unversioned).await;
     put(&objects, b"null").await;
-    objects.set_tags("bucket", "k", None, [("a".into(), "b".into())].into()).await.expect("the version exists");
+    objects
+        .operations
+        .set_tags("bucket", "k", None, [("a".into(), "b".into())].into(), None)
+        .await
+        .expect("the version exists");
     lose_and_repair(&set, &objects).await;
 
     let set = Set::new();
     let objects = set.start();
-    objects.create_locked_bucket("bucket").await.expect("four drives answer");
+    objects.buckets.create_locked_bucket("bucket").await.expect("four drives answer");
     let retention = Retention { mode: RetentionMode::Compliance, until_millis: objects.now_millis() + 86_400_000 };
     let protection = Protection { retention: Some(retention), legal_hold: true };
-    objects.put("bucket", "k", NewObject { protection, ..NewObject::default() }, body("locked")).await.unwrap();
+    objects
+        .operations
+        .put("bucket", "k", NewObject { protection, ..NewObject::default() }, body("locked"))
+        .await
+        .unwrap();
     lose_and_repair(&set, &objects).await;
 }
 
@@ -153,7 +172,7 @@ async fn write_as(objects: &Objects, like: &Record, key: &str, birth: Birth, dat
     };
     let draft =
         RecordDraft { bucket: like.bucket, key, id: NewId::Fresh, make: &make, data, test: None, traceparent: None };
-    objects.0.sets.write(draft).await.expect("four drives answer")
+    objects.sets.write(draft).await.expect("four drives answer")
 }
 
 #[tokio::test]
@@ -171,9 +190,9 @@ async fn restored_shards_survive_a_power_cut_and_the_temporary_copy_leaves_no_sy
     let (mut set, objects) = store(Versioning::Enabled).await;
     put(&objects, &bytes(LARGE)).await;
     let (lost, data) = lose(&set, &objects).await;
-    let restore = || objects.restore_data("bucket", "k", lost.id(), body(data.clone()));
+    let restore = || objects.replicas.repair_data("bucket", "k", lost.id(), body(data.clone()));
     futures::try_join!(restore(), restore()).expect("two restores may run at once");
-    assert!(objects.0.system.documents("piece/").await.expect("four drives answer").is_empty());
+    assert!(objects.system.documents("piece/").await.expect("four drives answer").is_empty());
     set.drives = set.drives.iter().map(|drive| Arc::new(drive.crash())).collect();
     assert!(get(&set.start(), None).await.expect("the shards were synced") == data);
 }
@@ -188,7 +207,7 @@ async fn drives_that_were_marked_as_lacking_their_shard_get_it() {
     let lost = write_as(&objects, &like, "k", birth, BlobSet::held(vec![blob], 0b1111)).await;
     until_all_hold_it(&set, &objects).await;
     assert!(matches!(get(&objects, None).await, Err(Error::Corrupt(_))));
-    objects.restore_data("bucket", "k", lost.id(), body("small")).await.expect("the data is right");
+    objects.replicas.repair_data("bucket", "k", lost.id(), body("small")).await.expect("the data is right");
     assert_eq!(get(&objects, None).await.expect("it is restored"), b"small");
     assert_eq!(record(&objects).await.missing, 0);
 }
@@ -198,7 +217,7 @@ async fn wrong_short_or_long_data_is_refused_and_damages_no_intact_version() {
     let (_, objects) = store(Versioning::Enabled).await;
     let id = put(&objects, b"right").await.id;
     for wrong in ["wrong", "righ", "right!", ""] {
-        let refused = objects.restore_data("bucket", "k", id, body(wrong)).await;
+        let refused = objects.replicas.repair_data("bucket", "k", id, body(wrong)).await;
         assert!(matches!(refused, Err(Error::BadDigest(_) | Error::Body(_))), "{wrong}: {refused:?}");
         assert_eq!(get(&objects, None).await.expect("it is intact"), b"right");
     }
@@ -213,7 +232,7 @@ async fn data_with_the_right_crc_must_also_match_the_etag_and_the_intact_shards(
     let with_crc_of_wrong = Birth { crc64nvme: wrong.crc64nvme, ..right };
     for (birth, check) in [(with_crc_of_wrong, "ETag"), (wrong, "intact shard")] {
         let id = write_as(&objects, &like, "k", birth, BlobSet::of(&like)).await.id();
-        let refused = objects.restore_data("bucket", "k", id, body("wrong")).await;
+        let refused = objects.replicas.repair_data("bucket", "k", id, body("wrong")).await;
         assert!(matches!(&refused, Err(Error::BadDigest(what)) if what.contains(check)), "{refused:?}");
         assert_eq!(get(&objects, Some(like.id())).await.expect("it is intact"), b"right");
     }
@@ -230,11 +249,15 @@ async fn a_version_that_is_deleted_or_overwritten_during_the_transfer_stays_so()
             if id.is_null() {
                 put(&client, b"new").await;
             } else {
-                client.delete("bucket", "k", Some(id), Conditions::default(), false).await.expect("it is not locked");
+                client
+                    .operations
+                    .delete("bucket", "k", Some(id), Conditions::default(), false)
+                    .await
+                    .expect("it is not locked");
             }
             Ok(data.into())
         });
-        let refused = objects.restore_data("bucket", "k", id, late.boxed()).await;
+        let refused = objects.replicas.repair_data("bucket", "k", id, late.boxed()).await;
         assert!(matches!(refused, Err(Error::NoSuchVersion)), "{refused:?}");
         assert_eq!(get(&objects, None).await.ok(), id.is_null().then(|| b"new".to_vec()));
     }
@@ -244,9 +267,10 @@ async fn a_version_that_is_deleted_or_overwritten_during_the_transfer_stays_so()
 async fn a_restore_needs_a_write_quorum_and_the_master_key() {
     let (set, objects) = store_with_keys().await;
     let new = NewObject { encryption: Some(Encryption::by_store()), ..NewObject::default() };
-    objects.put("bucket", "k", new, body("secret")).await.expect("the store has a key");
+    objects.operations.put("bucket", "k", new, body("secret")).await.expect("the store has a key");
     let (lost, data) = lose(&set, &objects).await;
-    let restore = async |objects: &Objects| objects.restore_data("bucket", "k", lost.id(), body(data.clone())).await;
+    let restore =
+        async |objects: &Objects| objects.replicas.repair_data("bucket", "k", lost.id(), body(data.clone())).await;
     assert!(matches!(restore(&set.start()).await, Err(Error::Keys(KeyError::Missing(_)))));
     set.drives[..2].iter().for_each(|drive| drive.set_offline(true));
     assert!(matches!(restore(&objects).await, Err(Error::Unavailable(_))));

@@ -23,37 +23,44 @@ async fn written_at(origin: &str, age_days: u64, versioning: Versioning, bytes: 
 }
 
 async fn apply(objects: &Objects, version: &Version, bytes: &[u8]) -> Applied {
-    objects.apply("bucket", version.clone(), Some(body(bytes.to_vec())), None).await.expect("four drives answer")
+    objects
+        .replicas
+        .apply("bucket", version.clone(), Some(body(bytes.to_vec())), None)
+        .await
+        .expect("four drives answer")
 }
 
 async fn apply_in_pieces(objects: &Objects, version: &Version, bytes: &[u8]) {
     let layout = PieceLayout::new(bytes.len() as u64, MIB as u64).expect("a valid layout");
     for (number, piece) in (0..).zip(bytes.chunks(MIB)) {
         let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, piece);
-        objects.put_piece("bucket", version.id, layout, number, crc, body(piece.to_vec())).await.expect("W");
+        objects.replicas.put_piece("bucket", version.id, layout, number, crc, body(piece.to_vec())).await.expect("W");
     }
-    assert_eq!(objects.pieces("bucket", version.id, layout).await.expect("R").len(), layout.count() as usize);
-    assert_eq!(objects.apply_pieces("bucket", version.clone(), layout, None).await.expect("W"), Applied::Applied);
+    assert_eq!(objects.replicas.pieces("bucket", version.id, layout).await.expect("R").len(), layout.count() as usize);
+    assert_eq!(
+        objects.replicas.apply_pieces("bucket", version.clone(), layout, None).await.expect("W"),
+        Applied::Applied
+    );
 }
 
 async fn retain_by_default(objects: &Objects, mode: RetentionMode) {
     let default_retention = Some(DefaultRetention { mode, period: Period::Days(1) });
-    objects.set_lock("bucket", BucketLock { default_retention }).await.expect("W");
+    objects.buckets.set_lock("bucket", BucketLock { default_retention }).await.expect("W");
 }
 
 async fn encrypt_by_default(objects: &Objects, encryption: Encryption) {
     let default = DefaultEncryption { encryption, uses_bucket_key: false };
-    objects.set_encryption("bucket", Some(default)).await.expect("it has a key");
+    objects.bucket_admin.set_encryption("bucket", Some(default)).await.expect("it has a key");
 }
 
 async fn delete(objects: &Objects, id: VersionId) -> Result<Deleted, Error> {
-    objects.delete("bucket", "k", Some(id), Conditions::default(), false).await
+    objects.operations.delete("bucket", "k", Some(id), Conditions::default(), false).await
 }
 
 /// The content of every version of the key, newest first.
 async fn contents(objects: &Objects) -> Vec<String> {
     let mut all = Vec::new();
-    for version in objects.versions("bucket", "k").await.expect("R") {
+    for version in objects.reader.versions("bucket", "k").await.expect("R") {
         all.push(String::from_utf8(get(objects, Some(version.id)).await.expect("k shards")).expect("text"));
     }
     all
@@ -95,8 +102,8 @@ async fn a_replica_keeps_its_own_retention_and_a_marker_gets_none() {
     assert_eq!(record(&objects).await.version, version);
     let order = written_at("ams", 0, Versioning::Enabled, b"").await.birth.expect("it was written").order;
     let marker = crate::request::operation::put::marker("k", order, None);
-    objects.apply("bucket", marker.clone(), None, None).await.expect("W");
-    assert_eq!(objects.stat("bucket", "k", marker.id).await.expect("R"), Some(marker));
+    objects.replicas.apply("bucket", marker.clone(), None, None).await.expect("W");
+    assert_eq!(objects.reader.stat("bucket", "k", marker.id).await.expect("R"), Some(marker));
 }
 
 #[tokio::test]
@@ -116,7 +123,7 @@ async fn a_replica_is_encrypted_as_the_bucket_says_however_it_arrives() {
                 apply(&objects, &version, bytes).await;
             }
             assert_eq!(record(&objects).await.version, version, "the state that sites share is unchanged");
-            objects.set_tags("bucket", "k", None, [("a".into(), "b".into())].into()).await.expect("W");
+            objects.operations.set_tags("bucket", "k", None, [("a".into(), "b".into())].into(), None).await.expect("W");
             let restarted = with_keys(&set, &[("named", 1), ("newest", 2)]).await;
             let held = record(&restarted).await;
             assert_eq!(held.encryption(), Some(&default));
@@ -131,15 +138,22 @@ async fn a_replica_under_a_clients_key_stays_so_in_an_encrypting_bucket() {
     let (bytes, key) = (vec![7; 2 * MIB + 1], CustomerKey::new([9; 32]));
     let (_set, source) = store(Versioning::Enabled).await;
     let expect = BodyClaims { customer_key: Some(key.clone()), ..BodyClaims::default() };
-    let put = source.put("bucket", "k", NewObject { expect, ..NewObject::default() }, body(bytes.clone()));
+    let put = source.operations.put("bucket", "k", NewObject { expect, ..NewObject::default() }, body(bytes.clone()));
     let version = put.await.expect("W").version;
-    let sent: Vec<Bytes> =
-        source.version_bytes("bucket", "k", version.id).await.expect("R").1.try_collect().await.expect("k shards");
+    let sent: Vec<Bytes> = source
+        .reader
+        .version_bytes("bucket", "k", version.id)
+        .await
+        .expect("R")
+        .1
+        .try_collect()
+        .await
+        .expect("k shards");
     let (set, _) = store(Versioning::Enabled).await;
     let objects = with_keys(&set, &[("named", 1)]).await;
     encrypt_by_default(&objects, Encryption::by_key("named")).await;
     apply_in_pieces(&objects, &version, &sent.concat()).await;
-    let mut opened = objects.open("bucket", "k", None).await.expect("R");
+    let mut opened = objects.reader.open("bucket", "k", None).await.expect("R");
     assert_eq!(opened.encryption(), version.birth.as_ref().and_then(|birth| birth.encryption.as_ref()));
     opened.customer_key = Some(key);
     let read: Vec<Bytes> = opened.read(0..bytes.len() as u64).try_collect().await.expect("both keys are there");
@@ -161,7 +175,7 @@ async fn null_versions_of_three_sites_all_survive_in_any_order_of_arrival() {
                 assert_eq!(apply(&objects, version, origin.as_bytes()).await, answer, "{order:?}");
             }
         }
-        assert_eq!(objects.versions("bucket", "k").await.expect("R"), expected, "{order:?}");
+        assert_eq!(objects.reader.versions("bucket", "k").await.expect("R"), expected, "{order:?}");
         assert_eq!(contents(&objects).await, ["waw", "ams", "fra"]);
     }
 }
@@ -174,7 +188,7 @@ async fn a_crash_at_any_point_of_a_displacement_loses_neither_content() {
         let (set, objects) = store(Versioning::Enabled).await;
         apply(&objects, &older, b"older").await;
         let dying = set.start_with(calls);
-        let is_done = dying.apply("bucket", newer.clone(), Some(body(&b"newer"[..])), None).await.is_ok();
+        let is_done = dying.replicas.apply("bucket", newer.clone(), Some(body(&b"newer"[..])), None).await.is_ok();
         let restarted = set.start();
         assert!(contents(&restarted).await.contains(&"older".to_owned()), "after {calls} calls");
         apply(&restarted, &newer, b"newer").await;
@@ -197,14 +211,14 @@ async fn a_locked_null_version_is_displaced_with_its_lock_also_in_a_long_history
             put(&objects, b"later").await;
         }
         // The copy exists already, so a drive that reads only the versions it needs does not come across it.
-        objects.apply("bucket", locked.clone(), Some(body(&b"older"[..])), None).await.expect("W");
+        objects.replicas.apply("bucket", locked.clone(), Some(body(&b"older"[..])), None).await.expect("W");
         for _ in 0..later_versions * 10 {
             put(&objects, b"later").await;
         }
         let newer = written_at("ams", 1, Versioning::Unversioned, b"newer").await;
         assert_eq!(apply(&objects, &newer, b"newer").await, Applied::Applied);
         assert_eq!(get(&objects, Some(VersionId::NULL)).await.expect("k shards"), b"newer");
-        assert_eq!(objects.stat("bucket", "k", locked.id).await.expect("R"), Some(locked.clone()));
+        assert_eq!(objects.reader.stat("bucket", "k", locked.id).await.expect("R"), Some(locked.clone()));
         assert!(matches!(delete(&objects, locked.id).await, Err(Error::Guarded(_))));
     }
 }
@@ -215,7 +229,7 @@ async fn a_null_replica_that_a_client_removed_does_not_come_back() {
     for is_deleted in [true, false] {
         let (_set, objects) = store(Versioning::Enabled).await;
         apply(&objects, &replica, b"replica").await;
-        objects.set_versioning("bucket", Versioning::Suspended).await.expect("W");
+        objects.bucket_admin.set_versioning("bucket", Versioning::Suspended).await.expect("W");
         if is_deleted {
             delete(&objects, VersionId::NULL).await.expect("W");
         }
@@ -237,7 +251,10 @@ async fn tags_under_the_derived_id_reach_the_null_version_before_or_after_it() {
         for version in turn {
             assert_eq!(apply(&objects, version, b"null").await, Applied::Applied);
         }
-        assert_eq!(objects.versions("bucket", "k").await.expect("R"), [Version { tags: tags.clone(), ..null.clone() }]);
+        assert_eq!(
+            objects.reader.versions("bucket", "k").await.expect("R"),
+            [Version { tags: tags.clone(), ..null.clone() }]
+        );
     }
 }
 
@@ -245,10 +262,10 @@ async fn tags_under_the_derived_id_reach_the_null_version_before_or_after_it() {
 async fn a_tombstone_says_whether_it_removed_a_delete_marker() {
     let (_set, objects) = store(Versioning::Enabled).await;
     let object = put(&objects, b"data").await.id;
-    let deleted = objects.delete("bucket", "k", None, Conditions::default(), false).await.expect("W");
+    let deleted = objects.operations.delete("bucket", "k", None, Conditions::default(), false).await.expect("W");
     for (id, is_marker) in [(deleted.version_id.expect("a marker"), true), (object, false)] {
         delete(&objects, id).await.expect("W");
-        let held = objects.stat("bucket", "k", id).await.expect("R").expect("a tombstone");
+        let held = objects.reader.stat("bucket", "k", id).await.expect("R").expect("a tombstone");
         assert_eq!(held.purged().map(Stamp::removes_marker), Some(is_marker));
     }
 }

@@ -20,7 +20,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use storage_core::clock::{Clock, HlcClock};
-use storage_drive::{self as drive, Drive, Logged, Lsn, ShardSink};
+use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
+use storage_drive::{
+    self as drive, Count, Drive, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions,
+};
+use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{
     DriveContext, DriveOp, DriveReply, DriveRequest, DriveVerdict, Effect, KeyView, decide,
 };
@@ -166,12 +170,64 @@ impl World {
 
 struct ModelDrive(usize, Arc<World>);
 
-fn silent(slot: usize) -> drive::Error {
-    drive::Error::Offline { slot, why: "the message was lost".into() }
+fn silent(slot: usize) -> RequestError {
+    drive::Error::Offline { slot, why: "the message was lost".into() }.into()
 }
 
-#[async_trait]
 impl Drive for ModelDrive {
+    fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
+        None
+    }
+    fn note_miss(&self, _: HealingStage) {}
+}
+
+#[isthmus_macros::delegate(Err(silent(self.0)))]
+#[async_trait]
+impl DriveRequests for ModelDrive {
+    async fn call(&self, request: DriveRequest) -> Result<DriveReply, RequestError> {
+        let (tx, rx) = oneshot::channel();
+        self.1.bag.lock().push((self.0, DriveMessage::Call(request, Some(tx))));
+        rx.await.map_err(|_| silent(self.0))
+    }
+    async fn stand(&self, _: Membership) -> Result<(), RequestError>;
+    async fn create_shard(&self, _: Uuid) -> Result<Box<dyn ShardStream>, RequestError>;
+    async fn read_shard(&self, _: Uuid, _: Range<u64>) -> Result<Bytes, RequestError>;
+    async fn shard_bytes(&self, _: Uuid) -> Result<u64, RequestError>;
+    async fn mend_shard(&self, _: Uuid, _: u64, _: Bytes) -> Result<(), RequestError>;
+    async fn read_key(&self, _: BucketId, _: &str) -> Result<KeyView, RequestError> {
+        let (tx, rx) = oneshot::channel();
+        self.1.bag.lock().push((self.0, DriveMessage::Read(tx)));
+        rx.await.map_err(|_| silent(self.0))
+    }
+    async fn scan(&self, _: BucketId, _: &str, _: Option<&str>, _: usize) -> Result<Heads, RequestError>;
+    async fn read_newest(&self, bucket: BucketId, key: &str, _: &[VersionId]) -> Result<KeyView, RequestError> {
+        self.read_key(bucket, key).await
+    }
+    async fn read_older(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        _: Option<Hlc>,
+        _: usize,
+    ) -> Result<OlderVersions, RequestError> {
+        Ok(OlderVersions { view: self.read_key(bucket, key).await?, through: None })
+    }
+    async fn last_change(&self, _: BucketId, _: &str, _: VersionId) -> Result<Option<Logged>, RequestError> {
+        Ok(None)
+    }
+    async fn tail(&self, _: BucketId, _: Lsn, _: usize) -> Result<Vec<Logged>, RequestError>;
+    async fn needs_blob(&self, _: Uuid) -> Result<bool, RequestError> {
+        Ok(true)
+    }
+    async fn release_blobs(&self, _: &Record) -> Result<(), RequestError>;
+    async fn refuse_through(&self, _: Ballot) -> Result<(), RequestError>;
+    async fn raise_floor(&self, _: Ballot) -> Result<(), RequestError>;
+    async fn forget(&self, _: Ballot, _: Vec<DeletedVersion>) -> Result<usize, RequestError>;
+    async fn probe(&self, _: Probe) -> Result<(), RequestError>;
+}
+
+#[isthmus_macros::delegate(Default::default())]
+impl DriveMirror for ModelDrive {
     fn slot(&self) -> usize {
         self.0
     }
@@ -181,35 +237,23 @@ impl Drive for ModelDrive {
     fn ceiling(&self) -> Hlc {
         Hlc::ZERO
     }
-    async fn call(&self, request: DriveRequest) -> Result<DriveReply, drive::Error> {
-        let (tx, rx) = oneshot::channel();
-        self.1.bag.lock().push((self.0, DriveMessage::Call(request, Some(tx))));
-        rx.await.map_err(|_| silent(self.0))
+    fn epoch(&self) -> u64 {
+        1
     }
-    async fn read_key(&self, _: BucketId, _: &str) -> Result<KeyView, drive::Error> {
-        let (tx, rx) = oneshot::channel();
-        self.1.bag.lock().push((self.0, DriveMessage::Read(tx)));
-        rx.await.map_err(|_| silent(self.0))
-    }
-    async fn create_shard(&self, _: Uuid) -> Result<Box<dyn ShardSink>, drive::Error> {
-        Err(silent(self.0))
-    }
-    async fn read_shard(&self, _: Uuid, _: Range<u64>) -> Result<Bytes, drive::Error> {
-        Err(silent(self.0))
-    }
-    async fn scan(&self, _: BucketId, _: &str, _: Option<&str>, _: usize) -> Result<drive::Heads, drive::Error> {
-        Err(silent(self.0))
-    }
-    async fn tail(&self, _: BucketId, _: Lsn, _: usize) -> Result<Vec<Logged>, drive::Error> {
-        Err(silent(self.0))
-    }
+    fn standing(&self) -> Membership;
+    fn count(&self, _: BucketId) -> Count;
     fn head(&self) -> watch::Receiver<Lsn> {
         watch::channel(0).1
     }
-    fn space(&self) -> (u64, u64) {
-        (0, 0)
+    fn head_of(&self, _: BucketId) -> watch::Receiver<Lsn> {
+        self.head()
     }
-    async fn close(&self) {}
+    fn health(&self) -> DriveStatus;
+    fn takes_writes(&self) -> bool {
+        true
+    }
+    fn is_avoided(&self) -> bool;
+    fn space(&self) -> (u64, u64);
 }
 
 /// What a client learned.
@@ -248,7 +292,7 @@ async fn act(
     begun: Arc<Mutex<BTreeSet<VersionId>>>,
 ) -> Result<(), Error> {
     let start = world.now();
-    let store = &objects.0;
+    let store = &objects;
     let learned = match plan {
         Plan::Read => {
             let records = store.sets.read_key(BUCKET, KEY).await?;
@@ -346,7 +390,7 @@ fn walk(seed: u64, setup: Setup, bug: Bug) -> Result<(), String> {
         let outcomes = RefCell::new(SharedOutcomes::default());
         let process = || {
             let first = [0, 2, 1, 3][started.replace(started.get() + 1) % 4];
-            let drive = |slot| drive::from_drive(Arc::new(ModelDrive(slot % n, world.clone())));
+            let drive = |slot| Arc::new(ModelDrive(slot % n, world.clone())) as Arc<dyn Drive>;
             let drives = (first..first + n).map(drive).collect();
             // One clock for all, so that no two coordinators use the same ballot.
             let mut set = ErasureSet::new(drives, n - k, hlc.clone(), Arc::default());

@@ -18,8 +18,8 @@ async fn a_rebuild_that_fails_logs_a_warning_and_is_the_last_error_of_its_worker
     let (bays, slots): (Vec<_>, Vec<_>) = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().unzip();
     let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
     let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
-    objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
-    objects.put("bucket", "key", NewObject::default(), body("data")).await.unwrap();
+    objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+    objects.operations.put("bucket", "key", NewObject::default(), body("data")).await.unwrap();
     let healer = Healer::new(objects.clone(), slots.clone(), 0);
     bays[0].replace(MemoryDisk::default());
     healer.look_at(&slots[0]).await;

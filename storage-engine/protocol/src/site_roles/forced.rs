@@ -2,7 +2,7 @@
 //!
 //! Such a site is *reconciling*: it has an [`Outage`] of its own, which its replicator ends. A survivor first collects what the
 //! other survivors have, and a site that was lost first receives the versions that cover its late writes.
-use super::state::{Group, Outage, Term};
+use super::state::{FailoverTerm, Group, Outage};
 use storage_model::version::Stamp;
 
 impl Group {
@@ -35,7 +35,7 @@ impl Group {
     }
 
     /// Makes this site reconcile if the term that it is about to adopt calls for that.
-    pub(super) fn reconcile_for(&mut self, next: &Term) {
+    pub(super) fn reconcile_for(&mut self, next: &FailoverTerm) {
         let follows_forced_failover = next.takeovers != self.term.takeovers || !next.lost.is_empty();
         if !follows_forced_failover {
             return;

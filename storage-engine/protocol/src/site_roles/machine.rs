@@ -2,14 +2,14 @@
 //!
 //! Sites exchange their whole [`Group`], so messages may be lost, repeated or late. A planned switch is a two-phase commit that
 //! an active site coordinates. docs/design/failover.md explains why it is safe.
-use super::state::{Consent, EndedSwitch, Group, Outage, Role, Switch, Term};
+use super::state::{Consent, EndedSwitch, FailoverTerm, Group, Outage, Role, Switch};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The beginning of an obstacle that no waiting can remove. As the `waits_for` of [`Event::Votes`], it undoes the switch at once.
 pub const NEEDS_ACTION: &str = "manual action is needed";
 
-/// What removes an obstacle. The released messages between sites, and to the store, carry it as the beginning of a text.
+/// What removes an obstacle. The messages between sites, and to the store, carry it as the beginning of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
     Waiting,
@@ -67,7 +67,7 @@ pub enum Event {
     /// Activates this site, or with `is_shared` all sites, without the `lost` ones.
     Force { lost: BTreeMap<String, Option<u64>>, is_shared: bool, feed_end: Option<String> },
     /// This site decides the conditional writes in this term.
-    Settled(Term),
+    Settled(FailoverTerm),
     /// A lost site has delivered its writes. `at` is the time by its own clock. If it names this site, and the
     /// time of its outage, the site is no longer reconciling.
     Returned { site: String, at: u64 },
@@ -146,7 +146,7 @@ impl Group {
     }
 
     /// Records that this site decides the conditional writes, unless the news is about another term.
-    fn settle(&mut self, term: &Term) {
+    fn settle(&mut self, term: &FailoverTerm) {
         if *term != self.term {
             return;
         }
@@ -235,7 +235,7 @@ impl Group {
     }
 
     /// Whether this site adopts a greater term.
-    fn accepts(&self, term: &Term) -> bool {
+    fn accepts(&self, term: &FailoverTerm) -> bool {
         let fences_nothing = term.active.is_none();
         let is_agreed = term.buckets == *self.buckets() || term.buckets == self.consent.buckets;
 
@@ -348,7 +348,7 @@ impl Group {
             return;
         }
 
-        let term = Term { excused: switch.excused, ..self.next_term(switch.to, now) };
+        let term = FailoverTerm { excused: switch.excused, ..self.next_term(switch.to, now) };
         self.end_switch(Outcome::Committed, now);
         self.adopt(term);
     }
@@ -357,8 +357,12 @@ impl Group {
         // One more takeover outranks every term that the lost sites can reach by planned switches.
         let active = if is_shared { None } else { Some(self.site.clone()) };
         let next = self.next_term(active, now);
-        let term =
-            Term { takeovers: next.takeovers.saturating_add(1), excused: lost.keys().cloned().collect(), lost, ..next };
+        let term = FailoverTerm {
+            takeovers: next.takeovers.saturating_add(1),
+            excused: lost.keys().cloned().collect(),
+            lost,
+            ..next
+        };
         self.undo_switch("a failover was forced".into(), now);
         self.adopt(term);
 
@@ -371,13 +375,20 @@ impl Group {
         }
     }
 
-    fn next_term(&self, active: Option<String>, at: u64) -> Term {
+    fn next_term(&self, active: Option<String>, at: u64) -> FailoverTerm {
         let number = self.term.number.saturating_add(1);
-        Term { takeovers: self.term.takeovers, number, at, active, buckets: self.buckets().clone(), ..Term::default() }
+        FailoverTerm {
+            takeovers: self.term.takeovers,
+            number,
+            at,
+            active,
+            buckets: self.buckets().clone(),
+            ..FailoverTerm::default()
+        }
     }
 
     /// Enters a new term, and records an outage for each member that it goes without.
-    fn adopt(&mut self, term: Term) {
+    fn adopt(&mut self, term: FailoverTerm) {
         debug_assert!(self.switch.is_none(), "a switch ends with its term");
         self.reconcile_for(&term);
 

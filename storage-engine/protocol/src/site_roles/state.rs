@@ -74,7 +74,7 @@ pub struct Consent {
 /// A period in which the roles do not change. The greatest term wins, compared field by field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Term {
+pub struct FailoverTerm {
     /// The number of forced failovers so far.
     pub takeovers: u32,
     pub number: u64,
@@ -141,7 +141,7 @@ pub struct Group {
     /// The ID of this site.
     pub site: String,
     pub consent: Consent,
-    pub term: Term,
+    pub term: FailoverTerm,
     /// Whether the active site has taken over the conditional writes in this term.
     pub is_settled: bool,
     /// The switch that this site takes part in. It votes for no other one.

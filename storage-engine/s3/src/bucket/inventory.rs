@@ -91,7 +91,7 @@ pub async fn set(handler: &S3Handler, request: S3Request<dto::PutBucketInventory
     named::check_id(&id, &asked.id)?;
     let mut inventory = Inventory { author, ..read(asked)? };
     let to = &inventory.destination;
-    inventory.destination_id = match handler.objects.bucket(to).await {
+    inventory.destination_id = match handler.objects.buckets.bucket_to_read(to).await {
         Err(Error::NoSuchBucket(_)) => {
             return Err(s3_error!(InvalidArgument, "The destination bucket {to} does not exist; create it first."));
         }

@@ -17,7 +17,7 @@ use storage_core::lifecycle::{Lifecycle, TransitionMinimum, check_unique_tags};
 use storage_core::percent;
 use storage_drive::entropy;
 use storage_model::version::Version;
-use storage_object::{DocumentKind, Error, ObjectServices};
+use storage_object::{DocumentKind, Error};
 
 /// The maximum number of rules in a lifecycle configuration, as in S3.
 const RULES_MAX: usize = 1_000;
@@ -27,7 +27,7 @@ pub async fn get(
     handler: &S3Handler,
     request: S3Request<GetBucketLifecycleConfigurationInput>,
 ) -> S3Result<S3Response<GetBucketLifecycleConfigurationOutput>> {
-    let held = handler.objects.bucket_service().stamped_document(&request.input.bucket, DocumentKind::Lifecycle).await;
+    let held = handler.objects.buckets.stamped_document(&request.input.bucket, DocumentKind::Lifecycle).await;
     let none = || s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist.");
     let stored = held.map_err(|e| handler.unread(e))?.ok_or_else(none)?;
     let xml = stored.text.ok_or_else(none)?;
@@ -73,7 +73,7 @@ pub(super) fn check_new(handler: &S3Handler, asked: &BucketLifecycleConfiguratio
     asked.rules.iter().try_for_each(check_filter)?;
     check_unique_tags(asked).map_err(|why| s3_error!(InvalidRequest, "{why}"))?;
     let rules = Lifecycle::of(asked.clone()).map_err(Error::Invalid);
-    rules.and_then(|rules| handler.objects.tiers().check_tiers(&rules)).map_err(|e| handler.fail(e))
+    rules.and_then(|rules| handler.objects.tiers.check_tiers(&rules)).map_err(|e| handler.fail(e))
 }
 
 pub async fn clear(handler: &S3Handler, input: DeleteBucketLifecycleInput) -> S3Result<()> {
@@ -82,7 +82,7 @@ pub async fn clear(handler: &S3Handler, input: DeleteBucketLifecycleInput) -> S3
 
 /// Returns the `x-amz-expiration` header for the current version of a key, or `None` if no lifecycle rule expires it.
 pub async fn expiration(handler: &S3Handler, bucket: &str, version: &Version) -> Option<String> {
-    let (at, rule) = handler.objects.expiry(bucket, version).await?;
+    let (at, rule) = handler.objects.lifecycles.expiry(bucket, version).await?;
     Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", http_date(at).ok()?, percent::encode_path(&rule)))
 }
 

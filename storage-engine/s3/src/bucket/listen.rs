@@ -20,8 +20,8 @@ use std::time::Duration;
 use storage_core::access::User;
 use storage_model::version::Version;
 use storage_object::Error;
-use storage_services::account::{Credentials, holder_of};
-use storage_services::event::{Audience, SendRule, Wanted, can_send, listen_for};
+use storage_services::account::Credentials;
+use storage_services::event::{Audience, SendRule, Wanted};
 
 /// The event stream for a listening client. It travels in the response's extensions until `gate.rs` makes it the body.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ pub async fn begin<I, O: Default>(
     bucket: Option<&str>,
 ) -> S3Result<S3Response<O>> {
     let wanted = parse_wanted_events(&request.uri)?;
-    if !can_send(&handler.events, &wanted.rule) {
+    if !handler.events.can_send(&wanted.rule) {
         // After NotImplemented, `mc` would claim that the store cannot be watched at all.
         return Err(s3_error!(InvalidArgument, "This store never sends the events {}.", wanted.rule.events.join(", ")));
     }
@@ -73,9 +73,9 @@ pub async fn begin<I, O: Default>(
         if !client.may_receive(name).await.map_err(|e| handler.unread(e))? {
             return Err(s3_error!(AccessDenied, "Listening requires s3:ListBucket without a delimiter or max-keys."));
         }
-        buckets = Some(vec![handler.objects.bucket(name).await.map_err(|e| handler.unread(e))?]);
+        buckets = Some(vec![handler.objects.buckets.bucket_to_read(name).await.map_err(|e| handler.unread(e))?]);
     }
-    let events = listen_for(&handler.events, client, &handler.objects, buckets, &handler.region, wanted).await;
+    let events = handler.events.listen(client, &handler.objects, buckets, &handler.region, wanted).await;
     let events = events.map_err(|e| handler.unread(e))?;
     let mut response = S3Response::new(O::default());
     response.extensions.insert(Heard(Arc::new(Mutex::new(Some(events)))));
@@ -95,7 +95,7 @@ impl Client {
     /// The client's user at this moment: `Some(None)` if it is anonymous, `None` if its credentials are no longer valid.
     fn user(&self) -> Option<Option<Arc<User>>> {
         let Some(credentials) = &self.credentials else { return Some(None) };
-        holder_of(&self.handler.accounts.now(), credentials, self.handler.objects.now_millis()).map(Some)
+        self.handler.accounts.now().holder(credentials, self.handler.objects.now_millis()).map(Some)
     }
 }
 

@@ -18,7 +18,7 @@ use settings::{BucketChange, BucketOwner, BucketSettings, Fingerprint, Provision
 use std::collections::BTreeMap;
 use storage_core::lifecycle::TransitionMinimum;
 use storage_core::{shared_buckets, team_buckets};
-use storage_object::{Bucket, DocumentKind, Error, ObjectServices, Quota, Versioning};
+use storage_object::{Bucket, DocumentKind, Error, Quota, Versioning};
 use storage_services::account::AccountRequest;
 
 /// The number of buckets whose inventory configurations are read concurrently.
@@ -54,7 +54,8 @@ impl Provisioner {
                 answer.buckets = vec![bucket];
             }
             ProvisionRequest::List => {
-                answer.buckets = self.handler.objects.buckets().await?.into_iter().map(|bucket| bucket.name).collect();
+                answer.buckets =
+                    self.handler.objects.buckets.list().await?.into_iter().map(|bucket| bucket.name).collect();
                 answer.reserved = self.reserved(&answer.buckets).await?;
             }
             ProvisionRequest::Change(change) => {
@@ -73,7 +74,7 @@ impl Provisioner {
 
     async fn describe(&self, name: &str) -> Result<Option<BucketSettings>, Error> {
         let objects = &self.handler.objects;
-        let bucket = match objects.bucket(name).await {
+        let bucket = match objects.buckets.bucket_to_read(name).await {
             Err(Error::NoSuchBucket(_)) => return Ok(None),
             bucket => bucket?,
         };
@@ -97,7 +98,7 @@ impl Provisioner {
         let values = values.iter().filter(|(_, value)| !value.is_null());
         settings.digests = values.map(|(name, value)| ((*name).to_owned(), digest::of(value))).collect();
         let recreated = self.handler.accounts.now().recreated.clone();
-        for (kind, stored) in objects.bucket_service().stored_documents(bucket.id).await? {
+        for (kind, stored) in objects.buckets.stored_documents(bucket.id).await? {
             let Some(text) = recreated.text_of(stored.document) else { continue };
             settings.digests.extend(digest::of_configuration(kind, &text).map(|(name, digest)| (name.into(), digest)));
             if kind == DocumentKind::Lifecycle {
@@ -129,7 +130,7 @@ impl Provisioner {
         for batch in buckets.chunks(READS_AT_ONCE) {
             let mut reads = Vec::new();
             for bucket in batch {
-                reads.push(self.handler.objects.bucket_document(bucket, DocumentKind::Inventories));
+                reads.push(self.handler.objects.buckets.bucket_document(bucket, DocumentKind::Inventories));
             }
             for text in futures::future::join_all(reads).await {
                 let text = match text {
@@ -141,7 +142,7 @@ impl Provisioner {
             }
         }
         for name in buckets {
-            if self.handler.objects.bucket_service().stored_bucket(name).await.is_ok_and(|held| held.stays_here()) {
+            if self.handler.objects.buckets.stored_bucket(name).await.is_ok_and(|held| held.stays_here()) {
                 reserved.insert(name.clone(), LOCAL_CLASS_PURPOSE.to_owned());
             }
         }
@@ -167,7 +168,7 @@ impl Provisioner {
         let (held, wanted) = match &change.existing_id {
             None => (None, Bucket { owner: self.new_owner(source), ..setting::new_bucket(handler, name, source)? }),
             Some(id) => {
-                let held = handler.objects.bucket(name).await?;
+                let held = handler.objects.buckets.bucket_to_read(name).await?;
                 if id_of(&held) != *id {
                     return Err(Error::Conflict(format!("bucket {name} was deleted and created again; try again")));
                 }
@@ -206,30 +207,30 @@ impl Provisioner {
         let master_keys: Vec<String> = objects.keys().held().keys.iter().map(|key| key.name.clone()).collect();
         Ok(digest::fingerprints(salt, (&list, &accounts.now()), &master_keys, objects.now_millis()))
     }
-}
 
-/// Answers a request about the buckets that this store shares with other sites.
-///
-/// # Errors
-/// [`Error::Invalid`] for a malformed message, [`Error::Conflict`] for a resolution that does not apply, and
-/// [`Error::Unavailable`].
-pub fn answer_sharing(
-    provisioner: &Provisioner,
-    request: shared_buckets::Request,
-) -> futures::future::BoxFuture<'_, Result<shared_buckets::Response, Error>> {
-    Box::pin(provisioner.sharing.answer(request))
-}
+    /// Answers a request about the buckets that this store shares with other sites.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a malformed message, [`Error::Conflict`] for a resolution that does not apply, and
+    /// [`Error::Unavailable`].
+    pub fn share_buckets(
+        &self,
+        request: shared_buckets::Request,
+    ) -> futures::future::BoxFuture<'_, Result<shared_buckets::Response, Error>> {
+        Box::pin(self.sharing.answer(request))
+    }
 
-/// Answers a request about the buckets of teams.
-///
-/// # Errors
-/// [`Error::Unavailable`]. An assignment can also fail with [`Error::NoSuchBucket`], [`Error::Invalid`] or
-/// [`Error::Conflict`].
-pub fn answer_teams(
-    provisioner: &Provisioner,
-    request: team_buckets::Request,
-) -> futures::future::BoxFuture<'_, Result<team_buckets::Response, Error>> {
-    Box::pin(provisioner.sharing.answer_teams(request))
+    /// Answers a request about the buckets of teams.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]. An assignment can also fail with [`Error::NoSuchBucket`], [`Error::Invalid`] or
+    /// [`Error::Conflict`].
+    pub fn team_buckets(
+        &self,
+        request: team_buckets::Request,
+    ) -> futures::future::BoxFuture<'_, Result<team_buckets::Response, Error>> {
+        Box::pin(self.sharing.answer_teams(request))
+    }
 }
 
 fn id_of(bucket: &Bucket) -> String {

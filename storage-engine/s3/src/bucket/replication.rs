@@ -14,7 +14,7 @@ use storage_object::{Destination, ObjectFilter, OpenedVersion};
 
 /// The value of `x-amz-replication-status`.
 pub async fn status(handler: &S3Handler, bucket: &str, opened: &OpenedVersion) -> Option<dto::ReplicationStatus> {
-    let status = handler.objects.replication_status(bucket, opened).await?;
+    let status = handler.objects.reader.replication_status(bucket, opened).await?;
     Some(dto::ReplicationStatus::from_static(status.name()))
 }
 
@@ -22,8 +22,9 @@ pub async fn get(
     handler: &S3Handler,
     request: S3Request<dto::GetBucketReplicationInput>,
 ) -> S3Result<dto::GetBucketReplicationOutput> {
-    let bucket = handler.objects.bucket(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
-    let Some(destinations) = handler.objects.destinations(&bucket.name).await.map_err(|e| handler.unread(e))? else {
+    let bucket = handler.objects.buckets.bucket_to_read(&request.input.bucket).await.map_err(|e| handler.unread(e))?;
+    let Some(destinations) = handler.objects.feed.destinations(&bucket.name).await.map_err(|e| handler.unread(e))?
+    else {
         return Err(s3_error!(ReplicationConfigurationNotFoundError, "The replication configuration was not found."));
     };
     let user_agent = request.headers.get(USER_AGENT).and_then(|value| value.to_str().ok());

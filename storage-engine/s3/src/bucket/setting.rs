@@ -14,7 +14,7 @@ use storage_model::version::guard::RetentionMode;
 use storage_model::version::{Encryption, EncryptionMethod};
 use storage_object::bucket::lock::{DefaultRetention, Period};
 use storage_object::bucket::state::DefaultEncryption;
-use storage_object::{Bucket, BucketLock, DocumentKind, Error, ObjectServices, Quota, Versioning};
+use storage_object::{Bucket, BucketLock, DocumentKind, Error, Quota, Versioning};
 
 /// The suffix for the name of a peer's user who is absent or is a different user at this site. No real name has parentheses.
 pub const ELSEWHERE: &str = "(elsewhere)";
@@ -156,7 +156,7 @@ pub fn new_bucket(handler: &S3Handler, name: &str, source: &BucketSettings) -> R
     let default_retention = source.default_retention.as_ref().map(parse).transpose()?;
     let lock = source.object_lock.then_some(BucketLock { default_retention });
     let encryption = source.default_encryption.as_ref().map(parse_encryption);
-    let bucket = Bucket { lock, encryption, ..handler.objects.bucket_service().new_bucket(name, Versioning::Enabled) };
+    let bucket = Bucket { lock, encryption, ..handler.objects.buckets.new_bucket(name, Versioning::Enabled) };
     let invalid = |why| Error::Invalid(format!("cannot set the default encryption of bucket {name}: {why}"));
     check_keys(handler, &bucket).map(|()| bucket).map_err(invalid)
 }
@@ -172,19 +172,19 @@ pub async fn write(
     let Bucket { name, versioning, lock, owner, encryption, quota, .. } = wanted;
     let held = match held {
         Some(held) => held,
-        None => objects.bucket_service().make_bucket(&name, versioning, lock, owner, encryption.clone()).await?,
+        None => objects.buckets.make_bucket(&name, versioning, lock, owner, encryption.clone()).await?,
     };
     if held.versioning != versioning {
-        objects.set_versioning(&name, versioning).await?;
+        objects.bucket_admin.set_versioning(&name, versioning).await?;
     }
     if let Some(lock) = lock.filter(|lock| held.lock != Some(*lock)) {
-        objects.set_lock(&name, lock).await?;
+        objects.buckets.set_lock(&name, lock).await?;
     }
     if held.encryption != encryption {
-        objects.set_encryption(&name, encryption).await?;
+        objects.bucket_admin.set_encryption(&name, encryption).await?;
     }
     if held.quota != quota {
-        objects.set_quota(&name, quota).await?;
+        objects.quotas.set_quota(&name, quota).await?;
     }
     documents.sort_by_key(|(kind, text)| write_order(*kind, text.as_deref()));
     for (kind, text) in documents {

@@ -30,7 +30,7 @@ use std::time::Duration;
 use storage_core::shared_buckets::stream::PAGE_NOTICES;
 use storage_core::shared_buckets::{Request, Response, Windows, standing};
 use storage_core::team_buckets;
-use storage_object::{Error, ObjectServices};
+use storage_object::Error;
 use tokio::time::{Instant, sleep_until};
 
 /// The longest wait of a request.
@@ -60,7 +60,7 @@ impl BucketSharing {
         match request {
             Request::SetHistory { bucket, days } => expiry::set_history(&self.rounds.handler, &bucket, days).await,
             Request::UnboundedHistory => {
-                let mut names = self.rounds.handler.objects.lifecycles().unbounded_histories().await?;
+                let mut names = self.rounds.handler.objects.lifecycles.unbounded_histories().await?;
                 // A bucket that keeps its versions on purpose needs no warning.
                 let windows = self.rounds.state.lock().windows.clone();
                 names.retain(|name| windows.named.get(name).is_none_or(|own| own.kept_by.is_none()));
@@ -130,7 +130,7 @@ impl BucketSharing {
         is_reached: &(dyn Fn(&State) -> bool + Sync),
     ) -> Result<(), Error> {
         let deadline = deadline(wait_millis);
-        let activity = &self.rounds.handler.objects.sets().activity;
+        let activity = &self.rounds.handler.objects.sets.activity;
         loop {
             let mut rounds = self.rounds.finished.subscribe();
             let mut accounts = self.rounds.handler.accounts.changes();

@@ -80,13 +80,14 @@ pub async fn into_local(handler: &S3Handler, call: &Call<'_>) -> S3Result<Option
         return Ok(None);
     }
     let Source { body, size_bytes, version, mut content, metadata, tags } = source::open(handler, call).await?;
-    let given = encryption::given_key(handler, call.extensions, call.headers, encryption::OF_OBJECT)?;
+    let given = encryption::given_key(handler, call.extensions, call.headers, encryption::OBJECT_KEY_HEADERS)?;
     let customer_key = given.as_ref().map(|given| given.key.clone());
     let expect = BodyClaims { customer_key, ..claims(size_bytes, call.header(ALGORITHM)) };
     let mut headers = HeaderMap::new();
     let (etag, checksums, encrypted) = if let Ok(input) = call.input::<UploadPartCopyInput>() {
         let number = part_number(input.part_number)?;
-        let part = Box::pin(handler.objects.upload_part(bucket, key, &input.upload_id, number, expect, body)).await;
+        let part =
+            Box::pin(handler.objects.operations.upload_part(bucket, key, &input.upload_id, number, expect, body)).await;
         let part = part.map_err(|error| handler.fail(error))?;
         (part.etag, part.checksums, part.encryption)
     } else {
@@ -105,8 +106,9 @@ pub async fn into_local(handler: &S3Handler, call: &Call<'_>) -> S3Result<Option
             made_by: MadeBy::COPY,
             ..NewObject::default()
         };
-        let written =
-            Box::pin(handler.objects.put(bucket, key, put, body)).await.map_err(|error| handler.fail(error))?;
+        let written = Box::pin(handler.objects.operations.put(bucket, key, put, body))
+            .await
+            .map_err(|error| handler.fail(error))?;
         if written.versioned {
             add(&mut headers, "x-amz-version-id", &written.version.id.to_string())?;
         }

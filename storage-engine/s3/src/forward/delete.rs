@@ -9,7 +9,6 @@ use crate::security::audit::{KeyResult, delete_author};
 use crate::security::auth::RequestLabels;
 use s3s::dto::{self, Delete, DeleteObjectsInput, DeleteObjectsOutput, DeletedObject, ObjectIdentifier};
 use s3s::{S3Result, s3_error};
-use storage_object::ObjectServices;
 use storage_object::audit::deletes::DeleteEffect;
 use storage_object::migration::{OldRequest, Reply, Upstream, xml};
 
@@ -78,7 +77,7 @@ pub fn record(handler: &S3Handler, call: &Call<'_>, reply: &Reply) {
             (named, _) => (named.unwrap_or("null"), DeleteEffect::VersionDeleted),
         };
         let by = delete_author(call.extensions);
-        handler.objects.auditor().delete_log().record(&call.route.bucket, key, Some(id.to_owned()), effect, by);
+        handler.objects.audit.delete_log().record(&call.route.bucket, key, Some(id.to_owned()), effect, by);
     };
 
     if call.route.operation == "DeleteObject" && reply.status.is_success() {

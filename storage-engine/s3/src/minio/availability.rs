@@ -22,7 +22,7 @@ pub(crate) struct Availability {
 impl Availability {
     /// Counts the drives of every set that holds data, without accessing them.
     pub fn of_sets(objects: &Objects) -> Vec<Availability> {
-        let pools = objects.pools();
+        let pools = objects.pools.statuses();
         let in_use = pools.iter().filter(|pool| pool.state.holds_data()).enumerate();
         in_use.flat_map(|(position, pool)| pool.sets.iter().map(move |set| Availability::of(position, set))).collect()
     }

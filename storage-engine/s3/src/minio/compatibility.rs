@@ -12,7 +12,7 @@ use s3s::dto::{CopyObjectInput, CreateMultipartUploadInput, DeleteObjectsInput, 
 use std::any::Any;
 use std::collections::BTreeMap;
 use storage_core::percent;
-use storage_object::{Error, ObjectServices, Objects};
+use storage_object::{Error, Objects};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 const METADATA: &str = "x-amz-meta-";
@@ -41,20 +41,16 @@ impl Renamed {
 
 /// Whether the setting is on, for what concerns no single bucket.
 pub async fn is_on(objects: &Objects) -> S3Result<bool> {
-    Ok(Box::pin(objects.migration_service().minio_compatibility())
-        .await
-        .map_err(|error| from_object(error, false))?
-        .is_on())
+    Ok(Box::pin(objects.migrations.minio_compatibility()).await.map_err(|error| from_object(error, false))?.is_on())
 }
 
 /// Whether the setting applies to a bucket, or would if the bucket were created now.
 async fn covers(objects: &Objects, bucket: &str) -> S3Result<bool> {
-    let compatibility =
-        objects.migration_service().minio_compatibility().await.map_err(|error| from_object(error, false))?;
+    let compatibility = objects.migrations.minio_compatibility().await.map_err(|error| from_object(error, false))?;
     if !compatibility.is_on() {
         return Ok(false);
     }
-    match objects.bucket(bucket).await {
+    match objects.buckets.bucket_to_read(bucket).await {
         Ok(bucket) => Ok(compatibility.covers(&bucket)),
         Err(Error::NoSuchBucket(_)) => Ok(true),
         Err(error) => Err(from_object(error, false)),
@@ -129,7 +125,7 @@ pub async fn stored_key(objects: &Objects, bucket: &str, key: &str) -> S3Result<
     if !covers(objects, bucket).await? {
         return Ok(None);
     }
-    match objects.versions(bucket, key).await {
+    match objects.reader.versions(bucket, key).await {
         Ok(versions) => Ok(versions.is_empty().then_some(trimmed)),
         Err(Error::NoSuchBucket(_)) => Ok(None),
         Err(error) => Err(from_object(error, false)),

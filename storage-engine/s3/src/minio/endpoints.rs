@@ -14,7 +14,7 @@ use s3s::HttpResponse;
 use serde_json::json;
 use std::sync::Arc;
 use storage_object::{Error, Objects};
-use storage_services::account::{Accounts, bearer_of};
+use storage_services::account::Accounts;
 use tokio::time::{Instant, sleep};
 
 /// The start of every path that [`MinioEndpoints`] may answer.
@@ -70,7 +70,7 @@ impl MinioEndpoints {
         let user_agent = parts.headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         prefixes.iter().any(|prefix| parts.uri.path().starts_with(prefix))
             && (user_agent.contains("madmin-go")
-                || matches!(self.objects.bucket(bucket).await, Err(Error::NoSuchBucket(_))))
+                || matches!(self.objects.buckets.bucket_to_read(bucket).await, Err(Error::NoSuchBucket(_))))
     }
 
     async fn scrape(&self, parts: &Parts, from: Connection, failures: &Failures) -> HttpResponse {
@@ -92,7 +92,7 @@ impl MinioEndpoints {
         let token = parts.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let token = token.ok_or(NO_TOKEN)?;
         let now_millis = self.objects.now_millis();
-        if let Some(user) = bearer_of(&self.accounts.now(), token, now_millis) {
+        if let Some(user) = self.accounts.now().bearer(token, now_millis) {
             return may_scrape(&user, parts, from, now_millis).then_some(()).ok_or(NO_PERMISSION);
         }
         // A token tests a secret key as a signature does, so wrong ones are throttled too.

@@ -57,7 +57,7 @@ impl HealthProbe {
     /// whether it may stop.
     pub(super) fn answer(self, objects: &Objects) -> HttpResponse {
         let sets = Availability::of_sets(objects);
-        let is_only_node = self.is_for_maintenance && objects.cluster_report().is_none();
+        let is_only_node = self.is_for_maintenance && objects.cluster.cluster_report().is_none();
         let problem = problem(objects, &sets, self.check).or(is_only_node.then_some("this is the store's only node"));
         let mut response = self.response(problem);
         let largest = |of: fn(&Availability) -> usize| sets.iter().map(of).max().unwrap_or_default();
@@ -77,14 +77,16 @@ impl HealthProbe {
 pub(crate) fn problem(objects: &Objects, sets: &[Availability], check: HealthCheck) -> Option<&'static str> {
     match check {
         HealthCheck::Live => None,
-        _ if objects.completeness() == Some(Completeness::Unchecked) => {
+        _ if objects.completeness.current() == Some(Completeness::Unchecked) => {
             Some("waiting for the replicator to check for data loss")
         }
         HealthCheck::Ready => None,
-        _ if objects.pools_problem().is_some() => Some("a pool is missing"),
+        _ if objects.sets.pools_problem().is_some() => Some("a pool is missing"),
         _ if !sets.iter().all(Availability::can_read) => Some("too few drives are online to read"),
         HealthCheck::Read => None,
-        _ if objects.cluster_report().is_some_and(|nodes| nodes.primary.is_none()) => Some("the store has no primary"),
+        _ if objects.cluster.cluster_report().is_some_and(|nodes| nodes.primary.is_none()) => {
+            Some("the store has no primary")
+        }
         _ if !sets.iter().all(Availability::can_write) => Some("too few drives are online to write"),
         HealthCheck::Write => objects.writes_wait().map(|_| "writes are paused because the clock has jumped"),
     }

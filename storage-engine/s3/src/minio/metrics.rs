@@ -42,7 +42,7 @@ pub async fn buckets(objects: &Objects) -> String {
 
 fn add_capacity(page: &mut Page, objects: &Objects) {
     let (mut raw_total, mut raw_free, mut usable_total, mut usable_free) = (0, 0, 0, 0);
-    for pool in objects.pools().iter().filter(|pool| pool.state.holds_data()) {
+    for pool in objects.pools.statuses().iter().filter(|pool| pool.state.holds_data()) {
         for set in &pool.sets {
             let online = set.drives.iter().filter(|drive| drive.health().offline.is_none()).map(|drive| drive.space());
             let (free, total) = online.fold((0, 0), |sum, space| (sum.0 + space.0, sum.1 + space.1));
@@ -67,7 +67,7 @@ fn add_health(page: &mut Page, objects: &Objects) {
     let total: usize = sets.iter().map(|set| set.total).sum();
     let online: usize = sets.iter().map(|set| set.online).sum();
     let write_quorum = sets.iter().map(|set| set.needed_to_write).max().unwrap_or_default();
-    let mut nodes = objects.cluster_report().map(|report| report.nodes).unwrap_or_default();
+    let mut nodes = objects.cluster.cluster_report().map(|report| report.nodes).unwrap_or_default();
     nodes.retain(|node| node.role != NodeRole::Removed);
     let nodes_down = nodes.iter().filter(|node| matches!(node.role, NodeRole::Down | NodeRole::Refused)).count();
     for (name, help, value) in [
@@ -149,7 +149,8 @@ struct Page {
 
 impl Page {
     fn new(objects: &Objects) -> Page {
-        let server = objects.cluster_report().map_or_else(|| objects.origin().to_string(), |report| report.reporter);
+        let server =
+            objects.cluster.cluster_report().map_or_else(|| objects.origin().to_string(), |report| report.reporter);
         Page { server, text: String::new() }
     }
 

@@ -22,8 +22,7 @@ use std::borrow::Cow;
 use storage_core::access::acl::{GRANTS_MAX, Grant, Grantee, PRIVATE, Permission};
 use storage_core::access::{Acl, Ownership, Users};
 use storage_model::version::Version;
-use storage_object::{DocumentKind, ObjectServices};
-use storage_services::account::{acl_of_object, object_acl_text};
+use storage_object::DocumentKind;
 
 /// The `x-amz-grant-*` headers, each with the permission that it gives to its list of grantees.
 const GRANT_HEADERS: [(&str, Permission); 5] = [
@@ -37,7 +36,7 @@ const GRANT_HEADERS: [(&str, Permission); 5] = [
 impl BucketRules {
     /// The ACL of a version in this bucket.
     pub fn acl_of(&self, version: &Version) -> Cow<'static, Acl> {
-        let stored = version.access.as_ref().map(|list| acl_of_object(&self.accounts, list));
+        let stored = version.access.as_ref().map(|list| self.accounts.object_acl(list));
         stored.map_or(Cow::Borrowed(&PRIVATE), Cow::Owned)
     }
 }
@@ -214,7 +213,7 @@ pub fn of_new_object(
         sender.may_with_new("s3:PutObjectAcl", bucket, key)?;
     }
     let list = if is_given { private() } else { Acl { owner: writer, ..list } };
-    Ok((list != private()).then(|| object_acl_text(&handler.accounts, &list, None)))
+    Ok((list != private()).then(|| handler.accounts.object_acl_text(&list, None)))
 }
 
 /// The Object Ownership and ACL that a CreateBucket request specifies.
@@ -324,9 +323,9 @@ pub async fn set_object(handler: &S3Handler, request: S3Request<PutObjectAclInpu
     }
     check_block(&list, &rules)?;
     let list = Acl { owner: rules.acl_of(opened.version()).owner.clone(), ..list };
-    let text = object_acl_text(&handler.accounts, &list, opened.version().access.as_ref());
+    let text = handler.accounts.object_acl_text(&list, opened.version().access.as_ref());
     let by_id = version_id(input.version_id.as_deref())?.is_some();
-    let setting = handler.objects.operations().set_access(&input.bucket, opened.version(), text, traced.traceparent());
+    let setting = handler.objects.operations.set_access(&input.bucket, opened.version(), text, traced.traceparent());
     traced.follow(setting, |id| Some(*id)).await.map_err(|e| handler.fail_by_id(e, by_id))?;
     Ok(())
 }

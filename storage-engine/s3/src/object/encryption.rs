@@ -26,8 +26,8 @@ const HEADER: &str = "x-amz-server-side-encryption";
 pub const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
 /// The prefix of the SSE-C headers for the object itself, as opposed to the source of a copy.
-pub const OF_OBJECT: &str = "x-amz-server-side-encryption-customer-";
-pub const OF_SOURCE: &str = "x-amz-copy-source-server-side-encryption-customer-";
+pub const OBJECT_KEY_HEADERS: &str = "x-amz-server-side-encryption-customer-";
+pub const SOURCE_KEY_HEADERS: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
 /// An SSE-C key, and its MD5, which the response repeats.
 pub struct GivenKey {
@@ -200,7 +200,7 @@ pub fn shown_key(encryption: Option<&Encryption>) -> Option<String> {
 }
 
 pub async fn get(handler: &S3Handler, input: GetBucketEncryptionInput) -> S3Result<GetBucketEncryptionOutput> {
-    let bucket = handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+    let bucket = handler.objects.buckets.bucket_to_read(&input.bucket).await.map_err(|e| handler.unread(e))?;
     let held = bucket.encryption.ok_or_else(|| {
         let (code, why) = (
             "ServerSideEncryptionConfigurationNotFoundError",
@@ -230,9 +230,9 @@ pub async fn set(handler: &S3Handler, input: PutBucketEncryptionInput) -> S3Resu
     let name = wanted.kms_master_key_id.as_deref();
     let encryption = by_algorithm(handler, &wanted.sse_algorithm, name)?.ok_or_else(malformed)?;
     let default = DefaultEncryption { encryption, uses_bucket_key: rule.bucket_key_enabled.unwrap_or(false) };
-    handler.objects.set_encryption(&input.bucket, Some(default)).await.map_err(|e| handler.fail(e))
+    handler.objects.bucket_admin.set_encryption(&input.bucket, Some(default)).await.map_err(|e| handler.fail(e))
 }
 
 pub async fn clear(handler: &S3Handler, input: DeleteBucketEncryptionInput) -> S3Result<()> {
-    handler.objects.set_encryption(&input.bucket, None).await.map_err(|e| handler.fail(e))
+    handler.objects.bucket_admin.set_encryption(&input.bucket, None).await.map_err(|e| handler.fail(e))
 }

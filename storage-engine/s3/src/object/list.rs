@@ -12,7 +12,7 @@ use crate::security::access::sender;
 use crate::security::rules::BucketRules;
 use crate::server::budget::{self, Need};
 use storage_core::percent;
-use storage_object::{ListEntry, ListMarker, ListPage, ListQuery, ObjectServices};
+use storage_object::{ListEntry, ListMarker, ListPage, ListQuery};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -84,7 +84,7 @@ async fn page(handler: &S3Handler, extensions: &Extensions, bucket: &str, list: 
         return Box::pin(view.past.list(list, &view.prefix, PAGE_TIME)).await.map_err(|e| handler.unread(e));
     }
 
-    let page = handler.objects.reader().list_within(bucket, list, PAGE_TIME).await.map_err(|e| handler.unread(e))?;
+    let page = handler.objects.reader.list_within(bucket, list, PAGE_TIME).await.map_err(|e| handler.unread(e))?;
     // Many clients take an empty page for an empty directory, even if it is truncated.
     if page.next.is_some() && page.entries.is_empty() && page.common_prefixes.is_empty() {
         return Err(s3_error!(SlowDown, "The listing is still skipping deleted keys. Retry the request to continue."));

@@ -14,8 +14,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Result, s3_error};
 use storage_model::version::guard::{Retention, RetentionMode};
 use storage_object::bucket::lock::{DefaultRetention, Period};
-use storage_object::bucket::state::require_lock;
-use storage_object::{BucketLock, Error, ObjectServices, OpenedVersion, Protection};
+use storage_object::{BucketLock, Error, OpenedVersion, Protection};
 
 /// Parses the retention and legal hold in the Object Lock headers of a write request.
 macro_rules! asked {
@@ -82,7 +81,7 @@ pub async fn bucket(
     handler: &S3Handler,
     input: GetObjectLockConfigurationInput,
 ) -> S3Result<GetObjectLockConfigurationOutput> {
-    let bucket = handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+    let bucket = handler.objects.buckets.bucket_to_read(&input.bucket).await.map_err(|e| handler.unread(e))?;
     let none = || {
         let why = "Object Lock configuration does not exist for this bucket.";
         s3_error!(ObjectLockConfigurationNotFoundError, "{why}")
@@ -122,7 +121,7 @@ pub async fn set_bucket(handler: &S3Handler, input: PutObjectLockConfigurationIn
             Some(DefaultRetention { mode, period: period(rule.days, rule.years).ok_or_else(malformed)?? })
         }
     };
-    let done = handler.objects.set_lock(&input.bucket, BucketLock { default_retention: default }).await;
+    let done = handler.objects.buckets.set_lock(&input.bucket, BucketLock { default_retention: default }).await;
     done.map_err(|error| match error {
         Error::Conflict(why) => s3_error!(InvalidBucketState, "{why}"),
         other => handler.fail(other),
@@ -166,8 +165,7 @@ pub async fn set_retention(handler: &S3Handler, request: S3Request<PutObjectRete
     let id = version_id(input.version_id.as_deref())?;
     let (bucket, key) = (&input.bucket, &input.key);
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, bucket, key);
-    let retaining =
-        handler.objects.operations().set_retention_for(bucket, key, id, asked, bypass, traced.traceparent());
+    let retaining = handler.objects.operations.set_retention(bucket, key, id, asked, bypass, traced.traceparent());
     let retained = traced.follow(retaining, |version| Some(*version)).await;
     retained.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok(())
@@ -194,7 +192,7 @@ pub async fn set_hold(handler: &S3Handler, request: S3Request<PutObjectLegalHold
         _ => return Err(s3_error!(MalformedXML, "The legal hold status must be ON or OFF.")),
     };
     let id = version_id(input.version_id.as_deref())?;
-    let holding = handler.objects.operations().set_hold_for(&input.bucket, &input.key, id, on, traced.traceparent());
+    let holding = handler.objects.operations.set_hold(&input.bucket, &input.key, id, on, traced.traceparent());
     let held = traced.follow(holding, |version| Some(*version)).await;
     held.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok(())
@@ -202,8 +200,8 @@ pub async fn set_hold(handler: &S3Handler, request: S3Request<PutObjectLegalHold
 
 /// Opens a version of a bucket with object lock.
 async fn open_locked(handler: &S3Handler, bucket: &str, key: &str, id: Option<&str>) -> S3Result<OpenedVersion> {
-    let held = handler.objects.bucket(bucket).await.map_err(|e| handler.unread(e))?;
-    require_lock(&held).map_err(|e| handler.unread(e))?;
+    let held = handler.objects.buckets.bucket_to_read(bucket).await.map_err(|e| handler.unread(e))?;
+    held.require_lock().map_err(|e| handler.unread(e))?;
     handler.open(bucket, key, id).await
 }
 

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use storage_object::copies::References;
 use storage_object::site_roles::FailoverRoles;
-use storage_object::{Body, BodyClaims, NewObject, ObjectServices, PartRef, Upload, UploadChecksum, UploadedPart};
+use storage_object::{Body, BodyClaims, NewObject, PartRef, Upload, UploadChecksum, UploadedPart};
 
 /// The highest part number of a multipart upload, as in S3.
 const PARTS_MAX: u16 = 10_000;
@@ -40,7 +40,7 @@ pub async fn create(
     let traced = traced("CreateMultipartUpload", &input.bucket, &input.key, &headers, &extensions);
     let checksum = upload_checksum(input.checksum_algorithm.as_ref(), input.checksum_type.as_ref())?;
     let checksum_type = checksum.as_ref().map(checksum_type);
-    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OBJECT_KEY_HEADERS)?;
     let mut content = content_headers!(input, headers);
     storage_class::set(&mut content, input.storage_class.as_ref())?;
     let put = NewObject {
@@ -55,7 +55,7 @@ pub async fn create(
         traceparent: traced.traceparent(),
         ..NewObject::default()
     };
-    let upload = handler.objects.operations().create_upload_with(
+    let upload = handler.objects.operations.create_upload(
         &input.bucket,
         &input.key,
         put,
@@ -114,7 +114,7 @@ pub async fn upload_part(handler: &S3Handler, request: S3Request<UploadPartInput
     let S3Request { input, headers, trailing_headers, extensions, .. } = request;
     let number = part_number(input.part_number)?;
     let (expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
-    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OBJECT_KEY_HEADERS)?;
     let expect = with_key(expect, key.as_ref());
     let upload: [&str; 3] = [&input.bucket, &input.key, &input.upload_id];
     let part = store_part(handler, &extensions, upload, number, expect, (body, References::default())).await?;
@@ -137,9 +137,9 @@ pub async fn upload_part_copy(
     let number = part_number(input.part_number)?;
     let (bucket, key, id) = source(&input.copy_source)?;
     let mut opened = handler.open_seen(&extensions, bucket, key, id).await?;
-    let source_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_SOURCE)?;
+    let source_key = encryption::given_key(handler, &extensions, &headers, encryption::SOURCE_KEY_HEADERS)?;
     encryption::unlock(&mut opened, source_key.as_ref())?;
-    let own_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let own_key = encryption::given_key(handler, &extensions, &headers, encryption::OBJECT_KEY_HEADERS)?;
     let from = birth(&opened)?;
     let wanted = read::ReadConditions {
         if_match: input.copy_source_if_match.as_ref().map(Into::into),
@@ -158,7 +158,7 @@ pub async fn upload_part_copy(
     }
     let expect = BodyClaims { size_bytes: Some(size_bytes), ..BodyClaims::default() };
     let expect = with_key(expect, own_key.as_ref());
-    let copied = handler.objects.copies().references(bucket, &opened, range.clone(), &input.bucket).await;
+    let copied = handler.objects.copies.references(bucket, &opened, range.clone(), &input.bucket).await;
     let body = (bytes_of(&opened, range), copied);
     let part =
         store_part(handler, &extensions, [&input.bucket, &input.key, &input.upload_id], number, expect, body).await?;
@@ -191,7 +191,7 @@ async fn store_part(
             remote.upload_part(number, expect, body).await
         }
         None => {
-            let storing = handler.objects.operations().copy_part(bucket, key, id, number, expect, (body, copied));
+            let storing = handler.objects.operations.copy_part(bucket, key, id, number, expect, (body, copied));
             storing.await.map_err(|e| handler.fail(e))
         }
     }
@@ -205,7 +205,7 @@ async fn read_parts(
 ) -> S3Result<(Upload, Vec<UploadedPart>)> {
     match extensions.get::<RemoteUpload>() {
         Some(remote) => remote.parts().await,
-        None => handler.objects.parts(bucket, key, id).await.map_err(|e| handler.unread(e)),
+        None => handler.objects.operations.parts(bucket, key, id).await.map_err(|e| handler.unread(e)),
     }
 }
 
@@ -252,8 +252,14 @@ pub async fn complete(
     let (written, arrival) = if let Some(remote) = extensions.get::<RemoteUpload>() {
         remote.complete(parts, stated, conditions).await?
     } else {
-        let done =
-            handler.objects.complete_upload(&input.bucket, &input.key, &input.upload_id, parts, stated, conditions);
+        let done = handler.objects.operations.complete_upload(
+            &input.bucket,
+            &input.key,
+            &input.upload_id,
+            parts,
+            stated,
+            conditions,
+        );
         (done.await.map_err(|e| handler.fail(e))?, None)
     };
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
@@ -325,7 +331,12 @@ pub async fn abort(handler: &S3Handler, request: S3Request<AbortMultipartUploadI
     if let Some(remote) = request.extensions.get::<RemoteUpload>() {
         remote.abort().await?;
     } else {
-        handler.objects.abort_upload(&input.bucket, &input.key, &input.upload_id).await.map_err(|e| handler.fail(e))?;
+        handler
+            .objects
+            .operations
+            .abort_upload(&input.bucket, &input.key, &input.upload_id)
+            .await
+            .map_err(|e| handler.fail(e))?;
     }
     Ok(())
 }
@@ -416,7 +427,7 @@ pub async fn uploads(handler: &S3Handler, input: ListMultipartUploadsInput) -> S
     };
     handler
         .objects
-        .operations()
+        .operations
         .visit_uploads(&input.bucket, &prefix, &after.0, add_row)
         .await
         .map_err(|e| handler.unread(e))?;

@@ -208,65 +208,54 @@ macro_rules! describe {
     }};
 }
 
+/// Answers a GET or a HEAD. With `body: FIELD`, that field of the output gets the requested bytes.
+///
+/// It is a macro because the inputs and outputs of the two operations are different types with the same fields.
+macro_rules! answer_read {
+    ($output:ty, $handler:expr, $request:expr $(, body: $body:ident)?) => {{
+        let S3Request { input, headers, extensions, .. } = $request;
+        let id = input.version_id.as_deref();
+        let mut opened = open_anywhere($handler, &extensions, &input.bucket, &input.key, id).await?;
+        let customer_key = encryption::given_key($handler, &extensions, &headers, encryption::OBJECT_KEY_HEADERS)?;
+        encryption::unlock(&mut opened, customer_key.as_ref())?;
+        let birth = birth(&opened)?;
+
+        // A failed precondition takes precedence over an unsatisfiable range.
+        let conditions = ReadConditions {
+            if_match: WantedTags::of(input.if_match.as_ref(), &headers, lenient::IF_MATCH),
+            if_none_match: WantedTags::of(input.if_none_match.as_ref(), &headers, lenient::IF_NONE_MATCH),
+            if_modified_since: input.if_modified_since,
+            if_unmodified_since: input.if_unmodified_since,
+        };
+        check_preconditions(&conditions, &opened, birth)?;
+        let range = input.range.filter(|_| range_applies(&headers, birth));
+        let span = RequestedBytes { range, part: input.part_number }.of(birth)?;
+
+        let mut output = <$output>::default();
+        describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
+        encryption::show_key!(output, customer_key);
+
+        // A view shows the past, to which the present expiry and replication status do not apply.
+        let sender = sender(&extensions)?;
+        if sender.view.is_none() {
+            output.expiration = expiration($handler, &input.bucket, &opened).await;
+            output.replication_status = replication::status($handler, &input.bucket, &opened).await;
+        }
+        $(output.$body = Some(outgoing(&opened, span.bytes).await?);)?
+
+        let mut headers = content_headers(birth, overrides!(input));
+        headers.extend(provenance_headers(sender, &opened));
+        headers.extend(compatibility::plain_metadata(&$handler.objects, &input.bucket, &birth.metadata).await?);
+        Ok(S3Response::with_headers(output, headers))
+    }};
+}
+
 pub async fn get(handler: &S3Handler, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
-    let S3Request { input, headers, extensions, .. } = request;
-    let mut opened =
-        open_anywhere(handler, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
-    encryption::unlock(&mut opened, key.as_ref())?;
-    let birth = birth(&opened)?;
-    let conditions = ReadConditions {
-        if_match: WantedTags::of(input.if_match.as_ref(), &headers, lenient::IF_MATCH),
-        if_none_match: WantedTags::of(input.if_none_match.as_ref(), &headers, lenient::IF_NONE_MATCH),
-        if_modified_since: input.if_modified_since,
-        if_unmodified_since: input.if_unmodified_since,
-    };
-    check_preconditions(&conditions, &opened, birth)?;
-    let range = input.range.filter(|_| range_applies(&headers, birth));
-    let span = RequestedBytes { range, part: input.part_number }.of(birth)?;
-    let mut output = GetObjectOutput::default();
-    describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
-    encryption::show_key!(output, key);
-    let sender = sender(&extensions)?;
-    if sender.view.is_none() {
-        output.expiration = expiration(handler, &input.bucket, &opened).await;
-        output.replication_status = replication::status(handler, &input.bucket, &opened).await;
-    }
-    output.body = Some(outgoing(&opened, span.bytes).await?);
-    let mut headers = content_headers(birth, overrides!(input));
-    headers.extend(provenance_headers(sender, &opened));
-    headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
-    Ok(S3Response::with_headers(output, headers))
+    answer_read!(GetObjectOutput, handler, request, body: body)
 }
 
 pub async fn head(handler: &S3Handler, request: S3Request<HeadObjectInput>) -> S3Result<S3Response<HeadObjectOutput>> {
-    let S3Request { input, headers, extensions, .. } = request;
-    let mut opened =
-        open_anywhere(handler, &extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
-    encryption::unlock(&mut opened, key.as_ref())?;
-    let birth = birth(&opened)?;
-    let conditions = ReadConditions {
-        if_match: WantedTags::of(input.if_match.as_ref(), &headers, lenient::IF_MATCH),
-        if_none_match: WantedTags::of(input.if_none_match.as_ref(), &headers, lenient::IF_NONE_MATCH),
-        if_modified_since: input.if_modified_since,
-        if_unmodified_since: input.if_unmodified_since,
-    };
-    check_preconditions(&conditions, &opened, birth)?;
-    let range = input.range.filter(|_| range_applies(&headers, birth));
-    let span = RequestedBytes { range, part: input.part_number }.of(birth)?;
-    let mut output = HeadObjectOutput::default();
-    describe!(output, opened, birth, span, wants_checksums(input.checksum_mode.as_ref()));
-    encryption::show_key!(output, key);
-    let sender = sender(&extensions)?;
-    if sender.view.is_none() {
-        output.expiration = expiration(handler, &input.bucket, &opened).await;
-        output.replication_status = replication::status(handler, &input.bucket, &opened).await;
-    }
-    let mut headers = content_headers(birth, overrides!(input));
-    headers.extend(provenance_headers(sender, &opened));
-    headers.extend(compatibility::plain_metadata(&handler.objects, &input.bucket, &birth.metadata).await?);
-    Ok(S3Response::with_headers(output, headers))
+    answer_read!(HeadObjectOutput, handler, request)
 }
 
 pub async fn attributes(
@@ -275,7 +264,7 @@ pub async fn attributes(
 ) -> S3Result<GetObjectAttributesOutput> {
     let S3Request { input, headers, extensions, .. } = request;
     let mut opened = handler.open_seen(&extensions, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let key = encryption::given_key(handler, &extensions, &headers, encryption::OBJECT_KEY_HEADERS)?;
     encryption::unlock(&mut opened, key.as_ref())?;
     let birth = birth(&opened)?;
     // Clients send one header with commas or several headers; `s3s` only splits the latter.
@@ -336,7 +325,7 @@ async fn open_anywhere(
     if let Some(seen) = sender(extensions)?.seen(bucket, key, id)? {
         return Ok(seen);
     }
-    let opened = handler.objects.open_anywhere(bucket, key, id).await;
+    let opened = handler.objects.reader.open_anywhere(bucket, key, id).await;
     opened.map_err(|e| handler.unread_by_id(e, id.is_some()))
 }
 

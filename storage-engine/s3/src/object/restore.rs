@@ -27,7 +27,7 @@ pub async fn begin(handler: &S3Handler, input: RestoreObjectInput) -> S3Result<S
     if cold.restore() == Some(Restore::Ongoing) {
         return Err(s3_error!(RestoreAlreadyInProgress, "Object restore is already in progress."));
     }
-    handler.objects.restore(&cold, days).await.map_err(|e| handler.fail(e))?;
+    handler.objects.tiers.restore(&cold, days).await.map_err(|e| handler.fail(e))?;
     let mut response = S3Response::new(RestoreObjectOutput::default());
     if cold.restore().is_none() {
         // `s3s` always answers 200; `gate.rs` replaces that with this status.

@@ -11,7 +11,7 @@ use s3s::dto::{
 use s3s::{S3Request, S3Result, s3_error};
 use std::collections::BTreeMap;
 use storage_core::trace::TracedRequest;
-use storage_object::{DocumentKind, ObjectServices};
+use storage_object::DocumentKind;
 
 /// The maximum number of tags on an object, as in S3.
 pub const OBJECT_TAGS_MAX: usize = 10;
@@ -141,7 +141,7 @@ async fn set(
     traced: TracedRequest,
 ) -> S3Result<Option<String>> {
     let id = version_id(id)?;
-    let touching = handler.objects.operations().set_tags_for(bucket, key, id, tags, traced.traceparent());
+    let touching = handler.objects.operations.set_tags(bucket, key, id, tags, traced.traceparent());
     let touched = traced.follow(touching, |touched| Some(*touched)).await;
     let touched = touched.map_err(|e| handler.fail_by_id(e, id.is_some()))?;
     Ok((!touched.is_null() || id.is_some()).then(|| touched.to_string()))

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use storage_model::version::MadeBy;
 use storage_object::operation::delete::DeleteOptions;
-use storage_object::{self as object, BodyClaims, Error, NewObject, ObjectServices};
+use storage_object::{self as object, BodyClaims, Error, NewObject};
 
 /// The maximum size of an object's user metadata, names and values together, as in S3.
 const METADATA_BYTES_MAX: usize = 2048;
@@ -80,28 +80,36 @@ pub async fn put(handler: &S3Handler, request: S3Request<PutObjectInput>) -> S3R
     let form = extensions.get::<FormUpload>();
     let traced = traced("PutObject", &input.bucket, &input.key, &headers, &extensions);
     let (mut expect, body) = uploaded_body(input.body, &headers, trailing_headers, &extensions)?;
+
+    // The headers of an HTML form's request describe the form, and its fields describe the object.
     let mut content = match form {
         Some(form) => form.content_headers.clone(),
         None => content_headers!(input, headers),
     };
     storage_class::set(&mut content, input.storage_class.as_ref())?;
-    let key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
-    expect.customer_key = key.as_ref().map(|given| given.key.clone());
+
+    // All headers are validated before the body is read, so that an invalid request stores nothing.
+    let customer_key = encryption::given_key(handler, &extensions, &headers, encryption::OBJECT_KEY_HEADERS)?;
+    expect.customer_key = customer_key.as_ref().map(|given| given.key.clone());
     let put = NewObject {
         headers: content,
         metadata: metadata(input.metadata)?,
         tags: tag::from_header(input.tagging.as_deref())?,
         access: acl::of_new_object(handler, &extensions, &headers, (&input.bucket, &input.key))?,
         protection: lock::asked!(input)?,
-        encryption: encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), key.as_ref())?,
+        encryption: encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), customer_key.as_ref())?,
         expect,
         conditions: conditions(input.if_match, input.if_none_match),
         made_by: if form.is_some() { MadeBy::FORM } else { MadeBy::UPLOAD },
         traceparent: traced.traceparent(),
         ..NewObject::default()
     };
-    let writing = std::pin::pin!(handler.objects.put(&input.bucket, &input.key, put, body));
+
+    // The future is large, so it is pinned here instead of being moved into the trace's own future.
+    let writing = std::pin::pin!(handler.objects.operations.put(&input.bucket, &input.key, put, body));
     let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| handler.fail(e))?;
+
+    // The response describes what was stored, which includes the bucket's defaults.
     let birth = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut output = PutObjectOutput {
         e_tag: Some(ETag::Strong(birth.etag.clone())),
@@ -112,7 +120,7 @@ pub async fn put(handler: &S3Handler, request: S3Request<PutObjectInput>) -> S3R
         expiration: lifecycle::expiration(handler, &input.bucket, &written.version).await,
         ..Default::default()
     };
-    encryption::show_key!(output, key);
+    encryption::show_key!(output, customer_key);
     show_checksums!(output, checksum::shown(birth));
     Ok(S3Response::new(output))
 }
@@ -120,12 +128,15 @@ pub async fn put(handler: &S3Handler, request: S3Request<PutObjectInput>) -> S3R
 pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S3Result<CopyObjectOutput> {
     let S3Request { input, headers, extensions, .. } = request;
     let traced = traced("CopyObject", &input.bucket, &input.key, &headers, &extensions);
+
+    // The source and the copy can each have a customer-provided key.
     let (bucket, key, id) = source(&input.copy_source)?;
     let mut opened = handler.open_seen(&extensions, bucket, key, id).await?;
-    let source_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_SOURCE)?;
+    let source_key = encryption::given_key(handler, &extensions, &headers, encryption::SOURCE_KEY_HEADERS)?;
     encryption::unlock(&mut opened, source_key.as_ref())?;
-    let own_key = encryption::given_key(handler, &extensions, &headers, encryption::OF_OBJECT)?;
+    let own_key = encryption::given_key(handler, &extensions, &headers, encryption::OBJECT_KEY_HEADERS)?;
     let from = birth(&opened)?;
+
     let wanted = read::ReadConditions {
         if_match: input.copy_source_if_match.as_ref().map(Into::into),
         if_none_match: input.copy_source_if_none_match.as_ref().map(Into::into),
@@ -133,10 +144,11 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
         if_unmodified_since: input.copy_source_if_unmodified_since,
     };
     source_holds(wanted.unmet(&from.etag, from.order.hlc.millis()))?;
-    let replace = directive(input.metadata_directive.as_ref().map(|d| d.as_str()))?;
+
+    let replace_metadata = directive(input.metadata_directive.as_ref().map(|d| d.as_str()))?;
     let replace_tags = directive(input.tagging_directive.as_ref().map(|d| d.as_str()))?;
     let onto_itself = (bucket, key, id) == (input.bucket.as_str(), input.key.as_str(), None);
-    let changes_nothing = !replace && !replace_tags && input.storage_class.is_none();
+    let changes_nothing = !replace_metadata && !replace_tags && input.storage_class.is_none();
     let is_encrypted_anew = input.server_side_encryption.is_some() || own_key.is_some();
     if onto_itself && changes_nothing && !is_encrypted_anew {
         return Err(s3_error!(
@@ -147,11 +159,12 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
     if from.size_bytes > checksum::UPLOAD_BYTES_MAX {
         return Err(s3_error!(InvalidRequest, "The source is larger than 5 GiB; copy it in parts."));
     }
+
     let mut put = NewObject { made_by: MadeBy::COPY, traceparent: traced.traceparent(), ..NewObject::default() };
-    put.headers = if replace { content_headers!(input, headers) } else { from.headers.clone() };
+    put.headers = if replace_metadata { content_headers!(input, headers) } else { from.headers.clone() };
     // As in S3 a copy does not keep the class of its source.
     storage_class::set(&mut put.headers, input.storage_class.as_ref())?;
-    put.metadata = if replace { metadata(input.metadata)? } else { from.metadata.clone() };
+    put.metadata = if replace_metadata { metadata(input.metadata)? } else { from.metadata.clone() };
     put.tags = if replace_tags {
         tag::from_header(input.tagging.as_deref())?
     } else {
@@ -163,15 +176,20 @@ pub async fn copy(handler: &S3Handler, request: S3Request<CopyObjectInput>) -> S
     put.encryption = encryption::asked(handler, &headers, input.server_side_encryption.as_ref(), own_key.as_ref())?;
     put.expect.customer_key = own_key.as_ref().map(|given| given.key.clone());
     put.conditions = header_conditions(&headers)?;
+
+    // Checksums are computed again, because that of a multipart source covers its parts and not the whole object.
     put.expect.size_bytes = Some(from.size_bytes);
     put.expect.checksums = match &input.checksum_algorithm {
         Some(asked) => BTreeMap::from([(checksum::algorithm(asked)?, None)]),
         None => from.checksums.keys().map(|name| (name.clone(), None)).collect(),
     };
+
+    // The references let a peer that has the source make the copy itself, instead of receiving the data.
     let body = bytes_of(&opened, 0..from.size_bytes);
-    let copied = handler.objects.copies().references(bucket, &opened, 0..from.size_bytes, &input.bucket).await;
-    let writing = handler.objects.operations().put_copy(&input.bucket, &input.key, put, (body, copied));
+    let copied = handler.objects.copies.references(bucket, &opened, 0..from.size_bytes, &input.bucket).await;
+    let writing = handler.objects.operations.put_copy(&input.bucket, &input.key, put, (body, copied));
     let written = traced.follow(writing, |w| Some(w.version.id)).await.map_err(|e| handler.fail(e))?;
+
     let made = written.version.birth.as_ref().ok_or_else(|| s3_error!(InternalError))?;
     let mut result = CopyObjectResult {
         e_tag: Some(ETag::Strong(made.etag.clone())),
@@ -204,7 +222,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteObjectInput>) 
     };
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
     let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
-    let deleting = absent_is_deleted(handler.objects.operations().delete_for(&input.bucket, &input.key, id, how));
+    let deleting = absent_is_deleted(handler.objects.operations.delete_for(&input.bucket, &input.key, id, how));
     let deleting = delete_author(&extensions).scope(Box::pin(deleting));
     let deleted = traced.follow(deleting, |deleted| deleted.version_id.or(id)).await.map_err(|e| handler.fail(e))?;
     Ok(DeleteObjectOutput {
@@ -237,7 +255,7 @@ pub async fn delete_many(handler: &S3Handler, request: S3Request<DeleteObjectsIn
     if delete.objects.is_empty() || delete.objects.len() > DELETE_KEYS_MAX {
         return Err(s3_error!(MalformedXML, "The request must list between 1 and 1000 objects."));
     }
-    handler.objects.bucket(&bucket).await.map_err(|e| handler.unread(e))?;
+    handler.objects.buckets.bucket_to_read(&bucket).await.map_err(|e| handler.unread(e))?;
     let quiet = delete.quiet.unwrap_or(false);
     let (bucket, cause) = (bucket.as_str(), &traced.traceparent());
     let has_timed_out = &AtomicBool::new(false);
@@ -308,7 +326,7 @@ async fn delete_named(
         ..conditions(if_match, None)
     };
     let how = DeleteOptions { conditions, bypass, traceparent: traceparent.clone() };
-    let deleting = absent_is_deleted(handler.objects.operations().delete_for(bucket, &named.key, id, how));
+    let deleting = absent_is_deleted(handler.objects.operations.delete_for(bucket, &named.key, id, how));
     let deleted = deleting.await.map_err(|error| {
         has_timed_out.fetch_or(matches!(error, Error::Replication(_)), Ordering::Relaxed);
         handler.fail(error)

@@ -11,7 +11,6 @@ use s3s::S3Result;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_core::seal::customer::master_of;
 use storage_drive::entropy;
 use storage_model::version::{Encryption, Version, VersionId};
 use storage_object::{Body, BodyClaims, Conditions, Error, PartRef, Upload, UploadedPart, WrittenVersion};
@@ -52,7 +51,7 @@ impl RemoteUpload {
 
     pub async fn upload_part(&self, number: u16, claims: BodyClaims, body: Body) -> S3Result<UploadedPart> {
         let BodyClaims { md5, checksums, trailer, size_bytes, customer_key, .. } = claims;
-        let customer_key = customer_key.map(|key| *master_of(&key));
+        let customer_key = customer_key.map(|key| *key.master());
         let part = PartHead { number, size_bytes, md5, checksums, has_trailer: trailer.is_some(), customer_key };
         let transfer = entropy::id().as_u64_pair().1;
         let mut cancel = SpawnOnDrop(Some(self.ask(Step::CancelPart { transfer })));
@@ -115,7 +114,7 @@ impl RemoteUpload {
     async fn arrival(&self, id: VersionId) {
         let Location { bucket, key, .. } = &*self.location;
         loop {
-            let version = self.uploads.objects.stat(bucket, key, id).await.ok().flatten();
+            let version = self.uploads.objects.reader.stat(bucket, key, id).await.ok().flatten();
             if version.is_some_and(|it| it.birth.is_some() || !it.purges.is_empty()) {
                 return;
             }

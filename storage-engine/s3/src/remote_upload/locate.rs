@@ -9,7 +9,7 @@ use s3s::S3Result;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::{Error, ObjectServices, Objects};
+use storage_object::{Error, Objects};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -50,7 +50,8 @@ impl RemoteUploads {
     /// 503 if a site that may have it does not answer.
     pub async fn locate(self: &Arc<Self>, bucket: &str, key: &str, upload: &str) -> S3Result<Option<RemoteUpload>> {
         let unread = |error: Error| error::from_object(error, false);
-        if uuid::Uuid::try_parse(upload).is_err() || self.objects.destinations(bucket).await.map_err(unread)?.is_none()
+        if uuid::Uuid::try_parse(upload).is_err()
+            || self.objects.feed.destinations(bucket).await.map_err(unread)?.is_none()
         {
             return Ok(None);
         }
@@ -60,7 +61,7 @@ impl RemoteUploads {
             return Ok(Some(RemoteUpload { uploads: self.clone(), location }));
         }
         // The operation reports any other error itself.
-        if !matches!(self.objects.operations().upload_options(bucket, key, upload).await, Err(Error::NoSuchUpload)) {
+        if !matches!(self.objects.operations.upload_options(bucket, key, upload).await, Err(Error::NoSuchUpload)) {
             return Ok(None);
         }
         let search =

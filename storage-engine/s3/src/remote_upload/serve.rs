@@ -12,18 +12,20 @@ use futures::future::BoxFuture;
 use hyper::StatusCode;
 use s3s::S3Result;
 use storage_object::site_roles::Role;
-use storage_object::{Destination, Error, ObjectServices, has_conditions};
+use storage_object::{Destination, Error};
 
-/// Answers a request of a site that shares accounts and the bucket with this one.
-pub fn serve_upload(provisioner: &Provisioner, request: Request) -> BoxFuture<'_, Reply> {
-    Box::pin(async move { Reply(execute(&provisioner.handler, request).await.unwrap_or_else(Outcome::from)) })
+impl Provisioner {
+    /// Answers a request of a site that shares accounts and the bucket with this one.
+    pub fn serve_upload(&self, request: Request) -> BoxFuture<'_, Reply> {
+        Box::pin(async move { Reply(execute(&self.handler, request).await.unwrap_or_else(Outcome::from)) })
+    }
 }
 
 async fn execute(handler: &S3Handler, request: Request) -> S3Result<Outcome> {
     let Request { bucket, key, upload, step, .. } = request;
     let S3Handler { objects, transfers, .. } = handler;
     match step {
-        Step::Find => match objects.operations().upload_options(&bucket, &key, &upload).await {
+        Step::Find => match objects.operations.upload_options(&bucket, &key, &upload).await {
             Ok(options) => Ok(Outcome::Found { options }),
             Err(Error::NoSuchUpload | Error::NoSuchBucket(_)) => Ok(Outcome::Absent),
             Err(error) => Err(handler.unread(error)),
@@ -38,30 +40,32 @@ async fn execute(handler: &S3Handler, request: Request) -> S3Result<Outcome> {
             Ok(Outcome::Done)
         }
         Step::ListParts => {
-            let (upload, parts) = objects.parts(&bucket, &key, &upload).await.map_err(|e| handler.unread(e))?;
+            let (upload, parts) =
+                objects.operations.parts(&bucket, &key, &upload).await.map_err(|e| handler.unread(e))?;
             Ok(Outcome::Parts { upload, parts })
         }
         Step::Complete { parts, checksums, conditions } => {
             let _writing = objects.fences().write(&bucket);
             check_writable(handler, &bucket)?;
-            if has_conditions(&conditions) && is_standby(handler, &bucket).await? {
+            if conditions.are_set() && is_standby(handler, &bucket).await? {
                 check_decidable(handler, &bucket, &key, &upload).await?;
             }
-            let completed = objects.complete_upload(&bucket, &key, &upload, parts, checksums, conditions).await;
+            let completed =
+                objects.operations.complete_upload(&bucket, &key, &upload, parts, checksums, conditions).await;
             let version = BASE64_STANDARD.encode(completed.map_err(|e| handler.fail(e))?.version.to_bytes());
             // A switch that fences this site later finds the version in the backlog, and waits for it.
             Ok(Outcome::Completed { version, is_standby: is_standby(handler, &bucket).await? })
         }
         Step::Abort => {
             check_writable(handler, &bucket)?;
-            objects.abort_upload(&bucket, &key, &upload).await.map_err(|e| handler.fail(e))?;
+            objects.operations.abort_upload(&bucket, &key, &upload).await.map_err(|e| handler.fail(e))?;
             Ok(Outcome::Done)
         }
     }
 }
 
 async fn is_standby(handler: &S3Handler, bucket: &str) -> S3Result<bool> {
-    let role = handler.objects.failover_roles().role(Some(bucket)).await.map_err(|e| handler.unread(e))?;
+    let role = handler.objects.coordinator.site_roles.role(Some(bucket)).await.map_err(|e| handler.unread(e))?;
     Ok(role != Role::Active)
 }
 
@@ -75,7 +79,7 @@ fn check_writable(handler: &S3Handler, bucket: &str) -> S3Result<()> {
 
 /// A standby lags behind the active site, so it cannot evaluate a condition unless a deciding site does that for it.
 async fn check_decidable(handler: &S3Handler, bucket: &str, key: &str, upload: &str) -> S3Result<()> {
-    let destinations = handler.objects.destinations(bucket).await.map_err(|e| handler.unread(e))?;
+    let destinations = handler.objects.feed.destinations(bucket).await.map_err(|e| handler.unread(e))?;
     let decides = |to: &Destination| {
         key.starts_with(&to.selection.filter.prefix)
             && to.guarantees.as_ref().is_some_and(|it| it.deciding_site.is_some())
@@ -83,7 +87,7 @@ async fn check_decidable(handler: &S3Handler, bucket: &str, key: &str, upload: &
     if destinations.is_some_and(|all| all.iter().any(decides)) {
         return Ok(());
     }
-    match handler.objects.parts(bucket, key, upload).await {
+    match handler.objects.operations.parts(bucket, key, upload).await {
         // The upload has ended, so the request only repeats its result.
         Err(Error::NoSuchUpload) => Ok(()),
         Err(error) => Err(handler.unread(error)),

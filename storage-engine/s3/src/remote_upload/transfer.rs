@@ -140,7 +140,7 @@ async fn store(handler: S3Handler, upload: [String; 3], head: PartHead, arriving
         is_replica: false,
     };
     let body: Body = stream::try_unfold(joiner, next_bytes).fuse().boxed();
-    match handler.objects.upload_part(&bucket, &key, &id, head.number, claims, body).await {
+    match handler.objects.operations.upload_part(&bucket, &key, &id, head.number, claims, body).await {
         Ok(part) => Outcome::Part {
             is_encrypted: encryption::shown(part.encryption.as_ref()).is_some(),
             master_key: encryption::shown_key(part.encryption.as_ref()),

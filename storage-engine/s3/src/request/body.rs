@@ -12,7 +12,7 @@ use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3Result, TrailingHeaders, s3_error};
 use std::io;
 use std::ops::Range;
-use storage_object::direct::{DIRECT_RANGE_BYTES_MIN, is_sent_directly};
+use storage_object::direct::DIRECT_RANGE_BYTES_MIN;
 use storage_object::{Body, Error, OpenedVersion};
 
 /// Objects and ranges up to this size are sent in one write with the head; larger ones are streamed. It bounds the
@@ -130,7 +130,7 @@ fn invalid(why: &str) -> io::Error {
 /// unreadable object is answered with an error and not with a truncated body.
 pub async fn outgoing(opened: &OpenedVersion, range: Range<u64>) -> S3Result<StreamingBlob> {
     let size = range.end - range.start;
-    if size == 0 || (size >= DIRECT_RANGE_BYTES_MIN && Box::pin(is_sent_directly(opened, range.clone())).await) {
+    if size == 0 || (size >= DIRECT_RANGE_BYTES_MIN && Box::pin(opened.is_sent_directly(range.clone())).await) {
         return Ok(StreamingBlob::from(s3s::Body::empty()));
     }
     let mut is_streamed = size > ONE_PIECE_BYTES;

@@ -42,11 +42,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage_core::access::{self, AccessRequest, ListKind, Policy, Terms, User, Verdict, action};
+use storage_core::access::{self, AccessRequest, AccessSettings, ListKind, Policy, User, Verdict, action};
 use storage_model::version::VersionId;
-use storage_object::{Bucket, Error, Fences, ObjectServices, Objects, OpenedVersion};
+use storage_object::{Bucket, Error, Fences, Objects, OpenedVersion};
 use storage_services::account::Accounts;
-use storage_services::account::members::has_members;
 use view::Viewed;
 
 /// The owner that clients may still expect for a bucket without a recorded owner.
@@ -180,7 +179,7 @@ impl Sender {
     pub fn sees(&self, bucket: &Bucket, is_like_minio: bool) -> bool {
         let may = |action, resource| {
             let request = AccessRequest { user: self.user.as_deref(), action, resource, facts: &*self.facts };
-            let terms = Terms { owner: bucket.owner.as_deref(), ..Terms::default() };
+            let terms = AccessSettings { owner: bucket.owner.as_deref(), ..AccessSettings::default() };
             access::decide(&request, terms).is_allowed()
         };
         may("s3:ListAllMyBuckets", access::resource("", None))
@@ -225,7 +224,7 @@ impl Sender {
     pub fn may_with_new_bucket(&self, action: &str, bucket: &str) -> S3Result<()> {
         let (user, resource) = (self.user.as_deref(), access::resource(bucket, None));
         let request = AccessRequest { user, action, resource, facts: &*self.facts };
-        permit(&request, Terms { owner: self.name(), ..Terms::default() }).map(drop)
+        permit(&request, AccessSettings { owner: self.name(), ..AccessSettings::default() }).map(drop)
     }
 
     /// Checks that the sender has an `admin:` action, as the admin API would. That accepts no presigned URL, whose signature
@@ -235,7 +234,7 @@ impl Sender {
     /// 403, naming the action.
     pub fn may_administer(&self, action: &str) -> S3Result<()> {
         let (user, resource) = (self.user.as_deref(), access::resource("", None));
-        permit(&AccessRequest { user, action, resource, facts: &*self.facts }, Terms::default())?;
+        permit(&AccessRequest { user, action, resource, facts: &*self.facts }, AccessSettings::default())?;
         if self.facts.get("s3:authtype").is_none_or(|kind| *kind != ["REST-HEADER"]) {
             return Err(s3_error!(AccessDenied, "Sign this request in the Authorization header."));
         }
@@ -272,7 +271,7 @@ pub fn sender(extensions: &Extensions) -> S3Result<&Sender> {
     extensions.get::<Sender>().ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))
 }
 
-fn permit<'a>(request: &AccessRequest<'a>, terms: Terms<'a>) -> S3Result<Verdict<'a>> {
+fn permit<'a>(request: &AccessRequest<'a>, terms: AccessSettings<'a>) -> S3Result<Verdict<'a>> {
     let verdict = access::decide(request, terms);
     if verdict.is_allowed() {
         return Ok(verdict);
@@ -294,7 +293,11 @@ fn is_allowed_by_owner_or_acl(verdict: &Verdict<'_>) -> bool {
 
 /// Authorizes a further action on the object that a request writes. A bucket owner or ACL grantee may tag and share the object
 /// unless a policy denies it. A user who writes under a policy needs that permission as well.
-fn permit_with_new<'a>(request: &AccessRequest<'a>, terms: Terms<'a>, is_at_home: bool) -> S3Result<Verdict<'a>> {
+fn permit_with_new<'a>(
+    request: &AccessRequest<'a>,
+    terms: AccessSettings<'a>,
+    is_at_home: bool,
+) -> S3Result<Verdict<'a>> {
     let is_in_session = request.user.is_none_or(|user| user.outside_session(request).is_none());
     let may = is_at_home && is_in_session && action::is_of_object(request.action);
     match access::decide(request, terms) {
@@ -435,7 +438,7 @@ impl Authorizer {
         if labels.is_repair.load(Ordering::Relaxed) {
             let resource = access::resource("", None);
             let request = AccessRequest { user: user.as_deref(), action: "admin:Failover", resource, facts: &*facts };
-            if !access::decide(&request, Terms::default()).is_allowed() {
+            if !access::decide(&request, AccessSettings::default()).is_allowed() {
                 return Err(error::try_later("this site is a standby, where a repair needs admin:Failover"));
             }
         }
@@ -523,7 +526,7 @@ impl Authorizer {
             operation,
             "UploadPart" | "UploadPartCopy" | "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts"
         ) && let (Some(bucket), Some(key), Some(id)) = (&target.bucket, &target.key, target.query.get("uploadId"))
-            && has_members(&self.accounts)
+            && self.accounts.has_members()
             && let Some(remote) = self.remote_uploads.locate(bucket, key, id).await?
         {
             context.extensions_mut().insert(remote);
@@ -546,7 +549,7 @@ impl Authorizer {
             let stored = match (rules.and_then(|rules| rules.upstream.as_ref()), remote) {
                 (Some(upstream), _) => upstream.upload_options(key, id).await,
                 (None, Some(options)) => Ok(options),
-                (None, None) => Box::pin(self.objects.operations().upload_options(bucket, key, id)).await,
+                (None, None) => Box::pin(self.objects.operations.upload_options(bucket, key, id)).await,
             };
             match stored {
                 Ok(Some(options)) => return Ok(options),
@@ -576,7 +579,8 @@ impl Authorizer {
         let facts = with_version(case.facts, need.version.as_deref());
         let request = AccessRequest { user, action, resource, facts: &*facts };
         let Some(rules) = rules else {
-            return permit(&request, Terms::default()).map(|verdict| (false, self.describe_for_audit(&verdict)));
+            return permit(&request, AccessSettings::default())
+                .map(|verdict| (false, self.describe_for_audit(&verdict)));
         };
         let terms = rules.terms(user, None)?;
         let verdict = access::decide(&request, terms);
@@ -596,12 +600,12 @@ impl Authorizer {
         let id = version_id(need.version.as_deref())?;
         // A version that has not been replicated here yet is read from another site, as the operation would do.
         let found = match action {
-            "s3:GetObject" | "s3:GetObjectVersion" => self.objects.open_anywhere(bucket, key, id).await,
-            _ => self.objects.open(bucket, key, id).await,
+            "s3:GetObject" | "s3:GetObjectVersion" => self.objects.reader.open_anywhere(bucket, key, id).await,
+            _ => self.objects.reader.open(bucket, key, id).await,
         };
         let opened = match found {
             Ok(opened) => opened,
-            Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.is_incomplete() => {
+            Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.reader.is_incomplete() => {
                 return Err(error::from_object(Error::Incomplete, id.is_some()));
             }
             Err(absent @ (Error::NoSuchKey | Error::NoSuchVersion | Error::DeleteMarker { .. })) => {

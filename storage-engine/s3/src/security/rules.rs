@@ -9,13 +9,13 @@ use s3s::{S3Result, s3_error};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::access::{Acl, Lists, Owner, Ownership, Policy, Terms, User, acl};
+use storage_core::access::{AccessSettings, Acl, Lists, Owner, Ownership, Policy, User, acl};
 use storage_core::team_buckets::Team;
 use storage_model::record::BucketId;
 use storage_object::bucket::CACHED_BUCKETS_MAX;
 use storage_object::bucket::document::EditText;
 use storage_object::migration::Upstream;
-use storage_object::{DocumentKind, Error, ObjectServices, Objects};
+use storage_object::{DocumentKind, Error, Objects};
 use storage_services::account::{Accounts, RecreatedUsers};
 use tokio::sync::watch;
 
@@ -67,7 +67,7 @@ impl BucketRules {
     /// # Errors
     /// 403 for everyone but administrators while the stored policy is invalid, because it may contain a Deny. Also 403 if
     /// the user's BucketAccess means another bucket of this name.
-    pub fn terms<'a>(&'a self, user: Option<&User>, object: Option<&'a Acl>) -> S3Result<Terms<'a>> {
+    pub fn terms<'a>(&'a self, user: Option<&User>, object: Option<&'a Acl>) -> S3Result<AccessSettings<'a>> {
         if let Some(user) = user.filter(|user| !user.is_unrestricted) {
             let mut scopes = user.policies.iter().filter_map(|named| named.policy.team_scope.as_ref());
             if scopes.any(|scope| scope.means_another(&self.name, self.team.as_ref())) {
@@ -81,7 +81,7 @@ impl BucketRules {
         let policy = match &self.policy {
             // The ACLs must not count either: without the policy's Deny statements they could grant more than with them.
             HeldPolicy::Policy(policy) if user.is_none() && is_restricted && policy.is_public() => {
-                return Ok(Terms::default());
+                return Ok(AccessSettings::default());
             }
             // A policy is written for the real clients, whose addresses and headers a drill does not have.
             HeldPolicy::Policy(_) if user.is_some_and(|user| std::ptr::eq(user, Arc::as_ptr(&drill_client::USER))) => {
@@ -98,7 +98,7 @@ impl BucketRules {
             of_object: object,
             ignore_public: self.block.ignore_public_acls == Some(true),
         };
-        Ok(Terms { policy, owner: self.owner.as_deref(), lists: self.has_lists().then_some(lists) })
+        Ok(AccessSettings { policy, owner: self.owner.as_deref(), lists: self.has_lists().then_some(lists) })
     }
 }
 
@@ -121,13 +121,7 @@ impl KnownRules {
     pub fn new(objects: &Objects, accounts: Arc<Accounts>) -> KnownRules {
         let (generation, rules, doubtful, warned) = Default::default();
         KnownRules(
-            Mutex::new(Known {
-                revivals: objects.bucket_service().watch_revivals(),
-                generation,
-                rules,
-                doubtful,
-                warned,
-            }),
+            Mutex::new(Known { revivals: objects.buckets.watch_revivals(), generation, rules, doubtful, warned }),
             accounts,
         )
     }
@@ -154,7 +148,7 @@ impl KnownRules {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn of(&self, objects: &Objects, name: &str) -> Result<Arc<BucketRules>, Error> {
-        let bucket = objects.bucket(name).await?;
+        let bucket = objects.buckets.bucket_to_read(name).await?;
         let roster = self.1.now();
         let generation = {
             let mut known = self.0.lock();
@@ -168,7 +162,7 @@ impl KnownRules {
             known.generation
         };
         // Site replication can change the owner, so it must be read after the generation too.
-        let owner = roster.recreated.owner(&Box::pin(objects.bucket(name)).await?);
+        let owner = roster.recreated.owner(&Box::pin(objects.buckets.bucket_to_read(name)).await?);
         let text = |kind| Box::pin(roster.recreated.read(objects, name, kind));
         let block = text(DocumentKind::PublicAccess).await?.and_then(|text| from_xml(&text).ok());
         let policy = match text(DocumentKind::Policy).await?.map(|text| read_policy(&text, name)) {
@@ -188,10 +182,10 @@ impl KnownRules {
             name: name.to_owned(),
             policy,
             owner,
-            team: Box::pin(objects.bucket_service().team_of(name)).await?,
+            team: Box::pin(objects.buckets.team_of(name)).await?,
             recreated: roster.recreated.clone(),
             accounts: self.1.clone(),
-            upstream: objects.migration_service().upstream(&bucket),
+            upstream: objects.migrations.upstream(&bucket),
             ownership: text(DocumentKind::Ownership).await?.map_or(Ownership::Enforced, |name| {
                 // Removed controls leave an empty text.
                 Ownership::named(&name).unwrap_or(Ownership::Unsaid)
@@ -222,8 +216,8 @@ impl KnownRules {
         kind: DocumentKind,
         edit: EditText<'_>,
     ) -> Result<(), Error> {
-        let id = objects.bucket(name).await?.id;
-        self.changing(id, objects.bucket_service().edit_bucket_document(name, kind, edit)).await
+        let id = objects.buckets.bucket_to_read(name).await?.id;
+        self.changing(id, objects.buckets.edit_bucket_document(name, kind, edit)).await
     }
 
     /// Runs a write to a bucket's access settings, and invalidates the cached copy.

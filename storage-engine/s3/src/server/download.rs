@@ -12,7 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::seal::block::{PLAIN_BYTES, SEALED_BYTES};
-use storage_object::{Body, OpenedVersion, Pressure, UploadMemory, pin_data};
+use storage_object::{Body, OpenedVersion, Pressure, UploadMemory};
 use tokio::time::{Instant, timeout};
 
 /// What a slow download keeps in memory: one checksummed block.
@@ -78,7 +78,7 @@ impl Download {
             patience: if is_uncopied { Patience::UNCOPIED } else { Patience::TURN },
             streak: if is_burst { TURN_WINDOWS_FIRST / 2 } else { 2 * TURN_WINDOWS_FIRST },
         });
-        let pin = pin_data(opened);
+        let pin = opened.pin_data();
         stream::try_unfold(download, Download::next_frame).inspect(move |_| _ = &pin).boxed()
     }
 

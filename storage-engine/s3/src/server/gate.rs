@@ -44,7 +44,7 @@ use storage_core::percent;
 use storage_drive::entropy;
 use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::name;
-use storage_object::{Completeness, ObjectServices, Objects, enter_write};
+use storage_object::{Completeness, Objects};
 use tokio::time::{Instant, sleep};
 
 /// The S3 API as a service that answers HTTP requests.
@@ -125,7 +125,7 @@ impl RequestGate {
         let traffic = request_metrics::Traffic::of(&parts);
         let writing = is_write(&parts.method).then(|| {
             Account::begin_write();
-            enter_write(self.objects.fences(), &bucket_of(&path), !is_admin)
+            self.objects.fences().enter(&bucket_of(&path), !is_admin)
         });
         let is_guarded = matches!(writing, Some((_, true)));
         let mut audited = self.pending_line(self.audit.as_deref(), (&parts, &path, from), &operation, start, !is_admin);
@@ -245,7 +245,7 @@ impl RequestGate {
     fn record_command(&self, labels: &RequestLabels, access_key: &str, from: Connection, start: Instant) {
         let Some((operation, target)) = labels.name.get().zip(labels.target.get()) else { return };
         let began_millis = self.objects.now_millis().saturating_sub(start.elapsed().as_millis() as u64 + 1);
-        self.objects.auditor().delete_log().record_command(operation, target, began_millis, || DeleteAuthor::Client {
+        self.objects.audit.delete_log().record_command(operation, target, began_millis, || DeleteAuthor::Client {
             user: labels.user.get().cloned(),
             access_key: Some(access_key.into()),
             address: from.client.to_canonical().to_string(),
@@ -310,7 +310,7 @@ impl RequestGate {
 
     /// Refuses requests that are malformed or that the store cannot accept now. `path` begins with the bucket.
     async fn admit(&self, parts: &mut Parts, path: &str) -> S3Result<()> {
-        if let Some(Completeness::Unchecked) = self.objects.completeness() {
+        if let Some(Completeness::Unchecked) = self.objects.completeness.current() {
             return Err(error::try_later(
                 "the store started on empty or too few drives, and has not been checked for data loss",
             ));
@@ -323,10 +323,10 @@ impl RequestGate {
         {
             return Err(error::try_later(&why));
         }
-        if !self.objects.failover_roles().serves_reads() && !is_write(&parts.method) {
+        if !self.objects.coordinator.site_roles.serves_reads() && !is_write(&parts.method) {
             let bucket = bucket_of(path);
-            Box::pin(self.objects.failover_roles().hold_read(&bucket)).await;
-            if Box::pin(storage_object::refuses_reads(&self.objects, &bucket)).await {
+            Box::pin(self.objects.coordinator.site_roles.hold_read(&bucket)).await;
+            if Box::pin(self.objects.refuses_reads(&bucket)).await {
                 return Err(error::try_later("this site may not show the outcome of a forced failover yet"));
             }
         }
@@ -344,19 +344,19 @@ impl RequestGate {
             admitted => admitted,
         }
     }
-}
 
-/// Makes `gate` count failed logins together with `other`, so that a new term does not reset their throttling.
-pub fn sharing_failures_of(gate: RequestGate, other: &RequestGate) -> RequestGate {
-    RequestGate { failures: other.failures.clone(), ..gate }
-}
+    /// Makes this gate count failed logins together with `other`, so that a new term does not reset their throttling.
+    pub fn sharing_failures_of(self, other: &RequestGate) -> RequestGate {
+        RequestGate { failures: other.failures.clone(), ..self }
+    }
 
-/// Makes the drills on `objects` send their requests to the gate's listener.
-pub fn serve_drills_of(gate: &RequestGate, objects: &Objects) {
-    let listener = gate.local.clone();
-    _ = objects
-        .s3_client()
-        .set(Box::new(move |method, target, body| drill_client::send(listener.clone(), method, target, body).boxed()));
+    /// Makes the drills on `objects` send their requests to the gate's listener.
+    pub fn serve_drills_of(&self, objects: &Objects) {
+        let listener = self.local.clone();
+        _ = objects.s3_client.set(Box::new(move |method, target, body| {
+            drill_client::send(listener.clone(), method, target, body).boxed()
+        }));
+    }
 }
 
 pub(super) fn refused(error: S3Error) -> Result<HttpResponse, HttpError> {

@@ -67,13 +67,15 @@ impl Domains {
         let is_misread = match (&parts.method, parts.uri.path().trim_start_matches('/')) {
             // This is a request for the events of the whole store, unless the host begins with the name of a bucket.
             (&Method::GET, "") if listen::is_call(&parts.method, &parts.uri) => match first_label() {
-                Some(first) => objects.bucket(&first).await.is_ok(),
+                Some(first) => objects.buckets.bucket_to_read(&first).await.is_ok(),
                 None => false,
             },
             (&Method::GET, "") => names().any(is_other),
             (&Method::PUT, name) if !name.is_empty() && !name.contains('/') && !names().any(is_other) => {
                 match first_label() {
-                    Some(first) => query.contains("x-id=PutObject") || objects.bucket(&first).await.is_ok(),
+                    Some(first) => {
+                        query.contains("x-id=PutObject") || objects.buckets.bucket_to_read(&first).await.is_ok()
+                    }
                     None => false,
                 }
             }

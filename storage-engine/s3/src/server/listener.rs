@@ -14,7 +14,6 @@ pub use routed::{RequestRouter, RoutedConnections};
 use super::budget::{Account, BudgetShares, MemoryPool};
 use super::gate::RequestGate;
 use crate::security::access::{Connection, is_write};
-use crate::server::gate::serve_drills_of;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -27,7 +26,7 @@ use std::time::Duration;
 use storage_core::identity::ServerCertificate;
 use storage_core::listen::{
     AbandonedRequest, Accepted, Acceptor, ConnectionSlot, HANDSHAKE_MAX, OpenFileLimit, SlotLimits, Stream,
-    TimeoutStream, exempt_networks, files_for_spools, http1_server,
+    TimeoutStream, http1_server,
 };
 use storage_core::metrics::Metrics;
 use storage_drive::descriptors;
@@ -67,7 +66,7 @@ impl S3Listener {
     /// Serves connections until `stop`, then lets the requests in progress finish.
     pub async fn run(self: Arc<Self>, listener: TcpListener, limits: &Limits, stop: &CancellationToken) {
         // An upload goes to one erasure set.
-        let sets = self.gate.objects.pools().into_iter().flat_map(|pool| pool.sets);
+        let sets = self.gate.objects.pools.statuses().into_iter().flat_map(|pool| pool.sets);
         let drives = sets.map(|set| set.drives.len()).max().unwrap_or_default();
         self.serve(listener, limits, drives, None, stop).await;
     }
@@ -85,11 +84,11 @@ impl S3Listener {
         self.metrics.memory.budget_bytes.store(shares.total_bytes, Relaxed);
         self.metrics.memory.reservable_bytes.store(shares.pool_bytes, Relaxed);
         let files_of_drives = descriptors::of_drives(self.gate.drive_paths.len());
-        let files_max = files_for_spools(OpenFileLimit::of_process(), shares.connections_max as usize, files_of_drives);
+        let files_max = OpenFileLimit::of_process().for_spools(shares.connections_max as usize, files_of_drives);
         let spools = SpoolDirectories::new(&self.gate.drive_paths, files_max);
         let pool = MemoryPool::new(shares.pool_bytes, drives, spools, STALL, self.metrics.clone());
         self.gate.local.use_pool(pool.clone(), shares.pool_bytes);
-        serve_drills_of(&self.gate, &self.gate.objects);
+        self.gate.serve_drills_of(&self.gate.objects);
         let large_buffers = Arc::new(Semaphore::new(shares.large_buffers));
         let connections_max = shares.connections_max as usize;
         let per_address_max = limits.connections_per_address_max as usize;
@@ -127,7 +126,7 @@ impl S3Listener {
             acceptor.drain().await;
         };
         let serve = async {
-            let mut acceptor = exempt_networks(Acceptor::new("s3", listener, slots), self.gate.proxies.networks());
+            let mut acceptor = Acceptor::new("s3", listener, slots).exempting(self.gate.proxies.networks());
             while let Some(Accepted { stream, client, slot }) = acceptor.accept(stop).await {
                 let Some(slot) = slot else {
                     self.refuse(&stream, client);

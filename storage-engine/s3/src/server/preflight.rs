@@ -86,7 +86,7 @@ pub fn add_vary(headers: &mut HeaderMap) {
 async fn rules(objects: &Objects, path: &str) -> Result<Option<Vec<CORSRule>>, Error> {
     let bucket = path.trim_start_matches('/').split('/').next().and_then(percent::decode_path);
     let Some(bucket) = bucket.filter(|bucket| !bucket.is_empty()) else { return Ok(None) };
-    match objects.bucket_document(&bucket, DocumentKind::Cors).await {
+    match objects.buckets.bucket_document(&bucket, DocumentKind::Cors).await {
         Ok(document) => Ok(document.and_then(|d| from_xml::<CORSConfiguration>(&d).ok()).map(|cors| cors.cors_rules)),
         Err(Error::NoSuchBucket(_)) => Ok(None),
         Err(err) => Err(err),

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use storage_core::metrics::{Metrics, note_rate_limited};
+use storage_core::metrics::Metrics;
 use storage_core::worker;
 use storage_object::{self as object, Body};
 use storage_services::config::{RateLimits, ReadRateLimits};
@@ -101,7 +101,7 @@ impl RateLimiter {
         } else {
             ("requests", ["user_requests", "bucket_requests"])
         };
-        note_rate_limited(&self.metrics, labels[limit.subject]);
+        self.metrics.note_rate_limited(labels[limit.subject]);
         let kind = ["user", "bucket"][limit.subject];
         let rate = limit.per_second;
         let error = s3_error!(SlowDown, "The {kind} {name} is limited to {rate} {unit} per second. Retry later.");

@@ -10,8 +10,8 @@ use hyper::http::request::Parts;
 use s3s::{HttpError, HttpResponse};
 use std::sync::atomic::Ordering;
 use storage_core::shared_buckets::entry::is_deleted;
+use storage_object::Objects;
 use storage_object::site_roles::{FailoverRoles, Role};
-use storage_object::{ObjectServices, Objects};
 
 /// The kind of a write, which decides whether and how a standby site refuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Intent {
 
 /// Whether a bucket is this site's copy of one that another site has deleted. Nothing replicates it, so it can only be removed here.
 pub(crate) async fn is_leftover(objects: &Objects, bucket: &str) -> bool {
-    let Ok(stored) = Box::pin(objects.bucket_service().stored_name(bucket)).await else { return false };
+    let Ok(stored) = Box::pin(objects.buckets.stored_name(bucket)).await else { return false };
     let sharing = stored.held.as_ref().and_then(|held| held.sharing.as_ref());
     sharing.is_some_and(|sharing| is_deleted(&sharing.ids, &stored.tombstones))
 }
@@ -65,11 +65,11 @@ pub(crate) async fn is_leftover(objects: &Objects, bucket: &str) -> bool {
 /// Whether an administrator may make this write although the site is a standby for the bucket.
 pub(crate) async fn is_repair(objects: &Objects, bucket: &str, intent: Intent) -> bool {
     if !matches!(intent, Intent::Repair | Intent::Setting)
-        || !matches!(objects.failover_roles().role(Some(bucket)).await, Ok(Role::Standby))
+        || !matches!(objects.coordinator.site_roles.role(Some(bucket)).await, Ok(Role::Standby))
     {
         return false;
     }
-    let stored = Box::pin(objects.bucket_service().stored_name(bucket));
+    let stored = Box::pin(objects.buckets.stored_name(bucket));
     intent == Intent::Repair || stored.await.is_ok_and(|it| it.held.is_some_and(|held| held.sharing.is_none()))
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn guarded(
     labels: &RequestLabels,
     request: impl Future<Output = Result<HttpResponse, HttpError>>,
 ) -> Result<HttpResponse, HttpError> {
-    let roles = objects.failover_roles();
+    let roles = &objects.coordinator.site_roles;
     // A request for temporary credentials has no bucket.
     if bucket.is_empty()
         || intent == Intent::LocalSetting

@@ -8,7 +8,7 @@ use super::{Accounts, Transaction, entropy};
 use crate::config::WebIdentity;
 use serde_json::Value;
 use std::sync::Arc;
-use storage_core::access::{NamedPolicy, Owner, Policy, User, bound_policies, needed_claims};
+use storage_core::access::{NamedPolicy, Owner, Policy, User};
 use storage_object::Error;
 
 /// The temporary credentials of an STS session.
@@ -93,7 +93,7 @@ impl Accounts {
         let user = roster.web_user(&issuer.name, &subject.name, &subject.claimed);
         // Only the claims that policies read go into the session token, because every request carries it.
         let in_session = user.clone().and_then(|user| with_session_policy(user, policy.clone()));
-        let needed = in_session.iter().flat_map(|user| needed_claims(user));
+        let needed = in_session.iter().flat_map(|user| user.needed_claims());
         let claims = needed.map(|key| (key.to_owned(), subject.claim(key))).collect();
         let claimed = subject.claimed.clone();
         let owner = SessionOwner::Web { issuer: issuer.name.clone(), subject: subject.name.clone(), claimed, claims };
@@ -181,7 +181,7 @@ impl Roster {
                     .web_user(issuer, subject, claimed)
                     .and_then(|user| with_session_policy(User { claims: claims.clone(), ..user }, session.policy))
                     // A policy that has begun to read another claim may deny by it, so the client must log in again.
-                    .filter(|user| needed_claims(user).all(|key| claims.contains_key(key)))
+                    .filter(|user| user.needed_claims().all(|key| claims.contains_key(key)))
                     .ok_or(SignerError::Ended);
             }
         };
@@ -215,7 +215,7 @@ impl Roster {
         policies.extend(issuer.policies_of(subject).cloned());
         // Names of users have no colon before a slash, so nobody can take theirs.
         let name = format!("{}:{subject}", issuer.name);
-        policies.extend(bound_policies(&self.users, &name));
+        policies.extend(self.users.bound_policies(&name));
         let policies = self.users.policies(&policies)?;
         (!policies.is_empty()).then(|| User { name, policies, ..User::default() })
     }

@@ -45,7 +45,7 @@ impl Accounts {
             let source = unconfirmed.unwrap_or_else(|| "an earlier request".into());
             self.members.committed(&before.ledger, &stored.table.ledger, self.objects.now_millis());
             let ids = &before.ids() | &stored.table.ids();
-            self.objects.audit_changes(&source, describe::changes(before, &stored.table, &ids));
+            self.objects.audit.audit_changes(&source, describe::changes(before, &stored.table, &ids));
         }
         let mut parts = self.parts.lock();
         parts.made = Some(Arc::new(stored));
@@ -103,7 +103,7 @@ impl Accounts {
             return Ok(true);
         }
         self.members.committed(&before.table.ledger, &draft.table.ledger, self.objects.now_millis());
-        self.objects.audit_changes(source, describe::changes(&before.table, &draft.table, &draft.changed));
+        self.objects.audit.audit_changes(source, describe::changes(&before.table, &draft.table, &draft.changed));
         let mut parts = self.parts.lock();
         parts.made = Some(stored);
         parts.unconfirmed = None;

@@ -33,34 +33,34 @@ impl Accounts {
                 return;
             }
             if let Some((read, worker)) = &configured {
-                worker.pass(read_again(self, read.clone())).await;
+                worker.pass(self.read_again(read.clone())).await;
             }
         }
     }
-}
 
-pub async fn read_again(accounts: &Accounts, read: ReadAgain) {
-    let settings = tokio::task::spawn_blocking(move || read()).await;
-    let settings = settings.unwrap_or_else(|error| Err(error.to_string()));
-    let declared = match settings {
-        Ok(settings) => Declaration::read(&settings).await.map_err(|error| format!("{error}: {}", error.source)),
-        Err(why) => Err(why),
-    };
-    let taken = declared.and_then(|declared| accounts.declare(declared));
-    if let Err(why) = &taken {
-        worker::fail_quietly(why);
-    }
-    let before = accounts.record_rejection(taken.as_ref().err().cloned());
-    match taken {
-        Ok(true) => tracing::info!("Reloaded users, groups and policies from the configuration."),
-        Ok(false) if before.is_some() => tracing::info!("The accounts in the configuration are valid again."),
-        Err(why) if before.as_ref() != Some(&why) => {
-            tracing::warn!(
-                error = why,
-                "Cannot reload the accounts from the configuration; the previous ones stay active."
-            );
+    pub async fn read_again(&self, read: ReadAgain) {
+        let settings = tokio::task::spawn_blocking(move || read()).await;
+        let settings = settings.unwrap_or_else(|error| Err(error.to_string()));
+        let declared = match settings {
+            Ok(settings) => Declaration::read(&settings).await.map_err(|error| format!("{error}: {}", error.source)),
+            Err(why) => Err(why),
+        };
+        let taken = declared.and_then(|declared| self.declare(declared));
+        if let Err(why) = &taken {
+            worker::fail_quietly(why);
         }
-        Ok(false) | Err(_) => {}
+        let before = self.record_rejection(taken.as_ref().err().cloned());
+        match taken {
+            Ok(true) => tracing::info!("Reloaded users, groups and policies from the configuration."),
+            Ok(false) if before.is_some() => tracing::info!("The accounts in the configuration are valid again."),
+            Err(why) if before.as_ref() != Some(&why) => {
+                tracing::warn!(
+                    error = why,
+                    "Cannot reload the accounts from the configuration; the previous ones stay active."
+                );
+            }
+            Ok(false) | Err(_) => {}
+        }
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
         let accounts = Accounts::new(objects.clone(), Declaration::read(&first).await.unwrap());
         let secret = |key: &str| accounts.now().secret(key, 0);
         let again = async |read: Result<Settings, String>| {
-            read_again(&accounts, Arc::new(move || read.clone())).await;
+            accounts.read_again(Arc::new(move || read.clone())).await;
             objects.store_health().accounts_trouble
         };
         assert_eq!(secret("ann").as_deref(), Some("secret of ann"));

@@ -27,7 +27,7 @@ use registry::{Context, GrantId, Registry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_drive::entropy;
-use storage_object::{Error, ObjectServices};
+use storage_object::Error;
 
 /// The size of the accounts from which no grant is added, which leaves the rest to the administrator.
 const FULL_BYTES: usize = ACCOUNTS_CAPACITY_BYTES / 4 * 3;
@@ -112,7 +112,7 @@ async fn apply(accounts: &Accounts, desired: &Desired) -> Result<Applied, Error>
     let names: BTreeSet<&String> = desired.accesses.values().flatten().flat_map(|it| it.buckets.keys()).collect();
     let mut teams = BTreeMap::new();
     for name in names {
-        match accounts.objects.bucket_service().team_of(name).await {
+        match accounts.objects.buckets.team_of(name).await {
             Ok(Some(team)) => _ = teams.insert(name.clone(), team),
             Ok(None) | Err(Error::NoSuchBucket(_)) => {}
             Err(error) => return Err(error),

@@ -33,7 +33,7 @@ impl Accounts {
     pub(super) async fn owned_buckets(&self, selects: impl Fn(&str) -> bool) -> Result<OwnedBuckets, Error> {
         let recreated = self.now().recreated.clone();
         let mut owned = OwnedBuckets::new();
-        for bucket in self.objects.buckets().await? {
+        for bucket in self.objects.buckets.list().await? {
             if let Some(owner) = recreated.owner(&bucket).filter(|owner| selects(owner)) {
                 owned.entry(owner).or_default().insert(bucket.name);
             }

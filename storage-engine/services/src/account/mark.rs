@@ -38,28 +38,28 @@ impl Accounts {
         let identity = table.ledger.bound(&Id::new(Kind::User, name)).filter(|_| digest.is_managed());
         Some(UserMark { instance: identity.and_then(|mut identity| identity.pop_first()), digest })
     }
-}
 
-/// Returns the mark of the user who has this name now.
-pub fn mark_of(accounts: &Accounts, name: &str) -> Option<UserMark> {
-    accounts.mark_with_keys(name, MARKED_KEYS_MAX)
-}
+    /// Returns the mark of the user who has this name now.
+    pub fn mark_of(&self, name: &str) -> Option<UserMark> {
+        self.mark_with_keys(name, MARKED_KEYS_MAX)
+    }
 
-/// Compares a mark from any site with the local user of that name.
-pub fn recognise(accounts: &Accounts, name: &str, mark: &UserMark) -> Recognition {
-    let own = accounts.mark_with_keys(name, COMPARED_KEYS_MAX);
-    let table = accounts.table();
-    let record = table.ledger.get(&Id::new(Kind::User, name)).map(|slot| &slot.record);
-    let instance = mark.instance.as_ref().or(mark.digest.id.as_ref());
-    let known = record.zip(instance).filter(|(record, instance)| record.knows(instance));
-    let is_same = own.as_ref().is_some_and(|own| match known.zip(own.instance.as_ref()) {
-        Some(((record, theirs), own)) => record.linked([theirs.clone()].into()).contains(own),
-        None => own.digest.is_same(&mark.digest),
-    });
-    match (own, known) {
-        _ if is_same => Recognition::Same,
-        (_, Some((record, instance))) if record.removed.contains(instance) => Recognition::Removed,
-        (Some(_), _) => Recognition::Other,
-        (None, _) => Recognition::Absent,
+    /// Compares a mark from any site with the local user of that name.
+    pub fn recognise(&self, name: &str, mark: &UserMark) -> Recognition {
+        let own = self.mark_with_keys(name, COMPARED_KEYS_MAX);
+        let table = self.table();
+        let record = table.ledger.get(&Id::new(Kind::User, name)).map(|slot| &slot.record);
+        let instance = mark.instance.as_ref().or(mark.digest.id.as_ref());
+        let known = record.zip(instance).filter(|(record, instance)| record.knows(instance));
+        let is_same = own.as_ref().is_some_and(|own| match known.zip(own.instance.as_ref()) {
+            Some(((record, theirs), own)) => record.linked([theirs.clone()].into()).contains(own),
+            None => own.digest.is_same(&mark.digest),
+        });
+        match (own, known) {
+            _ if is_same => Recognition::Same,
+            (_, Some((record, instance))) if record.removed.contains(instance) => Recognition::Removed,
+            (Some(_), _) => Recognition::Other,
+            (None, _) => Recognition::Absent,
+        }
     }
 }

@@ -83,9 +83,11 @@ impl State {
     }
 }
 
-/// Whether this store accepts the account changes of another site.
-pub fn has_members(accounts: &Accounts) -> bool {
-    Membership::of(&accounts.table()).is_some_and(|membership| !membership.sources.is_empty())
+impl Accounts {
+    /// Whether this store accepts the account changes of another site.
+    pub fn has_members(&self) -> bool {
+        Membership::of(&self.table()).is_some_and(|membership| !membership.sources.is_empty())
+    }
 }
 
 pub(super) async fn answer(accounts: &Accounts, request: Request) -> Result<Response, Error> {

@@ -30,7 +30,7 @@ pub enum Principal {
 impl Roster {
     /// Returns the access key of valid credentials or, for a session, the key that began it.
     pub(super) fn signing_key(&self, credentials: &Credentials, now_millis: u64) -> Option<String> {
-        holder_of(self, credentials, now_millis).map(|_| match self.session_owner(credentials) {
+        self.holder(credentials, now_millis).map(|_| match self.session_owner(credentials) {
             Some(SessionOwner::Key(access_key)) => access_key,
             _ => credentials.access_key.clone(),
         })
@@ -39,37 +39,37 @@ impl Roster {
     fn session_owner(&self, Credentials { access_key, token, .. }: &Credentials) -> Option<SessionOwner> {
         Some(self.shared_mints.open(self.mint.as_ref()?, access_key, token.as_deref()?)?.owner)
     }
-}
 
-/// Captures the credentials of a request whose signature was verified.
-pub fn credentials_of(roster: &Roster, access_key: &str, token: Option<&str>) -> Credentials {
-    let key_identity = roster.key_identity(access_key);
-    Credentials { access_key: access_key.to_owned(), token: token.map(str::to_owned), key_identity }
-}
+    /// Captures the credentials of a request whose signature was verified.
+    pub fn credentials(&self, access_key: &str, token: Option<&str>) -> Credentials {
+        let key_identity = self.key_identity(access_key);
+        Credentials { access_key: access_key.to_owned(), token: token.map(str::to_owned), key_identity }
+    }
 
-/// Returns the user behind the credentials, with current permissions, or `None` if the credentials are no longer valid.
-pub fn holder_of(roster: &Roster, credentials: &Credentials, now_millis: u64) -> Option<Arc<User>> {
-    let Credentials { access_key, token, key_identity } = credentials;
-    let user = roster.signer(access_key, token.as_deref(), now_millis).ok()?;
-    (roster.key_identity(access_key) == *key_identity).then_some(user)
-}
+    /// Returns the user behind the credentials, with current permissions, or `None` if the credentials are no longer valid.
+    pub fn holder(&self, credentials: &Credentials, now_millis: u64) -> Option<Arc<User>> {
+        let Credentials { access_key, token, key_identity } = credentials;
+        let user = self.signer(access_key, token.as_deref(), now_millis).ok()?;
+        (self.key_identity(access_key) == *key_identity).then_some(user)
+    }
 
-/// Returns the user or web identity that the credentials belong to, or `None` if they are not valid.
-pub fn principal_of(roster: &Roster, credentials: &Credentials, now_millis: u64) -> Option<Principal> {
-    let user = holder_of(roster, credentials, now_millis)?;
-    Some(match roster.session_owner(credentials) {
-        Some(SessionOwner::Web { issuer, subject, claimed, .. }) => Principal::Web { issuer, subject, claimed },
-        Some(SessionOwner::Key(_)) | None => Principal::User(user.name.clone()),
-    })
-}
+    /// Returns the user or web identity that the credentials belong to, or `None` if they are not valid.
+    pub fn principal(&self, credentials: &Credentials, now_millis: u64) -> Option<Principal> {
+        let user = self.holder(credentials, now_millis)?;
+        Some(match self.session_owner(credentials) {
+            Some(SessionOwner::Web { issuer, subject, claimed, .. }) => Principal::Web { issuer, subject, claimed },
+            Some(SessionOwner::Key(_)) | None => Principal::User(user.name.clone()),
+        })
+    }
 
-/// Returns the user that `principal` refers to, with current permissions. `stored` is when the principal was recorded.
-/// Returns `None` if the user is disabled or was removed, even if a new user now has the same name.
-pub fn user_of(roster: &Roster, principal: &Principal, stored: Hlc) -> Option<Arc<User>> {
-    match principal {
-        Principal::User(name) if roster.is_disabled(name) || roster.recreated.meant_earlier_user(name, stored) => None,
-        Principal::User(name) => roster.users.by_name(name).cloned(),
-        Principal::Web { issuer, subject, claimed } => roster.web_user(issuer, subject, claimed).map(Arc::new),
+    /// Returns the user that `principal` refers to, with current permissions. `stored` is when the principal was recorded.
+    /// Returns `None` if the user is disabled or was removed, even if a new user now has the same name.
+    pub fn user_of(&self, principal: &Principal, stored: Hlc) -> Option<Arc<User>> {
+        match principal {
+            Principal::User(name) if self.is_disabled(name) || self.recreated.meant_earlier_user(name, stored) => None,
+            Principal::User(name) => self.users.by_name(name).cloned(),
+            Principal::Web { issuer, subject, claimed } => self.web_user(issuer, subject, claimed).map(Arc::new),
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use storage_core::access::Acl;
 use storage_core::access::acl::Grantee;
 use storage_model::version::{AccessList, Hlc};
-use storage_object::{Bucket, BucketDocument, DocumentKind, Error, ObjectServices, Objects};
+use storage_object::{Bucket, BucketDocument, DocumentKind, Error, Objects};
 
 /// Appended to the name of an earlier user. The CLI and resources do not allow parentheses in names.
 const DELETED: &str = "(deleted)";
@@ -91,7 +91,7 @@ impl RecreatedUsers {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn read(&self, objects: &Objects, bucket: &str, kind: DocumentKind) -> Result<Option<String>, Error> {
-        Ok(objects.bucket_service().stamped_document(bucket, kind).await?.and_then(|document| self.text_of(document)))
+        Ok(objects.buckets.stamped_document(bucket, kind).await?.and_then(|document| self.text_of(document)))
     }
 
     /// Like [`Self::read`], for a configuration that was already read.

@@ -176,64 +176,65 @@ impl Accounts {
         let unusable = roster.problems.iter().find(|(id, _)| table.source(id) == Some(&from));
         table.common()?.followed.get(peer)?.left_out.first().or(unusable.map(|(_, problem)| problem)).cloned()
     }
-}
 
-/// Answers a replicator's request about shared accounts.
-///
-/// # Errors
-/// Those of [`Accounts::carry_out`].
-pub async fn share_accounts(accounts: &Accounts, request: Request) -> Result<Response, Error> {
-    accounts.load().await?;
-    let State { freshness, copies, offers, .. } = &accounts.sharing;
-    let now = Instant::now();
-    let response = match request {
-        Request::Members(request) => return Box::pin(members::answer(accounts, request)).await.map(Response::Members),
-        Request::Grants(request) => return Box::pin(grants::answer(accounts, request)).await.map(Response::Grants),
-        Request::Expect { takes, gives } => {
-            copies.lock().await.retain(|peer, _| takes.contains(peer));
-            offers.lock().retain(|peer, _| gives.contains(peer));
-            freshness.lock().expect(&takes, &gives, now);
-            Response::Done
-        }
-        Request::Begin { peer, round } => {
-            let problem = accounts.problem_of(&peer).or_else(|| freshness.lock().staleness_here(&peer, now));
-            Response::Poll(copies.lock().await.entry(peer).or_default().partitions.poll(round, problem))
-        }
-        Request::Give { peer, poll } => {
-            let update = accounts.update_for(&poll).await?;
-            freshness.lock().polled(&peer, poll.problem, now);
-            Response::Update(update)
-        }
-        Request::Take { peer, update } => Box::pin(accounts.take(peer, update)).await?,
-        Request::Refreshed { peer, error } => {
-            freshness.lock().refreshed(&peer, error, now);
-            Response::Done
-        }
-        Request::Marker { peer } => {
-            offers.lock().get(&peer).and_then(Offers::unconfirmed).map_or(Response::Done, Response::Marker)
-        }
-        Request::Offer { peer, has_marker } => {
-            let mut own = accounts.own_partitions().accounts();
-            own.policies.values_mut().for_each(|policy| policy.set_as_sent(None));
-            let own = Table::of(own);
-            let site = accounts.objects.origin().to_string();
-            let (offer, problem) = offers.lock().entry(peer.clone()).or_default().next(&own, &site, has_marker, now);
-            freshness.lock().polled(&peer, problem, now);
-            Response::Offer(offer)
-        }
-        Request::Digest { names } => {
-            let (declared, table) = accounts.snapshot();
-            Response::Digests(UserDigests::of(&entropy::id().to_string(), names, &declared, &table.whole()))
-        }
-        Request::Compare { users } => {
-            let (declared, table) = accounts.snapshot();
-            Response::Namesakes(users.compare(&declared, &table.whole()))
-        }
-        Request::Leaked { access_key } => Response::ValidKeys(accounts.valid_after_leak(&access_key)),
-        Request::Separate { peer, namesakes } => {
-            Response::Separated(Box::pin(accounts.separate(&peer, &namesakes)).await?)
-        }
-    };
-    accounts.report_problems();
-    Ok(response)
+    /// Answers a replicator's request about shared accounts.
+    ///
+    /// # Errors
+    /// Those of [`Accounts::carry_out`].
+    pub async fn share(&self, request: Request) -> Result<Response, Error> {
+        self.load().await?;
+        let State { freshness, copies, offers, .. } = &self.sharing;
+        let now = Instant::now();
+        let response = match request {
+            Request::Members(request) => return Box::pin(members::answer(self, request)).await.map(Response::Members),
+            Request::Grants(request) => return Box::pin(grants::answer(self, request)).await.map(Response::Grants),
+            Request::Expect { takes, gives } => {
+                copies.lock().await.retain(|peer, _| takes.contains(peer));
+                offers.lock().retain(|peer, _| gives.contains(peer));
+                freshness.lock().expect(&takes, &gives, now);
+                Response::Done
+            }
+            Request::Begin { peer, round } => {
+                let problem = self.problem_of(&peer).or_else(|| freshness.lock().staleness_here(&peer, now));
+                Response::Poll(copies.lock().await.entry(peer).or_default().partitions.poll(round, problem))
+            }
+            Request::Give { peer, poll } => {
+                let update = self.update_for(&poll).await?;
+                freshness.lock().polled(&peer, poll.problem, now);
+                Response::Update(update)
+            }
+            Request::Take { peer, update } => Box::pin(self.take(peer, update)).await?,
+            Request::Refreshed { peer, error } => {
+                freshness.lock().refreshed(&peer, error, now);
+                Response::Done
+            }
+            Request::Marker { peer } => {
+                offers.lock().get(&peer).and_then(Offers::unconfirmed).map_or(Response::Done, Response::Marker)
+            }
+            Request::Offer { peer, has_marker } => {
+                let mut own = self.own_partitions().accounts();
+                own.policies.values_mut().for_each(|policy| policy.set_as_sent(None));
+                let own = Table::of(own);
+                let site = self.objects.origin().to_string();
+                let (offer, problem) =
+                    offers.lock().entry(peer.clone()).or_default().next(&own, &site, has_marker, now);
+                freshness.lock().polled(&peer, problem, now);
+                Response::Offer(offer)
+            }
+            Request::Digest { names } => {
+                let (declared, table) = self.snapshot();
+                Response::Digests(UserDigests::of(&entropy::id().to_string(), names, &declared, &table.whole()))
+            }
+            Request::Compare { users } => {
+                let (declared, table) = self.snapshot();
+                Response::Namesakes(users.compare(&declared, &table.whole()))
+            }
+            Request::Leaked { access_key } => Response::ValidKeys(self.valid_after_leak(&access_key)),
+            Request::Separate { peer, namesakes } => {
+                Response::Separated(Box::pin(self.separate(&peer, &namesakes)).await?)
+            }
+        };
+        self.report_problems();
+        Ok(response)
+    }
 }

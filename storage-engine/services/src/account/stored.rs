@@ -19,7 +19,7 @@ use storage_model::record::{ACCOUNT_PAGES as PAGES, ACCOUNTS as HEAD};
 use storage_model::version::Order;
 use storage_object::system::document::{DocumentContent, RACES_MAX, is_race};
 use storage_object::system::secret::{decrypt, fields_of, text_of};
-use storage_object::{Error, ObjectServices, Objects};
+use storage_object::{Error, Objects};
 
 /// The field of a page's system object.
 const DATA: &str = "data";
@@ -67,7 +67,7 @@ impl Stored {
     /// Reads the accounts. Returns `None` if they are still those in `known`.
     pub async fn read(objects: &Objects, known: Option<&Stored>) -> Result<Option<Stored>, Error> {
         for _ in 0..RACES_MAX {
-            let held = objects.system().document(HEAD).await?;
+            let held = objects.system.document(HEAD).await?;
             let order = held.as_ref().map(|held| held.order.clone());
             if known.is_some_and(|known| known.order == order) {
                 return Ok(None);
@@ -101,7 +101,7 @@ impl Stored {
         };
         let size_bytes = text.len();
         let content = DocumentContent { fields: fields_of(objects.keys(), HEAD, text)?, ..DocumentContent::default() };
-        match objects.system().swap_document(HEAD, self.order.as_ref(), Some(&content)).await {
+        match objects.system.swap_document(HEAD, self.order.as_ref(), Some(&content)).await {
             Ok(order) => Ok(Some(Stored { table: draft.table.clone(), order: Some(order), size_bytes, head })),
             Err(error) if is_race(&error) => Ok(None),
             Err(error) => Err(error),
@@ -140,9 +140,9 @@ impl Stored {
         let Some(head) = &self.head else { return Ok(()) };
         let used: BTreeSet<&String> = head.pages.iter().map(|page| &page.name).collect();
         let later = page_prefix(head.generation + 1);
-        for page in objects.system().documents(PAGES).await? {
+        for page in objects.system.documents(PAGES).await? {
             if page.key < later && !used.contains(&page.key) {
-                objects.system().delete_document(&page).await?;
+                objects.system.delete_document(&page).await?;
             }
         }
         Ok(())
@@ -154,7 +154,7 @@ impl Head {
     async fn replay(&self, objects: &Objects) -> Result<Option<Table>, Error> {
         let mut log = Vec::new();
         for page in &self.pages {
-            let Some(held) = objects.system().document(&page.name).await? else { return Ok(None) };
+            let Some(held) = objects.system.document(&page.name).await? else { return Ok(None) };
             log.extend(page.open(&held.content).ok_or_else(|| corrupt(format!("cannot decrypt {}", page.name)))?);
         }
         log.extend(self.recent.as_bytes());
@@ -200,7 +200,7 @@ impl Page {
         let random: [u8; RANDOM_BYTES] = entropy::secret();
         let data = BASE64_STANDARD.encode(DataKey::new(random).seal(0, bytes));
         let content = DocumentContent { fields: [(DATA.to_owned(), data)].into(), ..DocumentContent::default() };
-        objects.system().put_document(&name, &content).await?;
+        objects.system.put_document(&name, &content).await?;
         Ok(Page { name, data_key: BASE64_STANDARD.encode(random) })
     }
 

@@ -6,7 +6,6 @@ use super::*;
 use crate::config::{Group, User};
 use serde_json::{Value, json};
 use storage_core::access;
-use storage_object::ObjectServices;
 use storage_object::fixture::Set;
 
 fn document(action: &str) -> Value {
@@ -64,7 +63,7 @@ fn works(store: &Accounts, access_key: &str) -> bool {
 fn allows(user: &access::User, action: &str) -> bool {
     let resource = access::resource("bucket", Some("key"));
     let request = access::AccessRequest { user: Some(user), action, resource, facts: &BTreeMap::new() };
-    access::decide(&request, access::Terms::default()).is_allowed()
+    access::decide(&request, access::AccessSettings::default()).is_allowed()
 }
 
 /// A store whose configuration has the user ann and the group team.
@@ -185,11 +184,11 @@ async fn a_user_who_lost_a_policy_is_shut_out_and_the_health_says_so() {
     assert_eq!(accounts.declare(declared.clone()), Ok(true));
     accounts.record_rejection(None);
     assert_eq!(accounts.now().secret(&key, 0), None);
-    assert!(objects.accounts_trouble().is_some_and(|why| why.contains("the group team, which does not exist")));
+    assert!(objects.problems.accounts().is_some_and(|why| why.contains("the group team, which does not exist")));
     declared.groups = team;
     assert_eq!(accounts.declare(declared), Ok(true));
     accounts.record_rejection(None);
-    assert!(accounts.now().secret(&key, 0).is_some() && objects.accounts_trouble().is_none());
+    assert!(accounts.now().secret(&key, 0).is_some() && objects.problems.accounts().is_none());
 }
 
 #[tokio::test]
@@ -240,14 +239,14 @@ async fn where_the_store_has_master_keys_the_secrets_are_sealed() {
     let with_keys = async || {
         let objects = set.start();
         objects.keys().set_file(file.clone());
-        objects.read_master_keys().await.unwrap();
+        objects.encryptor.read_master_keys().await.unwrap();
         objects
     };
     let first = accounts(&with_keys().await).await;
     // Base64 has no hyphen, so the ciphertext cannot contain this name by chance.
     let name = "bob-smith";
     let key = first.carry_out(add_user(name, &[])).await.unwrap().key.unwrap();
-    let held = first.objects.system().document("accounts").await.unwrap().unwrap().content.fields;
+    let held = first.objects.system.document("accounts").await.unwrap().unwrap().content.fields;
     assert!(held.values().all(|text| !text.contains(name) && !text.contains(&key.secret_key.0)), "{held:?}");
     assert!(accounts(&with_keys().await).await.now().secret(&key.access_key, 0).is_some());
     let without = Accounts::new(set.start(), Declaration::default()).read_made().await;

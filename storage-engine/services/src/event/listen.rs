@@ -7,7 +7,7 @@ use super::message::{Context, record};
 use super::minio::{RecordFormat, user_metadata};
 use super::{EventRegistry, SendRule};
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, SelectAll, Stream, StreamExt};
+use futures::stream::{self, BoxStream, SelectAll, StreamExt};
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use storage_core::feed::Cursor;
 use storage_model::record::BucketId;
 use storage_model::version::{Hlc, Version};
-use storage_object::{Bucket, Error, ObjectServices, Objects, Versioning};
+use storage_object::{Bucket, Error, Objects, Versioning};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The number of changes that are read from the change feed at a time.
@@ -49,80 +49,47 @@ pub trait Audience: Send + Sync {
     fn key(&self, key: &str) -> String;
 }
 
-/// A caller within the process, which needs no authorization.
-struct Trusted;
-
-#[async_trait::async_trait]
-impl Audience for Trusted {
-    fn is_authenticated(&self) -> bool {
-        true
-    }
-    async fn may_receive(&self, _: &str) -> Result<bool, Error> {
-        Ok(true)
-    }
-    async fn may_read(&self, _: &str, _: &Version) -> bool {
-        true
-    }
-    fn key(&self, key: &str) -> String {
-        key.to_owned()
-    }
-}
-
 impl EventRegistry {
-    /// Streams future events of these buckets as JSON lines, until the store stops or all of the buckets are deleted.
+    /// Streams future events as JSON lines to a client whose access `audience` checks. If `buckets` is `None`, the stream
+    /// covers every current and future bucket whose events the client may receive.
     ///
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn listen(
         &self,
+        audience: Arc<dyn Audience>,
         objects: &Objects,
-        buckets: Vec<Bucket>,
+        buckets: Option<Vec<Bucket>>,
         region: &Arc<str>,
         wanted: Wanted,
-    ) -> Result<impl Stream<Item = Bytes> + Send + use<>, Error> {
-        listen_for(self, Arc::new(Trusted), objects, Some(buckets), region, wanted).await
-    }
-}
-
-/// Streams future events as JSON lines to a client whose access `audience` checks. If `buckets` is `None`, the stream
-/// covers every current and future bucket whose events the client may receive.
-///
-/// # Errors
-/// [`Error::NoSuchBucket`], [`Error::Unavailable`].
-pub async fn listen_for(
-    registry: &EventRegistry,
-    audience: Arc<dyn Audience>,
-    objects: &Objects,
-    buckets: Option<Vec<Bucket>>,
-    region: &Arc<str>,
-    wanted: Wanted,
-) -> Result<BoxStream<'static, Bytes>, Error> {
-    let mut listener = Listener {
-        next_ping: Instant::now() + wanted.ping_interval(),
-        next_check: Instant::now() + CHECK_INTERVAL,
-        shared: Arc::new(Shared {
-            objects: objects.clone(),
-            region: region.clone(),
-            wanted,
-            audience,
-            format: registry.minio_format,
-        }),
-        scope: Scope::Buckets(buckets.iter().flatten().map(|bucket| bucket.name.clone()).collect()),
-        feeds: SelectAll::new(),
-    };
-    match buckets {
-        Some(buckets) => {
-            for bucket in buckets {
-                listener.feeds.push(listener.shared.follow(bucket, None).await?);
+    ) -> Result<BoxStream<'static, Bytes>, Error> {
+        let mut listener = Listener {
+            next_ping: Instant::now() + wanted.ping_interval(),
+            next_check: Instant::now() + CHECK_INTERVAL,
+            shared: Arc::new(Shared {
+                objects: objects.clone(),
+                region: region.clone(),
+                wanted,
+                audience,
+                format: self.minio_format,
+            }),
+            scope: Scope::Buckets(buckets.iter().flatten().map(|bucket| bucket.name.clone()).collect()),
+            feeds: SelectAll::new(),
+        };
+        match buckets {
+            Some(buckets) => {
+                for bucket in buckets {
+                    listener.feeds.push(listener.shared.follow(bucket, None).await?);
+                }
+            }
+            None => {
+                let mut scan = StoreScan::default();
+                scan.run(&listener.shared, &mut listener.feeds).await?;
+                listener.scope = Scope::Store(scan);
             }
         }
-        None => {
-            let mut scan = StoreScan::default();
-            scan.run(&listener.shared, &mut listener.feeds).await?;
-            listener.scope = Scope::Store(scan);
-        }
+        Ok(stream::unfold(listener, Listener::next).take_until(self.ends.clone().cancelled_owned()).boxed())
     }
-    Ok(stream::unfold(listener, Listener::next).take_until(registry.ends.clone().cancelled_owned()).boxed())
 }
 
 impl Wanted {
@@ -218,8 +185,8 @@ struct StoreScan {
 impl StoreScan {
     /// Adds a feed for each bucket that has none yet and that the client may receive.
     async fn run(&mut self, shared: &Arc<Shared>, feeds: &mut SelectAll<Feed>) -> Result<(), Error> {
-        let began = shared.objects.hlc_clock().present();
-        let buckets = shared.objects.buckets().await?;
+        let began = shared.objects.clock.present();
+        let buckets = shared.objects.buckets.list().await?;
         let present: BTreeSet<BucketId> = buckets.iter().map(|bucket| bucket.id).collect();
         self.followed.retain(|id| present.contains(id));
         for bucket in buckets {
@@ -250,7 +217,7 @@ impl Shared {
     async fn follow(self: &Arc<Self>, bucket: Bucket, created_after: Option<Hlc>) -> Result<Feed, Error> {
         let (since, cursor) = match created_after {
             Some(since) => (since, None),
-            None => (self.objects.hlc_clock().present(), Some(self.objects.head(&bucket.name).await?)),
+            None => (self.objects.clock.present(), Some(self.objects.feed.head(&bucket.name).await?)),
         };
         let told = DeliveryCursor::nothing_since(since);
         let reader = FeedReader { shared: self.clone(), bucket, since, cursor, told, lines: VecDeque::new() };
@@ -287,7 +254,7 @@ impl FeedReader {
             if let Some(line) = self.lines.pop_front() {
                 return Some(((self.bucket.name.clone(), line), self));
             }
-            match self.shared.objects.changes_in_order(&self.bucket.name, self.cursor.as_ref(), BATCH).await {
+            match self.shared.objects.feed.changes_in_order(&self.bucket.name, self.cursor.as_ref(), BATCH).await {
                 Ok(batch) if batch.bucket != self.bucket.id.0.as_simple().to_string() => return None,
                 Ok(batch) => {
                     for event in &batch.events {

@@ -9,7 +9,7 @@ use super::{Notifications, consumer_of};
 use crate::config::EventReceiverSettings;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use storage_object::{DocumentKind, Error, ObjectServices, Objects};
+use storage_object::{DocumentKind, Error, Objects};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +59,7 @@ impl EventRegistry {
     /// # Errors
     /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; [`Error::Corrupt`] if this release cannot parse the configuration.
     pub async fn rules(&self, objects: &Objects, bucket: &str) -> Result<Notifications, Error> {
-        let Some(text) = objects.bucket_document(bucket, DocumentKind::Notifications).await? else {
+        let Some(text) = objects.buckets.bucket_document(bucket, DocumentKind::Notifications).await? else {
             return Ok(Notifications::default());
         };
         serde_json::from_str(&text)
@@ -78,7 +78,7 @@ impl EventRegistry {
         }
         let text = serde_json::to_string(rules).map_err(|err| Error::Invalid(err.to_string()))?;
         let text = (!rules.rules.is_empty()).then_some(text);
-        let written = objects.set_bucket_document(bucket, DocumentKind::Notifications, text).await;
+        let written = objects.buckets.set_bucket_document(bucket, DocumentKind::Notifications, text).await;
         self.look_at([bucket.to_owned()]);
         written
     }
@@ -86,8 +86,8 @@ impl EventRegistry {
     /// Registers a target as a consumer of the bucket's change feed, so that later events are kept until they are delivered.
     /// A target that is already registered keeps its position.
     pub(super) async fn register(&self, objects: &Objects, bucket: &str, receiver: &str) -> Result<(), Error> {
-        let told = DeliveryCursor::nothing_since(objects.hlc_clock().present());
-        objects.feed().register_at_head(bucket, &consumer_of(receiver), &told.to_note()).await
+        let told = DeliveryCursor::nothing_since(objects.clock.present());
+        objects.feed.register_at_head(bucket, &consumer_of(receiver), &told.to_note()).await
     }
 
     /// Asks the event senders to reload the notification configuration of these buckets.
@@ -106,14 +106,14 @@ impl EventRegistry {
             self.notify.notified().await;
         }
     }
-}
 
-/// Applies the setting `minio_event_format`.
-pub fn with_minio_format(registry: EventRegistry, is_set: bool) -> EventRegistry {
-    EventRegistry { minio_format: if is_set { RecordFormat::Minio } else { RecordFormat::Extended }, ..registry }
-}
+    /// Applies the setting `minio_event_format`.
+    pub fn with_minio_format(self, is_set: bool) -> EventRegistry {
+        EventRegistry { minio_format: if is_set { RecordFormat::Minio } else { RecordFormat::Extended }, ..self }
+    }
 
-/// Whether a listener with this rule can ever get an event.
-pub fn can_send(registry: &EventRegistry, rule: &SendRule) -> bool {
-    EventName::ALL.into_iter().flat_map(|event| registry.minio_format.names(event)).any(|name| rule.has_event(name))
+    /// Whether a listener with this rule can ever get an event.
+    pub fn can_send(&self, rule: &SendRule) -> bool {
+        EventName::ALL.into_iter().flat_map(|event| self.minio_format.names(event)).any(|name| rule.has_event(name))
+    }
 }

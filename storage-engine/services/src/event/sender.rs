@@ -17,7 +17,7 @@ use std::time::Duration;
 use storage_core::feed::{Cursor, FeedEvent};
 use storage_core::worker::{self, Worker};
 use storage_model::version::Version;
-use storage_object::{Bucket, Error, ObjectServices, Objects, Versioning};
+use storage_object::{Bucket, Error, Objects, Versioning};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -84,7 +84,7 @@ impl Sender {
     pub async fn run(self, stop: CancellationToken) {
         let worker = Worker::start_temporary(format!("events/{}/{}", self.bucket.name, self.receiver.name));
         self.follow(&worker, &stop).await;
-        self.objects.problems().note_events(&self.receiver.name, &self.bucket.name, None);
+        self.objects.problems.note_events(&self.receiver.name, &self.bucket.name, None);
     }
 
     async fn follow(&self, worker: &Worker, stop: &CancellationToken) {
@@ -94,7 +94,7 @@ impl Sender {
         loop {
             let read = {
                 let cursor = place.cursor.clone();
-                let read = self.objects.changes_in_order(&self.bucket.name, cursor.as_ref(), BATCH);
+                let read = self.objects.feed.changes_in_order(&self.bucket.name, cursor.as_ref(), BATCH);
                 let mut read = std::pin::pin!(read);
                 loop {
                     tokio::select! {
@@ -133,7 +133,7 @@ impl Sender {
                         "The change feed position is no longer valid because the drives were replaced. Event delivery resumes at the newest change."
                     );
                     worker.sync_pass(|| worker::fail_quietly(Error::Expired));
-                    place.cursor = self.objects.head(bucket).await.ok().or(place.cursor);
+                    place.cursor = self.objects.feed.head(bucket).await.ok().or(place.cursor);
                 }
                 Err(error) => {
                     worker.sync_pass(|| worker::fail(READ_FAILED, error));
@@ -146,7 +146,7 @@ impl Sender {
     /// Reads the target's saved position. Returns `None` if the bucket is gone or the target is not registered.
     async fn load_position(&self, worker: &Worker) -> Option<Place> {
         loop {
-            match self.objects.feed().consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
+            match self.objects.feed.consumer(&self.bucket.name, &consumer_of(&self.receiver.name)).await {
                 Ok(held) => {
                     let held = held?;
                     let told = DeliveryCursor::from_note(held.note.as_deref().unwrap_or_default());
@@ -167,7 +167,7 @@ impl Sender {
         let (Some(cursor), false) = (&place.cursor, place.is_kept) else { return };
         let (bucket, consumer) = (&self.bucket.name, consumer_of(&self.receiver.name));
         let note = place.told.to_note();
-        let save = self.objects.feed().commit_with_note(bucket, &consumer, cursor, &note);
+        let save = self.objects.feed.commit_with_note(bucket, &consumer, cursor, &note);
         place.is_kept = worker.try_pass("Cannot save the position of event delivery; retrying.", save).await.is_some();
     }
 
@@ -180,7 +180,13 @@ impl Sender {
         stop: &CancellationToken,
     ) -> bool {
         let here = self.objects.origin();
-        let migration = self.objects.bucket(&self.bucket.name).await.unwrap_or_else(|_| self.bucket.clone()).migration;
+        let migration = self
+            .objects
+            .buckets
+            .bucket_to_read(&self.bucket.name)
+            .await
+            .unwrap_or_else(|_| self.bucket.clone())
+            .migration;
         // The old store has sent the events of the changes that a migration imports.
         let is_imported = |news: &VersionChange| migration.as_ref().is_some_and(|state| state.covers(news.at));
         let mut by_key: BTreeMap<&str, KeyChanges> = BTreeMap::new();
@@ -223,7 +229,7 @@ impl Sender {
             let Some(left) = stop.run_until_cancelled(worker.pass(asked)).await else { return false };
             waiting = left;
             let refused = refused.into_inner();
-            self.objects.problems().note_events(&self.receiver.name, &self.bucket.name, refused.as_deref());
+            self.objects.problems.note_events(&self.receiver.name, &self.bucket.name, refused.as_deref());
             if refused.is_some() {
                 pause = if count(&waiting) < before { PAUSE.0 } else { (2 * pause).min(PAUSE.1) };
                 let mut rules = self.rules.clone();

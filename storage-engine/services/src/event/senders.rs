@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
 use storage_model::record::BucketId;
-use storage_object::{Bucket, Error, ObjectServices, Objects};
+use storage_object::{Bucket, Error, Objects};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -68,7 +68,7 @@ impl EventSenders {
         let mut allowed = self.book.allowed.subscribe();
         let look = async {
             let worker = Worker::start("events");
-            let mut revivals = self.objects.bucket_service().watch_revivals();
+            let mut revivals = self.objects.buckets.watch_revivals();
             self.queue_all_buckets(&worker).await;
             loop {
                 let changed = tokio::select! {
@@ -107,7 +107,7 @@ impl EventSenders {
     async fn queue_all_buckets(&self, worker: &Worker) {
         let warning = "Cannot list the buckets to send their events; retrying.";
         loop {
-            if let Some(buckets) = worker.try_pass(warning, self.objects.buckets()).await {
+            if let Some(buckets) = worker.try_pass(warning, self.objects.buckets.list()).await {
                 return self.book.look_at(buckets.into_iter().map(|bucket| bucket.name));
             }
             sleep(AGAIN).await;
@@ -124,7 +124,7 @@ impl EventSenders {
         stop: &CancellationToken,
     ) -> Result<(), Error> {
         let _alone = self.book.one_at_a_time.lock().await;
-        let bucket = self.objects.bucket(name).await?;
+        let bucket = self.objects.buckets.bucket_to_read(name).await?;
         let rules = Arc::new(self.book.rules(&self.objects, name).await?);
         let (known, unknown): (BTreeSet<&str>, BTreeSet<&str>) =
             rules.receivers().into_iter().partition(|name| self.receivers.contains_key(*name));
@@ -145,7 +145,7 @@ impl EventSenders {
                 "The bucket is not in allowed_buckets of a notification target that it uses. Its events for that target are discarded."
             );
         }
-        for consumer in self.objects.feed().consumer_names(name).await? {
+        for consumer in self.objects.feed.consumer_names(name).await? {
             let Some(receiver) = consumer.strip_prefix(CONSUMERS).filter(|name| !wanted.contains(name)) else {
                 continue;
             };
@@ -153,7 +153,7 @@ impl EventSenders {
                 // If the target is added again, a save that is still under way would move the new consumer back.
                 sender.end().await;
             }
-            self.objects.deregister(name, &consumer).await?;
+            self.objects.feed.deregister(name, &consumer).await?;
         }
         for receiver in wanted {
             self.book.register(&self.objects, name, receiver).await?;
@@ -202,21 +202,21 @@ mod tests {
         let objects = Set::new().start();
         let book = Arc::new(EventRegistry::new(&receivers(&["one"])));
         let senders = EventSenders::new(objects.clone(), book.clone(), &[], &BTreeMap::new(), ("eu-1", "ann"));
-        objects.create_bucket("logs", Versioning::Enabled).await.unwrap();
+        objects.buckets.create_bucket("logs", Versioning::Enabled).await.unwrap();
         book.set_rules(&objects, "logs", &all_to(&["one"])).await.unwrap();
-        let old_position = objects.head("logs").await.unwrap();
+        let old_position = objects.feed.head("logs").await.unwrap();
         put(&objects, "logs", "undelivered").await;
 
         // This task stands for a sender whose save reaches the store only after the sender was told to stop.
         let (rules, held_by_sender) = watch::channel(Arc::default());
         let stop = CancellationToken::new();
-        let bucket = objects.bucket("logs").await.unwrap();
+        let bucket = objects.buckets.bucket_to_read("logs").await.unwrap();
         let mut running = BTreeMap::from([((bucket.id, "one".to_owned()), Running { rules, stop: stop.clone() })]);
         let added_again = CancellationToken::new();
         let slow_save = async {
             stop.cancelled().await;
             _ = timeout(Duration::from_millis(300), added_again.cancelled()).await;
-            _ = objects.feed().commit_with_note("logs", &consumer_of("one"), &old_position, "").await;
+            _ = objects.feed.commit_with_note("logs", &consumer_of("one"), &old_position, "").await;
             drop(held_by_sender);
         };
         let remove_and_add = async {
@@ -227,7 +227,7 @@ mod tests {
         };
         tokio::join!(slow_save, remove_and_add);
 
-        let consumer = objects.feed().consumer("logs", &consumer_of("one")).await.unwrap().unwrap();
+        let consumer = objects.feed.consumer("logs", &consumer_of("one")).await.unwrap().unwrap();
         assert_ne!(consumer.cursor, Some(old_position), "the new target would get an event from before it was added");
     }
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_model::version::{Birth, Hlc, MadeBy, Order, Origin, Stamp, Tags, Version, VersionId, VersionKind};
 use storage_object::fixture::{Set, body};
-use storage_object::{Conditions, NewObject, ObjectServices, Objects, Versioning};
+use storage_object::{Conditions, NewObject, Objects, Versioning};
 use tokio_util::sync::CancellationToken;
 
 fn rule(id: &str, arn: &str, events: &[&str], (prefix, suffix): (&str, &str)) -> SendRule {
@@ -224,7 +224,7 @@ async fn run_until(
 }
 
 pub(super) async fn put(objects: &Objects, bucket: &str, key: &str) {
-    objects.put(bucket, key, NewObject::default(), body("bytes")).await.expect("four drives answer");
+    objects.operations.put(bucket, key, NewObject::default(), body("bytes")).await.expect("four drives answer");
 }
 
 pub(super) fn all_to(names: &[&str]) -> Notifications {
@@ -240,19 +240,19 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
     let both = [("good", &good), ("bad", &bad)];
     bad.refuses.store(true, Ordering::Relaxed);
     let book = Arc::new(EventRegistry::new(&receivers(&["good", "bad"])));
-    objects.create_bucket("logs", Versioning::Enabled).await.unwrap();
+    objects.buckets.create_bucket("logs", Versioning::Enabled).await.unwrap();
     put(&objects, "logs", "before").await;
     book.set_rules(&objects, "logs", &all_to(&["good", "bad"])).await.unwrap();
     put(&objects, "logs", "a").await;
-    objects.delete("logs", "a", None, Conditions::default(), false).await.unwrap();
+    objects.operations.delete("logs", "a", None, Conditions::default(), false).await.unwrap();
     run_until(&objects, &book, &both, true, async || {
-        good.told.lock().len() >= 2 && !objects.event_troubles().is_empty()
+        good.told.lock().len() >= 2 && !objects.problems.events().is_empty()
     })
     .await;
     let said = |key: &str, name: &str| (key.to_owned(), name.to_owned());
     let of_a = [said("a", "ObjectCreated:Put"), said("a", "ObjectRemoved:DeleteMarkerCreated")];
     assert_eq!(*good.told.lock(), of_a, "nothing of before, and the other receiver holds nothing up");
-    assert!(objects.event_troubles()[0].contains("target bad is not accepting events from logs"));
+    assert!(objects.problems.events()[0].contains("target bad is not accepting events from logs"));
 
     // The process died, and the next one finds everything in the store.
     let objects = set.start();
@@ -260,9 +260,9 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
     bad.refuses.store(false, Ordering::Relaxed);
     let mut versions = Vec::new();
     for _ in 0..20 {
-        versions.push(objects.put("logs", "b", NewObject::default(), body("x")).await.unwrap().version.id);
+        versions.push(objects.operations.put("logs", "b", NewObject::default(), body("x")).await.unwrap().version.id);
     }
-    objects.delete("logs", "b", Some(versions[0]), Conditions::default(), false).await.unwrap();
+    objects.operations.delete("logs", "b", Some(versions[0]), Conditions::default(), false).await.unwrap();
     run_until(&objects, &book, &both, false, async || [&good, &bad].iter().all(|l| l.keys().len() >= 23)).await;
     assert_eq!(bad.told.lock()[..2], of_a);
     let of_b: Vec<String> = bad.told.lock()[2..].iter().map(|(_, name)| name.clone()).collect();
@@ -272,7 +272,7 @@ async fn events_outlive_refusals_and_crashes_and_come_in_order() {
         (21, true),
         "each version, although one was deleted before it was told: {of_b:?}"
     );
-    assert!(objects.event_troubles().is_empty());
+    assert!(objects.problems.events().is_empty());
     let told = good.keys().len();
 
     // After a stop it goes on where it was.
@@ -291,7 +291,7 @@ async fn what_came_from_another_site_is_told_there_unless_a_receiver_wants_it_he
     let (own, all) = (Arc::new(Listener::default()), Arc::new(Listener::default()));
     let names = ["own", "every-site"];
     let book = Arc::new(EventRegistry::new(&receivers(&names)));
-    objects.create_bucket("logs", Versioning::Enabled).await.unwrap();
+    objects.buckets.create_bucket("logs", Versioning::Enabled).await.unwrap();
     book.set_rules(&objects, "logs", &all_to(&names)).await.unwrap();
     let id = VersionId::from_bytes([9; 16]);
     // It was written and tagged long before it came here.
@@ -302,7 +302,7 @@ async fn what_came_from_another_site_is_told_there_unless_a_receiver_wants_it_he
         tags: Some(tags),
         ..Version::blank("theirs", id)
     };
-    objects.apply("logs", marker, None, None).await.unwrap();
+    objects.replicas.apply("logs", marker, None, None).await.unwrap();
     put(&objects, "logs", "ours").await;
     run_until(&objects, &book, &[("own", &own), ("every-site", &all)], false, async || {
         own.keys() == ["ours"] && all.keys().len() == 3
@@ -318,20 +318,20 @@ async fn a_receiver_that_nobody_names_any_more_holds_nothing_back() {
     let listener = Arc::new(Listener::default());
     listener.refuses.store(true, Ordering::Relaxed);
     let book = Arc::new(EventRegistry::new(&receivers(&["one"])));
-    objects.create_bucket("logs", Versioning::Unversioned).await.unwrap();
+    objects.buckets.create_bucket("logs", Versioning::Unversioned).await.unwrap();
     book.set_rules(&objects, "logs", &all_to(&["one"])).await.unwrap();
     put(&objects, "logs", "a").await;
-    let consumers = async || objects.feed().consumer_names("logs").await.unwrap();
+    let consumers = async || objects.feed.consumer_names("logs").await.unwrap();
     assert_eq!(consumers().await, ["events/one"]);
-    assert!(objects.bucket("logs").await.unwrap().is_only_here, "what is deleted may be forgotten");
+    assert!(objects.buckets.bucket_to_read("logs").await.unwrap().is_only_here, "what is deleted may be forgotten");
     run_until(&objects, &book, &[("one", &listener)], false, async || {
-        if !objects.event_troubles().is_empty() {
+        if !objects.problems.events().is_empty() {
             book.set_rules(&objects, "logs", &Notifications::default()).await.unwrap();
         }
         consumers().await.is_empty()
     })
     .await;
-    assert!(objects.event_troubles().is_empty());
+    assert!(objects.problems.events().is_empty());
     assert_eq!(book.rules(&objects, "logs").await.unwrap(), Notifications::default());
 }
 
@@ -365,7 +365,7 @@ async fn imported_versions_cause_no_events_even_if_they_are_read_after_the_cutov
     book.set_rules(&objects, "logs", &all_to(&["every-site"])).await.unwrap();
     let mut imported = born("k", 1, VersionKind::DeleteMarker);
     imported.birth.as_mut().unwrap().order.origin = objects.origin().clone();
-    objects.apply("logs", imported, None, None).await.unwrap();
+    objects.replicas.apply("logs", imported, None, None).await.unwrap();
     end_migration(&objects, "logs").await;
     put(&objects, "logs", "k").await;
     run_until(&objects, &book, &[("every-site", &all)], false, async || !all.keys().is_empty()).await;

@@ -38,7 +38,7 @@ pub async fn set_quota(request: &Request) -> Answer {
 }
 
 pub async fn usage(request: &Request) -> Answer {
-    let buckets = request.call.objects.usage().await?;
+    let buckets = request.call.objects.quotas.usage().await?;
     let describe = |usage: &BucketUsage| json!({"size": usage.bytes, "objectsCount": usage.objects, "versionsCount": usage.objects});
     plain(json!({
         "lastUpdate": request.now(),

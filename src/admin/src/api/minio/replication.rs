@@ -174,6 +174,6 @@ fn link<'a>(site: &'a SiteReport, destination: &Destination) -> Option<&'a LinkR
 }
 
 async fn destinations(request: &Request, bucket: &str) -> Result<Vec<Destination>, MinioError> {
-    request.call.objects.bucket(bucket).await?;
-    Ok(request.call.objects.destinations(bucket).await?.map(|all| all.to_vec()).unwrap_or_default())
+    request.call.objects.buckets.bucket_to_read(bucket).await?;
+    Ok(request.call.objects.feed.destinations(bucket).await?.map(|all| all.to_vec()).unwrap_or_default())
 }

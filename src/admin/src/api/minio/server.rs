@@ -118,7 +118,7 @@ async fn observe(request: &Request) -> (StoreReport, Vec<NodeReport>) {
             name: objects.origin().to_string(),
             role: NodeRole::Primary,
             release: Some(storage_core::release::name().to_owned()),
-            started_millis: Some(objects.now_millis().saturating_sub(objects.uptime().as_secs() * 1000)),
+            started_millis: Some(objects.now_millis().saturating_sub(objects.forecaster.uptime().as_secs() * 1000)),
             slots: store.drives.iter().map(|drive| drive.drive).collect(),
             ..NodeReport::default()
         }],

@@ -102,7 +102,7 @@ async fn add_buckets(
     members: &[MemberReport],
 ) -> Result<(), MinioError> {
     let objects = &request.call.objects;
-    let local: BTreeSet<String> = objects.buckets().await?.into_iter().map(|bucket| bucket.name).collect();
+    let local: BTreeSet<String> = objects.buckets.list().await?.into_iter().map(|bucket| bucket.name).collect();
     let mut names = local.clone();
     let mut confirmed = Vec::new();
     for member in members {
@@ -117,7 +117,7 @@ async fn add_buckets(
         if request.parameter("ilm-expiry-rules") != Some("true") || !local.contains(name) {
             continue;
         }
-        let Some(document) = objects.bucket_document(name, DocumentKind::Lifecycle).await? else { continue };
+        let Some(document) = objects.buckets.bucket_document(name, DocumentKind::Lifecycle).await? else { continue };
         let lifecycle =
             Lifecycle::parse(&document).map_err(|why| MinioError::unknown(format!("bucket {name}: {why}")))?;
         for (number, rule) in (1u32..).zip(&lifecycle.rules).filter(|(_, rule)| expires_versions(rule)) {

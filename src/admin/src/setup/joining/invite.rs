@@ -12,12 +12,10 @@ use isthmus_support::certificate;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
+use storage_core::clock::SKEW_MAX_MILLIS;
 
 /// How long a token may be used.
 const VALID_MILLIS: u64 = 3_600_000;
-/// The maximum clock skew between joining sites. With more, versions from the site that is ahead would be delayed at
-/// the other.
-const CLOCKS_APART_MAX_MILLIS: u64 = 60_000;
 
 /// The labels of the four proofs in a handshake. Each is different, so that one proof cannot be replayed as another.
 const CALLER: &str = "caller";
@@ -263,8 +261,9 @@ fn chosen_endpoint(typed: Option<&str>, advertised: &str) -> Result<String, Erro
 
 /// Checks that the clocks of two sites, in Unix milliseconds, agree.
 fn compare_clocks(own: (&str, u64), other: (&str, u64)) -> Result<(), Error> {
+    // With more than the tolerated skew, versions from the site that is ahead would be delayed at the other.
     let apart = own.1.abs_diff(other.1);
-    if apart <= CLOCKS_APART_MAX_MILLIS {
+    if apart <= SKEW_MAX_MILLIS {
         return Ok(());
     }
     let apart = isthmus_support::words::seconds(apart as f64 / 1000.0);

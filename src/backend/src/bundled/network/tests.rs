@@ -47,7 +47,7 @@ impl Served {
         port.set_reuseaddr(true).unwrap();
         port.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let served = Self::over(certificates, drives, port).await;
-        served.objects.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
+        served.objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await.unwrap();
         served
     }
 
@@ -110,7 +110,7 @@ async fn an_open_tail_goes_on_where_it_was_when_the_store_comes_back() {
     let served = Served::start().await;
     let store = served.dial("here", |_| {}).await;
     let put = async |served: &Served, key: &str| {
-        served.objects.put(BUCKET, key, NewObject::default(), body(b"bytes")).await.unwrap().version
+        served.objects.operations.put(BUCKET, key, NewObject::default(), body(b"bytes")).await.unwrap().version
     };
     let first = put(&served, "first").await;
     let batch = within(store.changes(BUCKET, None, 10)).await.unwrap();
@@ -170,7 +170,8 @@ async fn a_lost_quorum_is_told_and_counted_by_what_was_asked() {
     let memory: Vec<_> = (0..4).map(|slot| Arc::new(MemoryDrive::new(slot))).collect();
     let served = Served::with(memory.iter().map(|d| d.clone() as Arc<dyn Drive>).collect()).await;
     let store = served.connect().await;
-    let version = served.objects.put(BUCKET, "key", NewObject::default(), body(b"bytes")).await.unwrap().version;
+    let version =
+        served.objects.operations.put(BUCKET, "key", NewObject::default(), body(b"bytes")).await.unwrap().version;
     let lost = || {
         let seen = served.node_metrics.snapshot();
         (seen.reads_without_quorum, seen.writes_without_quorum)
@@ -211,11 +212,11 @@ async fn a_batch_that_is_staged_over_the_network_appears_whole_and_keeps_its_leg
     let served = Served::start().await;
     let (store, objects) = (served.connect().await, &served.objects);
     for name in ["source", "replica"] {
-        objects.create_locked_bucket(name).await.unwrap();
+        objects.buckets.create_locked_bucket(name).await.unwrap();
     }
-    let written = objects.put("source", "k", NewObject::default(), body(b"bytes")).await.unwrap().version;
-    objects.set_hold("source", "k", None, true).await.unwrap();
-    let held = objects.stat("source", "k", written.id).await.unwrap().unwrap();
+    let written = objects.operations.put("source", "k", NewObject::default(), body(b"bytes")).await.unwrap().version;
+    objects.operations.set_hold("source", "k", None, true, None).await.unwrap();
+    let held = objects.reader.stat("source", "k", written.id).await.unwrap().unwrap();
     let stage = |number: u64, version: &Version| {
         let slot = Slot { number, ends_batch: number == 1, ..Slot::default() };
         let (ticket, version) = (Ticket { link: String::new(), epoch: 0, slot }, Box::new(version.clone()));
@@ -223,12 +224,12 @@ async fn a_batch_that_is_staged_over_the_network_appears_whole_and_keeps_its_leg
     };
     assert_eq!(store.stage_replica(stage(0, &written), None).await.unwrap(), Applied::NeedsBody);
     store.stage_replica(stage(0, &written), Some(body(b"bytes"))).await.unwrap();
-    assert!(matches!(objects.open("replica", "k", None).await, Err(Error::NoSuchKey)));
+    assert!(matches!(objects.reader.open("replica", "k", None).await, Err(Error::NoSuchKey)));
     store.stage_replica(stage(1, &held), Some(body(b"bytes"))).await.unwrap();
     let poll = Poll { bucket: "replica".into(), ..Poll::default() };
     within(async { while store.poll_publication(poll.clone()).await.unwrap().unwrap().0.published < 2 {} }).await;
-    let opened = objects.open("replica", "k", None).await.unwrap();
+    let opened = objects.reader.open("replica", "k", None).await.unwrap();
     assert_eq!(opened.read(0..5).try_collect::<Vec<_>>().await.unwrap().concat(), b"bytes");
-    let deleted = objects.delete("replica", "k", Some(written.id), Default::default(), true).await;
+    let deleted = objects.operations.delete("replica", "k", Some(written.id), Default::default(), true).await;
     assert!(matches!(deleted, Err(Error::Guarded(_))));
 }

@@ -7,7 +7,7 @@ use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::frame::roles::RoleNews;
 use isthmus_peer::{Ack, Incoming};
 use storage_model::version::Version;
-use storage_object::coordination::{Outcome, Reply, Request, RoleView, Terms};
+use storage_object::coordination::{Outcome, Reply, Request, RoleView, WritePreconditions};
 
 impl SiteReceiver {
     /// Passes a peer's views to the store, and returns this site's. A peer learns only of prefixes that it may write.
@@ -49,7 +49,7 @@ impl SiteReceiver {
     }
 
     /// Has the store decide a write that a peer forwards. It needs the same grant as a replicated version.
-    pub(super) async fn decide_forwarded(&self, incoming: Incoming, terms: Terms) -> Ack {
+    pub(super) async fn decide_forwarded(&self, incoming: Incoming, terms: WritePreconditions) -> Ack {
         let Incoming { site, peer, link, bucket, version, mut body, traceparent, .. } = incoming;
         if let Err(ack) = self.check(&peer, &link, &bucket, &version, false).await {
             if let Ack::Refused(why) = &ack {

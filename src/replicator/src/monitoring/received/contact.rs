@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_core::worker::Worker;
 use tokio::time::{Instant, sleep};
 
@@ -23,8 +24,6 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE: Duration = Duration::from_secs(5);
 /// How often a figure that advances is saved. A crash sets it back by at most this much.
 const SAVE_MILLIS: u64 = 60_000;
-/// The times of a peer whose clock is further ahead of this site's are ignored.
-const AHEAD_MILLIS_MAX: u64 = 60_000;
 /// The most characters that are kept of a peer's explanation.
 const NOTE_CHARS_MAX: usize = 200;
 
@@ -137,7 +136,7 @@ impl Contact {
         let mut reported = None;
         if let Some(mut progress) = response.progress {
             exchanged.complete(&mut progress);
-            if progress.flow.now > now + AHEAD_MILLIS_MAX {
+            if progress.flow.now > now + SKEW_MAX_MILLIS {
                 progress.withdraw("the clock of that site is ahead");
             }
             progress.limited_by = progress.limited_by.map(|why| why.chars().take(NOTE_CHARS_MAX).collect());

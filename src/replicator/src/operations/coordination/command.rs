@@ -4,7 +4,7 @@ use isthmus_backend::Error;
 use isthmus_report::guarantee::{MovedRole, RoleMove};
 use isthmus_routes::error::AdminError;
 use storage_object::coordination::{Reply, Request, RoleView};
-use storage_object::site_roles::Term;
+use storage_object::site_roles::FailoverTerm;
 
 /// The states of this site and of its link to the peer that can make a move unsafe.
 #[derive(Clone, Copy, Default)]
@@ -79,7 +79,7 @@ impl Coordination {
 
     /// Moves the roles for the buckets of a failover group to this site, by force if a site that the failover has excused is
     /// gone. Returns whether it decides for all of them. It can be repeated. With `is_resuming`, it takes no role from another site.
-    pub async fn take_roles(&self, failover: &Term, is_resuming: bool) -> Result<bool, AdminError> {
+    pub async fn take_roles(&self, failover: &FailoverTerm, is_resuming: bool) -> Result<bool, AdminError> {
         let links = self.option_links.borrow().clone();
         let mut result = Ok(true);
         for link in links.iter() {

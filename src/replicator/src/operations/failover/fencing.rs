@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage_model::version::VersionKind;
-use storage_object::site_roles::{Group, Role, Term};
+use storage_object::site_roles::{FailoverTerm, Group, Role};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time that is allowed for all replicators to fail their health URLs, for a balancer to notice, and for requests to end.
@@ -30,7 +30,7 @@ pub(super) type Roles = Vec<(Group, Option<Fence>)>;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Goal {
     /// The term and the switch for which clients must stay away, if they must.
-    closed: Option<(Term, Option<u64>)>,
+    closed: Option<(FailoverTerm, Option<u64>)>,
     fence: Option<Fence>,
     /// Whether the bucket is replicated. One that no longer is keeps its statement until the site is active again.
     is_watched: bool,

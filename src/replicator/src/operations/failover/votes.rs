@@ -17,7 +17,7 @@ use isthmus_support::words::some_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::site_roles::{Group, Patterns, Request, Role, Term};
+use storage_object::site_roles::{FailoverTerm, Group, Patterns, Request, Role};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -40,7 +40,7 @@ pub(crate) struct Votes {
 }
 
 /// A term, and the ID of the switch that runs in it.
-type Subject = (Term, Option<u64>);
+type Subject = (FailoverTerm, Option<u64>);
 
 /// How far the links must have got.
 #[derive(Clone, Copy)]

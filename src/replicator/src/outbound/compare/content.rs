@@ -122,9 +122,9 @@ mod tests {
     async fn a_peer_hears_only_of_what_it_may_bring() {
         let drives = (0..4).map(|slot| Arc::new(MemoryDrive::new(slot)) as Arc<dyn Drive>).collect();
         let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("fra"));
-        objects.create_bucket("logs", Versioning::Enabled).await.unwrap();
+        objects.buckets.create_bucket("logs", Versioning::Enabled).await.unwrap();
         let body = futures::stream::iter([Ok(Bytes::from_static(b"abc"))]).boxed();
-        let id = objects.put("logs", "a/1", NewObject::default(), body).await.unwrap().version.id;
+        let id = objects.operations.put("logs", "a/1", NewObject::default(), body).await.unwrap().version.id;
         let store = BundledStore(objects);
         let span = |key: &str, version_id| Span { key: key.into(), version_id, offset: 0, bytes: 3 };
         let ask = async |peer: Option<PeerDoc>, bucket: &str, span: Span| {

@@ -142,7 +142,7 @@ impl Front {
             (_, Some(Err(failure))) => Some(Err(failure.clone())),
             (None, _) => None,
             (Some(objects), Some(Ok((source, earlier)))) => {
-                Some(objects.store_again(order, source, earlier).await.map_err(Failure::from))
+                Some(objects.direct.store_again(order, &source.sets, earlier).await.map_err(Failure::from))
             }
             (Some(objects), None) => {
                 let mut note_taken = Some(note_taken);

@@ -26,8 +26,8 @@ impl Simulation {
                     (server.objects.clone(), self.cluster.clients.clone(), self.rng.roll(5));
                 let request = async move {
                     match (pool, choice) {
-                        (Some(pool), 0) => drop(objects.cancel_drain(pool).await),
-                        (Some(pool), 1) => drop(objects.drain_pool(pool).await),
+                        (Some(pool), 0) => drop(objects.sets.cancel_drain(pool).await),
+                        (Some(pool), 1) => drop(objects.pools.drain_pool(pool).await),
                         _ => {
                             let verdict = clients.check_listing(&objects).await;
                             assert!(matches!(verdict, Ok(()) | Err(Violation::Unreadable(_))), "{verdict:?}");
@@ -54,7 +54,7 @@ impl Simulation {
         self.check(&primary, false).await?;
         self.cluster.clients.check_listing(&primary.objects).await?;
         self.cluster.clients.confirm_feed(&primary.objects).await.unwrap();
-        println!("{:?} after {} requests", primary.objects.load_pools().await, self.cluster.clients.successes());
+        println!("{:?} after {} requests", primary.objects.sets.load_pools().await, self.cluster.clients.successes());
         self.servers.lock().unwrap().push(primary.clone());
         self.cluster.spawn(primary.node, &primary.stop, primary.clone().workers());
         Ok(primary)
@@ -66,20 +66,20 @@ impl Simulation {
         let is_reached = async || {
             drop(timeout(Duration::from_millis(500), clients.follow(objects)).await);
             drop(clients.confirm_feed(objects).await);
-            objects.load_pools().await.is_ok_and(|pools| pools.get(&pool) == Some(&state))
+            objects.sets.load_pools().await.is_ok_and(|pools| pools.get(&pool) == Some(&state))
         };
-        let drains = || objects.pools().into_iter().map(|pool| (pool.state, pool.drain)).collect::<Vec<_>>();
+        let drains = || objects.pools.statuses().into_iter().map(|pool| (pool.state, pool.drain)).collect::<Vec<_>>();
         assert!(within(DEADLINE, is_reached).await, "pool {pool} is not {state}: {:?}", drains());
     }
 
     /// Begins a drain, and returns once it has moved a version or has ended a pass, so that the next faults interrupt it.
     async fn begin_drain(&mut self, primary: &Server, pool: PoolId) {
-        primary.objects.drain_pool(pool).await.unwrap();
+        primary.objects.pools.drain_pool(pool).await.unwrap();
         let is_moving = async || {
             if self.rng.roll(4) == 0 {
                 self.request(&KEYS);
             }
-            let drain = primary.objects.pools().swap_remove(usize::from(pool) - 1).drain;
+            let drain = primary.objects.pools.statuses().swap_remove(usize::from(pool) - 1).drain;
             drain.is_none_or(|drain| drain.versions_left < drain.total_versions || drain.waiting_for.is_some())
         };
         assert!(within(DEADLINE, is_moving).await, "the drain of pool {pool} does not begin");
@@ -103,7 +103,7 @@ impl Simulation {
         let mut leaving = 1;
         for round in 0..2 {
             // Versions that have just arrived in pool 2 may have to return.
-            if round > 0 && primary.objects.cancel_drain(leaving).await.is_ok() {
+            if round > 0 && primary.objects.sets.cancel_drain(leaving).await.is_ok() {
                 leaving = self.rng.pick(&[1, 2]);
             }
             if round > 0 && self.rng.roll(2) == 0 {
@@ -113,10 +113,10 @@ impl Simulation {
             self.disturb(Some(leaving)).await;
             primary = self.calm_down().await?;
         }
-        primary.objects.drain_pool(leaving).await.unwrap();
+        primary.objects.pools.drain_pool(leaving).await.unwrap();
         self.until_state(&primary, leaving, PoolState::Drained).await;
-        primary.objects.remove_pool(leaving).await.unwrap();
-        primary.objects.settle().await;
+        primary.objects.sets.remove_pool(leaving).await.unwrap();
+        primary.objects.sets.settle().await;
 
         let down = self.leader;
         self.power_cut(down);

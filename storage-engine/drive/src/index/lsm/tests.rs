@@ -1,8 +1,7 @@
 //! Tests of the LSM tree. Memtables and SSTables are tiny here, so that a few hundred rows produce many runs and
 //! multi-step compactions.
 use super::*;
-use crate::index::table::MemoryTable;
-use crate::memory::{Loss, MemoryDisk};
+use crate::memory::{Loss, MemoryDisk, MemoryTable};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;

@@ -50,10 +50,10 @@ impl KeyView {
     pub fn pending_since(&self, id: VersionId) -> Option<u64> {
         self.records.iter().filter(|r| r.id() == id).map(|r| r.pending_since).min()
     }
-    /// The traceparent of the newest change of a version, if its records have one.
-    pub(super) fn traceparent(&self, id: VersionId) -> Option<String> {
+    /// Returns the record that has the newest change of a version.
+    pub(super) fn last_changed(&self, id: VersionId) -> Option<&EncodedRecord> {
         let of = self.records.iter().filter(|r| r.id() == id);
-        of.max_by_key(|r| (r.pending_since, r.ballot)).and_then(|r| r.traceparent.clone())
+        of.max_by_key(|r| (r.pending_since, r.ballot))
     }
     /// Whether the given write attempt was aborted.
     pub fn aborted(&self, id: VersionId, ballot: Ballot) -> bool {
@@ -163,7 +163,7 @@ impl KeyView {
                         own.settled = true;
                     } else if merge::join(&mut own.version, &record.version).changed {
                         (own.pending_since, own.settled) = (record.pending_since, false);
-                        own.traceparent = record.traceparent.clone();
+                        own.copy_last_change(record);
                     }
                 }
                 if !held {
@@ -192,7 +192,7 @@ impl KeyView {
         if !id.is_null() && !has_no_components(&rest) && !self.records.iter().any(|r| r.id() == id) {
             let mut without_birth = Record::new(dropped.bucket, rest, NO_BIRTH);
             (without_birth.pending_since, without_birth.settled) = (dropped.pending_since, dropped.settled);
-            without_birth.traceparent = dropped.traceparent.clone();
+            without_birth.copy_last_change(&dropped);
             self.records.push(without_birth.into());
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::metrics::kept::KeptBytes;
 use storage_core::worker::{self, Worker};
-use storage_drive::interface::{DriveMaintenance, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, DriveMaintenance, RequestError};
 use storage_drive::{DroppedBlob, Lsn, Space};
 use storage_model::record::BucketId;
 use storage_protocol::error::unavailable;
@@ -83,7 +83,7 @@ impl ShardCollector {
         drives.await;
     }
 
-    pub(super) async fn collect_from(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), Error> {
+    pub(super) async fn collect_from(&self, drive: &Arc<dyn Drive>) -> Result<(), Error> {
         let Some(local) = drive.maintenance() else { return Ok(()) };
         let _freeing = self.set.admission().freeing();
         let mut may_wait = true;
@@ -101,7 +101,7 @@ impl ShardCollector {
     }
 
     /// Compacts one log segment, if one qualifies. That can take minutes, so deleted data is freed meanwhile.
-    async fn compact_segment(&self, drive: &Arc<dyn StoreDrive>, least_dead: f64) -> Result<bool, Error> {
+    async fn compact_segment(&self, drive: &Arc<dyn Drive>, least_dead: f64) -> Result<bool, Error> {
         let Some(local) = drive.maintenance() else { return Ok(false) };
         let ended = CancellationToken::new();
         let compact = async {
@@ -118,7 +118,7 @@ impl ShardCollector {
         freed.and(compacted)
     }
 
-    async fn free_dropped(&self, drive: &Arc<dyn StoreDrive>, local: &dyn DriveMaintenance) -> Result<(), Error> {
+    async fn free_dropped(&self, drive: &Arc<dyn Drive>, local: &dyn DriveMaintenance) -> Result<(), Error> {
         let grace = if Space::from(drive.space()).is_short() { self.grace.min(SHORT_GRACE) } else { self.grace };
         let mut locked: Option<BTreeMap<BucketId, Bucket>> = None;
         let (mut from, through) = self.place(drive).begin(&**drive, grace);
@@ -163,7 +163,7 @@ impl ShardCollector {
     ///
     /// A lock that the delete had not seen cancels it, and the data is then needed again. Another site may send such a
     /// lock at any time. One that was set here is stored on some drive.
-    async fn may_free(&self, drive: &dyn StoreDrive, blob: Uuid, locked: Option<&Bucket>) -> bool {
+    async fn may_free(&self, drive: &dyn Drive, blob: Uuid, locked: Option<&Bucket>) -> bool {
         match locked {
             _ if self.set.pins.has(blob) => false,
             None => true,
@@ -187,7 +187,7 @@ impl ShardCollector {
 
     /// Frees the shard files that no record references, because their write was interrupted or refused. A file must be
     /// found twice, and all directories are searched in between.
-    pub(super) async fn free_strays(&self, drive: &Arc<dyn StoreDrive>) -> Result<(), storage_drive::Error> {
+    pub(super) async fn free_strays(&self, drive: &Arc<dyn Drive>) -> Result<(), storage_drive::Error> {
         let Some(local) = drive.maintenance() else { return Ok(()) };
         let folder = self.place(drive).folder;
         let found = local.unnamed_blobs(folder).await?;
@@ -201,7 +201,7 @@ impl ShardCollector {
         local.free_blobs(found.intersection(&before).map(stray).collect()).await
     }
 
-    fn place(&self, drive: &Arc<dyn StoreDrive>) -> MutexGuard<'_, DrivePlace> {
+    fn place(&self, drive: &Arc<dyn Drive>) -> MutexGuard<'_, DrivePlace> {
         self.places[drive.slot()].lock()
     }
 }
@@ -234,7 +234,7 @@ impl DrivePlace {
     }
 
     /// Starts a pass, and returns the first and last LSN at which blobs were dropped that can be freed now.
-    fn begin(&mut self, drive: &dyn StoreDrive, grace: Duration) -> (Lsn, Lsn) {
+    fn begin(&mut self, drive: &dyn Drive, grace: Duration) -> (Lsn, Lsn) {
         if self.incarnation != drive.incarnation() {
             *self = DrivePlace::new(drive.incarnation());
         }

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use storage_drive::interface::{DriveMaintenance, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, DriveMaintenance, RequestError};
 use storage_drive::{DroppedBlob, Error};
 use storage_model::record::BucketId;
 use storage_model::record::description::ErasedKeys;
@@ -27,7 +27,7 @@ const READERS_MAX: Duration = Duration::from_secs(3);
 /// A drive with its erasure set.
 struct Member {
     set: Arc<ErasureSet>,
-    drive: Arc<dyn StoreDrive>,
+    drive: Arc<dyn Drive>,
 }
 
 /// Frees the shards of erased versions at once, and checks that they are gone.

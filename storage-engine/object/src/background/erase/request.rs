@@ -1,9 +1,7 @@
 //! Decides what an erasure covers. Pure.
 use crate::background::recovery_window::{Erase, Erased};
+use storage_core::clock::SKEW_MAX_MILLIS;
 use storage_model::version::Version;
-
-/// A version that is dated further ahead got its date from a wrong clock, and was not just written.
-const AHEAD_MAX_MILLIS: u64 = 60_000;
 
 impl Erase {
     fn all_keys(&self) -> impl Iterator<Item = &str> {
@@ -29,7 +27,8 @@ impl Erase {
     /// Whether a version was written after the erasure began.
     pub(super) fn spares(&self, version: &Version, now_millis: u64) -> bool {
         let written = version.birth.as_ref().map_or_else(|| version.max_hlc(), |birth| birth.order.hlc).millis();
-        self.through_millis < written && written <= now_millis + AHEAD_MAX_MILLIS
+        // A version that is dated further ahead got its date from a wrong clock, and was not just written.
+        self.through_millis < written && written <= now_millis + SKEW_MAX_MILLIS
     }
 
     /// Records that something was found under a key.

@@ -74,7 +74,7 @@ impl Forecaster {
     pub async fn sample_growth(&self) {
         let worker = Worker::start("forecast");
         loop {
-            worker.sync_pass(|| match Sample::of(&self.pools.pools(), self.uptime()) {
+            worker.sync_pass(|| match Sample::of(&self.pools.statuses(), self.uptime()) {
                 Some(sample) => self.history.lock().record(sample),
                 None => worker::postpone("until the drives report their space"),
             });

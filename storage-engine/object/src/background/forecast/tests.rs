@@ -109,7 +109,7 @@ async fn the_health_report_has_a_forecast_after_an_hour_although_a_drive_was_awa
     tokio::select! {
         biased;
         () = fill => {}
-        () = objects.0.forecaster.sample_growth() => {}
+        () = objects.forecaster.sample_growth() => {}
     }
     let forecast = objects.store_health().forecast.unwrap();
     assert_eq!(forecast.growth_bytes_per_day, Some((2 * 24 * 60) << 20), "{forecast:?}");

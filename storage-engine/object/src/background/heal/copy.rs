@@ -5,10 +5,10 @@ use crate::set::ErasureSet;
 use crate::set::blob::{InlineShards, RebuildError};
 use std::sync::Arc;
 use storage_drive::Lsn;
-use storage_drive::interface::{OrderLease, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, OrderLease, RequestError};
 use storage_drive::planted::{self, Planted};
 use storage_model::quorum::participant::{DriveOp, DriveRequest, DriveVerdict, has_no_components, later_components};
-use storage_model::record::Record;
+use storage_model::record::{Record, reading};
 use storage_model::version::merge;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -55,7 +55,7 @@ pub(super) struct Source<'a> {
 /// The drive that receives a version.
 #[derive(Clone, Copy)]
 pub(super) struct Destination<'a> {
-    pub(super) drive: &'a dyn StoreDrive,
+    pub(super) drive: &'a dyn Drive,
     /// Whether the drive counts towards quorum. The version then stays out of its change feed.
     pub(super) votes: bool,
     /// Whether to look for the shard even if the drive's own record says that the drive has it.
@@ -104,7 +104,8 @@ impl Copier {
         } else if !lacks_shard && mine.is_some_and(is_complete) {
             self.set_commit_flags(drive, record).await?;
         } else if record.version.birth.is_none() {
-            let (version, traceparent) = (Box::new(record.version.clone()), record.traceparent.clone());
+            let version = Box::new(record.version.clone());
+            let traceparent = reading::encode(record.merged_at, record.traceparent.as_deref()).map(String::from);
             let op = DriveOp::Join { version, pending_since: record.pending_since, passed: Lsn::MAX, traceparent };
             self.send_op(drive, record, op).await?;
             self.set_commit_flags(drive, record).await?;
@@ -165,7 +166,7 @@ impl Copier {
 
     /// Writes the shards that a drive lacks although its record says otherwise. Their files may have been deleted, or
     /// the record may share the data of a version that the drive never received.
-    async fn rebuild_absent_shards(&self, record: &Record, drive: &dyn StoreDrive) -> Result<(), CopyError> {
+    async fn rebuild_absent_shards(&self, record: &Record, drive: &dyn Drive) -> Result<(), CopyError> {
         for blob in &record.blobs {
             if self.set.shard_repair().has_shard(blob, drive).await? {
                 continue;
@@ -194,7 +195,7 @@ impl Copier {
 
     /// Sets the `acked` and `settled` flags of a drive's record. Without them, a read quorum alone could not know that
     /// a write quorum has it.
-    async fn set_commit_flags(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), CopyError> {
+    async fn set_commit_flags(&self, drive: &dyn Drive, record: &Record) -> Result<(), CopyError> {
         if record.version.birth.is_some() {
             self.send_op(drive, record, DriveOp::Ack { version: record.id(), ballot: record.ballot }).await?;
         }
@@ -204,14 +205,14 @@ impl Copier {
         Ok(())
     }
 
-    async fn send_op(&self, drive: &dyn StoreDrive, record: &Record, op: DriveOp) -> Result<DriveVerdict, CopyError> {
+    async fn send_op(&self, drive: &dyn Drive, record: &Record, op: DriveOp) -> Result<DriveVerdict, CopyError> {
         self.send_op_with_shards(drive, record, op, Vec::new()).await
     }
 
     /// Sends a request, to which the drive's node adds the inline shards that it has rebuilt for `orders`.
     async fn send_op_with_shards(
         &self,
-        drive: &dyn StoreDrive,
+        drive: &dyn Drive,
         record: &Record,
         op: DriveOp,
         orders: Vec<OrderLease>,

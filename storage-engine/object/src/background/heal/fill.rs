@@ -12,7 +12,7 @@ use std::time::Duration;
 use storage_core::feed::cursor::Position;
 use storage_core::feed::merge::{Decisions, DriveTail, SettledChange, merge};
 use storage_core::worker;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_drive::planted::{self, Planted};
 use storage_drive::{LogPlaces, Logged, Lsn};
 use storage_model::record::{BucketId, Record};
@@ -38,7 +38,7 @@ const GRACE: Duration = Duration::from_millis(200);
 
 /// A drive that is being brought up to date.
 pub(super) struct Target {
-    pub(super) drive: Arc<dyn StoreDrive>,
+    pub(super) drive: Arc<dyn Drive>,
     /// Whether the drive already counts towards quorum, and only needs the writes that it missed.
     pub(super) votes: bool,
     /// Whether to look for each shard even if the drive's own record says that the drive has it.
@@ -50,7 +50,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn new(drive: Arc<dyn StoreDrive>, votes: bool, verifies_shards: bool) -> Self {
+    pub(super) fn new(drive: Arc<dyn Drive>, votes: bool, verifies_shards: bool) -> Self {
         Target { drive, votes, verifies_shards, lacks_records: AtomicBool::new(false), failure: OnceLock::new() }
     }
 
@@ -179,7 +179,7 @@ impl Healer {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if too few drives answer.
-    pub(super) async fn decide_rebuilt_log(&self, drive: &dyn StoreDrive) -> Result<(), Error> {
+    pub(super) async fn decide_rebuilt_log(&self, drive: &dyn Drive) -> Result<(), Error> {
         let standing = drive.standing();
         // A drive's position only includes its own log after this has succeeded once.
         let own = standing.whole_through.and_then(|places| Some(places.get(drive.slot())?.0));
@@ -191,7 +191,7 @@ impl Healer {
         Ok(())
     }
 
-    async fn decide_unflagged(&self, drive: &dyn StoreDrive, bucket: BucketId, through: Lsn) -> Result<(), Error> {
+    async fn decide_unflagged(&self, drive: &dyn Drive, bucket: BucketId, through: Lsn) -> Result<(), Error> {
         let mut after = 0;
         while after < through {
             let page = drive.tail(bucket, after, PAGE).await.map_err(unavailable)?;

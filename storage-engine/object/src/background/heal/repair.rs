@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use storage_drive::interface::{DriveMirror, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror};
 use storage_drive::planted::{self, Planted};
 use storage_drive::slot::SlotState;
 use storage_drive::{DriveSlot, HealingStage};
@@ -110,7 +110,7 @@ impl Repairer {
         Ok((!self.copier.tiers.is_cold(&record).await?).then_some((record, blob)))
     }
 
-    async fn was_given_shard(&self, record: &Record, drive: &dyn StoreDrive) -> bool {
+    async fn was_given_shard(&self, record: &Record, drive: &dyn Drive) -> bool {
         let Ok(view) = drive.read_newest(record.bucket, record.key(), &[record.id()]).await else { return false };
         view.held(record.id(), record.ballot).is_some_and(|own| own.missing & (1 << drive.slot()) == 0)
     }
@@ -138,7 +138,7 @@ impl Repairer {
         &self,
         record: &Record,
         blobs: &[Blob],
-        drive: &dyn StoreDrive,
+        drive: &dyn Drive,
         votes: bool,
     ) -> Result<(), CopyError> {
         if !self.was_given_shard(record, drive).await {
@@ -255,7 +255,7 @@ impl Repairer {
 
     /// Looks for the shards of a few records from all over a drive's log. This notices at once that a drive has lost
     /// most of its files while it was not in use.
-    pub(super) async fn spot_check(&self, drive: &dyn StoreDrive, buckets: &[BucketId]) -> Result<(), Error> {
+    pub(super) async fn spot_check(&self, drive: &dyn Drive, buckets: &[BucketId]) -> Result<(), Error> {
         let head = *drive.head().borrow();
         for (bucket, step) in buckets.iter().flat_map(|bucket| (0..SAMPLE_POSITIONS).map(move |step| (*bucket, step))) {
             let sample = drive.tail(bucket, head / SAMPLE_POSITIONS * step, SAMPLE_ENTRIES).await;

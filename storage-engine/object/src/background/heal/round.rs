@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage_core::feed::cursor::Position;
 use storage_core::worker;
-use storage_drive::interface::{DriveMirror, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror};
 use storage_drive::planted::{self, Planted};
 use storage_drive::slot::SlotState;
 use storage_drive::{DriveSlot, FilledLog, Healing, HealingStage, LogPlaces, Lsn, Membership};
@@ -43,7 +43,7 @@ pub(super) struct Retry {
 /// A drive that this round alone heals.
 struct Claim<'a> {
     slot: &'a Arc<DriveSlot>,
-    drive: Arc<dyn StoreDrive>,
+    drive: Arc<dyn Drive>,
     retry: MutexGuard<'a, Option<Retry>>,
 }
 
@@ -108,7 +108,7 @@ impl Healer {
     }
 
     /// Returns the position from which all of these drives have to be compared.
-    fn start_for(&self, drives: &[Arc<dyn StoreDrive>]) -> Position {
+    fn start_for(&self, drives: &[Arc<dyn Drive>]) -> Position {
         let marks: Vec<_> = drives.iter().map(|drive| drive.standing().whole_through).collect();
         let logs = self.set.logs().readable();
         Position::after(&earliest(&marks), self.set.logs().set_logs(&logs))
@@ -249,7 +249,7 @@ impl Healer {
         filled
     }
 
-    async fn report_progress(&self, drives: &[Arc<dyn StoreDrive>], progress: &Progress) {
+    async fn report_progress(&self, drives: &[Arc<dyn Drive>], progress: &Progress) {
         let (places, part) = progress.last.lock().clone();
         let seconds_left = progress
             .first
@@ -268,7 +268,7 @@ impl Healer {
     }
 
     /// Saves up to where a drive is in sync. Returns `false`, and fails the current pass, if the drive cannot.
-    async fn save_position(&self, drive: &dyn StoreDrive, whole_through: Option<LogPlaces>) -> bool {
+    async fn save_position(&self, drive: &dyn Drive, whole_through: Option<LogPlaces>) -> bool {
         // The position of a drive that has lost shards stays erased, so that a restart does not forget about them.
         let trusted = || whole_through.filter(|_| !self.repairer.is_distrusted(drive.slot()));
         self.save_progress(drive, |membership| Membership { whole_through: trusted(), ..membership }).await

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
-use storage_drive::interface::{DriveMirror, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, DriveMirror, RequestError};
 use storage_drive::slot::SlotState;
 use storage_drive::{self as drive, Count, DriveSlot, Lsn, Membership, OpenError, ScrubPlace};
 use storage_model::record::{BucketId, Record};
@@ -125,12 +125,7 @@ impl Healer {
     }
 
     /// Reports the outcome of a step, and starts the rebuild of a drive that cannot be repaired in place.
-    async fn handle_scrub_result(
-        &self,
-        slot: &Arc<DriveSlot>,
-        drive: &dyn StoreDrive,
-        stepped: Result<(), Ended>,
-    ) -> bool {
+    async fn handle_scrub_result(&self, slot: &Arc<DriveSlot>, drive: &dyn Drive, stepped: Result<(), Ended>) -> bool {
         let what = match stepped {
             Ok(()) => return true,
             Err(Ended::Damaged(what)) => what,
@@ -155,7 +150,7 @@ impl Healer {
     }
 
     /// Begins a sweep, or fails the worker's pass if the buckets cannot be listed.
-    async fn begin_sweep(&self, drive: &dyn StoreDrive, reached: Lsn, through: Lsn) -> Option<Sweep> {
+    async fn begin_sweep(&self, drive: &dyn Drive, reached: Lsn, through: Lsn) -> Option<Sweep> {
         let buckets = self.store.buckets.list_stored().await.map_err(|error| worker::fail(FAILED, error)).ok()?;
         // A purge under object lock may turn out to be void, so bytes of purged versions count there.
         let buckets = buckets.iter().map(|bucket| (reached, bucket.id, bucket.lock.is_some()));
@@ -166,7 +161,7 @@ impl Healer {
 
     /// Verifies one log segment that all buckets have passed, or else one page of the bucket that is furthest behind. After
     /// an error, the sweep has moved past what failed.
-    async fn scrub_step(&self, drive: &dyn StoreDrive, sweep: &mut Sweep) -> Result<(), Ended> {
+    async fn scrub_step(&self, drive: &dyn Drive, sweep: &mut Sweep) -> Result<(), Ended> {
         let (begun, requests) = (Instant::now(), self.set.requests());
         let passed = sweep.buckets.first().map_or(sweep.through, |(at, ..)| *at);
         let after = std::mem::replace(&mut sweep.reached, passed);
@@ -189,12 +184,7 @@ impl Healer {
     }
 
     /// Verifies the shards of the versions that a drive received by catching up.
-    async fn check_late_records(
-        &self,
-        drive: &dyn StoreDrive,
-        bucket: BucketId,
-        keeps_purged: bool,
-    ) -> Result<(), Ended> {
+    async fn check_late_records(&self, drive: &dyn Drive, bucket: BucketId, keeps_purged: bool) -> Result<(), Ended> {
         let (mut start, mut scanned) = (PageStart::Late { after: None }, 0);
         loop {
             let (begun, requests) = (Instant::now(), self.set.requests());
@@ -210,7 +200,7 @@ impl Healer {
 
     async fn verify_page(
         &self,
-        drive: &dyn StoreDrive,
+        drive: &dyn Drive,
         bucket: BucketId,
         start: PageStart,
         keeps_purged: bool,
@@ -221,7 +211,7 @@ impl Healer {
     }
 
     /// Repairs the damage that a page had, and frees the duplicates of its versions in other pools.
-    async fn follow_up(&self, drive: &dyn StoreDrive, report: &PageReport) -> Result<(), Ended> {
+    async fn follow_up(&self, drive: &dyn Drive, report: &PageReport) -> Result<(), Ended> {
         for record in &report.damaged {
             self.check_shards(drive, record).await?;
         }
@@ -232,7 +222,7 @@ impl Healer {
     }
 
     /// Verifies a drive's shards of a version while they are pinned, and repairs them.
-    async fn check_shards(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), Ended> {
+    async fn check_shards(&self, drive: &dyn Drive, record: &Record) -> Result<(), Ended> {
         let _pin = self.set.pins.keep_all(&record.blobs);
         let (number, key) = (self.set.drive_number(drive.slot()), record.key());
         for blob in &record.blobs {
@@ -327,8 +317,8 @@ mod tests {
 
     fn store() -> (Vec<Arc<MemoryBay>>, Vec<Arc<DriveSlot>>, Objects, Healer) {
         let (bays, slots): (Vec<_>, Vec<_>) = MemoryBay::start(&MemoryBay::format(4, 2)).into_iter().unzip();
-        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect();
-        let objects = Objects::over(drives, 2, Arc::new(SystemClock), Origin::new("here"));
+        let drives = slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect();
+        let objects = Objects::new(drives, 2, Arc::new(SystemClock), Origin::new("here"));
         let healer = Healer::new(objects.clone(), slots.clone(), 0);
         (bays, slots, objects, healer)
     }
@@ -344,7 +334,7 @@ mod tests {
     /// Collects until no drive has the blob. Drives learn only after the ack that a write counts.
     async fn free(objects: &Objects, blob: uuid::Uuid) {
         let (collector, begun) = (Collector::with_grace(objects.clone(), Duration::ZERO), Instant::now());
-        for drive in objects.drives() {
+        for drive in objects.sets.drives() {
             while drive.read_shard(blob, 0..1).await.is_ok() {
                 assert!(begun.elapsed() < Duration::from_secs(20), "it is not freed");
                 sleep(Duration::from_millis(10)).await;
@@ -356,10 +346,11 @@ mod tests {
     #[tokio::test]
     async fn what_a_locked_bucket_has_freed_is_no_damage() {
         let (_, slots, objects, healer) = store();
-        objects.create_locked_bucket("vault").await.unwrap();
-        let id = objects.put("vault", "k", NewObject::default(), body(vec![7; 100])).await.unwrap().version.id;
-        let blob = objects.open("vault", "k", None).await.unwrap().record.blobs[0].id;
-        objects.delete("vault", "k", Some(id), Default::default(), false).await.unwrap();
+        objects.buckets.create_locked_bucket("vault").await.unwrap();
+        let id =
+            objects.operations.put("vault", "k", NewObject::default(), body(vec![7; 100])).await.unwrap().version.id;
+        let blob = objects.reader.open("vault", "k", None).await.unwrap().record.blobs[0].id;
+        objects.operations.delete("vault", "k", Some(id), Default::default(), false).await.unwrap();
         free(&objects, blob).await;
         let head = *slots[0].head().borrow();
         assert!(healer.scrub(&slots[0], 0, head).await);
@@ -370,14 +361,15 @@ mod tests {
     async fn what_is_freed_while_it_waits_for_its_check_is_no_damage() {
         let (_, slots, objects, healer) = store();
         for (bucket, versioning) in [("overwritten", Versioning::Unversioned), ("deleted", Versioning::Enabled)] {
-            objects.create_bucket(bucket, versioning).await.unwrap();
-            let put = async || objects.put(bucket, "k", NewObject::default(), body(vec![7; 100])).await.unwrap();
+            objects.buckets.create_bucket(bucket, versioning).await.unwrap();
+            let put =
+                async || objects.operations.put(bucket, "k", NewObject::default(), body(vec![7; 100])).await.unwrap();
             put().await;
-            let record = objects.open(bucket, "k", None).await.unwrap().record;
+            let record = objects.reader.open(bucket, "k", None).await.unwrap().record;
             assert!(!healer.repairer.copier.is_outdated(&record).await);
             put().await;
             if !record.id().is_null() {
-                objects.delete(bucket, "k", Some(record.id()), Default::default(), false).await.unwrap();
+                objects.operations.delete(bucket, "k", Some(record.id()), Default::default(), false).await.unwrap();
             }
             free(&objects, record.blobs[0].id).await;
             assert!(healer.check_shards(&*slots[0], &record).await.is_ok());
@@ -388,10 +380,10 @@ mod tests {
     #[tokio::test]
     async fn damaged_and_lost_shards_are_written_again_with_their_first_bytes() {
         let (bays, slots, objects, healer) = store();
-        objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+        objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
         let small = b"in the log of the drives";
         for (key, bytes) in [("small", small.to_vec()), ("large", vec![7; 3_000_000]), ("lost", vec![8; 3_000_000])] {
-            objects.put("bucket", key, NewObject::default(), body(bytes)).await.unwrap();
+            objects.operations.put("bucket", key, NewObject::default(), body(bytes)).await.unwrap();
         }
         healer.heal().await;
         assert!(healer.is_done());
@@ -427,9 +419,9 @@ mod tests {
     #[tokio::test]
     async fn a_sweep_takes_a_step_for_each_page_however_many_records_lie_between() {
         let (_, slots, objects, healer) = store();
-        objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+        objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
         for n in 0..PAGE + 1 {
-            objects.put("bucket", &n.to_string(), NewObject::default(), body(vec![7; 10])).await.unwrap();
+            objects.operations.put("bucket", &n.to_string(), NewObject::default(), body(vec![7; 10])).await.unwrap();
         }
         healer.heal().await;
         let mut sweep = healer.begin_sweep(&*slots[0], 0, 1 << 40).await.unwrap();

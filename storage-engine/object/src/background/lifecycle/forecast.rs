@@ -12,7 +12,7 @@ use crate::{DocumentKind, Error, Versioning};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use storage_core::lifecycle::{Due, Fate, Lifecycle, bounds_history, midnight_after};
+use storage_core::lifecycle::{Due, Fate, Lifecycle, midnight_after};
 use storage_core::xml;
 use storage_model::version::Version;
 
@@ -104,6 +104,9 @@ pub struct Lifecycles {
 
 impl Lifecycles {
     /// Returns the progress of a bucket's lifecycle processing, and one page of a dry run.
+    ///
+    /// # Errors
+    /// As [`Self::lifecycle_state`], and [`Error::Invalid`] if the proposed rules cannot be parsed.
     pub async fn lifecycle(&self, question: &LifecycleQuestion) -> Result<LifecycleAnswer, Error> {
         let rules = question.rules.as_deref().map(Lifecycle::parse_new).transpose().map_err(Error::Invalid)?;
         rules.iter().try_for_each(|rules| self.tiers.check_tiers(rules))?;
@@ -126,6 +129,9 @@ impl Lifecycles {
     }
 
     /// Returns the progress of a bucket's lifecycle processing. It may be a few seconds out of date.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]; [`Error::Corrupt`]: its rules cannot be read.
     pub async fn lifecycle_state(&self, bucket: &str) -> Result<LifecycleState, Error> {
         let bucket = self.buckets.bucket_to_read(bucket).await?;
         let pass = LifecyclePass::read(&self.system, bucket.id).await?;
@@ -141,6 +147,9 @@ impl Lifecycles {
 
     /// Counts what `rules`, or the bucket's own rules for `None`, would remove by the next midnight, together with the
     /// history window. It covers one page of keys from `place` on. The first page also counts incomplete uploads.
+    ///
+    /// # Errors
+    /// As [`Self::lifecycle_state`].
     pub async fn forecast(
         &self,
         bucket: &str,
@@ -195,7 +204,7 @@ impl Lifecycles {
             if bucket.versioning == Versioning::Enabled {
                 match self.known_lifecycle(&bucket.name).await {
                     Err(Error::NoSuchBucket(_)) => {}
-                    rules => names.extend((!bounds_history(&*rules?)).then_some(bucket.name)),
+                    rules => names.extend((!rules?.bounds_history()).then_some(bucket.name)),
                 }
             }
         }

@@ -15,7 +15,7 @@ use crate::set::blob::BlobSet;
 use crate::set::resolve::newest;
 use crate::{Bucket, Error, Versioning};
 use parking_lot::Mutex;
-use storage_core::lifecycle::{Due, Fate, Lifecycle, rule_applies};
+use storage_core::lifecycle::{Due, Fate, Lifecycle};
 use storage_core::worker;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Guards, Hlc, MadeBy, Order, Origin, Purges, Stamp, Version, VersionId};
@@ -321,6 +321,6 @@ fn latest_due(rules: &Lifecycle, packed: &[Version], records: &[Record]) -> Opti
 /// Whether a version that is to be permanently deleted still has the position in its key's history and the tags that
 /// made it due.
 fn is_still_due(rules: &Lifecycle, due: &Due, now: &Version, is_latest: bool) -> bool {
-    let is_covered = due.rule.is_none_or(|rule| rule_applies(rules, &rules.rules[rule], now));
+    let is_covered = due.rule.is_none_or(|rule| rules.applies(&rules.rules[rule], now));
     is_covered && is_latest == (due.fate != Fate::Purge)
 }

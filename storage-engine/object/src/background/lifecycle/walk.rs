@@ -7,10 +7,7 @@ use crate::set::quiet::{Quiet, Sought, successor};
 use crate::set::resolve::newest;
 use crate::set::scan::Depth;
 use crate::set::union::order;
-use storage_core::lifecycle::{
-    Due, EarlierHistory, History, Lifecycle, Sieve, Transition, add_history_window, bounds_history, history_until,
-    midnight_after, take_stored,
-};
+use storage_core::lifecycle::{Due, EarlierHistory, History, Lifecycle, Sieve, Transition, midnight_after};
 use storage_core::shared_buckets::preview::Amount;
 use storage_model::record::{BucketId, Record};
 use storage_model::version::{Hlc, VersionKind};
@@ -35,12 +32,12 @@ pub(crate) struct BucketRules {
 
 impl BucketRules {
     pub(crate) fn new(mut all: Lifecycle, window: Option<HistoryLimit>) -> BucketRules {
-        let Some(window) = window.filter(|_| !bounds_history(&all)) else {
+        let Some(window) = window.filter(|_| !all.bounds_history()) else {
             return BucketRules { all, ..BucketRules::default() };
         };
 
         let rule = all.rules.len();
-        add_history_window(&mut all, window.days);
+        all.add_history_window(window.days);
         let earlier = window.spares_until.map(|until| EarlierHistory { rule, until });
         BucketRules { all, window_rule: Some(rule), earlier }
     }
@@ -91,7 +88,7 @@ impl Lifecycles {
         let mut next_millis = midnight_after(until_millis, SKIPPED_DAYS_MAX);
         for scanned in scan.keys {
             let mut key = KeyWalk {
-                history: history_until(&rules.all, until_millis),
+                history: History::until(&rules.all, until_millis),
                 sieve: Sieve::new(rules.earlier),
                 until_millis,
                 future: History::new(&rules.all),
@@ -185,7 +182,7 @@ impl KeyWalk<'_> {
             *self.next_millis = at.millis().min(*self.next_millis);
         }
 
-        let due = take_stored(&mut self.history, version, record.pending_since);
+        let due = self.history.take_stored(version, record.pending_since);
         let due = self.sieve.take(version, record.pending_since, due);
         let due = due.filter(|due| due.at.millis() <= self.until_millis);
         let stays = due.as_ref().is_none_or(|due| due.is_held);

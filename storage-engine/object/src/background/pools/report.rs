@@ -2,7 +2,7 @@
 use crate::Redundancy;
 use crate::pool::{PoolId, PoolState, SetId};
 use std::sync::Arc;
-use storage_drive::interface::StoreDrive;
+use storage_drive::interface::Drive;
 use storage_model::quorum::SetQuorum;
 
 /// One pool, as the store knows it now.
@@ -23,7 +23,7 @@ pub struct SetStatus {
     /// The number of the drive in slot 0. Pool 1 numbers its drives from 0, pool 2 from 2000, pool 3 from 3000.
     pub first_drive: usize,
     /// Indexed by slot.
-    pub drives: Vec<Arc<dyn StoreDrive>>,
+    pub drives: Vec<Arc<dyn Drive>>,
     pub quorum: SetQuorum,
     pub redundancy: Redundancy,
     /// The bytes of object data that the empty set can hold.

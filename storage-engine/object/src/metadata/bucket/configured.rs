@@ -91,12 +91,12 @@ mod tests {
         for number in 0..=FEW_BUCKETS {
             let name = format!("bucket-{number}");
             let kind = if number == 7 { DocumentKind::Cors } else { DocumentKind::Tags };
-            objects.create_bucket(&name, Versioning::Enabled).await.expect("a write quorum");
-            objects.set_bucket_document(&name, kind, Some("text".into())).await.expect("a write quorum");
+            objects.buckets.create_bucket(&name, Versioning::Enabled).await.expect("a write quorum");
+            objects.buckets.set_bucket_document(&name, kind, Some("text".into())).await.expect("a write quorum");
         }
-        let with_cors = objects.0.buckets.buckets_that_may_have(DocumentKind::Cors).await.expect("a read quorum");
+        let with_cors = objects.buckets.buckets_that_may_have(DocumentKind::Cors).await.expect("a read quorum");
         assert_eq!(with_cors.iter().map(|bucket| bucket.name.as_str()).collect::<Vec<_>>(), ["bucket-7"]);
-        let with_tags = objects.0.buckets.buckets_that_may_have(DocumentKind::Tags).await.expect("a read quorum");
+        let with_tags = objects.buckets.buckets_that_may_have(DocumentKind::Tags).await.expect("a read quorum");
         assert_eq!(with_tags.len(), FEW_BUCKETS);
     }
 }

@@ -45,6 +45,9 @@ pub(super) fn key(bucket: BucketId, kind: DocumentKind) -> String {
 
 impl Buckets {
     /// Returns the text of a bucket configuration, or `None` if it is not set.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn bucket_document(&self, bucket: &str, kind: DocumentKind) -> Result<Option<String>, Error> {
         Ok(self.stamped_document(bucket, kind).await?.and_then(|document| document.text))
     }
@@ -58,6 +61,9 @@ impl Buckets {
     }
 
     /// Returns all replicated configurations of a bucket that were ever set, including deleted ones.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn bucket_documents(&self, bucket: &str) -> Result<Vec<BucketDocument>, Error> {
         let bucket = self.bucket_by_name(bucket).await?;
         let mut all = Vec::new();
@@ -72,6 +78,11 @@ impl Buckets {
     }
 
     /// Sets a bucket configuration, or deletes it if the text is `None`.
+    ///
+    /// # Errors
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::Invalid`]: the text exceeds [`TEXT_BYTES_MAX`](crate::bucket::document::TEXT_BYTES_MAX).
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
     pub async fn set_bucket_document(
         &self,
         bucket: &str,
@@ -101,6 +112,9 @@ impl Buckets {
 
     /// Merges a bucket configuration from another site with the local one: the last writer wins. Returns whether the
     /// other site's configuration is now in effect.
+    ///
+    /// # Errors
+    /// As [`Self::set_bucket_document`].
     pub async fn join_bucket_document(&self, bucket: &str, document: BucketDocument) -> Result<bool, Error> {
         if self.stored_bucket(bucket).await?.check_undeclared_document(document.kind).is_err() {
             return Ok(false);
@@ -229,11 +243,11 @@ mod tests {
     async fn the_last_writer_wins_wherever_it_wrote_and_removing_is_writing() {
         let set = Set::new();
         let objects = set.start();
-        objects.create_bucket("abc", Versioning::Enabled).await.unwrap();
-        let text = async || objects.bucket_document("abc", DocumentKind::Cors).await.unwrap();
-        let join = async |document| objects.join_bucket_document("abc", document).await.unwrap();
+        objects.buckets.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        let text = async || objects.buckets.bucket_document("abc", DocumentKind::Cors).await.unwrap();
+        let join = async |document| objects.buckets.join_bucket_document("abc", document).await.unwrap();
         assert_eq!(text().await, None);
-        assert_eq!(objects.bucket_documents("abc").await.unwrap(), []);
+        assert_eq!(objects.buckets.bucket_documents("abc").await.unwrap(), []);
         assert!(join(written(10, "b", Some("b10"))).await);
         assert!(!join(written(10, "b", Some("b10"))).await, "the same once more");
         assert!(!join(written(9, "c", Some("c9"))).await, "an older one");
@@ -242,23 +256,29 @@ mod tests {
         assert!(join(written(11, "a", None)).await);
         assert_eq!(text().await, None);
         assert!(!join(written(10, "b", Some("b10"))).await, "what was removed stays removed");
-        objects.set_bucket_document("abc", DocumentKind::Cors, Some("here".into())).await.unwrap();
+        objects.buckets.set_bucket_document("abc", DocumentKind::Cors, Some("here".into())).await.unwrap();
         assert!(!join(written(11, "z", Some("z11"))).await, "a local writing stands above what it has seen");
-        assert_eq!(set.start().bucket_document("abc", DocumentKind::Cors).await.unwrap().as_deref(), Some("here"));
-        assert_eq!(objects.bucket_documents("abc").await.unwrap().len(), 1);
+        assert_eq!(
+            set.start().buckets.bucket_document("abc", DocumentKind::Cors).await.unwrap().as_deref(),
+            Some("here")
+        );
+        assert_eq!(objects.buckets.bucket_documents("abc").await.unwrap().len(), 1);
         let huge = Some("x".repeat(TEXT_BYTES_MAX + 1));
-        assert!(matches!(objects.set_bucket_document("abc", DocumentKind::Tags, huge).await, Err(Error::Invalid(_))));
+        assert!(matches!(
+            objects.buckets.set_bucket_document("abc", DocumentKind::Tags, huge).await,
+            Err(Error::Invalid(_))
+        ));
     }
 
     #[tokio::test]
     async fn a_bucket_made_again_has_none_of_the_documents_of_the_first() {
         let objects = Set::new().start();
-        objects.create_bucket("abc", Versioning::Enabled).await.unwrap();
-        objects.set_bucket_document("abc", DocumentKind::Policy, Some("{}".into())).await.unwrap();
-        objects.delete_bucket("abc").await.unwrap();
-        let gone = objects.set_bucket_document("abc", DocumentKind::Policy, None).await;
+        objects.buckets.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        objects.buckets.set_bucket_document("abc", DocumentKind::Policy, Some("{}".into())).await.unwrap();
+        objects.bucket_admin.delete_bucket("abc").await.unwrap();
+        let gone = objects.buckets.set_bucket_document("abc", DocumentKind::Policy, None).await;
         assert!(matches!(gone, Err(Error::NoSuchBucket(_))));
-        objects.create_bucket("abc", Versioning::Enabled).await.unwrap();
-        assert_eq!(objects.bucket_document("abc", DocumentKind::Policy).await.unwrap(), None);
+        objects.buckets.create_bucket("abc", Versioning::Enabled).await.unwrap();
+        assert_eq!(objects.buckets.bucket_document("abc", DocumentKind::Policy).await.unwrap(), None);
     }
 }

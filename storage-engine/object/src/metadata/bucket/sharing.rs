@@ -42,6 +42,23 @@ pub struct StoredName {
     pub tombstones: Generations,
 }
 
+/// The bucket into which a replica is written. Requests spell it `NAME` or `NAME@ID`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReplicaBucket<'a> {
+    pub(crate) name: &'a str,
+    /// If set, a bucket that was recreated with the same name does not match.
+    pub(crate) id: Option<BucketId>,
+}
+
+impl ReplicaBucket<'_> {
+    /// Parses the spelling of requests. No bucket has a malformed ID, so that is [`Error::NoSuchBucket`].
+    fn parse(text: &str) -> Result<ReplicaBucket<'_>, Error> {
+        let Some((name, id)) = text.split_once('@') else { return Ok(ReplicaBucket { name: text, id: None }) };
+        let id = uuid::Uuid::try_parse(id).map_err(|_| Error::NoSuchBucket(name.to_owned()))?;
+        Ok(ReplicaBucket { name, id: Some(BucketId(id)) })
+    }
+}
+
 impl Buckets {
     /// Lists the names that have a bucket or a tombstone. With `only_selected`, lists the buckets that were selected last.
     pub async fn names_to_share(&self, only_selected: bool) -> Result<BTreeSet<String>, Error> {
@@ -104,9 +121,14 @@ impl Buckets {
 
     /// Looks up the bucket of a replica. `NAME@ID` means only the bucket with that ID, and not a recreated one.
     pub(crate) async fn bucket_of_replica(&self, name: &str) -> Result<Bucket, Error> {
-        let (name, id) = name.split_once('@').map_or((name, None), |(name, id)| (name, Some(id)));
-        let bucket = self.stored_bucket(name).await?.bucket;
-        if id.is_some_and(|id| uuid::Uuid::try_parse(id) != Ok(bucket.id.0)) {
+        self.find_replica_bucket(ReplicaBucket::parse(name)?).await
+    }
+
+    /// Looks up a bucket by name, and checks its ID if one is given.
+    pub(crate) async fn find_replica_bucket(&self, wanted: ReplicaBucket<'_>) -> Result<Bucket, Error> {
+        let bucket = self.stored_bucket(wanted.name).await?.bucket;
+        let was_recreated = wanted.id.is_some_and(|id| id != bucket.id);
+        if was_recreated {
             return Err(Error::NoSuchBucket(bucket.name));
         }
         Ok(bucket)
@@ -168,5 +190,20 @@ impl Buckets {
             }
         }
         Err(Error::Unavailable(format!("bucket {name} is being modified concurrently; retry the request")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bucket_of_a_replica_may_name_an_id() {
+        let id = uuid::Uuid::from_u128(7);
+        assert_eq!(ReplicaBucket::parse("logs").unwrap(), ReplicaBucket { name: "logs", id: None });
+        for text in [format!("logs@{id}"), format!("logs@{}", id.as_simple())] {
+            assert_eq!(ReplicaBucket::parse(&text).unwrap(), ReplicaBucket { name: "logs", id: Some(BucketId(id)) });
+        }
+        assert!(matches!(ReplicaBucket::parse("logs@7"), Err(Error::NoSuchBucket(name)) if name == "logs"));
     }
 }

@@ -251,7 +251,7 @@ impl Bucket {
         if *asked == Protection::default() {
             return Ok(());
         }
-        require_lock(self)?;
+        self.require_lock()?;
         check_is_future(asked.retention, now_millis)
     }
 
@@ -270,12 +270,12 @@ impl Bucket {
         let default = self.lock.and_then(|lock| lock.default_retention).map(by_default);
         Guards::at_birth(asked.retention.or(default), asked.legal_hold, stamp)
     }
-}
 
-/// Returns the bucket's Object Lock configuration.
-///
-/// # Errors
-/// [`Error::LockMissing`] if Object Lock is not enabled.
-pub fn require_lock(bucket: &Bucket) -> Result<BucketLock, Error> {
-    bucket.lock.ok_or_else(|| Error::LockMissing(bucket.name.clone()))
+    /// Returns the bucket's Object Lock configuration.
+    ///
+    /// # Errors
+    /// [`Error::LockMissing`] if Object Lock is not enabled.
+    pub fn require_lock(&self) -> Result<BucketLock, Error> {
+        self.lock.ok_or_else(|| Error::LockMissing(self.name.clone()))
+    }
 }

@@ -11,10 +11,10 @@ const ON: Versioning = Versioning::Enabled;
 async fn one_of_many_creators_makes_the_bucket() {
     let set = Set::new();
     let processes: Vec<Objects> = (0..5).map(|_| set.start()).collect();
-    let made = futures::future::join_all(processes.iter().map(|o| o.create_bucket("abc", ON))).await;
+    let made = futures::future::join_all(processes.iter().map(|o| o.buckets.create_bucket("abc", ON))).await;
     assert_eq!(made.iter().filter(|m| m.is_ok()).count(), 1, "{made:?}");
     assert!(made.iter().all(|m| matches!(m, Ok(_) | Err(Error::BucketExists))), "{made:?}");
-    assert!(matches!(processes[0].create_bucket("A", ON).await, Err(Error::InvalidBucketName { .. })));
+    assert!(matches!(processes[0].buckets.create_bucket("A", ON).await, Err(Error::InvalidBucketName { .. })));
 }
 
 #[tokio::test]
@@ -22,16 +22,16 @@ async fn a_cached_list_shows_every_change() {
     let set = Set::new();
     let objects = set.start();
     for number in 0..CACHED_LIST_MIN {
-        objects.create_bucket(&format!("team-{number}"), ON).await.unwrap();
+        objects.buckets.create_bucket(&format!("team-{number}"), ON).await.unwrap();
     }
-    objects.buckets().await.unwrap();
-    objects.create_bucket("first", ON).await.unwrap();
-    objects.delete_bucket("team-3").await.unwrap();
-    objects.set_versioning("team-4", Versioning::Suspended).await.unwrap();
-    let stored = set.start().buckets().await.unwrap();
+    objects.buckets.list().await.unwrap();
+    objects.buckets.create_bucket("first", ON).await.unwrap();
+    objects.bucket_admin.delete_bucket("team-3").await.unwrap();
+    objects.bucket_admin.set_versioning("team-4", Versioning::Suspended).await.unwrap();
+    let stored = set.start().buckets.list().await.unwrap();
     for unread in [3, 0] {
-        assert_eq!(objects.0.buckets.cache.list().1.unwrap().to_read.len(), unread);
-        assert_eq!(objects.buckets().await.unwrap(), stored);
+        assert_eq!(objects.buckets.cache.list().1.unwrap().to_read.len(), unread);
+        assert_eq!(objects.buckets.list().await.unwrap(), stored);
     }
 }
 
@@ -39,38 +39,38 @@ async fn a_cached_list_shows_every_change() {
 async fn a_document_says_all_of_the_bucket_to_the_next_process() {
     let set = Set::new();
     let objects = set.start();
-    objects.create_bucket("abc", Versioning::Unversioned).await.unwrap();
-    objects.set_versioning("abc", Versioning::Suspended).await.unwrap();
-    let bucket = objects.bucket("abc").await.unwrap();
+    objects.buckets.create_bucket("abc", Versioning::Unversioned).await.unwrap();
+    objects.bucket_admin.set_versioning("abc", Versioning::Suspended).await.unwrap();
+    let bucket = objects.buckets.bucket_to_read("abc").await.unwrap();
     assert_eq!(bucket.versioning, Versioning::Suspended);
     let next = set.start();
-    assert_eq!(next.bucket("abc").await.unwrap(), bucket);
-    assert_eq!(next.buckets().await.unwrap(), [bucket]);
-    assert!(matches!(next.set_versioning("abc", Versioning::Unversioned).await, Err(Error::Invalid(_))));
-    assert!(matches!(next.bucket("abd").await, Err(Error::NoSuchBucket(_))));
+    assert_eq!(next.buckets.bucket_to_read("abc").await.unwrap(), bucket);
+    assert_eq!(next.buckets.list().await.unwrap(), [bucket]);
+    assert!(matches!(next.bucket_admin.set_versioning("abc", Versioning::Unversioned).await, Err(Error::Invalid(_))));
+    assert!(matches!(next.buckets.bucket_to_read("abd").await, Err(Error::NoSuchBucket(_))));
 }
 
 #[tokio::test]
 async fn only_a_bucket_without_live_versions_is_deleted_and_its_successor_is_empty() {
     let objects = Set::new().start();
-    let bucket = objects.create_bucket("abc", ON).await.unwrap();
+    let bucket = objects.buckets.create_bucket("abc", ON).await.unwrap();
     let marker = write(&objects, &bucket, "k", NewId::Fresh, VersionKind::DeleteMarker).await;
-    assert!(matches!(objects.delete_bucket("abc").await, Err(Error::BucketNotEmpty)));
-    objects.0.buckets.confirm_bucket(&bucket).await.unwrap();
+    assert!(matches!(objects.bucket_admin.delete_bucket("abc").await, Err(Error::BucketNotEmpty)));
+    objects.buckets.confirm_bucket(&bucket).await.unwrap();
 
     let mut purge = Version::blank("k", marker.id());
     purge.purges = Stamp::new(Hlc::from_millis(1), Origin::new("here")).into();
-    objects.0.sets.first().join_components(bucket.id, purge, |_| 0).await.unwrap();
-    objects.delete_bucket("abc").await.unwrap();
-    assert!(matches!(objects.bucket("abc").await, Err(Error::NoSuchBucket(_))));
-    assert!(matches!(objects.delete_bucket("abc").await, Err(Error::NoSuchBucket(_))));
-    assert!(objects.buckets().await.unwrap().is_empty());
+    objects.sets.first().join_components(bucket.id, purge, |_| 0).await.unwrap();
+    objects.bucket_admin.delete_bucket("abc").await.unwrap();
+    assert!(matches!(objects.buckets.bucket_to_read("abc").await, Err(Error::NoSuchBucket(_))));
+    assert!(matches!(objects.bucket_admin.delete_bucket("abc").await, Err(Error::NoSuchBucket(_))));
+    assert!(objects.buckets.list().await.unwrap().is_empty());
 
-    let again = objects.create_bucket("abc", ON).await.unwrap();
+    let again = objects.buckets.create_bucket("abc", ON).await.unwrap();
     assert_ne!(again.id, bucket.id);
     assert!(versions(&objects, "abc").await.is_empty());
     assert!(
-        matches!(objects.0.buckets.confirm_bucket(&bucket).await, Err(Error::NoSuchBucket(_))),
+        matches!(objects.buckets.confirm_bucket(&bucket).await, Err(Error::NoSuchBucket(_))),
         "an old write is not acked"
     );
 }
@@ -79,14 +79,14 @@ async fn only_a_bucket_without_live_versions_is_deleted_and_its_successor_is_emp
 async fn a_link_that_starts_does_not_fail_the_deletion_of_its_bucket() {
     let objects = Set::new().start();
     for round in 0..20 {
-        let bucket = objects.create_bucket("abc", ON).await.unwrap();
+        let bucket = objects.buckets.create_bucket("abc", ON).await.unwrap();
         let starting = async {
             for _ in 0..round {
                 tokio::task::yield_now().await;
             }
-            objects.0.buckets.open_to_others(&bucket).await
+            objects.buckets.open_to_others(&bucket).await
         };
-        let (_, deleted) = futures::join!(starting, objects.delete_bucket("abc"));
+        let (_, deleted) = futures::join!(starting, objects.bucket_admin.delete_bucket("abc"));
         assert!(deleted.is_ok(), "round {round}: {deleted:?}");
     }
 }
@@ -100,15 +100,15 @@ async fn a_write_that_races_a_delete_is_either_kept_or_not_acked() {
             break;
         }
         let objects = Set::new().start();
-        let bucket = objects.create_bucket("abc", ON).await.unwrap();
+        let bucket = objects.buckets.create_bucket("abc", ON).await.unwrap();
         let writing = async {
             for _ in 0..round {
                 tokio::task::yield_now().await;
             }
             write(&objects, &bucket, "k", NewId::Fresh, VersionKind::Object).await;
-            objects.0.buckets.confirm_bucket(&bucket).await
+            objects.buckets.confirm_bucket(&bucket).await
         };
-        let (written, deleted) = futures::join!(writing, objects.delete_bucket("abc"));
+        let (written, deleted) = futures::join!(writing, objects.bucket_admin.delete_bucket("abc"));
         match written {
             Ok(()) => {
                 assert!(deleted.is_err(), "round {round}: an acked version is gone");
@@ -130,25 +130,25 @@ async fn a_delete_that_died_halfway_hinders_nobody() {
     for calls in 0.. {
         let set = Set::new();
         let objects = set.start();
-        let bucket = objects.create_bucket("abc", ON).await.unwrap();
-        let deleted = set.start_with(calls).delete_bucket("abc").await;
+        let bucket = objects.buckets.create_bucket("abc", ON).await.unwrap();
+        let deleted = set.start_with(calls).bucket_admin.delete_bucket("abc").await;
         let next = set.start();
-        match next.bucket("abc").await {
+        match next.buckets.bucket_to_read("abc").await {
             Ok(found) => {
                 assert!(deleted.is_err(), "after {calls} calls");
                 assert_eq!(found, bucket);
                 write(&next, &bucket, "k", NewId::Fresh, VersionKind::Object).await;
-                match next.0.buckets.confirm_bucket(&bucket).await {
+                match next.buckets.confirm_bucket(&bucket).await {
                     Ok(()) => {
-                        next.set_versioning("abc", ON).await.unwrap();
-                        assert!(matches!(next.delete_bucket("abc").await, Err(Error::BucketNotEmpty)));
+                        next.bucket_admin.set_versioning("abc", ON).await.unwrap();
+                        assert!(matches!(next.bucket_admin.delete_bucket("abc").await, Err(Error::BucketNotEmpty)));
                     }
                     // The last message of the dead process arrived late and completed its delete.
-                    Err(Error::NoSuchBucket(_)) => _ = next.create_bucket("abc", ON).await.unwrap(),
+                    Err(Error::NoSuchBucket(_)) => _ = next.buckets.create_bucket("abc", ON).await.unwrap(),
                     Err(err) => panic!("after {calls} calls: {err}"),
                 }
             }
-            Err(Error::NoSuchBucket(_)) => _ = next.create_bucket("abc", ON).await.unwrap(),
+            Err(Error::NoSuchBucket(_)) => _ = next.buckets.create_bucket("abc", ON).await.unwrap(),
             Err(err) => panic!("after {calls} calls: {err}"),
         }
         if deleted.is_ok() {
@@ -160,11 +160,11 @@ async fn a_delete_that_died_halfway_hinders_nobody() {
 #[tokio::test]
 async fn requests_that_all_open_a_bucket_to_others_change_it_once() {
     let objects = Set::new().start();
-    let bucket = objects.create_bucket("abc", ON).await.unwrap();
-    let before = objects.0.buckets.cache.get("abc").unwrap_err();
-    let opened = futures::future::join_all((0..200).map(|_| objects.0.buckets.open_to_others(&bucket))).await;
+    let bucket = objects.buckets.create_bucket("abc", ON).await.unwrap();
+    let before = objects.buckets.cache.get("abc").unwrap_err();
+    let opened = futures::future::join_all((0..200).map(|_| objects.buckets.open_to_others(&bucket))).await;
     assert!(opened.iter().all(Result::is_ok), "{opened:?}");
-    assert!(!objects.bucket("abc").await.unwrap().is_only_here);
-    assert!(objects.0.buckets.cache.get("abc").is_ok(), "it is cached again");
-    assert_eq!(objects.0.buckets.cache.get("another").unwrap_err(), before + 1, "the cache counts the changes");
+    assert!(!objects.buckets.bucket_to_read("abc").await.unwrap().is_only_here);
+    assert!(objects.buckets.cache.get("abc").is_ok(), "it is cached again");
+    assert_eq!(objects.buckets.cache.get("another").unwrap_err(), before + 1, "the cache counts the changes");
 }

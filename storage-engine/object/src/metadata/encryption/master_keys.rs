@@ -8,7 +8,7 @@ use crate::metadata::system::document::{DocumentContent, is_race};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::seal::KeyError;
 use storage_core::seal::key_file::{self, MasterKey};
-use storage_core::seal::keyring::{HeldKeys, hold_loaded};
+use storage_core::seal::keyring::HeldKeys;
 use storage_core::seal::service::{self, Unopened};
 
 const PREFIX: &str = "master-key/";
@@ -18,6 +18,10 @@ const FINGERPRINT: &str = "fingerprint";
 impl Encryptor {
     /// Reloads the master key file, if one is configured. Problems with the keys are saved for `isthmus status`. If the
     /// file cannot be read, the keys that were loaded before stay in use.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if too few drives answer to check the keys' fingerprints. A new key cannot be used for
+    /// encryption until that check succeeds.
     pub async fn read_master_keys(&self) -> Result<(), Error> {
         let Some(file) = self.keys.file() else { return Ok(()) };
         let before = self.keys.held().clone();
@@ -26,12 +30,12 @@ impl Encryptor {
             Ok(lines) => lines,
             Err(why) => {
                 let troubles = vec![format!("the master keys in {} cannot be read: {why}", file.display())];
-                hold_loaded(&self.keys, HeldKeys { troubles, ..before }, BTreeSet::new());
+                self.keys.hold_loaded(HeldKeys { troubles, ..before }, BTreeSet::new());
                 return Ok(());
             }
         };
         let mut read = FileKeys::new(service::open_each(lines, self.keys.service()).await, &before);
-        if self.system.sets.store_drives().is_empty() {
+        if self.system.sets.drives().is_empty() {
             // A node that waits for its term has no drives on which to check the fingerprints.
             let troubles = service::describe(&read.unopened);
             self.keys.hold(HeldKeys { keys: read.keys, troubles, ..HeldKeys::default() });
@@ -55,7 +59,7 @@ impl Encryptor {
                 held.troubles.extend(unshared.map(|error| error.to_string()));
                 unusable
                     .extend(held.known.keys().filter(|name| held.keys.iter().all(|key| key.name != **name)).cloned());
-                hold_loaded(&self.keys, held, unusable);
+                self.keys.hold_loaded(held, unusable);
             }
             Err(error) => {
                 // Decrypting needs no fingerprint: a wrong key fails authentication.
@@ -63,7 +67,7 @@ impl Encryptor {
                 let sealing = before.sealing.filter(|name| keys.iter().any(|key| key.name == *name));
                 let mut troubles = service::describe(&unopened);
                 troubles.push(format!("the master keys could not be checked: {error}"));
-                hold_loaded(&self.keys, HeldKeys { keys, sealing, troubles, known: before.known }, unusable);
+                self.keys.hold_loaded(HeldKeys { keys, sealing, troubles, known: before.known }, unusable);
                 return Err(error);
             }
         }

@@ -11,7 +11,6 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use storage_core::seal::block::{self, PLAIN_BYTES, SEALED_BYTES};
-use storage_core::seal::customer::master_of;
 use storage_core::seal::{CustomerKey, DataKey};
 use storage_model::record::{Blob, BucketId, Record};
 use storage_model::version::{Part, Version, VersionId};
@@ -114,7 +113,7 @@ pub(crate) fn read_parts(version: &Version, range: Range<u64>, sent: ReadRange, 
     let key = move |at: usize| {
         let part = &parts[at];
         let Some(seal) = &part.seal else { return Ok(None) };
-        let opened = DataKey::unwrap(&seal.data_key, master_of(&customer), &customer_place(&name, part.size_bytes));
+        let opened = DataKey::unwrap(&seal.data_key, customer.master(), &customer_place(&name, part.size_bytes));
         opened.map(Some).map_err(|_| {
             Error::Corrupt(format!("cannot decrypt the data key of part {} of object {name}", part.number))
         })

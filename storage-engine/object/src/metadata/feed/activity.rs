@@ -26,7 +26,10 @@ pub(super) struct Served {
 
 impl Feed {
     /// Lists the buckets that may have changed since the response with this token. It waits up to `wait` for a change of
-    /// settings, or for the first write to a bucket since its [backlog](Objects::backlog) was measured.
+    /// settings, or for the first write to a bucket since its [backlog](Self::backlog) was measured.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the change feed cannot be read.
     pub async fn activity(&self, token: &str, wait: Duration) -> Result<Activity, Error> {
         let (began, log) = (Instant::now(), &self.sets.activity);
         let generation = self.check_logs().await?;
@@ -71,22 +74,22 @@ mod tests {
         let set = Set::new();
         let objects = set.start();
         for bucket in ["written", "tagged", "deleted", "quiet"] {
-            objects.create_bucket(bucket, Versioning::Enabled).await.expect("W");
+            objects.buckets.create_bucket(bucket, Versioning::Enabled).await.expect("W");
         }
-        let first = objects.activity("", Duration::ZERO).await.expect("a read quorum");
-        objects.put("written", "k", NewObject::default(), body("bytes")).await.expect("W");
-        objects.set_bucket_document("tagged", DocumentKind::Tags, None).await.expect("W");
-        objects.delete_bucket("deleted").await.expect("W");
-        let mut next = objects.activity(&first.token, Duration::ZERO).await.expect("a read quorum");
+        let first = objects.feed.activity("", Duration::ZERO).await.expect("a read quorum");
+        objects.operations.put("written", "k", NewObject::default(), body("bytes")).await.expect("W");
+        objects.buckets.set_bucket_document("tagged", DocumentKind::Tags, None).await.expect("W");
+        objects.bucket_admin.delete_bucket("deleted").await.expect("W");
+        let mut next = objects.feed.activity(&first.token, Duration::ZERO).await.expect("a read quorum");
         next.settings.dedup();
         assert_eq!((first.is_complete, next.is_complete), (false, true));
         assert_eq!(next.objects, ["written"]);
         assert_eq!(next.settings, ["tagged", "deleted"]);
 
-        objects.settle().await;
-        assert!(!set.start().activity(&next.token, Duration::ZERO).await.expect("a read quorum").is_complete);
+        objects.sets.settle().await;
+        assert!(!set.start().feed.activity(&next.token, Duration::ZERO).await.expect("a read quorum").is_complete);
         let restarted = set.start();
         set.drives.iter().for_each(|drive| drive.set_offline(true));
-        assert!(restarted.activity(&next.token, Duration::ZERO).await.is_err());
+        assert!(restarted.feed.activity(&next.token, Duration::ZERO).await.is_err());
     }
 }

@@ -28,6 +28,9 @@ impl Feed {
     /// Measures the changes after `cursor` that match `interest`, counting each version once. A short backlog is
     /// counted exactly. For a long one, the oldest part is counted and the rest is estimated from the lengths of the
     /// logs.
+    ///
+    /// # Errors
+    /// Fails if `cursor` has expired ([`Error::Expired`]), too few drives answer, or the bucket does not exist.
     pub async fn backlog(&self, name: &str, cursor: Option<&Cursor>, interest: &Interest) -> Result<Backlog, Error> {
         let bucket = self.buckets.bucket_to_read(name).await?.id;
         self.sets.activity.watch(bucket, name);
@@ -129,26 +132,26 @@ mod tests {
     async fn what_others_wrote_is_walked_once_and_hides_nothing() {
         let set = Set::new();
         let objects = set.start();
-        objects.create_bucket("bucket", Versioning::Enabled).await.expect("W");
+        objects.buckets.create_bucket("bucket", Versioning::Enabled).await.expect("W");
         for n in 1..=3 * ENTRIES_MAX as u128 {
-            objects.apply("bucket", foreign(n), None, None).await.expect("W");
+            objects.replicas.apply("bucket", foreign(n), None, None).await.expect("W");
         }
-        let own = Interest { made_at: Some(objects.0.system.origin.clone()), ..Interest::default() };
-        let count = async || objects.backlog("bucket", None, &own).await.expect("a read quorum").versions;
+        let own = Interest { made_at: Some(objects.system.origin.clone()), ..Interest::default() };
+        let count = async || objects.feed.backlog("bucket", None, &own).await.expect("a read quorum").versions;
         assert_eq!(count().await, 0);
-        let walked = objects.0.sets.first().logs().quiet().spans().next().cloned();
+        let walked = objects.sets.first().logs().quiet().spans().next().cloned();
         assert!(walked.expect("remembered").to.place(0) >= 2 * ENTRIES_MAX as Lsn);
         for n in 1..=2 {
-            objects.put("bucket", "ours", NewObject::default(), body("bytes")).await.expect("W");
+            objects.operations.put("bucket", "ours", NewObject::default(), body("bytes")).await.expect("W");
             assert_eq!(count().await, n);
         }
         set.drives.iter().for_each(|drive| drive.set_offline(true));
-        assert!(objects.backlog("bucket", None, &own).await.is_err(), "what waits must be counted");
-        let read = objects.head("bucket").await.expect("it is known here");
-        assert!(objects.backlog("bucket", Some(&read), &own).await.is_ok(), "nobody is asked what is known");
+        assert!(objects.feed.backlog("bucket", None, &own).await.is_err(), "what waits must be counted");
+        let read = objects.feed.head("bucket").await.expect("it is known here");
+        assert!(objects.feed.backlog("bucket", Some(&read), &own).await.is_ok(), "nobody is asked what is known");
         set.drives.iter().for_each(|drive| drive.set_offline(false));
         assert_eq!(count().await, 2, "what a reader further on has passed waits for others");
-        let all = objects.backlog("bucket", None, &Interest::default()).await.expect("a read quorum").versions;
+        let all = objects.feed.backlog("bucket", None, &Interest::default()).await.expect("a read quorum").versions;
         assert!(all > 2 * ENTRIES_MAX as u64, "{all}");
     }
 }

@@ -37,12 +37,21 @@ impl Feed {
     /// Every acknowledged change is delivered at least once. The batch is empty if all entries after the cursor were
     /// duplicates or aborted. Even then, use the batch's new cursor: with the old one, the reader would appear to have
     /// a backlog.
+    ///
+    /// # Errors
+    /// - [`Error::Expired`]: the cursor belongs to another store, or the start of the feed lacks deletes whose
+    ///   tombstones were packed. Compare the bucket instead.
+    /// - [`Error::Unavailable`]: too few drives answered to guarantee completeness; retry.
+    /// - [`Error::NoSuchBucket`]: the bucket does not exist, or was deleted or recreated while the call waited.
     pub async fn changes(&self, name: &str, cursor: Option<&Cursor>, limit: usize) -> Result<FeedBatch, Error> {
         Ok(self.read_changes(name, cursor, limit, false).await?.0)
     }
 
     /// Returns up to `limit` changes of a bucket after `cursor`, with the changes of each key in commit order. In all
     /// other respects it behaves like [`Self::changes`].
+    ///
+    /// # Errors
+    /// As [`Self::changes`].
     pub async fn changes_in_order(
         &self,
         name: &str,
@@ -157,6 +166,9 @@ impl Feed {
 
     /// Returns a cursor at the current end of a bucket's change feed. Changes acknowledged before the call lie before
     /// it, and changes that start later lie after it. In-flight changes may be on either side.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: call again.
     pub async fn head(&self, bucket: &str) -> Result<Cursor, Error> {
         self.buckets.bucket_to_read(bucket).await?;
         Ok(self.end())
@@ -212,49 +224,48 @@ mod tests {
     use super::*;
     use crate::fixture::{Set, body};
     use crate::{NewObject, Versioning};
-    use storage_drive::Drive;
+    use storage_drive::interface::DriveMirror;
 
     #[tokio::test]
     async fn a_reader_is_woken_by_its_own_bucket_alone() {
         let set = Set::new();
         let objects = set.start();
-        objects.create_bucket("busy", Versioning::Enabled).await.expect("W");
-        objects.create_bucket("quiet", Versioning::Enabled).await.expect("W");
-        let quiet = objects.bucket("quiet").await.expect("made").id;
+        objects.buckets.create_bucket("busy", Versioning::Enabled).await.expect("W");
+        objects.buckets.create_bucket("quiet", Versioning::Enabled).await.expect("W");
+        let quiet = objects.buckets.bucket_to_read("quiet").await.expect("made").id;
         let notices: Vec<_> = set.drives.iter().map(|d| d.head_of(quiet)).collect();
         let notified = || notices.iter().filter(|m| m.has_changed().expect("open")).count();
-        let heads = objects.0.sets.first().logs().heads();
-        objects.put("busy", "k", NewObject::default(), body("bytes")).await.expect("W");
-        let moved =
-            objects.0.sets.first().logs().heads().iter().zip(&heads).filter(|(now, before)| now > before).count();
+        let heads = objects.sets.first().logs().heads();
+        objects.operations.put("busy", "k", NewObject::default(), body("bytes")).await.expect("W");
+        let moved = objects.sets.first().logs().heads().iter().zip(&heads).filter(|(now, before)| now > before).count();
         assert!(
-            moved >= objects.0.sets.first().quorum.write() && notified() == 0,
+            moved >= objects.sets.first().quorum.write() && notified() == 0,
             "{moved} drives have moved, {} of them here",
             notified()
         );
-        objects.put("quiet", "k", NewObject::default(), body("bytes")).await.expect("W");
-        assert!(notified() >= objects.0.sets.first().quorum.write(), "{} drives notify", notified());
+        objects.operations.put("quiet", "k", NewObject::default(), body("bytes")).await.expect("W");
+        assert!(notified() >= objects.sets.first().quorum.write(), "{} drives notify", notified());
     }
 
     #[tokio::test]
     async fn a_waiting_reader_learns_immediately_that_its_bucket_was_deleted() {
         let set = Set::new();
         let objects = set.start();
-        let former = objects.create_bucket("bucket", Versioning::Enabled).await.expect("W").id;
-        objects.create_bucket("other", Versioning::Enabled).await.expect("W");
-        let waits = objects.changes("bucket", None, 10);
+        let former = objects.buckets.create_bucket("bucket", Versioning::Enabled).await.expect("W").id;
+        objects.buckets.create_bucket("other", Versioning::Enabled).await.expect("W");
+        let waits = objects.feed.changes("bucket", None, 10);
         let recreated = async {
             tokio::task::yield_now().await;
-            objects.delete_bucket("other").await.expect("it is empty");
-            objects.delete_bucket("bucket").await.expect("it is empty");
-            objects.create_bucket("bucket", Versioning::Enabled).await.expect("W").id
+            objects.bucket_admin.delete_bucket("other").await.expect("it is empty");
+            objects.bucket_admin.delete_bucket("bucket").await.expect("it is empty");
+            objects.buckets.create_bucket("bucket", Versioning::Enabled).await.expect("W").id
         };
         let both = async { futures::join!(waits, recreated) };
         let (result, now) = tokio::time::timeout(RECHECK / 2, both).await.expect("before the next look");
         assert!(matches!(&result, Err(Error::NoSuchBucket(name)) if name == "bucket"), "{result:?}");
         assert_ne!(now, former);
-        objects.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
-        let read = objects.changes("bucket", None, 10).await.expect("a change");
+        objects.operations.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
+        let read = objects.feed.changes("bucket", None, 10).await.expect("a change");
         assert_eq!((read.events.len(), read.bucket), (1, now.0.as_simple().to_string()));
     }
 
@@ -262,19 +273,19 @@ mod tests {
     async fn a_reader_gets_a_new_cursor_after_changes_that_were_shown_before() {
         let set = Set::new();
         let objects = set.start();
-        objects.create_bucket("bucket", Versioning::Enabled).await.expect("W");
-        objects.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
+        objects.buckets.create_bucket("bucket", Versioning::Enabled).await.expect("W");
+        objects.operations.put("bucket", "k", NewObject::default(), body("bytes")).await.expect("W");
         // A write counts without its last drive, and the reader below needs it on drive 0.
-        objects.settle().await;
-        let head = objects.head("bucket").await.expect("it answers");
-        let shown = objects.changes("bucket", None, 10).await.expect("a change");
+        objects.sets.settle().await;
+        let head = objects.feed.head("bucket").await.expect("it answers");
+        let shown = objects.feed.changes("bucket", None, 10).await.expect("a change");
         assert_eq!(shown.events.len(), 1);
         let read = async {
             loop {
                 // The position of a reader that got the change from this drive, which may be the last one to log it.
-                let mut position = objects.0.sets.first().logs().position(None).expect("of this store");
+                let mut position = objects.sets.first().logs().position(None).expect("of this store");
                 position.set(0, *set.drives[0].head().borrow());
-                let read = objects.changes("bucket", Some(&position.to_cursor()), 10).await.expect("it answers");
+                let read = objects.feed.changes("bucket", Some(&position.to_cursor()), 10).await.expect("it answers");
                 if read.events.is_empty() {
                     return read;
                 }

@@ -65,6 +65,9 @@ pub struct ConsumerUsage {
 
 impl Feed {
     /// Lists the registered change feed consumers of all buckets.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]. A partial list is never returned.
     pub async fn consumer_usage(&self) -> Result<Vec<ConsumerUsage>, Error> {
         let mut registered: Vec<(&Bucket, &SystemDocument)> = Vec::new();
         let documents = self.system.documents(PREFIX).await?;
@@ -109,6 +112,10 @@ impl Feed {
     ///
     /// If it is already registered, this returns its last durable position (`floor`), from which a consumer that has
     /// lost its own state can resume.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Invalid`] for a name that is empty or too long,
+    /// [`Error::Unavailable`]: it may be registered; call again.
     pub async fn register(
         &self,
         bucket: &str,
@@ -131,6 +138,12 @@ impl Feed {
     }
 
     /// Records how far a consumer has read (`cursor`), and how far it has durably processed the changes (`floor`).
+    ///
+    /// # Errors
+    /// - [`Error::Expired`]: a cursor belongs to another store.
+    /// - [`Error::Invalid`]: the consumer is not registered.
+    /// - [`Error::NoSuchBucket`].
+    /// - [`Error::Unavailable`]: the position may or may not have been committed; retry.
     pub async fn commit(&self, bucket: &str, consumer: &str, cursor: &Cursor, floor: &Cursor) -> Result<(), Error> {
         self.check_cursors([cursor, floor]).await?;
         // A consumer that no longer reports its progress would not withdraw an earlier report either.
@@ -141,6 +154,9 @@ impl Feed {
 
     /// Records which versions have reached a consumer's destination. If `place` is given, the same write also saves the
     /// consumer's positions, as [`Self::commit`] does.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
     pub async fn commit_progress(
         &self,
         bucket: &str,
@@ -215,6 +231,9 @@ impl Feed {
     }
 
     /// Removes a change feed consumer, which releases the data retained for it. It succeeds if the consumer is unknown.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`]: call again.
     pub async fn deregister(&self, bucket: &str, consumer: &str) -> Result<(), Error> {
         let id = self.buckets.bucket_to_read(bucket).await?.id;
         Box::pin(self.end_order(&format!("{}{consumer}", prefix(id)))).await?;

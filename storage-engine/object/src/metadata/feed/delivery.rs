@@ -124,6 +124,9 @@ impl Feed {
     }
 
     /// Returns the replication destinations of a bucket, or `None` if it has none.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
     pub async fn destinations(&self, bucket: &str) -> Result<Option<Arc<[Destination]>>, Error> {
         Ok(match self.destinations_and_placeholders(bucket).await? {
             Some(all) if all.iter().any(Destination::is_placeholder) => {

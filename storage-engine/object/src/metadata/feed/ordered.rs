@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_core::feed::merge::is_alike;
 use storage_core::feed::{Cursor, FeedBatch, FeedEvent};
-use storage_model::record::{EncodedRecord, reading};
+use storage_model::record::EncodedRecord;
 use storage_model::version::{Hlc, Version};
 use storage_protocol::encoded;
 
@@ -153,8 +153,8 @@ impl Reader {
             let states = seen.entry((record.key(), record.id())).or_default();
             if is_news && !states.iter().any(|state| is_alike(state, record)) {
                 states.push(record);
-                let traceparent = reading::split(record.traceparent.as_deref()).1.filter(|_| !record.is_moved());
-                let (version, traceparent) = (record.version.clone(), traceparent.map(str::to_owned));
+                let traceparent = if record.is_moved() { None } else { record.traceparent.clone() };
+                let version = record.version.clone();
                 events.push(FeedEvent { version, pending_since: record.pending_since, traceparent });
                 times.push(entry.at);
             }

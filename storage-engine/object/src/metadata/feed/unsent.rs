@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_drive::LogPlaces;
 use storage_model::quorum::doubt::InDoubt;
-use storage_model::record::{BucketId, UNSENT, reading};
+use storage_model::record::{BucketId, UNSENT};
 use storage_model::version::{Hlc, Version, VersionId};
 use tokio::sync::{MutexGuard, OnceCell};
 use uuid::Uuid;
@@ -113,7 +113,7 @@ impl Feed {
         let floors = self.recent_floors(bucket).await?;
         let is_sent = consumers.iter().all(|name| has_passed(&floors.places_of(name), &places));
         // A drive that got the state by a repair has a later reading.
-        let first = entries.into_iter().map(|(_, logged)| logged.record).min_by_key(|record| reading::of(record));
+        let first = entries.into_iter().map(|(_, logged)| logged.record).min_by_key(|record| record.changed_at());
         let Some(first) = first.filter(|_| !is_sent) else { return Ok((turn, false)) };
         if keeps_data || !self.with_notes(bucket, |notes| notes.has_images_at(&places)).await? {
             let kept_bytes = held.version.birth.as_ref().filter(|_| keeps_data).map(|birth| birth.size_bytes);

@@ -7,6 +7,9 @@ pub use storage_protocol::replica::Stretch;
 impl Packs {
     /// Returns the full state of about `limit` keys that begin with `prefix` and sort after `after`. A key is never
     /// split between results.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial range is never returned.
     pub async fn stretch(
         &self,
         bucket: &str,

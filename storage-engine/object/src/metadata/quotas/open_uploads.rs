@@ -95,19 +95,23 @@ mod tests {
     async fn usage_is_unknown_after_a_restart_until_open_uploads_are_counted() {
         let set = Set::new();
         let before = set.start();
-        let bucket = before.create_bucket("bucket", Versioning::Enabled).await.unwrap();
-        before.set_quota("bucket", Quota { bytes: Some(9), objects: None }).await.unwrap();
-        let upload = before.create_upload("bucket", "k", NewObject::default(), None).await.unwrap();
-        before.upload_part("bucket", "k", &upload.id, 1, BodyClaims::default(), body("12345")).await.unwrap();
+        let bucket = before.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+        before.quotas.set_quota("bucket", Quota { bytes: Some(9), objects: None }).await.unwrap();
+        let upload = before.operations.create_upload("bucket", "k", NewObject::default(), None, None).await.unwrap();
+        before
+            .operations
+            .upload_part("bucket", "k", &upload.id, 1, BodyClaims::default(), body("12345"))
+            .await
+            .unwrap();
 
         let after = set.start();
-        let ledger = after.0.quotas.of(bucket.id);
+        let ledger = after.quotas.of(bucket.id);
         let slow_count = ledger.uploads.sizes.lock().await;
         let health = after.health().await;
         assert!(health.usage_error.is_some_and(|why| why.contains("still being counted")));
         assert_eq!((health.buckets, health.drives.len()), (Vec::new(), 4));
         drop(slow_count);
-        assert_eq!(after.usage().await.unwrap()[0].bytes, 5);
+        assert_eq!(after.quotas.usage().await.unwrap()[0].bytes, 5);
 
         let _slow_recount = ledger.uploads.sizes.lock().await;
         assert_eq!(after.health().await.buckets[0].bytes, 5, "a later count is not waited for");

@@ -14,6 +14,9 @@ const FIRST_COUNT_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Quotas {
     /// Returns the usage of every bucket, sorted by name.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
     pub async fn usage(&self) -> Result<Vec<BucketUsage>, Error> {
         for bucket in self.buckets.list().await?.iter().filter(|bucket| bucket.quota.bytes.is_some()) {
             self.of(bucket.id).uploads.bytes(&self.system, bucket.id).await?;
@@ -78,11 +81,17 @@ impl Quotas {
     }
 
     /// Sets the quota of a bucket. Stored data stays, even if it exceeds the new quota.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn set_quota(&self, bucket: &str, quota: Quota) -> Result<(), Error> {
         self.write_quota(bucket, |bucket| bucket.quota = quota).await
     }
 
     /// Changes the quota of a bucket for an administrator. It stays until the configuration declares another one.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn manage_quota(&self, bucket: &str, change: impl Fn(Quota) -> Quota + Sync) -> Result<(), Error> {
         self.buckets.stored_bucket(bucket).await?.check_undeclared(Setting::Quota)?;
         let write = |bucket: &mut Bucket| {

@@ -75,14 +75,21 @@ async fn watched(drives: &Drives) -> Arc<FailoverRoles> {
     roles
 }
 
-fn from_fra(term: Term) -> Event {
+fn from_fra(term: FailoverTerm) -> Event {
     Event::Hear(Box::new(Group { site: "fra".into(), term, ..Group::default() }))
 }
 
 fn forced_at_fra(include: &str) -> Event {
     let lost = [("ams".into(), None)].into();
     let active = Some("fra".into());
-    from_fra(Term { takeovers: 1, number: 1, active, buckets: patterns(include), lost, ..Term::default() })
+    from_fra(FailoverTerm {
+        takeovers: 1,
+        number: 1,
+        active,
+        buckets: patterns(include),
+        lost,
+        ..FailoverTerm::default()
+    })
 }
 
 async fn role(roles: &FailoverRoles, bucket: &str) -> Role {
@@ -129,7 +136,7 @@ async fn only_an_answer_from_after_the_last_pause_confirms_the_role() {
     let roles = watched(&drives).await;
     drives.skip(5_000);
     let first = last_pause(&roles).await;
-    apply(&roles, "site", from_fra(Term::default())).await;
+    apply(&roles, "site", from_fra(FailoverTerm::default())).await;
     assert_eq!(role(&roles, "orders").await, Role::Unconfirmed, "the message may have waited in a socket");
 
     drives.skip(5_000);
@@ -148,7 +155,7 @@ async fn any_message_confirms_the_role_once_no_old_one_can_be_left() {
     tokio::time::sleep(saved::STALE_MESSAGES_MAX + Duration::from_secs(1)).await;
     assert_eq!(role(&roles, "orders").await, Role::Unconfirmed);
 
-    apply(&roles, "site", from_fra(Term::default())).await;
+    apply(&roles, "site", from_fra(FailoverTerm::default())).await;
     assert_eq!(role(&roles, "orders").await, Role::Active);
 }
 
@@ -353,7 +360,7 @@ async fn no_order_of_pauses_and_old_messages_lets_a_replaced_site_acknowledge() 
         let mut network: Vec<(Event, Option<u64>)> = Vec::new();
 
         for _ in 0..40 {
-            let from_peer = if is_replaced { forced_at_fra("*") } else { from_fra(Term::default()) };
+            let from_peer = if is_replaced { forced_at_fra("*") } else { from_fra(FailoverTerm::default()) };
             match below(8) {
                 0 => drives.skip(below(5_000) as u64),
                 1 => {

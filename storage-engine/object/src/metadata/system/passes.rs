@@ -115,7 +115,7 @@ mod tests {
     async fn the_cursor_and_the_time_outlive_a_restart_and_leave_a_store_empty() {
         let set = Set::new();
         let day = Duration::from_hours(24);
-        let system = set.start().0.system.clone();
+        let system = set.start().system.clone();
         let mut pass = Pass::<u32>::open(&system, PassKind::Lifecycle, "", day).await.unwrap();
         assert_eq!((pass.cursor, pass.finished_millis()), (0, None));
         pass.cursor = 7;
@@ -123,7 +123,7 @@ mod tests {
         let shown = system.passes.list();
         assert_eq!((&*shown[0].kind, shown[0].finished_at), ("lifecycle", Some(shown[0].due_at - 86_400_000)));
 
-        let system = set.start().0.system.clone();
+        let system = set.start().system.clone();
         let pass = Pass::<u32>::open(&system, PassKind::Lifecycle, "", day).await.unwrap();
         assert_eq!((pass.cursor, system.passes.list()), (7, shown));
         assert!(system.is_empty().await.unwrap());

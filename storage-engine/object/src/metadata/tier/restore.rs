@@ -32,6 +32,9 @@ impl RestoreQueue {
 impl Tiers {
     /// Requests a temporary copy of tiered data on the local drives. The copy expires after `days` days, rounded up to
     /// midnight. If a copy already exists, only its expiry changes.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] or [`Error::Full`]. The request may still take effect.
     pub async fn restore(&self, cold: &ColdCopy, days: u32) -> Result<(), Error> {
         let restore_until = Some(midnight_after(self.sets.clock.now_millis(), days));
         self.change_copy(cold.id, |copy| ColdCopy { restore_until, ..copy }).await?;

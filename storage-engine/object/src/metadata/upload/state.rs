@@ -1,6 +1,5 @@
 //! The state of a multipart upload, and its encoding as a system object. This module does no I/O.
 use super::assemble::AssembledObject;
-use crate::metadata::condition::has_conditions;
 use crate::metadata::system::document::{DocumentContent, SystemDocument};
 use crate::set::blob::BlobSet;
 use crate::{Conditions, Error, Protection, Upload, UploadChecksum};
@@ -38,7 +37,7 @@ pub(crate) struct UploadDocument {
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) protection: Protection,
     pub(crate) traceparent: Option<String>,
-    /// The options of the request that started the upload. `None` if an older release or a library call started it.
+    /// The options of the request that started the upload. `None` if an older release started it.
     pub(crate) options: Option<BTreeMap<String, String>>,
     pub(crate) state: UploadState,
 }
@@ -93,7 +92,7 @@ impl UploadDocument {
             made_by: MadeBy::UPLOAD,
             unknown: References::from_document(&whole.content.fields).to_fields(),
         });
-        if has_conditions(&whole.conditions) {
+        if whole.conditions.are_set() {
             version.birth.iter_mut().for_each(Birth::set_conditional);
         }
         let stamp = || Stamp::new(whole.order.hlc, whole.order.origin.clone());

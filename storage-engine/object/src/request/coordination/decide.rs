@@ -18,7 +18,7 @@ use std::time::Duration;
 use storage_core::clock::DATE_AHEAD_MAX_MILLIS;
 use storage_model::record::Record;
 use storage_model::version::{Guards, Hlc, Order, Stamp, Version, VersionId};
-use storage_protocol::coordination::{Outcome, Terms};
+use storage_protocol::coordination::{Outcome, WritePreconditions};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::Instant;
 
@@ -91,7 +91,7 @@ impl Coordinator {
         site: &str,
         bucket: &str,
         (version, body): (Version, Option<Body>),
-        terms: Terms,
+        terms: WritePreconditions,
         traceparent: Option<String>,
     ) -> Result<Outcome, Error> {
         let own = &self.system.origin;
@@ -132,7 +132,7 @@ impl Coordinator {
         bucket: &Bucket,
         (policy, scope): (&Policy, &Scope),
         candidate: Candidate,
-        terms: &Terms,
+        terms: &WritePreconditions,
         client_site: Option<&str>,
     ) -> Result<Outcome, Error> {
         if let Some(after) = &terms.after

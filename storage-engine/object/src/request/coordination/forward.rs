@@ -13,7 +13,7 @@ use std::time::Duration;
 use storage_drive::entropy;
 use storage_model::record::Record;
 use storage_model::version::{Ballot, Hlc, Order, Version, VersionId};
-use storage_protocol::coordination::{Outcome, Proposal, Terms};
+use storage_protocol::coordination::{Outcome, Proposal, WritePreconditions};
 use tokio::time::Instant;
 
 /// How long a write waits for a site to start deciding. A handover between healthy sites takes about a second.
@@ -82,7 +82,7 @@ impl Coordinator {
         let Some(site) = term.map(|term| term.site) else {
             return Ok(Outcome::NotDeciding("the sites have not agreed on a deciding site yet".into()));
         };
-        let terms = Terms { conditions: conditions.clone(), after: None };
+        let terms = WritePreconditions { conditions: conditions.clone(), after: None };
         if site == self.system.origin.as_str() || planted::has(Planted::DecidesLocally) {
             return self.decide(bucket, (policy, scope), candidate.clone(), &terms, None).await;
         }
@@ -99,7 +99,7 @@ impl Coordinator {
         (policy, scope): (&Policy, &Scope),
         link: &Target,
         candidate: &Candidate,
-        terms: Terms,
+        terms: WritePreconditions,
     ) -> Result<Outcome, Error> {
         let Candidate { version, data, traceparent } = candidate;
         let admitted = self.admit_under(policy, version, change_of(version), Some(&link.site)).await?;
@@ -109,7 +109,7 @@ impl Coordinator {
             rule: link.rule.clone(),
             site: link.site.clone(),
             version: Box::new(version.clone()),
-            terms: Terms { after: self.undelivered(bucket, &version.key, link).await?, ..terms },
+            terms: WritePreconditions { after: self.undelivered(bucket, &version.key, link).await?, ..terms },
             traceparent: traceparent.clone(),
         };
         let size_bytes = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());

@@ -1,7 +1,6 @@
 //! Lets a new version use the blobs of another version of its key. A drive frees a blob once no version references it.
 use super::{Copies, REFERENCED_BYTES_MIN};
 use crate::metadata::encryption::{Owner, Sealing};
-use crate::request::read::pin_data;
 use crate::request::replica::apply::applicable_default;
 use crate::set::blob::BlobSet;
 use crate::set::pins::Pin;
@@ -26,7 +25,7 @@ impl Copies {
             return None;
         }
         // If the source still has the blobs once they are pinned, garbage collection has not chosen them.
-        let pin = pin_data(source)?;
+        let pin = source.pin_data()?;
         let id = record.version.displaced_id().unwrap_or(record.id());
         let now = self.reader.open_recoverable(&bucket.name, record.key(), id).await.ok()?;
         if now.cold.is_some() || now.record.blobs != record.blobs {

@@ -18,12 +18,18 @@ impl Migrations {
     }
 
     /// Lists the migrations of all buckets, including completed ones.
-    pub async fn migrations(self: &Arc<Self>) -> Result<Vec<MigrationStatus>, Error> {
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]. A partial list is never returned.
+    pub async fn list(self: &Arc<Self>) -> Result<Vec<MigrationStatus>, Error> {
         let buckets = self.buckets.list().await?;
         Ok(buckets.iter().filter_map(|bucket| Some(status(&Upstream::in_any_phase(self, bucket)?, None))).collect())
     }
 
     /// Executes a request about forwarding. A bucket without a migration has no receipts.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`].
     pub fn forwarding(self: &Arc<Self>, request: ForwardingRequest) -> BoxFuture<'_, Result<ForwardingAnswer, Error>> {
         Box::pin(async move {
             let mut answer = ForwardingAnswer::default();
@@ -48,6 +54,9 @@ impl Migrations {
 
     /// Executes a request about a bucket's migration, and returns the state after it. Returns `None` if the bucket does
     /// not exist or has no migration.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the transition is refused. After [`Error::Unavailable`] it may still take effect.
     pub fn migration<'a>(
         self: &'a Arc<Self>,
         bucket: &'a str,

@@ -6,12 +6,15 @@ use crate::{Error, NewObject, Versioning};
 async fn no_local_write_is_acknowledged_until_the_migration_ends() {
     let set = Set::new();
     let objects = set.start();
-    let before = objects.create_bucket("abc", Versioning::Unversioned).await.unwrap();
+    let before = objects.buckets.create_bucket("abc", Versioning::Unversioned).await.unwrap();
     begin_migration(&objects, "abc").await;
-    assert!(objects.0.buckets.confirm_bucket(&before).await.is_err(), "a write that began earlier");
-    objects.set_versioning("abc", Versioning::Enabled).await.unwrap();
+    assert!(objects.buckets.confirm_bucket(&before).await.is_err(), "a write that began earlier");
+    objects.bucket_admin.set_versioning("abc", Versioning::Enabled).await.unwrap();
     let objects = set.start();
-    assert!(matches!(objects.put("abc", "k", NewObject::default(), body("x")).await, Err(Error::Unavailable(_))));
+    assert!(matches!(
+        objects.operations.put("abc", "k", NewObject::default(), body("x")).await,
+        Err(Error::Unavailable(_))
+    ));
     end_migration(&objects, "abc").await;
-    objects.put("abc", "k", NewObject::default(), body("x")).await.unwrap();
+    objects.operations.put("abc", "k", NewObject::default(), body("x")).await.unwrap();
 }

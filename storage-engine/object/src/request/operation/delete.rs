@@ -6,7 +6,7 @@
 use super::Operations;
 use super::put::{NewVersion, marker};
 use crate::metadata::audit::deletes::DeleteEffect;
-use crate::metadata::condition::{conditions_hold, has_conditions};
+use crate::metadata::condition::conditions_hold;
 use crate::request::coordination::{Admitted, Change, Expected};
 use crate::request::writer::VersionWriter;
 use crate::set::ballot::{NewId, RecordDraft, Test};
@@ -41,6 +41,11 @@ impl Operations {
     /// Deletes a key, or permanently deletes one version of it. With `version: None`, a versioned bucket gets a delete
     /// marker. Deleting something that does not exist succeeds. `bypass` allows deleting versions under governance
     /// retention.
+    ///
+    /// # Errors
+    /// - [`Error::Guarded`]: a retention period or legal hold forbids it. Nothing was changed.
+    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match on a missing key): nothing was changed.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The delete may still take effect.
     ///
     /// # Source
     /// Amazon S3 User Guide, "Deleting object versions".
@@ -101,7 +106,7 @@ impl Operations {
         let make = |hlc: Hlc, version_id, base: Option<Order>| {
             let hides_nothing = latest.as_ref().is_some_and(|latest| is_absent(latest.as_deref(), base.as_ref()));
             let mut version = marker(key, Order { hlc, origin: self.system.origin.clone(), version_id }, base);
-            if has_conditions(&conditions) {
+            if conditions.are_set() {
                 version.birth.iter_mut().for_each(Birth::set_conditional);
             } else if hides_nothing {
                 version.birth.iter_mut().for_each(Birth::set_hides_nothing);
@@ -246,7 +251,7 @@ impl VersionWriter {
                 &options.conditions,
             )
         };
-        let test = has_conditions(&options.conditions).then_some(&test as Test<'_>);
+        let test = options.conditions.are_set().then_some(&test as Test<'_>);
         let (data, traceparent) = (BlobSet::default(), options.traceparent.clone());
         let draft = RecordDraft { bucket: bucket.id, key, id: NewId::Null, make: &make, data, test, traceparent };
         self.write_for_client(bucket, draft).await?;

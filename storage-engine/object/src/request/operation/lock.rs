@@ -5,7 +5,6 @@
 use super::Operations;
 use crate::Error;
 use crate::metadata::bucket::lock::check_is_future;
-use crate::metadata::bucket::state::require_lock;
 use crate::request::coordination::{Admitted, Change, Expected};
 use storage_model::version::guard::{GuardRefusal, Retention};
 use storage_model::version::{Guards, Hlc, Stamp, Version, VersionId};
@@ -14,9 +13,17 @@ use storage_model::version::{Guards, Hlc, Stamp, Version, VersionId};
 const RACES_MAX: usize = 16;
 
 impl Operations {
-    /// Sets or removes the retention of a version, and records the request's W3C traceparent. See
-    /// [`crate::Objects::set_retention`] for the arguments and errors.
-    pub async fn set_retention_for(
+    /// Sets the retention of a version, or removes it for `retention: None`, and returns the version's ID.
+    /// `version: None` selects the latest version. `bypass` allows shortening or removing governance retention.
+    /// The change records the request's W3C `traceparent`.
+    ///
+    /// # Errors
+    /// - [`Error::Guarded`]: the change would weaken the current retention. Nothing was changed.
+    /// - [`Error::Invalid`]: the retention ends in the past.
+    /// - [`Error::LockMissing`]: the bucket does not have Object Lock.
+    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: there is no such object.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
+    pub async fn set_retention(
         &self,
         bucket: &str,
         key: &str,
@@ -30,9 +37,13 @@ impl Operations {
             .await
     }
 
-    /// Sets or removes the legal hold of a version, and records the request's W3C traceparent. See
-    /// [`crate::Objects::set_hold`] for the arguments and errors.
-    pub async fn set_hold_for(
+    /// Sets or removes the legal hold of a version, and returns the version's ID. `version: None` selects the latest
+    /// version.
+    /// The change records the request's W3C `traceparent`.
+    ///
+    /// # Errors
+    /// As [`Self::set_retention`], except for [`Error::Guarded`].
+    pub async fn set_hold(
         &self,
         bucket: &str,
         key: &str,
@@ -52,7 +63,7 @@ impl Operations {
         traceparent: Option<String>,
     ) -> Result<VersionId, Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
-        require_lock(&bucket)?;
+        bucket.require_lock()?;
         for _ in 0..RACES_MAX {
             let mut opened = self.reader.open(&bucket.name, key, version).await?;
             let admitted = self.coordinator.admit(&bucket.name, opened.version(), Change::Lock).await?;

@@ -19,7 +19,7 @@ mod tests;
 
 use super::Operations;
 use super::put::encryption_of;
-use crate::metadata::condition::{conditions_hold, has_conditions};
+use crate::metadata::condition::conditions_hold;
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::leftovers::Leftover;
 use crate::metadata::quotas::QuotaWrite;
@@ -64,7 +64,7 @@ pub struct UploadedPart {
 }
 
 impl Operations {
-    /// Returns the request options that [`Self::create_upload_with`] stored with an upload, also after the upload has ended.
+    /// Returns the request options that [`Self::create_upload`] stored with an upload, also after the upload has ended.
     pub async fn upload_options(
         &self,
         bucket: &str,
@@ -75,9 +75,14 @@ impl Operations {
         Ok(read_upload(&self.system, bucket.id, key, upload).await?.1.options)
     }
 
-    /// Starts a multipart upload, and stores the request's `options` so that later requests can be authorized with
-    /// them. See [`crate::Objects::create_upload`] for the other arguments and the errors.
-    pub async fn create_upload_with(
+    /// Starts a multipart upload. The object will get its headers, metadata, tags, Object Lock settings and traceparent
+    /// from `put`. If `checksum` is set, that checksum is computed for every part.
+    /// `options` are stored so that later requests can be authorized with them.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the checksum algorithm is unknown or does not support the requested checksum type. Also
+    /// [`Error::LockMissing`].
+    pub async fn create_upload(
         &self,
         bucket: &str,
         key: &str,
@@ -107,6 +112,10 @@ impl Operations {
     }
 
     /// Stores a part whose data was not copied.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchUpload`] unless the upload is open. After [`Error::BadDigest`], [`Error::Body`] or
+    /// [`Error::QuotaReached`], nothing was written.
     pub fn upload_part(
         &self,
         bucket: &str,
@@ -214,6 +223,13 @@ impl Operations {
 
     /// Completes a multipart upload by committing one record that references the parts' blobs. Repeating the call
     /// returns the same result. `stated` has the client's checksums of the whole object, in base64 by algorithm name.
+    ///
+    /// # Errors
+    /// - [`Error::InvalidPart`], [`Error::InvalidPartOrder`], [`Error::EntityTooSmall`], [`Error::BadDigest`]: the
+    ///   upload stays open.
+    /// - [`Error::PreconditionFailed`]: the upload stays open if the condition was already false before this call.
+    /// - [`Error::Conflict`]: the key was written concurrently with a conditional completion; start a new upload.
+    /// - [`Error::Unavailable`]: the outcome is unknown; retry.
     pub async fn complete_upload(
         &self,
         bucket: &str,
@@ -231,7 +247,7 @@ impl Operations {
             let permit = self.quotas.quota_permit(&bucket, QuotaWrite::Completion { key }).await;
             let (order, found) = read_upload(&self.system, bucket.id, key, upload).await?;
             let _change = self.quotas.changing_upload(bucket.id, key, upload);
-            let is_conditional = has_conditions(found.whole().map_or(&conditions, |whole| &whole.conditions));
+            let is_conditional = found.whole().map_or(&conditions, |whole| &whole.conditions).are_set();
             if let Some(policy) = policy.as_ref().filter(|_| is_conditional && found.can_complete()) {
                 policy.check_conditional(key)?;
             }
@@ -266,6 +282,10 @@ impl Operations {
     }
 
     /// Aborts an open multipart upload. No object is created from it afterwards.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchUpload`] if the upload has already ended. The same error is returned if its completion had begun,
+    /// which this call then finishes.
     pub async fn abort_upload(&self, bucket: &str, key: &str, upload: &str) -> Result<(), Error> {
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         let document_key = upload_key(bucket.id, key, upload);
@@ -438,7 +458,7 @@ impl Operations {
     ) -> Result<Version, Error> {
         let key = &document.upload.key;
         let version = document.version(whole);
-        let policy = self.coordinator.policy(&bucket.name).await?.filter(|_| has_conditions(&whole.conditions));
+        let policy = self.coordinator.policy(&bucket.name).await?.filter(|_| whole.conditions.are_set());
         policy.iter().try_for_each(|policy| policy.check_conditional(key))?;
         if let Some((policy, scope)) = policy.and_then(|policy| policy.scope_of(key).map(|scope| (policy, scope))) {
             let (write, traceparent) = ((version, whole.content.data.clone()), document.traceparent.clone());

@@ -3,7 +3,7 @@
 //! The data is written to the drives and verified before a record references it. The version is committed once a write
 //! quorum has stored that record.
 use super::Operations;
-use crate::metadata::condition::{conditions_hold, has_conditions};
+use crate::metadata::condition::conditions_hold;
 use crate::metadata::encryption::{Owner, Sealing};
 use crate::metadata::quotas::QuotaWrite;
 use crate::metadata::site_roles::FailoverRoles;
@@ -65,6 +65,15 @@ impl Operations {
     /// If the future is dropped, the version may still appear, once. After [`Error::Unavailable`] it is withdrawn, unless
     /// a reader has already seen it or the process ends first.
     ///
+    /// # Errors
+    /// - [`Error::BadDigest`], [`Error::Body`]: the body is invalid. Nothing was written.
+    /// - [`Error::LockMissing`], [`Error::Invalid`]: the bucket does not allow the requested retention or legal hold.
+    /// - [`Error::PreconditionFailed`], [`Error::NoSuchKey`] (If-Match on a missing key), [`Error::QuotaReached`]:
+    ///   nothing was written.
+    /// - [`Error::Keys`]: the object cannot be encrypted. Nothing was written.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
+    /// - [`Error::Replication`]: the deciding site or a synchronous destination did not answer; retry.
+    ///
     /// # Source
     /// ETag and conditions: Amazon S3 API Reference, `PutObject`.
     pub fn put(
@@ -85,11 +94,13 @@ impl Operations {
         put: NewObject,
         (body, copied): (Body, References),
     ) -> Result<WrittenVersion, Error> {
+        // A batch of replicated changes appears all at once, so a write to one of its keys waits until it is applied.
         let bucket = self.buckets.bucket_by_name(bucket).await?;
         if self.buckets.batches.may_hold(&bucket, key) {
             self.buckets.batches.pass(&bucket, key).await?;
         }
         bucket.check_not_migrating()?;
+
         let NewObject {
             headers,
             metadata,
@@ -103,6 +114,8 @@ impl Operations {
             traceparent,
             ..
         } = put;
+
+        // A customer's key takes precedence over the requested encryption, and that over the bucket's default.
         let encryption = encryption.or_else(|| bucket.default_encryption());
         let customer = expect.customer_key.clone();
         let encryption = customer.as_ref().map(encryption_of).or(encryption);
@@ -110,23 +123,30 @@ impl Operations {
             Some(customer) => Some(Sealing::ByCustomer(customer, key)),
             None => self.encryptor.sealing(encryption.as_ref(), Owner::Key(bucket.id, key)).await?,
         };
+
+        // Refuse what can be refused before the body is read. A body of unknown size is counted while it arrives.
         bucket.permits(&protection, self.sets.clock.now_millis())?;
-        self.quotas
-            .check_quota(&bucket, QuotaWrite::Object { key, size_bytes: expect.size_bytes.unwrap_or(0) })
-            .await?;
-        let body = match expect.size_bytes {
+        let declared_bytes = expect.size_bytes;
+        self.quotas.check_quota(&bucket, QuotaWrite::Object { key, size_bytes: declared_bytes.unwrap_or(0) }).await?;
+        let body = match declared_bytes {
             Some(_) => body,
             None => {
                 self.quotas.within_quota(&bucket, key, |key, size_bytes| QuotaWrite::Object { key, size_bytes }, body)
             }
         };
-        let set = self.sets.place(bucket.id, key, expect.size_bytes).await?;
+
+        // No record references the shards yet, so after any failure from here on the garbage collector frees them.
+        let set = self.sets.place(bucket.id, key, declared_bytes).await?;
         let is_guarded = FailoverRoles::begin_transfer();
         let (StoredBody { data, size_bytes, etag, crc64nvme, checksums, .. }, seal) =
             self.encryptor.store_sealed(&set, body, expect, sealing).await?;
+
+        // A failover does not wait for slow uploads, so the site may have become a standby during the transfer.
         if is_guarded {
             Box::pin(self.coordinator.site_roles.admit(&bucket.name)).await?;
         }
+
+        // The commit chooses the timestamp and the ID, and builds the version again for each attempt.
         let part = Part {
             number: 1,
             size_bytes,
@@ -154,15 +174,17 @@ impl Operations {
                 made_by,
                 unknown: if customer.is_some() { Fields::default() } else { copied.to_fields() },
             });
-            if has_conditions(&conditions) {
+            if conditions.are_set() {
                 version.birth.iter_mut().for_each(Birth::set_conditional);
             }
             version.access = access.clone().map(|text| AccessList::new(stamp.clone(), text));
             version.tags = (!tags.is_empty()).then(|| Tags::new(stamp, tags.clone()));
             version
         };
+
         let new = NewVersion { key, make: &make, data, conditions: &conditions, test: None, traceparent };
         let version = self.create_version(&bucket, new, Some(QuotaWrite::Object { key, size_bytes })).await?;
+        debug_assert!(version.birth.is_some() && version.key == key, "a PUT creates a version of its key");
         Ok(WrittenVersion { version, versioned: bucket.versioning != Versioning::Unversioned })
     }
 
@@ -175,18 +197,23 @@ impl Operations {
         quota: Option<QuotaWrite<'_>>,
     ) -> Result<Version, Error> {
         let NewVersion { key, make, data, conditions, test, traceparent } = new;
+        let is_conditional = conditions.are_set();
         let quota_permit = async || match quota {
             Some(write) => self.quotas.quota_permit(bucket, write).await.map(Some),
             None => Ok(None),
         };
+
+        // A bucket has a policy if its rules involve other sites in a write.
         let mut admitted = None;
         if let Some(policy) = self.coordinator.policy(&bucket.name).await? {
-            if has_conditions(conditions) {
+            if is_conditional {
                 policy.check_conditional(key)?;
             }
             let (hlc, id) = self.coordinator.new_timestamp_and_id();
             let proposed = make(hlc, id, None);
-            if let Some(scope) = policy.scope_of(key).filter(|_| has_conditions(conditions)) {
+
+            // One site decides all conditional writes of a scope, so that two sites cannot both meet a condition.
+            if is_conditional && let Some(scope) = policy.scope_of(key) {
                 let _permit = quota_permit().await?;
                 let write = self.coordinator.write_conditionally(
                     bucket,
@@ -197,17 +224,26 @@ impl Operations {
                 );
                 return Box::pin(write).await;
             }
+
+            // A write that its synchronous destinations cannot take is refused before it is stored.
             let change = if proposed.is_delete_marker() { Change::DeleteMarker } else { Change::Object };
             admitted = Box::pin(self.coordinator.admit_under(&policy, &proposed, change, None)).await?;
         }
+
+        // The permit is held until the commit has ended, so that concurrent writes cannot exceed the quota together.
         let permit = quota_permit().await?;
         let hold = |records: &[Record]| conditions_hold(records, conditions);
-        let test = test.or(has_conditions(conditions).then_some(&hold as Test<'_>));
+        let test = test.or(is_conditional.then_some(&hold as Test<'_>));
         let draft =
             RecordDraft { bucket: bucket.id, key, id: new_id(bucket.versioning), make, data, test, traceparent };
         let version = self.writer.write_for_client(bucket, draft).await?.version;
+        debug_assert!(version.id.is_null() == (bucket.versioning != Versioning::Enabled), "versioning selects the ID");
+
+        // The bucket may have been deleted during the write, which must then not be acknowledged.
         self.buckets.confirm_bucket(bucket).await?;
         drop(permit);
+
+        // The permit is free again, because a synchronous destination may take long to answer.
         Admitted::confirm(admitted, || Expected::Birth(version.id)).await?;
         Ok(version)
     }

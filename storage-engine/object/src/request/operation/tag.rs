@@ -9,9 +9,13 @@ use storage_model::version::{AccessList, Stamp, Tags, Version, VersionId};
 const RACES_MAX: usize = 16;
 
 impl Operations {
-    /// Replaces the tags of a version, and records the request's W3C traceparent. See [`crate::Objects::set_tags`] for the
-    /// arguments and errors.
-    pub async fn set_tags_for(
+    /// Replaces the tags of a version, and returns the version's ID. `version: None` selects the latest version.
+    /// The change records the request's W3C `traceparent`.
+    ///
+    /// # Errors
+    /// - [`Error::NoSuchKey`], [`Error::NoSuchVersion`], [`Error::DeleteMarker`]: there is no such object.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available. The change may still take effect.
+    pub async fn set_tags(
         &self,
         bucket: &str,
         key: &str,
@@ -26,7 +30,7 @@ impl Operations {
     /// Replaces the ACL of an opened version, and returns the version's ID.
     ///
     /// # Errors
-    /// As [`crate::Objects::set_tags`], and [`Error::Conflict`] if it is a null version that has been overwritten since it was
+    /// As [`Self::set_tags`], and [`Error::Conflict`] if it is a null version that has been overwritten since it was
     /// opened.
     pub async fn set_access(
         &self,

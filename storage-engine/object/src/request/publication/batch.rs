@@ -6,6 +6,7 @@ use super::change::{Change, Holder};
 use super::log::{self, Entry};
 use super::torn::Torn;
 use crate::metadata::bucket::gate::{BatchGate, BucketLocks, log_key};
+use crate::metadata::bucket::sharing::ReplicaBucket;
 use crate::metadata::feed::Feed;
 use crate::metadata::leftovers::Leftover;
 use crate::metadata::system::document::DocumentContent;
@@ -176,7 +177,8 @@ impl Batches {
 
     /// Closes the keys of a batch and applies its changes. Those of one key keep their order.
     async fn apply(&self, target: &Target, changes: &[Arc<Change>]) -> Result<Vec<Conflicting>, Error> {
-        let bucket = self.replicas.buckets.bucket_of_replica(&format!("{}@{}", target.name, target.id.0)).await?;
+        let wanted = ReplicaBucket { name: &target.name, id: Some(target.id) };
+        let bucket = self.replicas.buckets.find_replica_bucket(wanted).await?;
 
         let mut by_key = BTreeMap::<String, Vec<Arc<Change>>>::new();
         for change in changes {

@@ -88,6 +88,9 @@ impl Reader {
     /// It reflects every write that was acknowledged before the call. `next` is set if and only if more entries follow.
     /// While drives are offline, a write can be in doubt. An object or version that exists in either outcome is then listed.
     ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], or [`Error::Unavailable`] if too few drives answer. A partial page is never returned.
+    ///
     /// # Source
     /// Amazon S3 API Reference, ListObjectsV2 and ListObjectVersions.
     pub async fn list(&self, bucket: &str, list: ListQuery) -> Result<ListPage, Error> {
@@ -124,6 +127,9 @@ impl Reader {
     }
 
     /// Lists up to `limit` visible versions after the given one, sorted by key and then newest first.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`] or [`Error::Unavailable`]. A partial list is never returned.
     pub async fn versions_after(
         &self,
         bucket: &str,
@@ -440,7 +446,7 @@ mod tests {
     #[tokio::test]
     async fn too_few_drives_are_an_error_and_never_a_shorter_list() {
         let set = Set::new();
-        let bucket = set.start().create_bucket("bucket", Versioning::Enabled).await.unwrap();
+        let bucket = set.start().buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
         for n in 0..30 {
             write(&set.start(), &bucket, &format!("k{n:02}"), NewId::Fresh, VersionKind::Object).await;
         }
@@ -449,14 +455,14 @@ mod tests {
             assert_eq!(versions(&set.start_without(&away), "bucket").await.len(), 30, "without {away:?}");
         }
         let list = ListQuery { limit: 9, ..ListQuery::default() };
-        let listed = list_versions(&set.start_without(&[0, 1, 3]).0.sets, bucket.id, list).await;
+        let listed = list_versions(&set.start_without(&[0, 1, 3]).sets, bucket.id, list).await;
         assert!(matches!(listed, Err(Error::Unavailable(_))), "{listed:?}");
     }
 
     #[tokio::test]
     async fn a_listing_skips_the_deleted_keys_that_were_passed_before_until_one_of_them_returns() {
         let objects = Set::new().start();
-        let bucket = objects.create_bucket("bucket", Versioning::Enabled).await.unwrap();
+        let bucket = objects.buckets.create_bucket("bucket", Versioning::Enabled).await.unwrap();
         let put = async |key: &str, kind| write(&objects, &bucket, key, NewId::Fresh, kind).await.id();
         for key in ["k100", "z"] {
             put(key, VersionKind::Object).await;
@@ -465,23 +471,19 @@ mod tests {
         for n in 0..900 {
             markers.push(put(&format!("k{n:03}"), VersionKind::DeleteMarker).await);
         }
-        objects.settle().await;
+        objects.sets.settle().await;
         let list = async |time| {
-            let page = objects
-                .0
-                .reader
-                .list_within("bucket", ListQuery { limit: 9, ..Default::default() }, time)
-                .await
-                .unwrap();
+            let page =
+                objects.reader.list_within("bucket", ListQuery { limit: 9, ..Default::default() }, time).await.unwrap();
             let keys: Vec<_> = page.entries.into_iter().map(|entry| entry.version.key).collect();
             (keys.join(" "), page.next.map(|next| next.key))
         };
         let (keys, next) = list(Duration::ZERO).await;
         assert!(keys.is_empty() && next.is_some(), "the page ends among the deleted keys");
-        pass_deleted_keys(&objects.0.sets, objects.0.sets.skipped.take_samples()).await.unwrap();
+        pass_deleted_keys(&objects.sets, objects.sets.skipped.take_samples()).await.unwrap();
         assert_eq!(list(Duration::ZERO).await, ("z".into(), None));
 
-        objects.delete("bucket", "k100", Some(markers[100]), Default::default(), false).await.unwrap();
+        objects.operations.delete("bucket", "k100", Some(markers[100]), Default::default(), false).await.unwrap();
         assert_eq!(list(Duration::ZERO).await, ("k100".into(), Some("k100".into())), "a short page");
         assert_eq!(list(Duration::MAX).await, ("k100 z".into(), None));
         put("k700", VersionKind::Object).await;

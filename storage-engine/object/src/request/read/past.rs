@@ -101,7 +101,7 @@ impl PastBucket {
     /// Opens a version as it was, or the one that was current for `version: None`.
     ///
     /// # Errors
-    /// As [`crate::Objects::open`].
+    /// As [`Self::open`].
     pub async fn open(&self, key: &str, version: Option<VersionId>) -> Result<PastVersion, Error> {
         if let Some(current) = &self.current {
             self.reader.buckets.batches.pass(current, key).await?;

@@ -62,6 +62,11 @@ impl Replicas {
     /// `body` must yield exactly the object's data, and is only read if the version is new here. On return, a write
     /// quorum has synced all new state. Replicas may be applied repeatedly and in any order.
     ///
+    /// # Errors
+    /// - [`Error::BadDigest`], [`Error::Body`]: the data does not match the version; send it again.
+    /// - [`Error::Keys`]: the version must be encrypted, and this store has no usable key.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
+    ///
     /// # Source
     /// The merge rules are in `version/merge.rs`, and those for null versions in `version/null.rs`.
     pub async fn apply(

@@ -1,13 +1,13 @@
 //! Receives large versions from other sites in chunks (called pieces in the code).
 //!
 //! Each chunk is durable on its own, so an interrupted transfer can resume. Nothing is visible until
-//! `Objects::apply_pieces` commits a record that references the chunks' blobs.
+//! [`Self::apply_pieces`] commits a record that references the chunks' blobs.
 //!
 //! A chunk is a system object, like a part of a multipart upload. These system objects are deleted soon after the
 //! version is committed. The chunks of abandoned transfers are deleted by age.
 mod layout;
 
-pub use layout::{PieceLayout, piece_layout_of, with_key_hash};
+pub use layout::PieceLayout;
 
 use super::Replicas;
 use super::apply::BytesSource;
@@ -30,6 +30,10 @@ use uuid::Uuid;
 impl Replicas {
     /// Durably stores one chunk of a large version. It is idempotent. `crc64nvme` is the checksum of the chunk's data.
     /// For a null version, pass its [`Version::displaced_id`], because all keys share the ID `null`.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the chunk number is out of range. After [`Error::BadDigest`] or [`Error::Body`], nothing
+    /// was written.
     pub async fn put_piece(
         &self,
         bucket: &str,
@@ -62,6 +66,9 @@ impl Replicas {
     }
 
     /// Returns the numbers of the version's transfer chunks that are stored durably.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn pieces(&self, bucket: &str, version: VersionId, layout: PieceLayout) -> Result<Vec<u32>, Error> {
         let bucket = self.buckets.bucket_of_replica(bucket).await?;
         Ok(held_pieces(&self.system, bucket.id, version, layout_for_bucket(&bucket, layout))
@@ -71,9 +78,12 @@ impl Replicas {
     }
 
     /// Merges a replica from another site into this store, taking its data from the transfer chunks that
-    /// [`Self::put_piece`] stored. In all other respects it behaves like `Objects::apply`.
+    /// [`Self::put_piece`] stored. In all other respects it behaves like [`Self::apply`].
     ///
     /// Returns [`Applied::NeedsBody`] if chunks are missing. [`Self::pieces`] lists those that are stored.
+    ///
+    /// # Errors
+    /// [`Error::BadDigest`] if the assembled chunks do not match the version. They are then deleted.
     pub async fn apply_pieces(
         &self,
         bucket: &str,
@@ -91,6 +101,9 @@ impl Replicas {
 
     /// Deletes the chunks of unfinished transfers whose newest chunk was written before `before_millis`, and returns
     /// how many.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchBucket`], [`Error::Unavailable`].
     pub async fn forget_pieces(&self, bucket: &str, before_millis: u64) -> Result<u64, Error> {
         let bucket = self.buckets.bucket_of_replica(bucket).await?;
         let is_old = |d: &SystemDocument| d.order.hlc.millis() < before_millis && !is_applied(d);
@@ -333,10 +346,10 @@ mod tests {
     async fn world() -> (Objects, Objects, Version, Vec<u8>, PieceLayout) {
         let (here, there) = (Set::new().start(), Set::new().start());
         for store in [&here, &there] {
-            store.create_bucket("logs", Versioning::Enabled).await.unwrap();
+            store.buckets.create_bucket("logs", Versioning::Enabled).await.unwrap();
         }
         let whole = bytes(2 * PIECE as usize + 700_000);
-        let written = here.put("logs", "key", NewObject::default(), body(whole.clone())).await.unwrap();
+        let written = here.operations.put("logs", "key", NewObject::default(), body(whole.clone())).await.unwrap();
         let layout = PieceLayout::new(whole.len() as u64, PIECE).unwrap();
         (here, there, written.version, whole, layout)
     }
@@ -350,56 +363,62 @@ mod tests {
     ) -> Result<(), Error> {
         let range = layout.range(number).unwrap();
         let piece = whole[range.start as usize..range.end as usize].to_vec();
-        there.put_piece("logs", version.id, layout, number, crc(&piece), body(piece)).await
+        there.replicas.put_piece("logs", version.id, layout, number, crc(&piece), body(piece)).await
     }
 
     #[tokio::test]
     async fn pieces_in_any_order_make_the_version_and_nothing_shows_before() {
         let (_here, there, version, whole, layout) = world().await;
-        let apply = || there.apply_pieces("logs", version.clone(), layout, None);
+        let apply = || there.replicas.apply_pieces("logs", version.clone(), layout, None);
         assert_eq!(apply().await.unwrap(), Applied::NeedsBody);
         for number in [2, 0] {
             put(&there, &version, &whole, layout, number).await.unwrap();
         }
-        assert_eq!(there.pieces("logs", version.id, layout).await.unwrap(), [0, 2]);
+        assert_eq!(there.replicas.pieces("logs", version.id, layout).await.unwrap(), [0, 2]);
         assert_eq!(apply().await.unwrap(), Applied::NeedsBody);
-        assert!(there.versions("logs", "key").await.unwrap().is_empty());
+        assert!(there.reader.versions("logs", "key").await.unwrap().is_empty());
         put(&there, &version, &whole, layout, 1).await.unwrap();
         assert_eq!(apply().await.unwrap(), Applied::Applied);
         assert_eq!(apply().await.unwrap(), Applied::AlreadyPresent);
-        let opened = there.read_version("logs", "key", version.id).await.unwrap();
+        let opened = there.reader.read_version("logs", "key", version.id).await.unwrap();
         assert_eq!(*opened.version(), version, "ETag, parts and order are those of the origin");
         let read: Vec<_> = opened.read(0..whole.len() as u64).try_collect().await.unwrap();
         assert!(read.concat() == whole);
         let far = SystemClock.now_millis() + 1_000_000;
-        assert_eq!(there.forget_pieces("logs", far).await.unwrap(), 0, "an applied version keeps its pieces");
+        assert_eq!(there.replicas.forget_pieces("logs", far).await.unwrap(), 0, "an applied version keeps its pieces");
     }
 
     #[tokio::test]
     async fn a_piece_with_other_bytes_is_refused_and_a_false_whole_is_forgotten() {
         let (_here, there, mut version, whole, layout) = world().await;
-        let lie = there.put_piece("logs", version.id, layout, 2, 7, body(whole[2 * PIECE as usize..].to_vec())).await;
+        let lie = there
+            .replicas
+            .put_piece("logs", version.id, layout, 2, 7, body(whole[2 * PIECE as usize..].to_vec()))
+            .await;
         assert!(matches!(lie, Err(Error::BadDigest(_))), "{lie:?}");
         assert!(put(&there, &version, &whole, layout, 0).await.is_ok());
-        assert!(matches!(there.put_piece("logs", version.id, layout, 3, 0, body("")).await, Err(Error::Invalid(_))));
+        assert!(matches!(
+            there.replicas.put_piece("logs", version.id, layout, 3, 0, body("")).await,
+            Err(Error::Invalid(_))
+        ));
         for number in [1, 2] {
             put(&there, &version, &whole, layout, number).await.unwrap();
         }
         version.birth.as_mut().unwrap().crc64nvme ^= 1;
-        let lie = there.apply_pieces("logs", version.clone(), layout, None).await;
+        let lie = there.replicas.apply_pieces("logs", version.clone(), layout, None).await;
         assert!(matches!(lie, Err(Error::BadDigest(_))), "{lie:?}");
-        assert!(there.pieces("logs", version.id, layout).await.unwrap().is_empty());
-        assert!(there.versions("logs", "key").await.unwrap().is_empty());
+        assert!(there.replicas.pieces("logs", version.id, layout).await.unwrap().is_empty());
+        assert!(there.reader.versions("logs", "key").await.unwrap().is_empty());
     }
 
     #[tokio::test]
     async fn pieces_of_a_version_that_never_came_are_forgotten_by_age() {
         let (_here, there, version, whole, layout) = world().await;
         put(&there, &version, &whole, layout, 0).await.unwrap();
-        assert_eq!(there.forget_pieces("logs", 1).await.unwrap(), 0, "it is young");
+        assert_eq!(there.replicas.forget_pieces("logs", 1).await.unwrap(), 0, "it is young");
         let far = SystemClock.now_millis() + 1_000_000;
-        assert_eq!(there.forget_pieces("logs", far).await.unwrap(), 1);
-        assert!(there.pieces("logs", version.id, layout).await.unwrap().is_empty());
+        assert_eq!(there.replicas.forget_pieces("logs", far).await.unwrap(), 1);
+        assert!(there.replicas.pieces("logs", version.id, layout).await.unwrap().is_empty());
     }
 
     #[test]

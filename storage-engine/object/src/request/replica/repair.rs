@@ -25,6 +25,13 @@ impl Replicas {
     /// SSE-C data stays encrypted. On return, a write quorum of drives has synced all its shards.
     ///
     /// The call is idempotent, and may run several times at once. It needs free space for a second copy of the data.
+    ///
+    /// # Errors
+    /// - [`Error::NoSuchVersion`]: the version does not exist, or was deleted or overwritten meanwhile.
+    /// - [`Error::BadDigest`], [`Error::Body`]: `body` is not the version's data.
+    /// - [`Error::Invalid`]: the data is in a storage tier.
+    /// - [`Error::Keys`]: the version's master key is missing.
+    /// - [`Error::Unavailable`], [`Error::Full`]: too few drives are available; retry.
     pub async fn repair_data(&self, bucket: &str, key: &str, id: VersionId, body: Body) -> Result<(), Error> {
         let opened = self.reader.read_version(bucket, key, id).await?;
         if opened.cold.is_some() {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::{join_all, ready};
 use futures::{StreamExt, stream};
 use std::sync::Arc;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_model::record::{Blob, BucketId, Record};
 use storage_model::version::{Ballot, Version, VersionId};
 use uuid::Uuid;
@@ -97,7 +97,7 @@ impl Blobs<'_> {
     }
 }
 
-async fn write_files(drive: &dyn StoreDrive, shards: Vec<(Uuid, Bytes)>) -> Result<(), RequestError> {
+async fn write_files(drive: &dyn Drive, shards: Vec<(Uuid, Bytes)>) -> Result<(), RequestError> {
     for (blob, shard) in shards {
         let mut file = drive.create_shard(blob).await?;
         file.write(shard).await?;

@@ -15,8 +15,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use storage_core::seal::block::{SEALED_BYTES, random_of, sealed_bytes};
-use storage_core::seal::customer::master_of;
+use storage_core::seal::block::{SEALED_BYTES, sealed_bytes};
 use storage_core::seal::{CustomerKey, DataKey};
 use storage_model::record::{Blob, EncodedRecord};
 use uuid::Uuid;
@@ -166,7 +165,7 @@ impl Blobs<'_> {
             _pin: self.set.pins.keep_all(&record.blobs),
         };
         record.blobs.iter().for_each(|blob| self.set.blob_state.unread.note_read(blob.id, self.set.clock.now_millis()));
-        let customer_key = key.map(|key| *master_of(key));
+        let customer_key = key.map(|key| *key.master());
         let record = hex::encode(record.bytes());
         let primary_slots = self.set.local_slots();
         delegate.read(ReadOrder { record, range, customer_key, primary_slots }, lease).await
@@ -213,7 +212,7 @@ impl Blobs<'_> {
             md5: expect.md5,
             checksums: expect.checksums.clone(),
             has_trailer: expect.trailer.is_some(),
-            cipher: cipher.map(|cipher| (random_of(&cipher.key).to_vec(), cipher.needs_crc)),
+            cipher: cipher.map(|cipher| (cipher.key.random().to_vec(), cipher.needs_crc)),
             skips_cache,
         }))
     }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 use storage_drive::DriveSlot;
-use storage_drive::interface::{OrderLease, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, OrderLease, RequestError};
 use storage_model::record::Blob;
 use uuid::Uuid;
 
@@ -81,7 +81,7 @@ pub(super) struct AvoidedSlots {
 impl Order {
     /// Sends the order to the drive's node, and waits for its outcome. Returns `None` if the caller must do the work
     /// itself.
-    pub(super) async fn send(self, to: &dyn StoreDrive) -> Result<Option<(Outcome, OrderLease)>, RequestError> {
+    pub(super) async fn send(self, to: &dyn Drive) -> Result<Option<(Outcome, OrderLease)>, RequestError> {
         let order = serde_json::to_vec(&self).expect("an order has no map");
         let Some((outcome, lease)) = to.order(order.into()).await? else { return Ok(None) };
         match serde_json::from_slice(&outcome).unwrap_or_else(|error| Outcome::Declined(error.to_string())) {
@@ -96,14 +96,14 @@ impl Order {
 
 /// The drives of an erasure set, as a node that carries out an order reads them.
 pub struct ShardSources {
-    drives: Vec<Arc<dyn StoreDrive>>,
+    drives: Vec<Arc<dyn Drive>>,
     local: Range<usize>,
 }
 
 impl ShardSources {
     /// Takes all slots of the set, and the positions of this node's among them.
     pub fn new(slots: &[Arc<DriveSlot>], local: Range<usize>) -> ShardSources {
-        ShardSources { drives: slots.iter().map(|slot| slot.clone() as Arc<dyn StoreDrive>).collect(), local }
+        ShardSources { drives: slots.iter().map(|slot| slot.clone() as Arc<dyn Drive>).collect(), local }
     }
 
     fn reader(&self, blob: &Blob, avoid: AvoidedSlots) -> Arc<BlobReader> {
@@ -133,7 +133,7 @@ impl CarriedOut {
 /// The drive itself has failed.
 pub async fn carry_out(
     order: &[u8],
-    drive: &dyn StoreDrive,
+    drive: &dyn Drive,
     sources: BoxFuture<'_, Option<ShardSources>>,
 ) -> Result<CarriedOut, RequestError> {
     let declined = |why: String| Ok(CarriedOut::new(&Outcome::Declined(why)));

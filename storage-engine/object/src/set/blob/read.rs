@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use storage_drive as drive;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_model::erasure::block::{BLOCK_BYTES, ShardId};
 use storage_model::erasure::code::Code;
 use storage_model::erasure::{self, Slice, piece_bytes};
@@ -86,7 +86,7 @@ impl Blobs<'_> {
 
 /// A reader for one blob, which tracks which of its shards are unavailable.
 pub(super) struct BlobReader {
-    drives: Vec<Arc<dyn StoreDrive>>,
+    drives: Vec<Arc<dyn Drive>>,
     blob: Blob,
     /// A bitmask of the shards that their drives did not return. They are only requested again if no others are left.
     absent: AtomicU32,
@@ -110,7 +110,7 @@ struct ShardLosses {
 }
 
 impl BlobReader {
-    pub(super) fn new(drives: &[Arc<dyn StoreDrive>], blob: &Blob, missing: u32) -> Self {
+    pub(super) fn new(drives: &[Arc<dyn Drive>], blob: &Blob, missing: u32) -> Self {
         let shards = usize::from(blob.k) + usize::from(blob.m);
         let lacks = |i: &usize| missing.checked_shr(blob.slot(*i, drives.len()) as u32).unwrap_or(0) & 1 == 1;
         let absent = (0..shards.min(32)).filter(lacks).fold(0, |bits, i| bits | 1 << i);
@@ -142,7 +142,7 @@ impl BlobReader {
     }
 
     /// Returns a parity shard other than `except`, with its drive. If possible, it is one that decoding does not use.
-    pub(super) fn spare_parity(&self, except: usize) -> Option<(usize, &dyn StoreDrive)> {
+    pub(super) fn spare_parity(&self, except: usize) -> Option<(usize, &dyn Drive)> {
         let k = usize::from(self.blob.k);
         let mut shards = self.shards_in_order(0);
         shards.rotate_left(k);

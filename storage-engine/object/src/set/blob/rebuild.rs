@@ -10,7 +10,7 @@ use crate::set::ErasureSet;
 use crate::set::pins::{Pin, Pins};
 use bytes::Bytes;
 use std::sync::Arc;
-use storage_drive::interface::{OrderLease, RequestError, StoreDrive};
+use storage_drive::interface::{Drive, OrderLease, RequestError};
 use storage_model::erasure;
 use storage_model::record::{Blob, Record};
 use uuid::Uuid;
@@ -41,7 +41,7 @@ impl ShardRepair<'_> {
     }
 
     /// Whether a drive has its shard of a blob in full length. The content is not verified.
-    pub(crate) async fn has_shard(self, blob: &Blob, drive: &dyn StoreDrive) -> Result<bool, RequestError> {
+    pub(crate) async fn has_shard(self, blob: &Blob, drive: &dyn Drive) -> Result<bool, RequestError> {
         let Some(shard) = Shard::of(blob, drive, self.set.drives.len()) else { return Ok(true) };
         shard.exists().await
     }
@@ -91,7 +91,7 @@ impl ShardRepair<'_> {
 
     /// Rebuilds the shards of a record that `target` lacks. Large shards are written to files on that drive, and small
     /// ones are returned, to be stored inline with the record.
-    pub(crate) async fn rebuild(self, record: &Record, target: &dyn StoreDrive) -> Result<InlineShards, RebuildError> {
+    pub(crate) async fn rebuild(self, record: &Record, target: &dyn Drive) -> Result<InlineShards, RebuildError> {
         let mut inline = InlineShards::default();
         let mut total_bytes = 0;
         for blob in &record.blobs {
@@ -122,7 +122,7 @@ impl ShardRepair<'_> {
     async fn shard_to_rebuild<'a>(
         self,
         blob: &'a Blob,
-        target: &'a dyn StoreDrive,
+        target: &'a dyn Drive,
     ) -> Result<Option<Shard<'a>>, RebuildError> {
         let Some(shard) = Shard::of(blob, target, self.set.drives.len()) else { return Ok(None) };
         // After an error the drive may have the shard, and an interrupted rewrite would delete it.
@@ -148,11 +148,7 @@ impl ShardRepair<'_> {
     }
 
     /// Verifies the shards of a page of `target`'s records.
-    pub(crate) async fn scrub_page(
-        self,
-        page: &ScrubPage,
-        target: &dyn StoreDrive,
-    ) -> Result<PageReport, RequestError> {
+    pub(crate) async fn scrub_page(self, page: &ScrubPage, target: &dyn Drive) -> Result<PageReport, RequestError> {
         match Order::Scrub(page.clone()).send(target).await? {
             Some((Outcome::Scrubbed(report), _)) => Ok(report),
             _ => page.verify(target).await,
@@ -160,7 +156,7 @@ impl ShardRepair<'_> {
     }
 
     /// Verifies every block of `target`'s shard of a blob.
-    pub(crate) async fn check_shard(self, blob: &Blob, target: &dyn StoreDrive) -> Result<ShardDamage, RebuildError> {
+    pub(crate) async fn check_shard(self, blob: &Blob, target: &dyn Drive) -> Result<ShardDamage, RebuildError> {
         let Some(shard) = Shard::of(blob, target, self.set.drives.len()) else { return Ok(ShardDamage::default()) };
         match Order::Verify(shard.into()).send(target).await.map_err(RebuildError::Target)? {
             Some((Outcome::Verified(damage), _)) => Ok(damage),
@@ -174,7 +170,7 @@ impl ShardRepair<'_> {
         self,
         blob: &Blob,
         missing: u32,
-        target: &dyn StoreDrive,
+        target: &dyn Drive,
         damage: ShardDamage,
     ) -> Result<u64, RebuildError> {
         let Some(shard) = Shard::of(blob, target, self.set.drives.len()) else { return Ok(0) };
@@ -195,7 +191,7 @@ impl ShardRepair<'_> {
         Ok(damage.count())
     }
 
-    fn slots_to_read_last(self, missing: u32, target: &dyn StoreDrive) -> AvoidedSlots {
+    fn slots_to_read_last(self, missing: u32, target: &dyn Drive) -> AvoidedSlots {
         AvoidedSlots { missing: missing | 1 << target.slot(), primary: self.set.local_slots() }
     }
 

@@ -9,7 +9,7 @@ use crate::set::pins::Pin;
 use bytes::Bytes;
 use futures::future::join_all;
 use storage_drive as drive;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_model::erasure::block::{BlockRange, ShardId};
 use storage_model::erasure::code::Code;
 use storage_model::erasure::{self, piece_bytes};
@@ -93,7 +93,7 @@ impl<'a> ShardRewrite<'a> {
     }
 
     /// Updates the drive's own copy of the record, so that nothing else changes and no change feed entry is added.
-    async fn clear_missing(&self, drive: &dyn StoreDrive, record: &Record) -> Result<(), RequestError> {
+    async fn clear_missing(&self, drive: &dyn Drive, record: &Record) -> Result<(), RequestError> {
         let view = drive.read_newest(record.bucket, record.key(), &[record.id()]).await?;
         let Some(held) = view.held(record.id(), record.ballot).filter(|held| held.missing & self.complete != 0) else {
             return Ok(());
@@ -122,7 +122,7 @@ impl<'a> ShardRewrite<'a> {
 
 /// Reads a drive's piece of a stripe and compares it with `piece`.
 async fn compare(
-    drive: &dyn StoreDrive,
+    drive: &dyn Drive,
     shard: &ShardId,
     range: &BlockRange,
     piece: &Bytes,

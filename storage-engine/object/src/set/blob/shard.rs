@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 use storage_drive as drive;
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_model::erasure::block::{BlockRange, ShardId};
 use storage_model::erasure::code::Code;
 use storage_model::erasure::{self, Slice, piece_bytes};
@@ -73,12 +73,12 @@ pub(super) fn shard_bytes(blob: &Blob) -> u64 {
 pub(super) struct Shard<'a> {
     pub(super) blob: &'a Blob,
     pub(super) index: u8,
-    pub(super) drive: &'a dyn StoreDrive,
+    pub(super) drive: &'a dyn Drive,
 }
 
 impl<'a> Shard<'a> {
     /// Returns `None` if the drive stores nothing of the blob. `drives` is the size of the erasure set.
-    pub(super) fn of(blob: &'a Blob, drive: &'a dyn StoreDrive, drives: usize) -> Option<Shard<'a>> {
+    pub(super) fn of(blob: &'a Blob, drive: &'a dyn Drive, drives: usize) -> Option<Shard<'a>> {
         if blob.size_bytes == 0 {
             return None;
         }

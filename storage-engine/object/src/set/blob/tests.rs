@@ -10,10 +10,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use storage_core::clock::{HlcClock, ManualClock};
-use storage_drive::{self as drive, Drive, Logged, Lsn, ShardSink};
+use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
+use storage_drive::{
+    self as drive, Count, Drive, DriveStatus, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions,
+};
+use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
 use storage_model::record::{BucketId, Record};
-use storage_model::version::{Hlc, Version, VersionId};
+use storage_model::version::{Ballot, Hlc, Version, VersionId};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -38,13 +42,13 @@ struct Sink {
     skips_cache: Arc<Mutex<bool>>,
 }
 
-fn offline(slot: usize) -> drive::Error {
-    drive::Error::Offline { slot, why: "a test said so".into() }
+fn offline(slot: usize) -> RequestError {
+    drive::Error::Offline { slot, why: "a test said so".into() }.into()
 }
 
 #[async_trait]
-impl ShardSink for Sink {
-    async fn write(&mut self, bytes: Bytes) -> Result<(), drive::Error> {
+impl ShardStream for Sink {
+    async fn write(&mut self, bytes: Bytes) -> Result<(), RequestError> {
         self.bytes.extend_from_slice(&bytes);
         match self.breaks_after.is_some_and(|at| self.bytes.len() > at) {
             true => Err(offline(self.slot)),
@@ -54,14 +58,63 @@ impl ShardSink for Sink {
     fn skip_cache(&mut self, _: u64) {
         *self.skips_cache.lock() = true;
     }
-    async fn seal(self: Box<Self>) -> Result<(), drive::Error> {
+    async fn seal(self: Box<Self>) -> Result<(), RequestError> {
         self.held.lock().insert(self.blob, self.bytes);
         Ok(())
     }
 }
 
-#[async_trait]
 impl Drive for Shelf {
+    fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
+        None
+    }
+    fn note_miss(&self, _: HealingStage) {}
+}
+
+#[isthmus_macros::delegate(Err(offline(self.slot)))]
+#[async_trait]
+impl DriveRequests for Shelf {
+    async fn call(&self, _: DriveRequest) -> Result<DriveReply, RequestError>;
+    async fn stand(&self, _: Membership) -> Result<(), RequestError>;
+    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardStream>, RequestError> {
+        let (slot, held, skips_cache) = (self.slot, self.held.clone(), self.skips_cache.clone());
+        *skips_cache.lock() = false;
+        Ok(Box::new(Sink { blob, slot, bytes: Vec::new(), breaks_after: self.breaks_after, held, skips_cache }))
+    }
+    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError> {
+        if *self.is_offline.lock() {
+            return Err(offline(self.slot));
+        }
+        let held = self.held.lock();
+        let shard = held.get(&blob).ok_or(drive::Error::NoShard { slot: self.slot, blob })?;
+        let end = shard.len().min(range.end as usize);
+        Ok(Bytes::copy_from_slice(&shard[end.min(range.start as usize)..end]))
+    }
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, RequestError> {
+        let held = self.held.lock().get(&blob).map(|shard| shard.len() as u64);
+        Ok(held.ok_or(drive::Error::NoShard { slot: self.slot, blob })?)
+    }
+    async fn mend_shard(&self, blob: Uuid, _: u64, _: Bytes) -> Result<(), RequestError> {
+        Err(drive::Error::NoShard { slot: self.slot, blob }.into())
+    }
+    async fn read_key(&self, _: BucketId, _: &str) -> Result<KeyView, RequestError>;
+    async fn scan(&self, _: BucketId, _: &str, _: Option<&str>, _: usize) -> Result<Heads, RequestError>;
+    async fn read_newest(&self, _: BucketId, _: &str, _: &[VersionId]) -> Result<KeyView, RequestError>;
+    async fn read_older(&self, _: BucketId, _: &str, _: Option<Hlc>, _: usize) -> Result<OlderVersions, RequestError>;
+    async fn last_change(&self, _: BucketId, _: &str, _: VersionId) -> Result<Option<Logged>, RequestError>;
+    async fn tail(&self, _: BucketId, _: Lsn, _: usize) -> Result<Vec<Logged>, RequestError>;
+    async fn needs_blob(&self, _: Uuid) -> Result<bool, RequestError> {
+        Ok(true)
+    }
+    async fn release_blobs(&self, _: &Record) -> Result<(), RequestError>;
+    async fn refuse_through(&self, _: Ballot) -> Result<(), RequestError>;
+    async fn raise_floor(&self, _: Ballot) -> Result<(), RequestError>;
+    async fn forget(&self, _: Ballot, _: Vec<DeletedVersion>) -> Result<usize, RequestError>;
+    async fn probe(&self, _: Probe) -> Result<(), RequestError>;
+}
+
+#[isthmus_macros::delegate(Default::default())]
+impl DriveMirror for Shelf {
     fn slot(&self) -> usize {
         self.slot
     }
@@ -71,43 +124,25 @@ impl Drive for Shelf {
     fn ceiling(&self) -> Hlc {
         Hlc::ZERO
     }
-    async fn call(&self, _: DriveRequest) -> Result<DriveReply, drive::Error> {
-        Err(offline(self.slot))
+    fn epoch(&self) -> u64 {
+        1
     }
-    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, drive::Error> {
-        let (slot, held, skips_cache) = (self.slot, self.held.clone(), self.skips_cache.clone());
-        *skips_cache.lock() = false;
-        Ok(Box::new(Sink { blob, slot, bytes: Vec::new(), breaks_after: self.breaks_after, held, skips_cache }))
-    }
-    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, drive::Error> {
-        if *self.is_offline.lock() {
-            return Err(offline(self.slot));
-        }
-        let held = self.held.lock();
-        let shard = held.get(&blob).ok_or(drive::Error::NoShard { slot: self.slot, blob })?;
-        let end = shard.len().min(range.end as usize);
-        Ok(Bytes::copy_from_slice(&shard[end.min(range.start as usize)..end]))
-    }
-    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, drive::Error> {
-        let held = self.held.lock().get(&blob).map(|shard| shard.len() as u64);
-        held.ok_or(drive::Error::NoShard { slot: self.slot, blob })
-    }
-    async fn read_key(&self, _: BucketId, _: &str) -> Result<KeyView, drive::Error> {
-        Err(offline(self.slot))
-    }
-    async fn scan(&self, _: BucketId, _: &str, _: Option<&str>, _: usize) -> Result<drive::Heads, drive::Error> {
-        Err(offline(self.slot))
-    }
-    async fn tail(&self, _: BucketId, _: Lsn, _: usize) -> Result<Vec<Logged>, drive::Error> {
-        Err(offline(self.slot))
-    }
+    fn standing(&self) -> Membership;
+    fn count(&self, _: BucketId) -> Count;
     fn head(&self) -> watch::Receiver<Lsn> {
         watch::channel(0).1
     }
+    fn head_of(&self, _: BucketId) -> watch::Receiver<Lsn> {
+        self.head()
+    }
+    fn health(&self) -> DriveStatus;
+    fn takes_writes(&self) -> bool {
+        true
+    }
+    fn is_avoided(&self) -> bool;
     fn space(&self) -> (u64, u64) {
         (1, 1)
     }
-    async fn close(&self) {}
 }
 
 struct Store {
@@ -120,7 +155,7 @@ fn store(drives: usize, parity: usize, break_at: &[(usize, usize)]) -> Store {
     let breaks_after = |slot| break_at.iter().find(|(s, _)| *s == slot).map(|(_, at)| *at);
     let shelf = |slot| Arc::new(Shelf { slot, breaks_after: breaks_after(slot), ..Shelf::default() });
     let shelves: Vec<_> = (0..drives).map(shelf).collect();
-    let drives = shelves.iter().map(|s| s.clone() as Arc<dyn Drive>).map(drive::from_drive).collect();
+    let drives = shelves.iter().map(|s| s.clone() as Arc<dyn Drive>).collect();
     let clock = Arc::new(ManualClock::at(1));
     let set = ErasureSet::new(drives, parity, HlcClock::new(clock.clone(), Hlc::ZERO), Arc::default());
     Store { set, shelves, clock }
@@ -320,7 +355,7 @@ async fn a_shard_file_that_was_cut_off_is_rebuilt_and_a_whole_one_is_left_alone(
     let (target, blob) = (&store.shelves[1], record.blobs[0].id);
     let rebuilt = async |shard: Vec<u8>| {
         target.held.lock().insert(blob, shard);
-        let inline = store.set.shard_repair().rebuild(&record, &*drive::from_drive(target.clone())).await.unwrap();
+        let inline = store.set.shard_repair().rebuild(&record, &**target).await.unwrap();
         assert!(inline.here.is_empty());
         target.held.lock()[&blob].clone()
     };

@@ -3,7 +3,7 @@
 //! Nothing is pinned meanwhile, so a shard that is freed looks damaged. The scrubber checks each finding again.
 use super::shard::Shard;
 use serde::{Deserialize, Serialize};
-use storage_drive::interface::{RequestError, StoreDrive};
+use storage_drive::interface::{Drive, RequestError};
 use storage_drive::{self as drive, Logged, Lsn};
 use storage_model::record::{BucketId, EncodedRecord, Record};
 use uuid::Uuid;
@@ -53,7 +53,7 @@ pub(crate) struct PageReport {
 
 impl ScrubPage {
     /// Reads the page and all its shards from the drive.
-    pub(super) async fn verify(&self, drive: &dyn StoreDrive) -> Result<PageReport, RequestError> {
+    pub(super) async fn verify(&self, drive: &dyn Drive) -> Result<PageReport, RequestError> {
         let (records, next) = match &self.start {
             PageStart::Log { after, through } => self.read_log(drive, *after, *through).await?,
             PageStart::Late { after } => self.read_late(drive, after.as_deref()).await?,
@@ -75,14 +75,14 @@ impl ScrubPage {
         Ok(report)
     }
 
-    async fn read_log(&self, drive: &dyn StoreDrive, after: Lsn, through: Lsn) -> Result<Records, RequestError> {
+    async fn read_log(&self, drive: &dyn Drive, after: Lsn, through: Lsn) -> Result<Records, RequestError> {
         let mut page = drive.tail(BucketId(self.bucket), after, PAGE).await?;
         page.retain(|logged| logged.lsn <= through);
         let next = page.get(PAGE - 1).map(|last| PageStart::Log { after: last.lsn, through });
         Ok((page.into_iter().map(|Logged { record, .. }| record).collect(), next))
     }
 
-    async fn read_late(&self, drive: &dyn StoreDrive, after: Option<&str>) -> Result<Records, RequestError> {
+    async fn read_late(&self, drive: &dyn Drive, after: Option<&str>) -> Result<Records, RequestError> {
         let bucket = BucketId(self.bucket);
         let page = drive.scan(bucket, "", after, PAGE).await?;
         let keys: Option<Vec<_>> = page.iter().map(|head| head.key().zip(head.view())).collect();
@@ -103,7 +103,7 @@ impl ScrubPage {
         hash as usize % self.drives.max(1)
     }
 
-    async fn has_damage(&self, drive: &dyn StoreDrive, record: &Record) -> Result<bool, RequestError> {
+    async fn has_damage(&self, drive: &dyn Drive, record: &Record) -> Result<bool, RequestError> {
         let is_purged = record.version.purged().is_some();
         let was_given_shards = record.missing & (1 << drive.slot()) == 0;
         if !was_given_shards || (is_purged && !self.keeps_purged) {

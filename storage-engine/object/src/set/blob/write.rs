@@ -26,7 +26,7 @@ use storage_core::seal::DataKey;
 use storage_core::seal::block::{PLAIN_BYTES, SEALED_BYTES, sealed_bytes};
 use storage_drive as drive;
 use storage_drive::entropy;
-use storage_drive::interface::{RequestError, ShardStream, StoreDrive};
+use storage_drive::interface::{Drive, RequestError, ShardStream};
 use storage_model::erasure::code::Code;
 use storage_model::erasure::{self, STRIPE_BYTES};
 use storage_model::record::Blob;
@@ -225,7 +225,7 @@ enum ShardOutput {
 
 /// A blob that is being written.
 struct BlobWriter<'a> {
-    drives: &'a [Arc<dyn StoreDrive>],
+    drives: &'a [Arc<dyn Drive>],
     write_quorum: usize,
     code: Arc<Code>,
     /// The data key that encrypts the blob, or `None` if it is stored unencrypted.

@@ -6,8 +6,8 @@ use crate::security::access::ongoing::{self, RequestContext};
 use s3s::{S3Request, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use storage_model::version::Hlc;
-use storage_object::{Error, ObjectServices};
-use storage_services::account::{Principal, principal_of, user_of};
+use storage_object::Error;
+use storage_services::account::Principal;
 
 /// The contexts of all inventories of a bucket must fit into one bucket configuration.
 const CONTEXT_BYTES_MAX: usize = 2 << 10;
@@ -33,10 +33,10 @@ impl Author {
             return Err(s3_error!(InvalidRequest, "The request headers are too large; shorten User-Agent or Referer."));
         }
         let principal = credentials.map(|credentials| {
-            let principal = principal_of(&handler.accounts.now(), &credentials, handler.objects.now_millis());
+            let principal = handler.accounts.now().principal(&credentials, handler.objects.now_millis());
             principal.ok_or_else(|| s3_error!(AccessDenied, "Access Denied"))
         });
-        Ok(Author { principal: principal.transpose()?, hlc: handler.objects.hlc_clock().present().bits(), context })
+        Ok(Author { principal: principal.transpose()?, hlc: handler.objects.clock.present().bits(), context })
     }
 
     /// Checks that the author still has the permissions that setting the inventory required.
@@ -54,7 +54,7 @@ impl Author {
         let refused =
             |why: &str| Error::Invalid(format!("{who} set it and {why}; set it again as another user, or delete it"));
         let user = self.principal.as_ref().map(|principal| {
-            let user = user_of(&handler.accounts.now(), principal, Hlc::from_bits(self.hlc));
+            let user = handler.accounts.now().user_of(principal, Hlc::from_bits(self.hlc));
             user.ok_or_else(|| refused("has since been disabled or removed"))
         });
         let (user, prefix) = (user.transpose()?, inventory.folder(bucket, id));

@@ -17,7 +17,7 @@ use storage_core::worker::{self, Worker};
 use storage_drive::entropy;
 use storage_model::version::Encryption;
 use storage_object::list::PAGE_MAX;
-use storage_object::{Error, ListMarker, ListQuery, NewObject, ObjectServices, Objects};
+use storage_object::{Error, ListMarker, ListQuery, NewObject, Objects};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -63,19 +63,19 @@ impl InventoryWriter {
     /// # Errors
     /// [`Error::Unavailable`] if the configurations cannot be read. [`Error::Incomplete`] if an inventory would miss objects.
     pub async fn write_due(&self) -> Result<(), Error> {
-        if self.objects.is_incomplete() {
+        if self.objects.reader.is_incomplete() {
             return Err(Error::Incomplete);
         }
-        let (troubles, mut tried) = (&self.objects.problems().inventories, BTreeSet::new());
-        for bucket in self.objects.bucket_service().buckets_that_may_have(KIND).await? {
+        let (troubles, mut tried) = (&self.objects.problems.inventories, BTreeSet::new());
+        for bucket in self.objects.buckets.buckets_that_may_have(KIND).await? {
             // The local copy is incomplete until the cutover.
             if bucket.is_migrating() {
                 continue;
             }
-            let text = self.objects.bucket_document(&bucket.name, KIND).await?;
+            let text = self.objects.buckets.bucket_document(&bucket.name, KIND).await?;
             for (id, inventory) in named::read::<Inventory>(text.as_deref()) {
                 let now = self.objects.now_millis();
-                if let Some(doubt) = self.objects.clock_doubt() {
+                if let Some(doubt) = self.objects.clock.doubt() {
                     worker::postpone(doubt);
                 } else if inventory.is_due(now) {
                     let name = format!("the inventory {id} of bucket {}", bucket.name);
@@ -129,7 +129,7 @@ impl InventoryWriter {
             }
             Some(json!(all).to_string())
         };
-        self.objects.bucket_service().edit_bucket_document(bucket, KIND, &note).await
+        self.objects.buckets.edit_bucket_document(bucket, KIND, &note).await
     }
 
     async fn authorize(&self, bucket: &str, id: &str, inventory: &Inventory) -> Result<(), Error> {
@@ -152,7 +152,7 @@ impl InventoryWriter {
             let begun = Instant::now();
             let (prefix, versions) = (inventory.prefix.clone().unwrap_or_default(), inventory.has_all_versions);
             let query = ListQuery { prefix, delimiter: None, after: after.take(), limit: PAGE_MAX, versions };
-            let page = self.objects.reader().list_exactly(bucket, query).await?;
+            let page = self.objects.reader.list_exactly(bucket, query).await?;
             let lines: String = page.entries.iter().filter_map(|entry| row::line(bucket, columns, entry)).collect();
             file.write_all(lines.as_bytes()).map_err(Error::Body)?;
             *after = page.next;
@@ -167,7 +167,7 @@ impl InventoryWriter {
     /// Writes one file and returns its MD5.
     async fn put(&self, inventory: &Inventory, key: &str, kind: &str, bytes: Vec<u8>) -> Result<String, Error> {
         let to = &inventory.destination;
-        if self.objects.bucket(to).await?.id.0 != inventory.destination_id {
+        if self.objects.buckets.bucket_to_read(to).await?.id.0 != inventory.destination_id {
             return Err(Error::Conflict(format!("bucket {to} was deleted and created again; set the inventory again")));
         }
         let encryption = inventory.master_key.as_deref().map_or_else(Encryption::by_store, Encryption::by_key);
@@ -177,7 +177,7 @@ impl InventoryWriter {
             ..NewObject::default()
         };
         let md5 = hex::encode(fast_md5::digest(&bytes));
-        self.objects.put(to, key, object, stream::iter([Ok(bytes.into())]).boxed()).await.map(|_| md5)
+        self.objects.operations.put(to, key, object, stream::iter([Ok(bytes.into())]).boxed()).await.map(|_| md5)
     }
 }
 

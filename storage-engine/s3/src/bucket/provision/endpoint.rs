@@ -38,31 +38,33 @@ pub struct EndpointSettings {
     pub console_listen: Option<SocketAddr>,
 }
 
-/// Describes the S3 endpoint.
-///
-/// # Errors
-/// [`Error::Unavailable`] if the drives or the certificate cannot be read.
-pub async fn endpoint_settings(provisioner: &Provisioner) -> Result<EndpointSettings, Error> {
-    let mut certificate_names = None;
-    let mut ca_bundle = None;
-    if let Some(directory) = &provisioner.tls_directory {
-        ca_bundle = read_ca(&directory.join("ca.crt")).await?;
-        let [file, _] = ServerCertificate::files_in(directory);
-        certificate_names = Some(dns_names(&file).await.map_err(|error| Error::Unavailable(error.to_string()))?);
+impl Provisioner {
+    /// Describes the S3 endpoint.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the drives or the certificate cannot be read.
+    pub async fn endpoint(&self) -> Result<EndpointSettings, Error> {
+        let mut certificate_names = None;
+        let mut ca_bundle = None;
+        if let Some(directory) = &self.tls_directory {
+            ca_bundle = read_ca(&directory.join("ca.crt")).await?;
+            let [file, _] = ServerCertificate::files_in(directory);
+            certificate_names = Some(dns_names(&file).await.map_err(|error| Error::Unavailable(error.to_string()))?);
+        }
+        let is_like_minio = compatibility::is_on(&self.handler.objects).await;
+        Ok(EndpointSettings {
+            region: self.handler.region.to_string(),
+            accepts_any_region: is_like_minio.map_err(|error| Error::Unavailable(error.to_string()))?,
+            domains: self.domains.iter().map(|domain| domain.to_ascii_lowercase()).collect(),
+            certificate_names,
+            listen: Some(self.listen),
+            ca_bundle,
+            public_url: self.console.as_ref().and_then(|console| console.s3_url.clone()),
+            console_url: self.console.as_ref().and_then(|console| console.url.clone()),
+            console_listen: self.console.as_ref().map(|console| console.listen),
+            issuers: self.handler.accounts.now().web_identities.iter().map(issuer).collect(),
+        })
     }
-    let is_like_minio = compatibility::is_on(&provisioner.handler.objects).await;
-    Ok(EndpointSettings {
-        region: provisioner.handler.region.to_string(),
-        accepts_any_region: is_like_minio.map_err(|error| Error::Unavailable(error.to_string()))?,
-        domains: provisioner.domains.iter().map(|domain| domain.to_ascii_lowercase()).collect(),
-        certificate_names,
-        listen: Some(provisioner.listen),
-        ca_bundle,
-        public_url: provisioner.console.as_ref().and_then(|console| console.s3_url.clone()),
-        console_url: provisioner.console.as_ref().and_then(|console| console.url.clone()),
-        console_listen: provisioner.console.as_ref().map(|console| console.listen),
-        issuers: provisioner.handler.accounts.now().web_identities.iter().map(issuer).collect(),
-    })
 }
 
 /// Reads a CA bundle that is fit to be given to clients.

@@ -22,7 +22,7 @@ pub(super) async fn apply(handler: &S3Handler, wanted: &BucketMirror) -> Result<
     let bucket = setting::new_bucket(handler, name, &wanted.source)?;
     let documents = documents(handler, wanted, &mut skipped).map_err(invalid)?;
     let notifications = notifications(handler, wanted, &mut skipped).map_err(invalid)?;
-    let existing = match objects.bucket(name).await {
+    let existing = match objects.buckets.bucket_to_read(name).await {
         Err(Error::NoSuchBucket(_)) => None,
         bucket => Some(bucket?),
     };
@@ -36,7 +36,7 @@ pub(super) async fn apply(handler: &S3Handler, wanted: &BucketMirror) -> Result<
     let bucket = Bucket { versioning: wanted.versioning(), quota: Quota { bytes, ..quota }, ..bucket };
     let mut changed = Vec::new();
     for (kind, text) in documents {
-        let held = if existing.is_some() { objects.bucket_document(name, kind).await? } else { None };
+        let held = if existing.is_some() { objects.buckets.bucket_document(name, kind).await? } else { None };
         changed.extend((held != text).then_some((kind, text)));
     }
     setting::write(handler, existing, bucket, changed).await?;

@@ -13,7 +13,7 @@ use s3s::{S3Error, S3Request, S3Result, dto, s3_error};
 use std::time::Duration;
 use storage_core::access::action;
 use storage_object::system::document::DocumentContent;
-use storage_object::{Destination, ObjectServices, Versioning};
+use storage_object::{Destination, Versioning};
 use tokio::time::{Instant, sleep};
 
 /// The fields of the system object: the configuration, and the name of each rule's destination, one per line.
@@ -34,7 +34,7 @@ pub(super) async fn saved(
     handler: &S3Handler,
     bucket: &str,
 ) -> S3Result<Option<(dto::ReplicationConfiguration, Vec<String>)>> {
-    let document = handler.objects.system().presumed_document(&key(bucket)).await.map_err(|e| handler.unread(e))?;
+    let document = handler.objects.system.presumed_document(&key(bucket)).await.map_err(|e| handler.unread(e))?;
     let fields = document.map(|document| document.content.fields).unwrap_or_default();
     let Some((xml, names)) = fields.get(XML).zip(fields.get(NAMES)) else { return Ok(None) };
     Ok(Some((from_xml(xml)?, names.lines().map(str::to_owned).collect())))
@@ -55,7 +55,7 @@ pub async fn set(handler: &S3Handler, request: S3Request<dto::PutBucketReplicati
     if xml.len() > XML_BYTES_MAX {
         return Err(s3_error!(MaxMessageLengthExceeded, "The replication configuration is larger than 256 KiB."));
     }
-    let bucket = handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+    let bucket = handler.objects.buckets.bucket_to_read(&input.bucket).await.map_err(|e| handler.unread(e))?;
     if bucket.versioning != Versioning::Enabled {
         // Terraform's provider recognizes this text, and waits for the versioning that it enables in parallel.
         let why = "Versioning must be 'Enabled' on the bucket to apply a replication configuration.";
@@ -64,7 +64,7 @@ pub async fn set(handler: &S3Handler, request: S3Request<dto::PutBucketReplicati
     let names = replace_rules(handler, &bucket.name, rules.clone()).await?;
     let fields = [(XML.to_owned(), xml), (NAMES.to_owned(), names.join("\n"))].into();
     let content = DocumentContent { fields, ..DocumentContent::default() };
-    handler.objects.system().put_document(&key(&bucket.name), &content).await.map_err(|e| handler.fail(e))?;
+    handler.objects.system.put_document(&key(&bucket.name), &content).await.map_err(|e| handler.fail(e))?;
     let written: Vec<_> = names.iter().zip(&rules).filter(|(name, _)| *name != IGNORED).collect();
     let is_applied = |all: &[Destination]| {
         all.len() == written.len()
@@ -78,12 +78,12 @@ pub async fn clear(handler: &S3Handler, request: S3Request<dto::DeleteBucketRepl
     let S3Request { input, extensions, .. } = request;
     authorize(handler, &extensions)?;
     replace_rules(handler, &input.bucket, Vec::new()).await?;
-    handler.objects.system().delete_key(&key(&input.bucket)).await.map_err(|e| handler.fail(e))?;
+    handler.objects.system.delete_key(&key(&input.bucket)).await.map_err(|e| handler.fail(e))?;
     wait_for(handler, &input.bucket, &|all: &[Destination]| all.is_empty()).await?;
     // Terraform suspends versioning next, which is refused until the links have stopped.
-    let bucket = handler.objects.bucket(&input.bucket).await.map_err(|e| handler.unread(e))?;
+    let bucket = handler.objects.buckets.bucket_to_read(&input.bucket).await.map_err(|e| handler.unread(e))?;
     let deadline = Instant::now() + REPORT_TIMEOUT;
-    while Instant::now() < deadline && handler.objects.feed().needs_versioning(bucket.id).await.unwrap_or(true) {
+    while Instant::now() < deadline && handler.objects.feed.needs_versioning(bucket.id).await.unwrap_or(true) {
         sleep(REPORT_PAUSE).await;
     }
     Ok(())
@@ -127,7 +127,7 @@ async fn wait_for(
 ) -> S3Result<()> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     while Instant::now() < deadline {
-        let destinations = handler.objects.destinations(bucket).await.map_err(|e| handler.unread(e))?;
+        let destinations = handler.objects.feed.destinations(bucket).await.map_err(|e| handler.unread(e))?;
         if is_applied(destinations.as_deref().unwrap_or_default()) {
             return Ok(());
         }

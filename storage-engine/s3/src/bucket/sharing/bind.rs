@@ -15,7 +15,7 @@ use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::state::Sharing;
 use storage_object::bucket::team::StoredClaim;
 use storage_object::system::document::{RACES_MAX, is_race};
-use storage_object::{Bucket, Error, ObjectServices, Versioning};
+use storage_object::{Bucket, Error, Versioning};
 
 /// The stamps of new buckets' teams count down from here, which is below every real timestamp. When two buckets merge, the
 /// site that created its own first thus stays their home, and any later assignment wins over both.
@@ -78,7 +78,7 @@ async fn try_bind(handler: &S3Handler, claim: &Claim) -> Result<Outcome, Error> 
     if let Some(held) = held.filter(|held| held.bucket.versioning == Versioning::Enabled)
         && claim.settings.versioning == Some(false)
     {
-        Box::pin(objects.bucket_admin().check_suspension(&held.bucket)).await?;
+        Box::pin(objects.bucket_admin.check_suspension(&held.bucket)).await?;
     }
     if !change.is_empty(&local) {
         change.commit(handler, &local).await?;
@@ -93,8 +93,8 @@ fn plan(handler: &S3Handler, claim: &Claim, local: &Local) -> Result<Change, Err
     let (objects, name) = (&handler.objects, &claim.bucket);
     let held = local.stored.held.as_ref();
     let team = claim.team(objects.origin().as_str());
-    let mut bucket = held
-        .map_or_else(|| objects.bucket_service().new_bucket(name, Versioning::Unversioned), |held| held.bucket.clone());
+    let mut bucket =
+        held.map_or_else(|| objects.buckets.new_bucket(name, Versioning::Unversioned), |held| held.bucket.clone());
     let versioning = if claim.settings.object_lock { Some(true) } else { claim.settings.versioning };
     if versioning == Some(true) {
         bucket.versioning = Versioning::Enabled;
@@ -121,7 +121,7 @@ fn plan(handler: &S3Handler, claim: &Claim, local: &Local) -> Result<Change, Err
     sharing.claim = Some(StoredClaim { name: claim.id.name.clone(), declared, versioning, history_days, deletes });
     // With a recovery window, the next round chooses the longer of the two.
     if sharing.recovery.is_none() && (history_days.is_some() || !sharing.is_selected) {
-        sharing.set_window(history_days, objects.hlc_clock().present());
+        sharing.set_window(history_days, objects.clock.present());
     }
     let change = prepare(handler, local, bucket, sharing, texts)?;
     change.check_keys(handler).map_err(|why| Error::Invalid(format!("cannot encrypt bucket {name}: {why}")))?;
@@ -178,7 +178,7 @@ fn prepare(
         let hlc = if setting == Setting::Team && local.stored.held.is_none() {
             CREATION_STAMP_MAX.saturating_sub(objects.now_millis())
         } else {
-            objects.hlc_clock().present().bits().max(held.hlc.saturating_add(1))
+            objects.clock.present().bits().max(held.hlc.saturating_add(1))
         };
         let origin = objects.origin().as_str().to_owned();
         wanted.settings.insert(setting, Register { hlc, origin, digest, text, ..Register::default() });
@@ -192,10 +192,10 @@ fn prepare(
 
 async fn try_unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<(), Error> {
     let objects = &handler.objects;
-    let held = objects.bucket_service().stored_bucket(name).await?;
+    let held = objects.buckets.stored_bucket(name).await?;
     let Some((team, claim)) = held.team().zip(held.claim()) else { return Ok(()) };
     if is_gone && claim.deletes && is_empty(handler, name).await? {
-        Box::pin(objects.bucket_admin().delete_stored_bucket(&held)).await?;
+        Box::pin(objects.bucket_admin.delete_stored_bucket(&held)).await?;
         handler
             .note_deleted_bucket(name, DeleteAuthor::Resource { name: format!("{}/{}", team.namespace, claim.name) });
         audit_change(handler, &team.namespace, &claim.name, format!("deleted the empty bucket {name}"));
@@ -203,7 +203,7 @@ async fn try_unbind(handler: &S3Handler, name: &str, is_gone: bool) -> Result<()
     }
     let mut sharing = held.sharing.as_deref().cloned().unwrap_or_default();
     sharing.unbind();
-    objects.bucket_service().swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await?;
+    objects.buckets.swap_shared_bucket(&held.bucket, &sharing, Some(&held.order)).await?;
     audit_change(handler, &team.namespace, &claim.name, format!("retained bucket {name}"));
     Ok(())
 }
@@ -248,5 +248,5 @@ async fn try_assign(handler: &S3Handler, name: &str, team: Option<&Team>) -> Res
 
 fn audit_change(handler: &S3Handler, namespace: &str, claim: &str, change: String) {
     tracing::info!(namespace, claim, change, "Applied a Bucket resource.");
-    handler.objects.audit_changes(&format!("Bucket {namespace}/{claim}"), vec![change]);
+    handler.objects.audit.audit_changes(&format!("Bucket {namespace}/{claim}"), vec![change]);
 }

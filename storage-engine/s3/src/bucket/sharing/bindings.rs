@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use storage_core::shared_buckets::Binding;
 use storage_object::system::document::DocumentContent;
-use storage_object::{Error, ObjectServices, Objects};
+use storage_object::{Error, Objects};
 
 const PREFIX: &str = "bucket-bindings/";
 /// The number of system objects over which a peer's bindings are spread. With 32,768 buckets, each has about 400 KB.
@@ -21,7 +21,7 @@ pub fn page_of(bucket: &str) -> u32 {
 /// Reads the bindings of all peers. A binding that cannot be decoded is skipped, and the next exchange restores it.
 pub async fn load(objects: &Objects) -> Result<BTreeMap<String, Bindings>, Error> {
     let mut all: BTreeMap<String, Bindings> = BTreeMap::new();
-    for document in objects.system().documents(PREFIX).await? {
+    for document in objects.system.documents(PREFIX).await? {
         let Some((peer, _)) = document.key[PREFIX.len()..].rsplit_once('/') else { continue };
         let fields = document.content.fields.into_iter();
         let page = fields.filter_map(|(name, json)| Some((name, serde_json::from_str::<Binding>(&json).ok()?)));
@@ -34,8 +34,8 @@ pub async fn load(objects: &Objects) -> Result<BTreeMap<String, Bindings>, Error
 pub async fn save(objects: &Objects, peer: String, page: u32, bindings: Bindings) -> Result<(), Error> {
     let key = format!("{PREFIX}{peer}/{page}");
     if bindings.is_empty() {
-        return objects.system().delete_key(&key).await;
+        return objects.system.delete_key(&key).await;
     }
     let fields = bindings.into_iter().map(|(name, it)| (name, serde_json::json!(it).to_string())).collect();
-    objects.system().put_document(&key, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
+    objects.system.put_document(&key, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use storage_core::team_buckets::admission::{Admission, Inventory, charge_kept};
 use storage_core::team_buckets::{Claim, ClaimId, Outcome, Reason, Request, Response, Team, TeamBucket};
 use storage_object::bucket::name;
-use storage_object::{Bucket, Error, ObjectServices};
+use storage_object::{Bucket, Error};
 
 pub struct Claims {
     rounds: Arc<Rounds>,
@@ -38,7 +38,7 @@ impl Claims {
                 Request::SetClasses(all) => return self.rounds.set_classes(all).await.map(|()| Response::default()),
                 Request::Apply { claims, kept, private } => {
                     let mut inventory = self.unbind_others(&site, &claims, &kept).await?;
-                    charge_kept(&mut inventory, Box::pin(self.rounds.handler.objects.quotas().kept_by_teams()).await?);
+                    charge_kept(&mut inventory, Box::pin(self.rounds.handler.objects.quotas.kept_by_teams()).await?);
                     outcomes = self.bind(Admission::new(&site, inventory), &claims).await;
                     maybe_public = self.make_private(private).await;
                 }
@@ -60,7 +60,7 @@ impl Claims {
             let is_selected = match request {
                 _ if held.is_none() => false,
                 Request::ListPublic => Box::pin(book.of(objects, &name)).await?.is_public(),
-                _ => Box::pin(objects.operations().is_out_of_entries(&name)).await?,
+                _ => Box::pin(objects.operations.is_out_of_entries(&name)).await?,
             };
             buckets.extend(held.filter(|_| is_selected));
         }
@@ -68,7 +68,7 @@ impl Claims {
     }
 
     async fn inventory(&self) -> Result<Inventory, Error> {
-        let buckets = Box::pin(self.rounds.handler.objects.buckets()).await?;
+        let buckets = Box::pin(self.rounds.handler.objects.buckets.list()).await?;
         let mut inventory = Inventory::new();
         for some in buckets.chunks(AT_ONCE) {
             let reads: Vec<_> = some.iter().map(|bucket| self.describe(bucket)).collect();
@@ -84,9 +84,9 @@ impl Claims {
 
     async fn describe(&self, bucket: &Bucket) -> Result<Option<TeamBucket>, Error> {
         let objects = &self.rounds.handler.objects;
-        let held = objects.bucket_service().stored_bucket(&bucket.name).await?;
+        let held = objects.buckets.stored_bucket(&bucket.name).await?;
         let Some(team) = held.team().cloned() else { return Ok(None) };
-        let used_bytes = Box::pin(objects.quotas().used_bytes(&held.bucket)).await?;
+        let used_bytes = Box::pin(objects.quotas.used_bytes(&held.bucket)).await?;
         let claim = held.claim().map(|claim| claim.name.clone());
         let quota_bytes = held.bucket.quota.bytes;
         Ok(Some(TeamBucket { bucket: bucket.name.clone(), team, claim, quota_bytes, used_bytes }))
@@ -174,7 +174,7 @@ impl Claims {
     /// Forgets the buckets that have changed. That includes the changes of `bind`, so a client's write that raced with one is
     /// found by the next request.
     fn forget_changed(&mut self) {
-        let activity = &self.rounds.handler.objects.sets().activity;
+        let activity = &self.rounds.handler.objects.sets.activity;
         match activity.settings_after(std::mem::replace(&mut self.cursor, activity.last())) {
             Some(changes) => {
                 for (_, name) in &changes {
@@ -191,7 +191,7 @@ impl Claims {
 
     fn check_name(&self, bucket: &str) -> Outcome {
         name::check(bucket).map_err(|error| Reason::InvalidBucketName.because(error))?;
-        let is_configured = self.rounds.handler.objects.is_quota_declared(bucket);
+        let is_configured = self.rounds.handler.objects.quotas.is_quota_declared(bucket);
         match self.rounds.purpose(bucket).or(is_configured.then_some("the store's configuration declares its quota")) {
             Some(why) => Err(Reason::InvalidBucketName.because(format!("a team cannot have bucket {bucket}: {why}"))),
             None => Ok(()),

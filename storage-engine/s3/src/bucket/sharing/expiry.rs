@@ -5,9 +5,9 @@ use crate::handler::S3Handler;
 use crate::request::text::{from_xml, to_xml};
 use s3s::S3Result;
 use s3s::dto::{BucketLifecycleConfiguration, LifecycleRule};
-use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum, bounds_history, history_document};
+use storage_core::lifecycle::{HISTORY_RULE, Lifecycle, TransitionMinimum, history_document};
 use storage_core::shared_buckets::Response;
-use storage_object::{DocumentKind, Error, ObjectServices};
+use storage_object::{DocumentKind, Error};
 
 fn rules(text: Option<&str>) -> S3Result<Vec<LifecycleRule>> {
     Ok(text.map(from_xml::<BucketLifecycleConfiguration>).transpose()?.unwrap_or_default().rules)
@@ -55,14 +55,14 @@ pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -
         let mut all = rules(held)?;
         all.retain(|rule| rule.id.as_deref() != Some(HISTORY_RULE));
         let own = Lifecycle::of(BucketLifecycleConfiguration { rules: all.clone() });
-        if days.is_some() && own.is_ok_and(|own| bounds_history(&own)) {
+        if days.is_some() && own.is_ok_and(|own| own.bounds_history()) {
             let why = "its lifecycle rules already expire noncurrent versions; change those instead";
             return Err(s3s::s3_error!(InvalidRequest, "{why}"));
         }
         all.extend(rules(rule.as_deref())?);
         document(all, held)
     };
-    let held = handler.objects.bucket_document(bucket, DocumentKind::Lifecycle).await?;
+    let held = handler.objects.buckets.bucket_document(bucket, DocumentKind::Lifecycle).await?;
     if days.is_none() && !held.as_ref().is_some_and(|text| text.contains(HISTORY_RULE)) {
         return Ok(Response::Done);
     }
@@ -72,8 +72,8 @@ pub async fn set_history(handler: &S3Handler, bucket: &str, days: Option<u32>) -
     })?;
     if wanted != held {
         let edit = |now: Option<&str>| if now == held.as_deref() { wanted.clone() } else { now.map(str::to_owned) };
-        handler.objects.bucket_service().edit_bucket_document(bucket, DocumentKind::Lifecycle, &edit).await?;
-        if handler.objects.bucket_document(bucket, DocumentKind::Lifecycle).await? != wanted {
+        handler.objects.buckets.edit_bucket_document(bucket, DocumentKind::Lifecycle, &edit).await?;
+        if handler.objects.buckets.bucket_document(bucket, DocumentKind::Lifecycle).await? != wanted {
             return Err(Error::Unavailable(format!("the lifecycle rules of bucket {bucket} changed meanwhile; retry")));
         }
     }

@@ -19,7 +19,7 @@ use storage_model::version::Hlc;
 use storage_object::audit::deletes::DeleteAuthor;
 use storage_object::bucket::state::Sharing;
 use storage_object::system::document::{RACES_MAX, is_race};
-use storage_object::{Bucket, DocumentKind, Error, ListQuery, ObjectServices, Versioning};
+use storage_object::{Bucket, DocumentKind, Error, ListQuery, Versioning};
 
 /// The steps that one peer can cause: tombstones, a deletion and a creation.
 const STEPS_PER_PEER: usize = 3;
@@ -148,8 +148,7 @@ impl Case {
         shared_history_days: Option<u32>,
     ) {
         sharing.is_strict = class_terms(&self.classes, bucket).is_some_and(|class| class.is_strict);
-        sharing
-            .set_windows(&self.effective(sharing, bucket, shared_history_days), handler.objects.hlc_clock().present());
+        sharing.set_windows(&self.effective(sharing, bucket, shared_history_days), handler.objects.clock.present());
 
         // Otherwise a new or rebuilt site would keep for ever what its peers are about to expire.
         let is_new_copy = self.local.stored.held.is_none();
@@ -168,7 +167,7 @@ impl Case {
     fn change(&self, handler: &S3Handler, wanted: &SharedBucket) -> Change {
         let (objects, local) = (&handler.objects, &self.local);
         let held = local.stored.held.as_ref().map(|held| held.bucket.clone());
-        let bucket = held.unwrap_or_else(|| objects.bucket_service().new_bucket(&local.name, Versioning::Enabled));
+        let bucket = held.unwrap_or_else(|| objects.buckets.new_bucket(&local.name, Versioning::Enabled));
         let bucket = Bucket { versioning: Versioning::Enabled, is_only_here: false, ..bucket };
         let declared_at =
             self.peers.iter().filter_map(|peer| Some((peer.name.clone(), self.declared_at(peer, wanted)?)));
@@ -243,11 +242,11 @@ impl Case {
                 }
                 Some(Step::Refuse(obstacle)) => Some(obstacle),
                 Some(Step::Remember(all)) => {
-                    return handler.objects.bucket_service().set_tombstones(&local.name, &all).await.map(|()| true);
+                    return handler.objects.buckets.set_tombstones(&local.name, &all).await.map(|()| true);
                 }
                 Some(Step::Delete) => {
                     let Some(held) = &local.stored.held else { continue };
-                    Box::pin(handler.objects.bucket_admin().delete_stored_bucket(held)).await?;
+                    Box::pin(handler.objects.bucket_admin.delete_stored_bucket(held)).await?;
                     handler.note_deleted_bucket(&local.name, DeleteAuthor::Peer { name: peer.name.clone() });
                     record(handler, &peer.name, format!("deleted the empty bucket {}", local.name));
                     return Ok(true);
@@ -310,7 +309,7 @@ impl Case {
         if sharing == before && bucket == held.bucket {
             return Ok(false);
         }
-        handler.objects.bucket_service().swap_shared_bucket(&bucket, &sharing, Some(&held.order)).await.map(|()| true)
+        handler.objects.buckets.swap_shared_bucket(&bucket, &sharing, Some(&held.order)).await.map(|()| true)
     }
 
     /// Merges the bucket with a peer's, or without a peer undoes its deletion at other sites.
@@ -380,8 +379,7 @@ impl Case {
         let is_merged = ours.living(&theirs).and(theirs.living(&ours)).is_some_and(|other| other.is_same(own));
         ensure!(!is_merged, "it is already the same bucket as at {name}");
         let objects = &handler.objects;
-        merge::merged(&ours, &theirs, objects.hlc_clock().present().bits(), objects.origin().as_str())
-            .with_context(absent)
+        merge::merged(&ours, &theirs, objects.clock.present().bits(), objects.origin().as_str()).with_context(absent)
     }
 }
 
@@ -392,15 +390,15 @@ fn class_terms<'a>(classes: &'a Classes, bucket: &SharedBucket) -> Option<&'a Cl
 
 /// Whether a bucket has neither versions nor open uploads.
 pub async fn is_empty(handler: &S3Handler, name: &str) -> Result<bool, Error> {
-    Ok(!has_versions(handler, name).await? && Box::pin(handler.objects.uploads(name, "")).await?.is_empty())
+    Ok(!has_versions(handler, name).await? && Box::pin(handler.objects.operations.uploads(name, "")).await?.is_empty())
 }
 
 async fn has_versions(handler: &S3Handler, name: &str) -> Result<bool, Error> {
     let any = ListQuery { limit: 1, versions: true, ..ListQuery::default() };
-    Ok(!Box::pin(handler.objects.list(name, any)).await?.entries.is_empty())
+    Ok(!Box::pin(handler.objects.reader.list(name, any)).await?.entries.is_empty())
 }
 
 fn record(handler: &S3Handler, peer: &str, change: String) {
     tracing::info!(peer, change, "Applied a peer's change to a bucket.");
-    handler.objects.audit_changes(&format!("peer {peer}"), vec![change]);
+    handler.objects.audit.audit_changes(&format!("peer {peer}"), vec![change]);
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use storage_core::shared_buckets::stream::{Leftovers, PAGE_VERSIONS};
 use storage_model::version::{Purges, Stamp, Version};
 use storage_object::recovery_window::source_id;
-use storage_object::{Error, ListMarker, ListPage, ListQuery, ObjectServices, Objects};
+use storage_object::{Error, ListMarker, ListPage, ListQuery, Objects};
 use tokio::time::Instant;
 
 /// The pause between two passes doubles up to this, because a real conflict can last for days.
@@ -54,7 +54,7 @@ pub async fn ask(rounds: &Rounds, peer: &str) -> Option<Leftovers> {
         (name.clone(), sweep.local_id.clone(), ids, sweep.after.clone())
     };
     let query = ListQuery { after, limit: PAGE_VERSIONS, versions: true, ..ListQuery::default() };
-    let page = Box::pin(rounds.handler.objects.list(&bucket, query)).await;
+    let page = Box::pin(rounds.handler.objects.reader.list(&bucket, query)).await;
     let entries = page.iter().flat_map(|page| &page.entries);
     let versions = entries.map(|it| (it.version.key.clone(), source_id(&it.version).to_string())).collect();
     rounds.state.lock().peers.get_mut(peer)?.asked = Some(Asked { bucket: bucket.clone(), local_id, page });
@@ -68,16 +68,15 @@ pub async fn answer(rounds: &Rounds, peer: &str, asked: Leftovers) -> Result<Vec
         return Ok(Vec::new());
     }
     let objects = &rounds.handler.objects;
-    let mut copies = objects.bucket_service().deleted_buckets(&asked.bucket).await?;
+    let mut copies = objects.buckets.deleted_buckets(&asked.bucket).await?;
     // A site that only relays the deletion may still have its own copy.
-    copies.extend(objects.bucket_service().stored_name(&asked.bucket).await?.held);
+    copies.extend(objects.buckets.stored_name(&asked.bucket).await?.held);
     copies.retain(|it| it.sharing.as_ref().is_some_and(|it| it.ids.keys().any(|id| asked.ids.contains_key(id))));
     let mut found = Vec::new();
     let Some(copy) = copies.last() else { return Ok(found) };
     for versions in asked.versions[..asked.versions.len().min(PAGE_VERSIONS)].chunks(AT_ONCE) {
-        let reads = versions
-            .iter()
-            .filter_map(|(key, id)| Some(objects.packs().tombstone(&copy.bucket, key, id.parse().ok()?)));
+        let reads =
+            versions.iter().filter_map(|(key, id)| Some(objects.packs.tombstone(&copy.bucket, key, id.parse().ok()?)));
         let reads = try_join_all(reads);
         found.extend(reads.await?.into_iter().flatten().map(|it| BASE64_STANDARD.encode(it.to_bytes())));
     }
@@ -116,21 +115,26 @@ async fn apply(
     let remove = |mut version: Version| async move {
         if let Some(tombstone) = tombstones.get(&(version.key.clone(), source_id(&version))) {
             // A bucket that a lost site deleted during a forced failover stays, as a conflict.
-            if tombstone.purges.iter().any(|(_, purge)| objects.failover_roles().may_be_late(bucket, purge)) {
+            if tombstone.purges.iter().any(|(_, purge)| objects.coordinator.site_roles.may_be_late(bucket, purge)) {
                 return Ok(());
             }
             version.purges = tombstone.purges.clone();
             version.later_guards.join(&tombstone.later_guards);
         } else if version.is_delete_marker()
-            && objects.versions(bucket, &version.key).await?.iter().all(|it| !it.is_live() || it.is_delete_marker())
+            && objects
+                .reader
+                .versions(bucket, &version.key)
+                .await?
+                .iter()
+                .all(|it| !it.is_live() || it.is_delete_marker())
         {
             // Each site's lifecycle rules write markers of their own. One that hides nothing is not a conflict.
-            let stamp = Stamp::new(objects.hlc_clock().present(), objects.origin().clone());
+            let stamp = Stamp::new(objects.clock.present(), objects.origin().clone());
             version.purges = Purges::one(version.guards(), stamp.removing(&version));
         } else {
             return Ok(());
         }
-        Box::pin(objects.apply(&format!("{bucket}@{local_id}"), version, None, None)).await.map(drop)
+        Box::pin(objects.replicas.apply(&format!("{bucket}@{local_id}"), version, None, None)).await.map(drop)
     };
     // The markers go last, so that they uncover nothing.
     let (markers, data): (Vec<_>, Vec<_>) =

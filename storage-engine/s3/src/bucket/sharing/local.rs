@@ -8,8 +8,8 @@ use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::shared_buckets::notice::Notice;
 use storage_object::bucket::sharing::StoredName;
 use storage_object::bucket::state::{Sharing, StoredBucket};
-use storage_object::{DocumentKind, Error, ObjectServices};
-use storage_services::account::{Recognition, Roster, UserMark, mark_of, recognise};
+use storage_object::{DocumentKind, Error};
+use storage_services::account::{Recognition, Roster, UserMark};
 
 /// One bucket name as it was last read.
 #[derive(Default)]
@@ -26,10 +26,10 @@ pub struct Local {
 
 impl Local {
     pub async fn read(handler: &S3Handler, name: &str) -> Result<Arc<Local>, Error> {
-        let seen = handler.objects.sets().activity.last();
-        let stored = Box::pin(handler.objects.bucket_service().stored_name(name)).await?;
+        let seen = handler.objects.sets.activity.last();
+        let stored = Box::pin(handler.objects.buckets.stored_name(name)).await?;
         let mut notice = Notice { tombstones: stored.tombstones.clone(), ..Notice::default() };
-        notice.declared.extend(handler.objects.is_quota_declared(name).then_some(Setting::Quota));
+        notice.declared.extend(handler.objects.quotas.is_quota_declared(name).then_some(Setting::Quota));
         if let Some(held) = &stored.held {
             notice.local_id = held.bucket.id.0.as_simple().to_string();
             notice.claimed = held.claim().map(|claim| claim.declared.clone());
@@ -60,7 +60,7 @@ impl Local {
 
 /// Returns the mark by which a peer recognises a user, or null if there is no such user.
 pub fn mark(handler: &S3Handler, user: &str) -> Value {
-    json!(mark_of(&handler.accounts, user))
+    json!(handler.accounts.mark_of(user))
 }
 
 fn shared_bucket(handler: &S3Handler, held: &StoredBucket, stored: &StoredName, id: &str) -> SharedBucket {
@@ -113,7 +113,7 @@ fn note_former_users(roster: &Roster, held: &StoredBucket, stored: &StoredName, 
 pub fn translated(handler: &S3Handler, theirs: &Notice) -> Notice {
     let is_same = |user: &str| {
         let mark = theirs.users.get(user).and_then(|mark| serde_json::from_value::<UserMark>(mark.clone()).ok());
-        mark.is_some_and(|mark| recognise(&handler.accounts, user, &mark) == Recognition::Same)
+        mark.is_some_and(|mark| handler.accounts.recognise(user, &mark) == Recognition::Same)
     };
     let mut notice = theirs.clone();
     for (setting, value) in notice.bucket.iter_mut().flat_map(|bucket| &mut bucket.settings) {

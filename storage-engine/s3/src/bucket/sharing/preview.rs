@@ -9,7 +9,7 @@ use storage_core::shared_buckets::{Overrides, Subject, Window, Windows};
 use storage_core::team_buckets::Classes;
 use storage_model::version::Hlc;
 use storage_object::bucket::state::{Sharing, StoredBucket};
-use storage_object::{Error, ObjectServices, Versioning};
+use storage_object::{Error, Versioning};
 use tokio::time::Instant;
 
 /// For how long versions are counted, in all buckets together. An operator's command waits for it.
@@ -23,15 +23,15 @@ pub async fn effects(
 ) -> Result<Vec<WindowEffect>, Error> {
     let objects = &rounds.handler.objects;
     let classes = Box::pin(classes::load(objects)).await?;
-    let now = objects.hlc_clock().present();
+    let now = objects.clock.present();
     let windows = Windows { general: all.iter().filter_map(recovery_window).collect(), named };
 
     let mut changing = Vec::new();
-    for bucket in objects.buckets().await? {
+    for bucket in objects.buckets.list().await? {
         if rounds.purpose(&bucket.name).is_some() || bucket.is_migrating() {
             continue;
         }
-        let held = match objects.bucket_service().stored_bucket(&bucket.name).await {
+        let held = match objects.buckets.stored_bucket(&bucket.name).await {
             Err(Error::NoSuchBucket(_)) => continue,
             held => held?,
         };
@@ -47,7 +47,7 @@ pub async fn effects(
         // One large bucket must leave time for those after it.
         let now = Instant::now();
         let share = deadline.saturating_duration_since(now) / if index + 1 < changing.len() { 2 } else { 1 };
-        let old_versions = Box::pin(objects.lifecycles().old_versions(proposed, now + share)).await?;
+        let old_versions = Box::pin(objects.lifecycles.old_versions(proposed, now + share)).await?;
         let has_none = bucket.versioning == Versioning::Unversioned;
         let none = OldVersions { is_complete: true, ..OldVersions::default() };
 

@@ -15,8 +15,8 @@ use storage_core::shared_buckets::stream::{Exchange, PAGE_NOTICES};
 use storage_core::shared_buckets::{Message, Response, Scope, Windows};
 use storage_core::team_buckets::Classes;
 use storage_drive::entropy;
+use storage_object::Error;
 use storage_object::bucket::name;
-use storage_object::{Error, ObjectServices};
 use storage_services::account::Roster;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ impl Rounds {
 
     /// Returns the names that have changed since they were read, or `None` if any may have.
     fn changed(&self, state: &State) -> Option<BTreeSet<String>> {
-        let changes = self.handler.objects.sets().activity.settings_after(state.cursor?)?;
+        let changes = self.handler.objects.sets.activity.settings_after(state.cursor?)?;
         Some(
             changes
                 .iter()
@@ -72,7 +72,7 @@ impl Rounds {
     pub fn has_work(&self) -> bool {
         let (roster, now) = (self.handler.accounts.now(), Instant::now());
         let state = self.state.lock();
-        let activity = &self.handler.objects.sets().activity;
+        let activity = &self.handler.objects.sets.activity;
         state.cursor.and_then(|cursor| activity.settings_after(cursor)).is_none_or(|changes| !changes.is_empty())
             || !state.due.is_empty()
             || state.read_at.values().any(|at| *at <= now)
@@ -198,7 +198,7 @@ impl Rounds {
         if !is_unused {
             Box::pin(handler.accounts.load()).await?;
         }
-        let (last, roster) = (handler.objects.sets().activity.last(), handler.accounts.now());
+        let (last, roster) = (handler.objects.sets.activity.last(), handler.accounts.now());
         let changed = self.changed(&self.state.lock());
         let to_read = match changed {
             Some(_) if is_unused => BTreeSet::new(),
@@ -208,7 +208,7 @@ impl Rounds {
                 changed
             }
             None => {
-                let mut all = Box::pin(handler.objects.bucket_service().names_to_share(is_unused)).await?;
+                let mut all = Box::pin(handler.objects.buckets.names_to_share(is_unused)).await?;
                 all.extend(self.state.lock().locals.keys().cloned());
                 all
             }

@@ -9,7 +9,7 @@ use storage_model::version::Hlc;
 use storage_object::bucket::name::DRILL_PREFIX;
 use storage_object::bucket::state::Sharing;
 use storage_object::system::document::{DocumentContent, is_race};
-use storage_object::{Bucket, BucketLock, Error, ObjectServices, Objects, Versioning};
+use storage_object::{Bucket, BucketLock, Error, Objects, Versioning};
 
 const KEY: &str = "bucket-selection";
 const SCOPES: &str = "scopes";
@@ -28,7 +28,7 @@ fn decode<T: DeserializeOwned + Default>(content: &DocumentContent, field: &str)
 }
 
 async fn load(objects: &Objects) -> Result<Selection, Error> {
-    let content = objects.system().document(KEY).await?.map(|it| it.content).unwrap_or_default();
+    let content = objects.system.document(KEY).await?.map(|it| it.content).unwrap_or_default();
     let windows = Windows { general: decode(&content, WINDOWS), named: decode(&content, NAMED) };
     Ok(Selection { scopes: decode(&content, SCOPES), windows })
 }
@@ -41,13 +41,13 @@ pub async fn create(objects: &Objects, name: &str, lock: Option<BucketLock>, own
     if effective.recovery_days.is_none() {
         let is_versioned = lock.is_some() || saved.scopes.iter().any(|scope| scope.selects(name));
         let versioning = if is_versioned { Versioning::Enabled } else { Versioning::Unversioned };
-        return objects.bucket_service().make_bucket(name, versioning, lock, owner, None).await.map(drop);
+        return objects.buckets.make_bucket(name, versioning, lock, owner, None).await.map(drop);
     }
-    let bucket = Bucket { lock, owner, ..objects.bucket_service().new_bucket(name, Versioning::Enabled) };
+    let bucket = Bucket { lock, owner, ..objects.buckets.new_bucket(name, Versioning::Enabled) };
     let mut sharing = Sharing { ids: [(bucket.id.0.as_simple().to_string(), 0)].into(), ..Sharing::default() };
     sharing.set_recovery(effective.recovery_days, Hlc::from_millis(bucket.created_millis));
-    sharing.set_windows(&effective, objects.hlc_clock().present());
-    let created = objects.bucket_service().swap_shared_bucket(&bucket, &sharing, None).await;
+    sharing.set_windows(&effective, objects.clock.present());
+    let created = objects.buckets.swap_shared_bucket(&bucket, &sharing, None).await;
     created.map_err(|error| if is_race(&error) { Error::BucketExists } else { error })
 }
 
@@ -59,5 +59,5 @@ pub async fn save(objects: &Objects, selection: Selection) -> Result<(), Error> 
     let Selection { scopes, windows } = selection;
     let fields = [(SCOPES, json!(scopes)), (WINDOWS, json!(windows.general)), (NAMED, json!(windows.named))];
     let fields = fields.map(|(name, value)| (name.to_owned(), value.to_string())).into();
-    objects.system().put_document(KEY, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
+    objects.system.put_document(KEY, &DocumentContent { fields, ..DocumentContent::default() }).await.map(drop)
 }

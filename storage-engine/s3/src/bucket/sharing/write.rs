@@ -12,7 +12,7 @@ use storage_core::shared_buckets::entry::{Register, Setting, SharedBucket};
 use storage_core::team_buckets::Team;
 use storage_model::version::{Hlc, Origin, Stamp};
 use storage_object::bucket::state::Sharing;
-use storage_object::{Bucket, BucketDocument, Error, ObjectServices, Quota};
+use storage_object::{Bucket, BucketDocument, Error, Quota};
 
 /// The validated writes that give a bucket its wanted state.
 pub struct Change {
@@ -71,7 +71,7 @@ impl Change {
         let text = values::document(&local.name, kind, value, held)?;
         // A configuration's date says which users of those names it means, and they were matched just now.
         let names_users = !values::grantees(setting, value).is_empty();
-        let now = if names_users { handler.objects.hlc_clock().present() } else { Hlc::ZERO };
+        let now = if names_users { handler.objects.clock.present() } else { Hlc::ZERO };
         let stamp = Stamp::new(Hlc::from_bits(value.hlc).max(now), Origin::new(&value.origin));
         self.documents.push((BucketDocument { kind, stamp, text }, names_users.then(|| value.clone())));
         Ok(())
@@ -109,12 +109,7 @@ impl Change {
         let mut writes = Vec::new();
         for (document, as_sent) in &self.documents {
             let seen = local.stored.documents.get(&document.kind).map(|held| &held.order);
-            writes.push(Box::pin(objects.bucket_service().swap_bucket_document(
-                &self.bucket,
-                document,
-                as_sent.as_ref(),
-                seen,
-            )));
+            writes.push(Box::pin(objects.buckets.swap_bucket_document(&self.bucket, document, as_sent.as_ref(), seen)));
         }
         let held = local.stored.held.as_ref();
         if held.is_none() {
@@ -128,13 +123,10 @@ impl Change {
             return Ok(());
         }
         if held.is_some_and(|held| held.bucket.quota == Quota::default()) && self.bucket.quota != Quota::default() {
-            objects.quotas().forget(self.bucket.id);
+            objects.quotas.forget(self.bucket.id);
         }
-        let write = Box::pin(objects.bucket_service().swap_shared_bucket(
-            &self.bucket,
-            &self.sharing,
-            held.map(|held| &held.order),
-        ));
+        let write =
+            Box::pin(objects.buckets.swap_shared_bucket(&self.bucket, &self.sharing, held.map(|held| &held.order)));
         if held.is_some_and(|held| held.bucket.owner != self.bucket.owner || held.team() != self.sharing.team.as_ref())
         {
             return handler.book.changing(self.bucket.id, write).await;

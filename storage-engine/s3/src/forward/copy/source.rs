@@ -64,7 +64,7 @@ pub async fn open(handler: &S3Handler, call: &Call<'_>) -> S3Result<Source> {
 async fn open_local(handler: &S3Handler, call: &Call<'_>, range: Option<&str>) -> S3Result<Source> {
     let (bucket, key, version) = named(call)?;
     let mut opened = handler.open_seen(call.extensions, &bucket, &key, version.as_deref()).await?;
-    let customer_key = encryption::given_key(handler, call.extensions, call.headers, encryption::OF_SOURCE)?;
+    let customer_key = encryption::given_key(handler, call.extensions, call.headers, encryption::SOURCE_KEY_HEADERS)?;
     encryption::unlock(&mut opened, customer_key.as_ref())?;
     let from = birth(&opened)?;
     let etags = |name: &str| Some(WantedTags::from(&call.header(name)?.parse::<ETagCondition>().ok()?));
@@ -97,8 +97,8 @@ async fn open_old(upstream: &Upstream, call: &Call<'_>, range: Option<&str>) -> 
         get.headers.extend(value.map(|value| (name.to_owned(), value.to_owned())));
     }
     for name in ["algorithm", "key", "key-md5"] {
-        let value = call.header(&format!("{}{name}", encryption::OF_SOURCE));
-        get.headers.extend(value.map(|value| (format!("{}{name}", encryption::OF_OBJECT), value.to_owned())));
+        let value = call.header(&format!("{}{name}", encryption::SOURCE_KEY_HEADERS));
+        get.headers.extend(value.map(|value| (format!("{}{name}", encryption::OBJECT_KEY_HEADERS), value.to_owned())));
     }
     let mut reply = match lookup::read(upstream, get, call.route.pinned.as_ref()).await {
         Err(error) if error.status_code() == Some(StatusCode::NOT_MODIFIED) => {

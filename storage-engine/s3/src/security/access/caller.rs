@@ -12,9 +12,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::access::{self, AccessRequest, Terms, User, action, policy_folders};
+use storage_core::access::{self, AccessRequest, AccessSettings, User, action};
 use storage_object::Error;
-use storage_services::account::{Credentials, Secret, credentials_of, holder_of};
+use storage_services::account::{Credentials, Secret};
 
 type Facts = BTreeMap<String, Vec<String>>;
 
@@ -67,7 +67,7 @@ impl Caller {
         let none = BTreeMap::new();
         let facts = facts(&request.headers, &none, &none, connection, Some((&user, &signed)), now_millis);
         let secret_key = Secret(keys.secret_key.expose().to_owned());
-        let credentials = credentials_of(&authorizer.accounts.now(), &keys.access_key, token.map(|it| it.0.as_str()));
+        let credentials = authorizer.accounts.now().credentials(&keys.access_key, token.map(|it| it.0.as_str()));
         let (access_key, stream) = (keys.access_key.clone(), Arc::default());
         Ok(Caller { user, access_key, secret_key, credentials, facts, labels, authorizer, stream })
     }
@@ -95,7 +95,7 @@ impl Caller {
             let (mut facts, now) = (facts.clone(), date(now_millis));
             facts.insert("aws:currenttime".into(), vec![now.to_string()]);
             facts.insert("aws:epochtime".into(), vec![now.as_second().to_string()]);
-            let user = holder_of(&authorizer.accounts.now(), &credentials, now_millis);
+            let user = authorizer.accounts.now().holder(&credentials, now_millis);
             user.is_some_and(|user| decide_admin(Some(&user), &facts, action).allowed)
         }
     }
@@ -158,13 +158,16 @@ impl Caller {
         let (bucket, key) = path.split_once('/').map_or((path, None), |(bucket, key)| (bucket, Some(key)));
         let resource = access::resource(bucket, key);
         if bucket.is_empty() || name == "CreateBucket" {
-            return Ok(decide(&AccessRequest { user, action: &action, resource, facts: &facts }, Terms::default()));
+            return Ok(decide(
+                &AccessRequest { user, action: &action, resource, facts: &facts },
+                AccessSettings::default(),
+            ));
         }
         let objects = &self.authorizer.objects;
         let rules = self.authorizer.book.of(objects, bucket).await?;
         let mut acl = None;
         if let Some(key) = key.filter(|key| !key.is_empty() && action::is_of_object(&action)) {
-            match objects.open(bucket, key, None).await {
+            match objects.reader.open(bucket, key, None).await {
                 Ok(opened) => {
                     let tags = opened.version().tags.iter().flat_map(|tags| &tags.set);
                     facts.extend(tags.map(|(key, value)| tag_fact(access::EXISTING_TAG, key, value)));
@@ -179,31 +182,40 @@ impl Caller {
             Err(error) => Decision { allowed: false, why: error.message().unwrap_or_default().to_owned() },
         })
     }
-}
 
-/// Declares that the request concerns only this bucket, so that statements with a condition on it apply.
-pub fn confine_to(caller: &mut Caller, bucket: &str) {
-    caller.facts.insert(access::ADMIN_BUCKET.to_owned(), vec![bucket.to_owned()]);
-}
+    /// Declares that the request concerns only this bucket, so that statements with a condition on it apply.
+    pub fn confine_to(&mut self, bucket: &str) {
+        self.facts.insert(access::ADMIN_BUCKET.to_owned(), vec![bucket.to_owned()]);
+    }
 
-/// Whether a statement explicitly denies an admin action. Nothing is recorded.
-pub fn is_denied(caller: &Caller, action: &str) -> bool {
-    let resource = access::resource("", None);
-    let request = AccessRequest { user: Some(&caller.user), action, resource, facts: &caller.facts };
-    matches!(access::decide(&request, Terms::default()), access::Verdict::Denied { .. })
-}
+    /// Whether a statement explicitly denies an admin action. Nothing is recorded.
+    pub fn is_denied(&self, action: &str) -> bool {
+        let resource = access::resource("", None);
+        let request = AccessRequest { user: Some(&self.user), action, resource, facts: &self.facts };
+        matches!(access::decide(&request, AccessSettings::default()), access::Verdict::Denied { .. })
+    }
 
-/// Records a decision that no policy made in the audit log, in the place of [`require`](Caller::require).
-pub fn record_verdict(caller: &Caller, verdict: &str) {
-    _ = caller.labels.verdict.set(verdict.to_owned());
-}
+    /// Records a decision that no policy made in the audit log, in the place of [`require`](Caller::require).
+    pub fn record_verdict(&self, verdict: &str) {
+        _ = self.labels.verdict.set(verdict.to_owned());
+    }
 
-/// Evaluates a question by the caller's policies alone, for a bucket that does not exist.
-pub fn check_without_bucket(caller: &Caller, question: &AccessQuestion) -> Decision {
-    let AccessQuestion { action, resource, conditions } = question;
-    let (mut facts, resource) = (caller.facts.clone(), format!("{}{resource}", access::BUCKET_ARN));
-    facts.extend(conditions.iter().map(|(key, value)| (key.to_lowercase(), vec![value.clone()])));
-    decide(&AccessRequest { user: Some(&caller.user), action, resource, facts: &facts }, Terms::default())
+    /// Evaluates a question by the caller's policies alone, for a bucket that does not exist.
+    pub fn check_without_bucket(&self, question: &AccessQuestion) -> Decision {
+        let AccessQuestion { action, resource, conditions } = question;
+        let (mut facts, resource) = (self.facts.clone(), format!("{}{resource}", access::BUCKET_ARN));
+        facts.extend(conditions.iter().map(|(key, value)| (key.to_lowercase(), vec![value.clone()])));
+        decide(&AccessRequest { user: Some(&self.user), action, resource, facts: &facts }, AccessSettings::default())
+    }
+
+    /// Returns up to `limit` pairs of a bucket and a prefix that the caller's policies name. They may not be accessible.
+    pub fn named_folders(&self, limit: usize) -> Vec<(String, String)> {
+        let mut folders = BTreeSet::new();
+        for named in self.user.session.iter().chain(&self.user.policies) {
+            folders.extend(named.policy.folders(&self.facts, limit - folders.len()));
+        }
+        Vec::from_iter(folders)
+    }
 }
 
 /// Evaluates a question about the history of a bucket, which may have been deleted, on the caller's connection.
@@ -216,26 +228,17 @@ pub async fn check_for_history(caller: &Caller, user: &User, question: &AccessQu
     match caller.check(Some(user), facts.clone(), question).await {
         Err(Error::NoSuchBucket(_)) => {
             let (action, resource) = (&question.action, question.resource.clone());
-            Ok(decide(&AccessRequest { user: Some(user), action, resource, facts: &facts }, Terms::default()))
+            Ok(decide(&AccessRequest { user: Some(user), action, resource, facts: &facts }, AccessSettings::default()))
         }
         decision => decision,
     }
 }
 
-/// Returns up to `limit` pairs of a bucket and a prefix that the caller's policies name. They may not be accessible.
-pub fn named_folders(caller: &Caller, limit: usize) -> Vec<(String, String)> {
-    let mut folders = BTreeSet::new();
-    for named in caller.user.session.iter().chain(&caller.user.policies) {
-        folders.extend(policy_folders(&named.policy, &caller.facts, limit - folders.len()));
-    }
-    Vec::from_iter(folders)
-}
-
 fn decide_admin(user: Option<&User>, facts: &Facts, action: &str) -> Decision {
-    decide(&AccessRequest { user, action, resource: access::resource("", None), facts }, Terms::default())
+    decide(&AccessRequest { user, action, resource: access::resource("", None), facts }, AccessSettings::default())
 }
 
-fn decide(request: &AccessRequest<'_>, terms: Terms<'_>) -> Decision {
+fn decide(request: &AccessRequest<'_>, terms: AccessSettings<'_>) -> Decision {
     let verdict = access::decide(request, terms);
     Decision { allowed: verdict.is_allowed(), why: verdict.to_string() }
 }

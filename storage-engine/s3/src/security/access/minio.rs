@@ -4,7 +4,7 @@ use super::{Connection, Sender, Signed};
 use crate::security::rules::BucketRules;
 use hyper::http::request::Parts;
 use std::collections::BTreeMap;
-use storage_core::access::{self, AccessRequest, Terms, User, action};
+use storage_core::access::{self, AccessRequest, AccessSettings, User, action};
 use storage_model::version::Version;
 
 /// Condition keys from the query of a listing, which say nothing about reading one of its objects.
@@ -55,5 +55,5 @@ pub fn may_scrape(user: &User, parts: &Parts, from: Connection, now_millis: u64)
     let facts = facts(&parts.headers, &none, &none, Some(from), Some((user, &signed)), now_millis);
     let resource = access::resource("", None);
     let request = AccessRequest { user: Some(user), action: action::READ_METRICS, resource, facts: &facts };
-    access::decide(&request, Terms::default()).is_allowed()
+    access::decide(&request, AccessSettings::default()).is_allowed()
 }

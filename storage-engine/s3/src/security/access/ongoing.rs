@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use storage_core::access::{self, AccessRequest, User};
 use storage_model::version::Version;
 use storage_object::Error;
-use storage_services::account::{Credentials, credentials_of};
+use storage_services::account::Credentials;
 
 /// Condition keys that restrict a listing but not a listener, which reports every key below its prefix.
 const LISTING_ONLY: [&str; 2] = ["s3:delimiter", "s3:max-keys"];
@@ -34,7 +34,7 @@ pub fn capture<T>(handler: &S3Handler, request: &S3Request<T>) -> S3Result<(Opti
         return Err(s3_error!(AccessDenied, "Access Denied"));
     }
     let token = request.extensions.get::<SessionToken>().map(|token| token.0.as_str());
-    let credentials = access_key.map(|access_key| credentials_of(&handler.accounts.now(), access_key, token));
+    let credentials = access_key.map(|access_key| handler.accounts.now().credentials(access_key, token));
     let mut facts = (*sender.facts).clone();
     facts.retain(|key, _| !LISTING_ONLY.contains(&key.as_str()));
     Ok((credentials, RequestContext(facts)))

@@ -16,8 +16,8 @@ use s3s::{S3Error, S3Result, s3_error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage_core::access::view::{HEADER, READ_HISTORY, View, read_time};
-use storage_core::access::{self, ADMIN_BUCKET, AccessRequest, Terms, User, Verdict};
-use storage_object::{Error, ObjectServices, PastBucket, PastVersion};
+use storage_core::access::{self, ADMIN_BUCKET, AccessRequest, AccessSettings, User, Verdict};
+use storage_object::{Error, PastBucket, PastVersion};
 
 type Facts = BTreeMap<String, Vec<String>>;
 
@@ -144,7 +144,7 @@ impl Authorizer {
         let mut facts = facts(context.headers(), &BTreeMap::new(), &target.query, connection, signer, now);
         facts.insert(ADMIN_BUCKET.to_owned(), vec![view.bucket.clone()]);
         let request = |action, resource| AccessRequest { user: Some(&user), action, resource, facts: &facts };
-        let verdict = access::decide(&request(READ_HISTORY, access::resource("", None)), Terms::default());
+        let verdict = access::decide(&request(READ_HISTORY, access::resource("", None)), AccessSettings::default());
         if !verdict.is_allowed() {
             let (name, bucket) = (&user.name, &view.bucket);
             let why = format!("{name} may not do {READ_HISTORY}, which the past of bucket {bucket} needs: {verdict}");
@@ -166,7 +166,7 @@ impl Authorizer {
         }
 
         let past =
-            Box::pin(self.objects.reader().past_bucket(&view.bucket, view.at_millis)).await.map_err(not_covered)?;
+            Box::pin(self.objects.reader.past_bucket(&view.bucket, view.at_millis)).await.map_err(not_covered)?;
         let mut viewed = Viewed { past, prefix: view.prefix.clone(), is_certain: true };
         let mut seen = Vec::new();
         if let (Read::Version { actions, needs_data }, Some(key)) = (read, &target.key) {
@@ -175,7 +175,9 @@ impl Authorizer {
             }
             let id = version_id(target.query.get("versionId").map(String::as_str))?;
             let found = match viewed.past.open(key, id).await {
-                Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.is_incomplete() => Err(Error::Incomplete),
+                Err(Error::NoSuchKey | Error::NoSuchVersion) if self.objects.reader.is_incomplete() => {
+                    Err(Error::Incomplete)
+                }
                 found => found,
             };
             let resource = access::resource(&view.bucket, Some(key));
@@ -214,7 +216,7 @@ fn permit_version(
 
 /// Checks that a request for versions is allowed, and that the same request for the present is not explicitly denied. A client
 /// in a view names no version, so the author of that Deny expects it to hold.
-fn permit_both<'a>(request: AccessRequest<'a>, of_present: &'a str, terms: Terms<'a>) -> S3Result<()> {
+fn permit_both<'a>(request: AccessRequest<'a>, of_present: &'a str, terms: AccessSettings<'a>) -> S3Result<()> {
     permit(&request, terms)?;
     let request = AccessRequest { action: of_present, ..request };
     match access::decide(&request, terms) {

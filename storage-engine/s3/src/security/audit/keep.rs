@@ -97,7 +97,7 @@ impl AuditArchive for BucketArchive {
     async fn store(&self, file: ArchivedFile, body: Body) -> Result<(), Error> {
         let ArchivedFile { ref name, md5, size_bytes } = file;
         // If a process crashed between copying and deleting the file, the bucket already has it.
-        if let Ok(held) = self.objects.open(&self.bucket.name, name, None).await
+        if let Ok(held) = self.objects.reader.open(&self.bucket.name, name, None).await
             && held.version().birth.as_ref().is_some_and(|birth| birth.etag == hex::encode(md5))
         {
             return Ok(());
@@ -110,7 +110,7 @@ impl AuditArchive for BucketArchive {
             expect: BodyClaims { md5: Some(md5), size_bytes: Some(size_bytes), ..BodyClaims::default() },
             ..NewObject::default()
         };
-        self.objects.put(&self.bucket.name, name, new, body).await.map(|_| ())
+        self.objects.operations.put(&self.bucket.name, name, new, body).await.map(|_| ())
     }
 }
 

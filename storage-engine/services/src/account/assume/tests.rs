@@ -11,7 +11,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use storage_core::access::{AccessRequest, Terms, decide, resource};
+use storage_core::access::{AccessRequest, AccessSettings, decide, resource};
 use storage_object::Objects;
 use storage_object::fixture::Set;
 
@@ -66,7 +66,7 @@ fn may(user: &User, action: &str) -> bool {
         resource: resource("b", Some("k")),
         facts: &BTreeMap::<String, Vec<String>>::new(),
     };
-    decide(&request, Terms::default()).is_allowed()
+    decide(&request, AccessSettings::default()).is_allowed()
 }
 
 #[tokio::test]

@@ -10,9 +10,7 @@ use crate::account::table::Table;
 use anyhow::{anyhow, bail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage_core::access::{
-    self, AccessRequest, NamedPolicy, Owner, Policy, Terms, User, canned_actions, set_key, set_policy, set_user,
-};
+use storage_core::access::{self, AccessRequest, AccessSettings, NamedPolicy, Owner, Policy, User, canned_actions};
 
 /// How many problems are listed. One missing policy can affect thousands of users.
 const MISFITS_MAX: usize = 20;
@@ -70,10 +68,10 @@ impl Roster {
                 self.shared_mints = SharedMints::new(self.mint.as_ref(), table.ledger.session_secrets());
             }
             Kind::History => self.resolve_history(name, &NameHistory::of(entry)),
-            Kind::Policy => set_policy(&mut self.users, name, None),
+            Kind::Policy => self.users.set_policy(name, None),
             Kind::Group => _ = self.groups.remove_mut(name),
             Kind::User => {
-                set_user(&mut self.users, name, None);
+                self.users.set_user(name, None);
                 self.disabled.remove_mut(name);
             }
             Kind::AccessKey => self.resolve_access_key(table, name),
@@ -88,7 +86,7 @@ impl Roster {
                 let mut policy =
                     Policy::parse(&held.document, Owner::Users).map_err(|why| anyhow!("the {id}: {why}"))?;
                 policy.team_scope = grants::scope_of(held).map_err(|why| anyhow!("the {id}: {why}"))?;
-                set_policy(&mut self.users, name, Some(Arc::new(NamedPolicy { name: name.clone(), policy })));
+                self.users.set_policy(name, Some(Arc::new(NamedPolicy { name: name.clone(), policy })));
             }
             Some(Entry::Group(group)) => {
                 let policies = self.policies_of(table, id, &group.policies)?;
@@ -122,11 +120,7 @@ impl Roster {
             policies.extend(self.groups.get(name).ok_or_else(missing)?.iter().cloned());
             self.check_source(table, id, &Id::new(Kind::Group, name))?;
         }
-        set_user(
-            &mut self.users,
-            &id.name,
-            Some(Arc::new(User { name: id.name.clone(), policies, ..User::default() })),
-        );
+        self.users.set_user(&id.name, Some(Arc::new(User { name: id.name.clone(), policies, ..User::default() })));
         if user.disabled {
             self.disabled.insert_mut(id.name.clone());
         }
@@ -162,7 +156,7 @@ impl Roster {
     fn resolve_access_key(&mut self, table: &Table, access_key: &str) {
         let is_configured = self.configured_keys.contains(access_key);
         if !is_configured {
-            set_key(&mut self.users, access_key, None);
+            self.users.set_key(access_key, None);
             self.keys.remove_mut(access_key);
             self.administrator_keys.remove_mut(access_key);
         }
@@ -191,7 +185,7 @@ impl Roster {
             let session = self.policies_of(table, id, std::slice::from_ref(&restriction.policy))?.pop();
             user = Arc::new(User { session, ..User::clone(&user) });
         }
-        set_key(&mut self.users, &id.access_key, Some(user));
+        self.users.set_key(&id.access_key, Some(user));
         let secret = key.secret_key.0.clone();
         self.activate(&id.access_key, Key { secret, created_millis: key.made_millis, ends_millis: key.ends_millis });
         Ok(())
@@ -203,7 +197,7 @@ impl Roster {
         let may = |action| {
             let resource = access::resource("", None);
             let request = AccessRequest { user: Some(user), action, resource, facts: &BTreeMap::new() };
-            access::decide(&request, Terms::default()).is_allowed()
+            access::decide(&request, AccessSettings::default()).is_allowed()
         };
         if ADMINISTRATION.into_iter().all(may) {
             self.administrator_keys.insert_mut(access_key.to_owned());

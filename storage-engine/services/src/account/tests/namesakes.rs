@@ -1,7 +1,6 @@
 //! Tests users who have the same name at two sites.
 use super::*;
-use crate::account::acl_of_object;
-use crate::account::sharing::{Request, Response, UserDigests, share_accounts};
+use crate::account::sharing::{Request, Response, UserDigests};
 use storage_model::version::{AccessList, Origin, Stamp};
 
 fn managed(id: &str, secret: &str) -> (Declaration, ManagedAccounts) {
@@ -53,7 +52,7 @@ fn the_digests_of_many_users_are_split_into_requests() {
 fn owner(store: &Accounts, site: &str) -> String {
     let stamp = Stamp::new(Hlc::from_millis(store.objects.now_millis() + 60_000), Origin::new(site));
     let list = AccessList::new(stamp, json!({"owner": "bob", "grants": []}).to_string());
-    acl_of_object(store, &list).owner.unwrap()
+    store.object_acl(&list).owner.unwrap()
 }
 
 #[tokio::test]
@@ -77,7 +76,7 @@ async fn a_later_comparison_joins_namesakes_and_unknown_names_are_not_recorded()
     store.carry_out(add_user("bob", &[])).await.unwrap();
     for (is_namesake, expected) in [(true, "bob(at fra)"), (false, "bob")] {
         let namesakes = [("bob".into(), is_namesake), ("nobody".into(), true)].into();
-        let response = share_accounts(&store, Request::Separate { peer: "fra".into(), namesakes }).await.unwrap();
+        let response = store.share(Request::Separate { peer: "fra".into(), namesakes }).await.unwrap();
         assert!(matches!(response, Response::Separated(names) if names.len() == usize::from(is_namesake)));
         assert_eq!(owner(&store, "fra"), expected);
     }

@@ -1,25 +1,21 @@
 //! Tests accounts that travel between stores.
 use super::*;
-use crate::account::sharing::{Request, Response, share_accounts};
+use crate::account::sharing::{Request, Response};
 use crate::config::PolicySettings;
 use std::time::Duration;
-use storage_object::{ObjectServices, Versioning};
+use storage_object::Versioning;
 
 async fn two() -> (Accounts, Accounts) {
     let fra = accounts(&Set::new().start()).await;
     let ams = accounts(&Set::new().start()).await;
-    share_accounts(&fra, Request::Expect { takes: vec![], gives: vec!["ams".into()] }).await.unwrap();
-    share_accounts(&ams, Request::Expect { takes: vec!["fra".into()], gives: vec![] }).await.unwrap();
+    fra.share(Request::Expect { takes: vec![], gives: vec!["ams".into()] }).await.unwrap();
+    ams.share(Request::Expect { takes: vec!["fra".into()], gives: vec![] }).await.unwrap();
     (fra, ams)
 }
 
 async fn poll(fra: &Accounts, ams: &Accounts, round: u32) -> Request {
-    let Ok(Response::Poll(poll)) = share_accounts(ams, Request::Begin { peer: "fra".into(), round }).await else {
-        panic!()
-    };
-    let Ok(Response::Update(update)) = share_accounts(fra, Request::Give { peer: "ams".into(), poll }).await else {
-        panic!()
-    };
+    let Ok(Response::Poll(poll)) = ams.share(Request::Begin { peer: "fra".into(), round }).await else { panic!() };
+    let Ok(Response::Update(update)) = fra.share(Request::Give { peer: "ams".into(), poll }).await else { panic!() };
     Request::Take { peer: "fra".into(), update }
 }
 
@@ -29,11 +25,11 @@ async fn refresh(fra: &Accounts, ams: &Accounts) -> usize {
     for round in 0.. {
         let text = entry::to_json(&poll(fra, ams, round).await);
         sent_bytes += text.len();
-        if matches!(share_accounts(ams, serde_json::from_str(&text).unwrap()).await.unwrap(), Response::Done) {
+        if matches!(ams.share(serde_json::from_str(&text).unwrap()).await.unwrap(), Response::Done) {
             break;
         }
     }
-    share_accounts(ams, Request::Refreshed { peer: "fra".into(), error: None }).await.unwrap();
+    ams.share(Request::Refreshed { peer: "fra".into(), error: None }).await.unwrap();
     sent_bytes
 }
 
@@ -58,7 +54,7 @@ fn may(accounts: &Accounts, user: &str, action: &str) -> bool {
 
 fn trouble(accounts: &Accounts) -> String {
     accounts.report_problems();
-    accounts.objects.accounts_trouble().unwrap_or_default()
+    accounts.objects.problems.accounts().unwrap_or_default()
 }
 
 #[tokio::test]
@@ -112,7 +108,7 @@ async fn a_new_user_gets_only_the_buckets_that_it_owns_at_home() {
         let (fra, ams) = two().await;
         for (site, bucket, owner) in [(&fra, "orders", "bob"), (&ams, "orders", "bob"), (&ams, "payroll", "eve")] {
             site.objects
-                .bucket_service()
+                .buckets
                 .make_bucket(bucket, Versioning::Enabled, None, Some(owner.into()), None)
                 .await
                 .unwrap();
@@ -192,7 +188,7 @@ async fn only_differences_travel_and_a_late_response_revives_nobody() {
     let late = poll(&fra, &ams, 0).await;
     fra.carry_out(remove_user("bob")).await.unwrap();
     assert!(refresh(&fra, &ams).await < first_bytes / 50);
-    share_accounts(&ams, late).await.unwrap();
+    ams.share(late).await.unwrap();
     assert!(ams.now().users.by_name("bob").is_none() && !works(&ams, "app-1") && works(&ams, "app-999"));
 }
 
@@ -203,7 +199,7 @@ async fn a_stale_copy_is_reported_at_both_sites() {
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(31)).await;
     tokio::time::resume();
-    share_accounts(&ams, Request::Refreshed { peer: "fra".into(), error: Some("no route".into()) }).await.unwrap();
+    ams.share(Request::Refreshed { peer: "fra".into(), error: Some("no route".into()) }).await.unwrap();
     assert!(trouble(&ams).contains("no route") && trouble(&fra).contains("ams is not fetching"));
     refresh(&fra, &ams).await;
     refresh(&fra, &ams).await;
@@ -215,11 +211,10 @@ async fn a_peer_on_an_earlier_release_gets_revocations_and_what_fits() {
     let (fra, _) = two().await;
     let mut held = ManagedAccounts::default();
     let mut poll = async || {
-        let marker = share_accounts(&fra, Request::Marker { peer: "ams".into() }).await.unwrap();
+        let marker = fra.share(Request::Marker { peer: "ams".into() }).await.unwrap();
         let has_marker =
             if let Response::Marker(name) = marker { Some(held.policies.contains_key(&name)) } else { None };
-        let Ok(Response::Offer(offer)) = share_accounts(&fra, Request::Offer { peer: "ams".into(), has_marker }).await
-        else {
+        let Ok(Response::Offer(offer)) = fra.share(Request::Offer { peer: "ams".into(), has_marker }).await else {
             panic!()
         };
         // Its own accounts leave it only this much space.

@@ -2,16 +2,15 @@
 use super::*;
 use crate::account::entry::{Entry, Kind};
 use proptest::prelude::*;
-use storage_object::ObjectServices;
 use storage_object::system::document::DocumentContent;
 
 pub async fn write_document(objects: &Objects, text: String) {
     let content = DocumentContent { fields: [("text".to_owned(), text)].into(), ..DocumentContent::default() };
-    objects.system().put_document("accounts", &content).await.unwrap();
+    objects.system.put_document("accounts", &content).await.unwrap();
 }
 
 async fn head(accounts: &Accounts) -> String {
-    accounts.objects.system().document("accounts").await.unwrap().unwrap().content.fields["text"].clone()
+    accounts.objects.system.document("accounts").await.unwrap().unwrap().content.fields["text"].clone()
 }
 
 async fn earlier_release_reads(accounts: &Accounts) -> Result<usize, String> {
@@ -50,7 +49,7 @@ async fn a_change_touches_only_its_own_entries_and_the_log_is_compacted() {
         assert!(head(&store).await.len() < 20 << 10);
     }
     store.clean_up(&mut None).await;
-    let pages = store.objects.system().documents("account-pages/").await.unwrap();
+    let pages = store.objects.system.documents("account-pages/").await.unwrap();
     assert!(pages.len() < 10, "{} pages", pages.len());
     let restarted = accounts(&set.start()).await;
     assert!(whole(&restarted) == whole(&store) && !works(&restarted, "app-7"));
@@ -89,7 +88,7 @@ async fn pages_do_not_depend_on_the_master_key_of_their_time() {
         tokio::fs::write(&file, lines.collect::<String>()).await.unwrap();
         let objects = set.start();
         objects.keys().set_file(file);
-        objects.read_master_keys().await.unwrap();
+        objects.encryptor.read_master_keys().await.unwrap();
         accounts(&objects).await
     };
     create(&with_keys(&["old"]).await, many("app", 300)).await;

@@ -110,7 +110,7 @@ impl<'a> Client<'a> {
 
     /// Reads a version, or the latest one, and checks its data. Returns its ID and, if it is an object, its ETag.
     async fn read(&self, key: &str, id: Option<VersionId>) -> Result<(Latest, Option<String>), String> {
-        let opened = match self.objects.open(BUCKET, key, id).await {
+        let opened = match self.objects.reader.open(BUCKET, key, id).await {
             Ok(opened) => opened,
             Err(Error::NoSuchKey | Error::NoSuchVersion) => return Ok((None, None)),
             Err(Error::DeleteMarker { version_id, .. }) => return Ok((Some(version_id), None)),
@@ -132,16 +132,26 @@ impl<'a> Client<'a> {
         if self.rng.chance(750) {
             return Ok(self
                 .objects
+                .operations
                 .put(BUCKET, key, NewObject { conditions, ..new }, body_of(write))
                 .await?
                 .version
                 .id);
         }
-        let upload = self.objects.create_upload(BUCKET, key, new, None).await?.id;
-        let part = self.objects.upload_part(BUCKET, key, &upload, 1, BodyClaims::default(), body_of(write)).await?;
+        let upload = self.objects.operations.create_upload(BUCKET, key, new, None, None).await?.id;
+        let part =
+            self.objects.operations.upload_part(BUCKET, key, &upload, 1, BodyClaims::default(), body_of(write)).await?;
         let parts = vec![PartRef { number: 1, etag: part.etag, checksums: BTreeMap::new() }];
-        let complete =
-            || self.objects.complete_upload(BUCKET, key, &upload, parts.clone(), BTreeMap::new(), conditions.clone());
+        let complete = || {
+            self.objects.operations.complete_upload(
+                BUCKET,
+                key,
+                &upload,
+                parts.clone(),
+                BTreeMap::new(),
+                conditions.clone(),
+            )
+        };
         let written = match complete().await {
             // A repeated completion must not create a second version. If it fails, the first one is still in doubt.
             Err(error) if is_unknown(&error) => complete().await.map_err(|_| error)?,
@@ -152,7 +162,7 @@ impl<'a> Client<'a> {
     }
 
     async fn delete(&self, key: &str, conditions: Conditions) -> Result<VersionId, Error> {
-        let deleted = self.objects.delete(BUCKET, key, None, conditions, false).await?;
+        let deleted = self.objects.operations.delete(BUCKET, key, None, conditions, false).await?;
         self.history().count("delete marker");
         deleted.version_id.ok_or_else(|| Error::Invalid("the delete created no delete marker".into()))
     }
@@ -212,10 +222,11 @@ impl<'a> Client<'a> {
         let tags = BTreeMap::from([(WRITE_ENTRY.to_owned(), write.to_string())]);
         let (what, result) = match (self.rng.range(0, 100), known) {
             (0..25, Some(known)) if !known.is_delete_marker() => {
-                (Change::Tags, self.objects.set_tags(BUCKET, key, Some(known.id), tags.clone()).await)
+                (Change::Tags, self.objects.operations.set_tags(BUCKET, key, Some(known.id), tags.clone(), None).await)
             }
             (25..45, Some(known)) => {
-                let deleted = self.objects.delete(BUCKET, key, Some(known.id), Conditions::default(), false).await;
+                let deleted =
+                    self.objects.operations.delete(BUCKET, key, Some(known.id), Conditions::default(), false).await;
                 (Change::Purge, deleted.map(|_| known.id))
             }
             (45..60, _) => (Change::DeleteMarker, self.delete(key, Conditions::default()).await),

@@ -9,18 +9,21 @@ use bytes::Bytes;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use storage_drive::interface::{DriveMaintenance, DriveMirror, DriveRequests, Probe, RequestError, ShardStream};
 use storage_drive::memory::MemoryDrive;
-use storage_drive::{Count, Drive, Error, Heads, Logged, Lsn, OlderVersions, ShardSink};
+use storage_drive::{Count, Drive, DriveStatus, Error, Heads, HealingStage, Logged, Lsn, Membership, OlderVersions};
+use storage_model::quorum::forget::DeletedVersion;
 use storage_model::quorum::participant::{DriveReply, DriveRequest, KeyView};
-use storage_model::record::BucketId;
-use storage_model::version::{Hlc, VersionId};
+use storage_model::record::{BucketId, Record};
+use storage_model::version::{Ballot, Hlc, VersionId};
 use tokio::sync::watch;
 use uuid::Uuid;
 
 /// The longest simulated delay of a slow commit, in milliseconds.
 const SLOW_MAX_MS: u64 = 120;
 
-/// A drive whose commits take no simulated time, except for some that a seed delays.
+/// A drive whose commits take no simulated time, except for some that a seed delays. It ignores the other requests
+/// that would wait for its thread.
 pub struct PacedDrive {
     inner: Arc<MemoryDrive>,
     rng: Mutex<Rng>,
@@ -43,70 +46,85 @@ impl PacedDrive {
     }
 }
 
-#[async_trait]
 impl Drive for PacedDrive {
-    async fn call(&self, request: DriveRequest) -> Result<DriveReply, Error> {
+    fn maintenance(&self) -> Option<&dyn DriveMaintenance> {
+        None
+    }
+    fn note_miss(&self, _: HealingStage) {}
+}
+
+#[isthmus_macros::delegate(self.inner.METHOD(ARGS).await)]
+#[async_trait]
+impl DriveRequests for PacedDrive {
+    async fn call(&self, request: DriveRequest) -> Result<DriveReply, RequestError> {
         self.delay().await;
         let inner = self.inner.clone();
         let reply = tokio::task::spawn_blocking(move || futures::executor::block_on(inner.call(request))).await;
         self.delay().await;
         reply.map_err(|error| Error::Offline { slot: self.slot(), why: error.to_string() })?
     }
-    fn slot(&self) -> usize {
-        self.inner.slot()
+    async fn stand(&self, _: Membership) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn incarnation(&self) -> Option<Uuid> {
-        self.inner.incarnation()
-    }
-    fn ceiling(&self) -> Hlc {
-        self.inner.ceiling()
-    }
-    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardSink>, Error> {
-        self.inner.create_shard(blob).await
-    }
-    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, Error> {
-        self.inner.read_shard(blob, range).await
-    }
-    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, Error> {
-        self.inner.shard_bytes(blob).await
-    }
-    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, Error> {
-        self.inner.read_key(bucket, key).await
-    }
-    async fn scan(&self, bucket: BucketId, prefix: &str, after: Option<&str>, limit: usize) -> Result<Heads, Error> {
-        self.inner.scan(bucket, prefix, after, limit).await
-    }
-    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, Error> {
-        self.inner.read_newest(bucket, key, also).await
-    }
+    async fn create_shard(&self, blob: Uuid) -> Result<Box<dyn ShardStream>, RequestError>;
+    async fn read_shard(&self, blob: Uuid, range: Range<u64>) -> Result<Bytes, RequestError>;
+    async fn shard_bytes(&self, blob: Uuid) -> Result<u64, RequestError>;
+    async fn mend_shard(&self, blob: Uuid, offset: u64, bytes: Bytes) -> Result<(), RequestError>;
+    async fn read_key(&self, bucket: BucketId, key: &str) -> Result<KeyView, RequestError>;
+    async fn scan(
+        &self,
+        bucket: BucketId,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Heads, RequestError>;
+    async fn read_newest(&self, bucket: BucketId, key: &str, also: &[VersionId]) -> Result<KeyView, RequestError>;
     async fn read_older(
         &self,
         bucket: BucketId,
         key: &str,
         from: Option<Hlc>,
         limit: usize,
-    ) -> Result<OlderVersions, Error> {
-        self.inner.read_older(bucket, key, from, limit).await
+    ) -> Result<OlderVersions, RequestError>;
+    async fn last_change(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        version: VersionId,
+    ) -> Result<Option<Logged>, RequestError>;
+    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, RequestError>;
+    async fn needs_blob(&self, _: Uuid) -> Result<bool, RequestError> {
+        Ok(true)
     }
-    async fn last_change(&self, bucket: BucketId, key: &str, version: VersionId) -> Result<Option<Logged>, Error> {
-        self.inner.last_change(bucket, key, version).await
+    async fn release_blobs(&self, _: &Record) -> Result<(), RequestError> {
+        Ok(())
     }
-    async fn tail(&self, bucket: BucketId, after: Lsn, limit: usize) -> Result<Vec<Logged>, Error> {
-        self.inner.tail(bucket, after, limit).await
+    async fn refuse_through(&self, _: Ballot) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn count(&self, bucket: BucketId) -> Count {
-        self.inner.count(bucket)
+    async fn raise_floor(&self, _: Ballot) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn head(&self) -> watch::Receiver<Lsn> {
-        self.inner.head()
+    async fn forget(&self, _: Ballot, _: Vec<DeletedVersion>) -> Result<usize, RequestError> {
+        Ok(0)
     }
-    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn> {
-        self.inner.head_of(bucket)
+    async fn probe(&self, _: Probe) -> Result<(), RequestError> {
+        Ok(())
     }
-    fn space(&self) -> (u64, u64) {
-        self.inner.space()
-    }
-    async fn close(&self) {
-        self.inner.close().await;
-    }
+}
+
+#[isthmus_macros::delegate(self.inner.METHOD(ARGS))]
+impl DriveMirror for PacedDrive {
+    fn slot(&self) -> usize;
+    fn incarnation(&self) -> Option<Uuid>;
+    fn ceiling(&self) -> Hlc;
+    fn epoch(&self) -> u64;
+    fn standing(&self) -> Membership;
+    fn count(&self, bucket: BucketId) -> Count;
+    fn head(&self) -> watch::Receiver<Lsn>;
+    fn head_of(&self, bucket: BucketId) -> watch::Receiver<Lsn>;
+    fn health(&self) -> DriveStatus;
+    fn takes_writes(&self) -> bool;
+    fn is_avoided(&self) -> bool;
+    fn space(&self) -> (u64, u64);
 }

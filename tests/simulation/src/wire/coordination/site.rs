@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_drive::Drive;
+use storage_drive::interface::DriveRequests;
 use storage_drive::memory::MemoryDrive;
 use storage_model::record::BucketId;
 use storage_model::version::{Origin, Version, VersionId, merge};
@@ -139,7 +140,7 @@ impl Site {
         let drives: Vec<Arc<dyn Drive>> = vec![Arc::new(PacedDrive::new(drive, self.fork_rng()))];
         let objects = Objects::new(drives, 0, self.clock.clone(), Origin::new(self.name));
         if self.bucket.get().is_none() {
-            let bucket = objects.create_bucket(BUCKET, Versioning::Enabled).await?;
+            let bucket = objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await?;
             self.bucket.get_or_init(|| bucket.id);
         }
         Ok(objects)
@@ -160,14 +161,14 @@ impl Site {
             let command = *locked(&self.command);
             if let Some(Command { to, is_forced }) = command {
                 let request = Request::Move { bucket: BUCKET.into(), prefix: String::new(), to: to.into(), is_forced };
-                if let Ok((Reply::Moved(term), _)) = objects.coordinate(request, None).await {
+                if let Ok((Reply::Moved(term), _)) = objects.coordinator.coordinate(request, None).await {
                     tracing::info!(?term, "The store accepted the command.");
                     locked(&self.command).take();
                     locked(history).note_command(term);
                 }
             }
             let request = Request::View { bucket: BUCKET.into(), prefix: String::new() };
-            if let Ok((Reply::View(Some(view)), _)) = objects.coordinate(request, None).await {
+            if let Ok((Reply::View(Some(view)), _)) = objects.coordinator.coordinate(request, None).await {
                 locked(history).started.extend(view.term.clone().filter(|_| view.is_deciding));
                 *locked(&self.view) = Some(view);
             }

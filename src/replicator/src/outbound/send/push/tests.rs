@@ -58,7 +58,7 @@ struct Site {
 impl Site {
     async fn start(origin: &'static str) -> Site {
         let objects = objects(origin).await;
-        objects.set_lock(BUCKET, BucketLock::default()).await.unwrap();
+        objects.buckets.set_lock(BUCKET, BucketLock::default()).await.unwrap();
         Site { origin, store: BundledStore(objects), sent: None }
     }
 
@@ -88,9 +88,11 @@ impl Site {
     async fn act(&self, act: Act, id: VersionId) -> Result<(), Refused> {
         let objects = &self.store.0;
         match act {
-            Act::Hold => objects.set_hold(BUCKET, "k", Some(id), true).await.map(drop),
-            Act::Lift => objects.set_hold(BUCKET, "k", Some(id), false).await.map(drop),
-            Act::Purge => objects.delete(BUCKET, "k", Some(id), Conditions::default(), false).await.map(drop),
+            Act::Hold => objects.operations.set_hold(BUCKET, "k", Some(id), true, None).await.map(drop),
+            Act::Lift => objects.operations.set_hold(BUCKET, "k", Some(id), false, None).await.map(drop),
+            Act::Purge => {
+                objects.operations.delete(BUCKET, "k", Some(id), Conditions::default(), false).await.map(drop)
+            }
         }
     }
 }

@@ -14,7 +14,7 @@ fn record(time_millis: u64, key: &str, by: DeleteAuthor) -> DeleteRecord {
 
 async fn search(objects: &Objects, prefix: &str, exact: bool) -> Vec<DeleteRecord> {
     let query = DeleteQuery { bucket: "box".into(), prefix: prefix.into(), exact, ..DeleteQuery::default() };
-    objects.0.audit.delete_log().search(&query).await.unwrap()
+    objects.audit.delete_log().search(&query).await.unwrap()
 }
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn the_golden_head_is_read_with_the_records_of_a_later_release() {
     let fields = [("first", "0"), ("next", "0"), ("lines", lines)].map(|(name, text)| (name.into(), text.into()));
     let objects = Set::new().start();
     let content = DocumentContent { fields: fields.into(), ..Default::default() };
-    objects.0.system.put_document("delete-log/head/box/clients", &content).await.unwrap();
+    objects.system.put_document("delete-log/head/box/clients", &content).await.unwrap();
 
     let known = DeleteRecord {
         version_id: Some("null".into()),
@@ -38,11 +38,12 @@ async fn the_golden_head_is_read_with_the_records_of_a_later_release() {
 #[tokio::test]
 async fn only_a_delete_with_an_author_and_an_effect_is_recorded() {
     let objects = Set::new().start();
-    objects.create_bucket("box", Versioning::Unversioned).await.unwrap();
+    objects.buckets.create_bucket("box", Versioning::Unversioned).await.unwrap();
     for key in ["a\"\n", "b"] {
-        objects.put("box", key, NewObject::default(), body("data")).await.unwrap();
+        objects.operations.put("box", key, NewObject::default(), body("data")).await.unwrap();
     }
-    let delete = |key: &'static str| Box::pin(objects.delete("box", key, None, Conditions::default(), false));
+    let delete =
+        |key: &'static str| Box::pin(objects.operations.delete("box", key, None, Conditions::default(), false));
     ann().scope(delete("a\"\n")).await.unwrap();
     DeleteAuthor::Erase.scope(delete("a\"\n")).await.unwrap();
     delete("b").await.unwrap();
@@ -57,23 +58,23 @@ async fn only_a_delete_with_an_author_and_an_effect_is_recorded() {
 async fn records_wait_for_the_drives_and_outlive_a_restart() {
     let set = Set::new();
     let without_quorum = set.start_without(&[0, 1, 2]);
-    without_quorum.0.audit.delete_log().enqueue("box", &record(1, "cat", ann()));
-    without_quorum.0.audit.delete_log().flush().await.unwrap_err();
-    assert!(without_quorum.0.audit.delete_log().queue.lock().bytes > 0);
+    without_quorum.audit.delete_log().enqueue("box", &record(1, "cat", ann()));
+    without_quorum.audit.delete_log().flush().await.unwrap_err();
+    assert!(without_quorum.audit.delete_log().queue.lock().bytes > 0);
 
     let objects = set.start();
     for _ in 0..2 {
-        objects.0.audit.delete_log().enqueue("box", &record(1, "cat", ann()));
-        objects.0.audit.delete_log().flush().await.unwrap();
+        objects.audit.delete_log().enqueue("box", &record(1, "cat", ann()));
+        objects.audit.delete_log().flush().await.unwrap();
     }
-    assert_eq!(objects.0.audit.delete_log().queue.lock().bytes, 0);
+    assert_eq!(objects.audit.delete_log().queue.lock().bytes, 0);
     assert_eq!(search(&set.start(), "cat", true).await, [record(1, "cat", ann())]);
 }
 
 #[tokio::test]
 async fn the_log_is_bounded_in_size_and_age_and_expiry_displaces_no_client() {
     let objects = Set::new().start();
-    let log = objects.0.audit.delete_log();
+    let log = objects.audit.delete_log();
     log.enqueue("box", &record(0, "by-hand", ann()));
     let key = |number: u64| format!("{number:01000}");
     let count = (SEGMENTS + 3) * (SEGMENT_BYTES / 1000) as u64;
@@ -82,7 +83,7 @@ async fn the_log_is_bounded_in_size_and_age_and_expiry_displaces_no_client() {
     }
     log.flush().await.unwrap();
 
-    let stored = async || objects.0.system.documents(PREFIX).await.unwrap().len() as u64;
+    let stored = async || objects.system.documents(PREFIX).await.unwrap().len() as u64;
     let has = async |key: &str| !search(&objects, key, true).await.is_empty();
     assert_eq!(stored().await, SEGMENTS + 2);
     assert!(has("by-hand").await && !has(&key(0)).await && has(&key(count - 200)).await);
@@ -105,7 +106,7 @@ async fn a_command_is_recorded_once_unless_it_is_a_dry_run() {
         ("StartRestore", "bucket=other&into=box"),
     ];
     for (time, (operation, target)) in (0..).zip(commands) {
-        objects.0.audit.delete_log().record_command(operation, target, time, ann);
+        objects.audit.delete_log().record_command(operation, target, time, ann);
     }
     let found = Vec::from_iter(search(&objects, "a", true).await.iter().map(|it| (it.time_millis, it.effect)));
     assert_eq!(found, [(1, DeleteEffect::EraseStarted), (5, DeleteEffect::RestoreStarted)]);

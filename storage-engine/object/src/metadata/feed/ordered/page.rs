@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use storage_core::feed::merge::{DriveTail, MergedFeed, is_alike};
 use storage_drive::{Logged, Lsn};
 use storage_model::quorum::participant::later_components;
-use storage_model::record::{EncodedRecord, reading};
+use storage_model::record::EncodedRecord;
 use storage_model::version::{Hlc, VersionId};
 
 #[derive(Clone)]
@@ -44,7 +44,7 @@ impl<'a> Verdicts<'a> {
 
     fn entry(&self, logged: &Logged) -> Entry {
         let own = &logged.record;
-        let at = reading::of(own);
+        let at = own.changed_at();
         let is_later = |newest: &EncodedRecord| {
             newest.ballot > at
                 || (!is_alike(newest, own) && later_components(&newest.version) != later_components(&own.version))

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_drive::{LogPlaces, Lsn};
-use storage_model::record::{Record, reading};
+use storage_model::record::Record;
 use storage_model::version::{Hlc, VersionId};
 use uuid::Uuid;
 
@@ -52,7 +52,7 @@ impl Image {
 
     fn entry(&self, lsn: Lsn, reader: &Places) -> Option<Entry> {
         let record = self.record()?;
-        let (at, is_moved) = (reading::of(&record), record.is_moved());
+        let (at, is_moved) = (record.changed_at(), record.is_moved());
         let state = if has_passed(reader, &self.places) { State::Skipped } else { State::Committed(record.into()) };
         Some(Entry { lsn, at, is_moved, state })
     }

@@ -7,15 +7,19 @@ use crate::{Collector, Objects};
 use storage_model::version::VersionKind;
 
 async fn upload(objects: &Objects, key: &str) -> String {
-    objects.create_upload("bucket", key, NewObject::default(), None).await.unwrap().id
+    objects.operations.create_upload("bucket", key, NewObject::default(), None, None).await.unwrap().id
 }
 async fn part(objects: &Objects, key: &str, upload: &str, number: u16, bytes: &[u8]) -> PartRef {
-    let stored =
-        objects.upload_part("bucket", key, upload, number, BodyClaims::default(), body(bytes.to_vec())).await.unwrap();
+    let stored = objects
+        .operations
+        .upload_part("bucket", key, upload, number, BodyClaims::default(), body(bytes.to_vec()))
+        .await
+        .unwrap();
     PartRef { number, etag: stored.etag, checksums: BTreeMap::new() }
 }
 async fn complete(objects: &Objects, upload: &str, part: &PartRef) -> Result<Version, Error> {
     let done = objects
+        .operations
         .complete_upload("bucket", "k", upload, vec![part.clone()], BTreeMap::new(), Conditions::default())
         .await;
     done.map(|written| written.version)
@@ -23,7 +27,7 @@ async fn complete(objects: &Objects, upload: &str, part: &PartRef) -> Result<Ver
 async fn store(versioning: Versioning) -> (Set, Objects, Bucket) {
     let set = Set::new();
     let objects = set.start();
-    let bucket = objects.create_bucket("bucket", versioning).await.unwrap();
+    let bucket = objects.buckets.create_bucket("bucket", versioning).await.unwrap();
     (set, objects, bucket)
 }
 
@@ -37,21 +41,29 @@ async fn complete_makes_one_version_of_all_parts_and_copies_nothing() {
         ..NewObject::default()
     };
     let id = objects
-        .create_upload("bucket", "k", put, Some(UploadChecksum { algorithm: "crc64nvme".into(), is_of_whole: true }))
+        .operations
+        .create_upload(
+            "bucket",
+            "k",
+            put,
+            Some(UploadChecksum { algorithm: "crc64nvme".into(), is_of_whole: true }),
+            None,
+        )
         .await
         .unwrap()
         .id;
     let large = vec![7u8; assemble::PART_BYTES_MIN as usize];
     let two = part(&objects, "k", &id, 2, b"tail").await;
     let one = part(&objects, "k", &id, 1, &large).await;
-    let (shown, listed) = objects.parts("bucket", "k", &id).await.unwrap();
+    let (shown, listed) = objects.operations.parts("bucket", "k", &id).await.unwrap();
     assert_eq!((shown.key.as_str(), listed.iter().map(|p| p.number).collect::<Vec<_>>()), ("k", vec![1, 2]));
 
     let written = objects
+        .operations
         .complete_upload("bucket", "k", &id, vec![one, two], BTreeMap::new(), Conditions::default())
         .await
         .unwrap();
-    let records = objects.0.sets.read_key(bucket.id, "k").await.unwrap();
+    let records = objects.sets.read_key(bucket.id, "k").await.unwrap();
     assert_eq!(records.len(), 1);
     assert_eq!(records[0].version, written.version);
     assert_eq!(records[0].blobs.iter().map(|b| b.size_bytes).collect::<Vec<_>>(), [large.len() as u64, 4]);
@@ -60,7 +72,7 @@ async fn complete_makes_one_version_of_all_parts_and_copies_nothing() {
     assert_eq!((birth.crc64nvme, birth.parts.len(), birth.metadata["colour"].as_str()), (crc, 2, "red"));
     assert_eq!(birth.headers["content-type"], "text/plain");
     assert_eq!(written.version.tags.unwrap().set["a"], "b");
-    assert!(objects.uploads("bucket", "").await.unwrap().is_empty());
+    assert!(objects.operations.uploads("bucket", "").await.unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -69,10 +81,10 @@ async fn the_first_part_that_makes_an_object_too_large_is_refused() {
     let id = upload(&objects, "k").await;
     // This record stands for 1,024 parts, which leave room for three bytes.
     let earlier = DocumentContent { size_bytes: assemble::OBJECT_BYTES_MAX - 3, ..DocumentContent::default() };
-    objects.0.operations.system.put_document(&part_key(&id, 1_024), &earlier).await.unwrap();
+    objects.operations.system.put_document(&part_key(&id, 1_024), &earlier).await.unwrap();
     let send = async |number: u16, size_bytes: Option<u64>, text: &'static str| {
         let claims = BodyClaims { size_bytes, ..BodyClaims::default() };
-        objects.upload_part("bucket", "k", &id, number, claims, body(text)).await
+        objects.operations.upload_part("bucket", "k", &id, number, claims, body(text)).await
     };
 
     // The body of the large part is missing, so it must be refused by its stated size.
@@ -103,8 +115,8 @@ async fn complete_again_answers_the_same_and_an_abort_comes_too_late() {
         )
         .await;
         assert_eq!(complete(&objects, &id, &one).await.unwrap(), first);
-        assert!(matches!(objects.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload)));
-        assert_eq!(objects.0.sets.read_key(bucket.id, "k").await.unwrap()[0].version, newer.version);
+        assert!(matches!(objects.operations.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload)));
+        assert_eq!(objects.sets.read_key(bucket.id, "k").await.unwrap()[0].version, newer.version);
     }
 }
 
@@ -113,13 +125,13 @@ async fn an_aborted_upload_makes_nothing_and_takes_nothing() {
     let (_set, objects, _) = store(Versioning::Enabled).await;
     let id = upload(&objects, "k").await;
     let one = part(&objects, "k", &id, 1, b"x").await;
-    objects.abort_upload("bucket", "k", &id).await.unwrap();
+    objects.operations.abort_upload("bucket", "k", &id).await.unwrap();
     assert!(matches!(complete(&objects, &id, &one).await, Err(Error::NoSuchUpload)));
-    assert!(matches!(objects.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload)));
-    let late = objects.upload_part("bucket", "k", &id, 2, BodyClaims::default(), body("y")).await;
+    assert!(matches!(objects.operations.abort_upload("bucket", "k", &id).await, Err(Error::NoSuchUpload)));
+    let late = objects.operations.upload_part("bucket", "k", &id, 2, BodyClaims::default(), body("y")).await;
     assert!(matches!(late, Err(Error::NoSuchUpload)));
     for unknown in ["", "x", "../../../../../../../../../../etc", &"0".repeat(32)] {
-        assert!(matches!(objects.abort_upload("bucket", "k", unknown).await, Err(Error::NoSuchUpload)));
+        assert!(matches!(objects.operations.abort_upload("bucket", "k", unknown).await, Err(Error::NoSuchUpload)));
     }
     assert!(versions(&objects, "bucket").await.is_empty());
 }
@@ -138,7 +150,7 @@ async fn a_crash_at_any_call_of_complete_leaves_one_outcome() {
             let acked = complete(&set.start_with(calls), &id, &one).await;
 
             let after = set.start();
-            let aborted = objects.abort_upload("bucket", "k", &id).await;
+            let aborted = objects.operations.abort_upload("bucket", "k", &id).await;
             let seen = versions(&after, "bucket").await;
             let again = complete(&after, &id, &one).await;
             match &aborted {
@@ -172,7 +184,7 @@ async fn a_retry_after_a_crash_makes_the_version_once_and_beneath_what_came_sinc
         let made = complete(&objects, &id, &one).await.unwrap();
         let listed = versions(&objects, "bucket").await;
         assert_eq!(listed, [("k".to_owned(), made.id)], "after {calls} calls");
-        assert_eq!(objects.0.sets.read_key(bucket.id, "k").await.unwrap()[0].version, made, "after {calls} calls");
+        assert_eq!(objects.sets.read_key(bucket.id, "k").await.unwrap()[0].version, made, "after {calls} calls");
         if let Ok(acked) = acked {
             assert_eq!(acked, made);
             break;
@@ -191,7 +203,7 @@ async fn racing_completes_and_aborts_have_one_outcome() {
             for _ in 0..round {
                 tokio::task::yield_now().await;
             }
-            objects.abort_upload("bucket", "k", &id).await
+            objects.operations.abort_upload("bucket", "k", &id).await
         };
         let (a, b, aborted) = futures::join!(complete(&objects, &id, &one), complete(&other, &id, &one), aborting);
         let seen = versions(&objects, "bucket").await;
@@ -213,11 +225,13 @@ async fn a_condition_that_does_not_hold_leaves_the_upload_open() {
     let one = part(&objects, "k", &id, 1, b"x").await;
     write(&objects, &bucket, "k", NewId::Fresh, VersionKind::Object).await;
     let only_new = Conditions::only_new();
-    let refused =
-        objects.complete_upload("bucket", "k", &id, vec![one.clone()], BTreeMap::new(), only_new.clone()).await;
+    let refused = objects
+        .operations
+        .complete_upload("bucket", "k", &id, vec![one.clone()], BTreeMap::new(), only_new.clone())
+        .await;
     assert!(matches!(refused, Err(Error::PreconditionFailed(_))));
     write(&objects, &bucket, "k", NewId::Fresh, VersionKind::DeleteMarker).await;
-    objects.complete_upload("bucket", "k", &id, vec![one], BTreeMap::new(), only_new).await.unwrap();
+    objects.operations.complete_upload("bucket", "k", &id, vec![one], BTreeMap::new(), only_new).await.unwrap();
     assert_eq!(versions(&objects, "bucket").await.len(), 3);
 }
 
@@ -227,7 +241,7 @@ async fn a_part_uploaded_again_replaces_the_first() {
     let id = upload(&objects, "k").await;
     let old = part(&objects, "k", &id, 1, b"old").await;
     let new = part(&objects, "k", &id, 1, b"newer").await;
-    assert_eq!(objects.parts("bucket", "k", &id).await.unwrap().1.len(), 1);
+    assert_eq!(objects.operations.parts("bucket", "k", &id).await.unwrap().1.len(), 1);
     assert!(matches!(complete(&objects, &id, &old).await, Err(Error::InvalidPart(1))));
     assert_eq!(complete(&objects, &id, &new).await.unwrap().birth.unwrap().size_bytes, 5);
 }
@@ -239,26 +253,25 @@ async fn uploads_are_listed_by_the_prefix_of_their_key_alone() {
         upload(&objects, key).await;
     }
     let listed = async |prefix: &str| -> Vec<String> {
-        objects.uploads("bucket", prefix).await.unwrap().into_iter().map(|u| u.key).collect()
+        objects.operations.uploads("bucket", prefix).await.unwrap().into_iter().map(|u| u.key).collect()
     };
     assert_eq!(listed("").await, ["a", "a\0b", "a/b", "ab", "b", "ä"]);
     assert_eq!(listed("a").await, ["a", "a\0b", "a/b", "ab"]);
     assert_eq!(listed("a\0").await, ["a\0b"]);
-    objects.create_bucket("other", Versioning::Enabled).await.unwrap();
-    assert!(objects.uploads("other", "").await.unwrap().is_empty());
+    objects.buckets.create_bucket("other", Versioning::Enabled).await.unwrap();
+    assert!(objects.operations.uploads("other", "").await.unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn an_interrupted_complete_counts_once_and_is_recorded_by_the_collector() {
     for is_created in [false, true] {
         let (set, objects, bucket) = store(Versioning::Enabled).await;
-        objects.set_quota("bucket", crate::Quota { bytes: Some(9), objects: None }).await.unwrap();
+        objects.quotas.set_quota("bucket", crate::Quota { bytes: Some(9), objects: None }).await.unwrap();
         let id = upload(&objects, "k").await;
         let parts = [part(&objects, "k", &id, 1, b"12345").await];
-        let (order, open) = read_upload(&objects.0.system, bucket.id, "k", &id).await.unwrap();
+        let (order, open) = read_upload(&objects.system, bucket.id, "k", &id).await.unwrap();
         let (stated, conditions) = (BTreeMap::new(), Conditions::default());
         let begun = objects
-            .0
             .operations
             .begin_completing(&bucket, &order, &open, &parts, &stated, (&conditions, true))
             .await
@@ -266,15 +279,15 @@ async fn an_interrupted_complete_counts_once_and_is_recorded_by_the_collector() 
             .1;
         let UploadState::Completing(whole) = &begun.state else { panic!("{begun:?}") };
         if is_created {
-            objects.0.operations.make_object(&bucket, &begun, whole).await.unwrap();
+            objects.operations.make_object(&bucket, &begun, whole).await.unwrap();
         }
 
         let after = set.start();
         let expected = if is_created { 0 } else { 5 };
-        assert_eq!(open_upload_sizes(&after.0.system, bucket.id).await.unwrap()[&id], expected);
-        assert_eq!(open_upload_size(&after.0.system, bucket.id, "k", &id).await.unwrap(), expected);
+        assert_eq!(open_upload_sizes(&after.system, bucket.id).await.unwrap()[&id], expected);
+        assert_eq!(open_upload_size(&after.system, bucket.id, "k", &id).await.unwrap(), expected);
         Collector::new(after.clone()).clean().await.unwrap();
-        assert_eq!(after.uploads("bucket", "").await.unwrap().is_empty(), is_created);
+        assert_eq!(after.operations.uploads("bucket", "").await.unwrap().is_empty(), is_created);
         complete(&after, &id, &parts[0]).await.unwrap();
         assert_eq!(versions(&after, "bucket").await.len(), 1);
     }
@@ -283,7 +296,7 @@ async fn an_interrupted_complete_counts_once_and_is_recorded_by_the_collector() 
 #[tokio::test]
 async fn the_first_usage_that_health_reports_after_a_restart_includes_open_uploads() {
     let (set, objects, _) = store(Versioning::Enabled).await;
-    objects.set_quota("bucket", crate::Quota { bytes: Some(9), objects: None }).await.unwrap();
+    objects.quotas.set_quota("bucket", crate::Quota { bytes: Some(9), objects: None }).await.unwrap();
     part(&objects, "k", &upload(&objects, "k").await, 1, b"12345").await;
     let after = set.start();
     let counted = async {

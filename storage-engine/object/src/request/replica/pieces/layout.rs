@@ -37,7 +37,7 @@ impl PieceLayout {
     }
     /// Returns this layout for a version of `key`, so that the store puts the chunks where the version will be.
     pub fn for_key(self, key: &str) -> PieceLayout {
-        with_key_hash(self, Some(KeyHash::of(key)))
+        self.with_key_hash(Some(KeyHash::of(key)))
     }
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
@@ -54,16 +54,16 @@ impl PieceLayout {
         let start = u64::from(number).checked_mul(self.piece_bytes).filter(|start| *start < self.size_bytes)?;
         Some(start..(start + self.piece_bytes).min(self.size_bytes))
     }
-}
 
-/// Returns the layout in which a version from a peer is stored, or `None` if it cannot have chunks of this size.
-pub fn piece_layout_of(version: &Version, piece_bytes: u64) -> Option<PieceLayout> {
-    let birth = version.birth.as_ref().filter(|_| !version.id.is_null())?;
-    let layout = PieceLayout::new(birth.sent_bytes(), piece_bytes)?;
-    Some(layout.encrypted(birth.is_sealed_by_store()).for_key(&version.key))
-}
+    /// Returns the layout in which a version from a peer is stored, or `None` if it cannot have chunks of this size.
+    pub fn of_version(version: &Version, piece_bytes: u64) -> Option<PieceLayout> {
+        let birth = version.birth.as_ref().filter(|_| !version.id.is_null())?;
+        let layout = PieceLayout::new(birth.sent_bytes(), piece_bytes)?;
+        Some(layout.encrypted(birth.is_sealed_by_store()).for_key(&version.key))
+    }
 
-/// Sets the hash of the version's key in a layout.
-pub fn with_key_hash(layout: PieceLayout, key_hash: Option<KeyHash>) -> PieceLayout {
-    PieceLayout { key_hash, ..layout }
+    /// Sets the hash of the version's key in a layout.
+    pub fn with_key_hash(self, key_hash: Option<KeyHash>) -> PieceLayout {
+        PieceLayout { key_hash, ..self }
+    }
 }
