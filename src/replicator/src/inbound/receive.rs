@@ -49,7 +49,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_core::clock::Clock;
 use storage_model::wire::Fields;
-use storage_object::coordination::Terms;
+use storage_object::coordination::WritePreconditions;
 use storage_object::site_roles::Group;
 
 /// How long a sender should wait before it retries a version that this site cannot accept at the moment.
@@ -187,7 +187,7 @@ impl Receiver for SiteReceiver {
         crate::outbound::compare::content::answer(&*self.store, &self.site_id, peer, ask).await
     }
 
-    async fn decide(&self, incoming: Incoming, terms: Terms) -> Ack {
+    async fn decide(&self, incoming: Incoming, terms: WritePreconditions) -> Ack {
         self.decide_forwarded(incoming, terms).await
     }
 

@@ -14,7 +14,6 @@ use isthmus_telemetry::trace::span::{self, Work};
 use storage_model::version::Version;
 use storage_object::copies::References;
 use storage_object::migration::{MigrationPhase, MigrationRequest};
-use storage_object::piece_layout_of;
 use storage_object::publication::{Stage, Ticket};
 use tracing::Instrument;
 
@@ -217,7 +216,7 @@ impl SiteReceiver {
 
     /// Returns the store's interface for chunks, and how a version divides into chunks of the size that its sender has chosen.
     pub(super) fn layout(&self, version: &Version, piece_bytes: u64) -> Result<(&dyn Pieces, PieceLayout), Error> {
-        let Some(layout) = piece_layout_of(version, piece_bytes) else {
+        let Some(layout) = PieceLayout::of_version(version, piece_bytes) else {
             let size = version.birth.as_ref().map_or(0, |birth| birth.sent_bytes());
             return Err(Error::Invalid(format!("invalid chunk size {piece_bytes} for a version of {size} bytes")));
         };
