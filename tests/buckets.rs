@@ -10,7 +10,7 @@ use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::LinkReport;
 use isthmus_report::job::JobRequest;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -50,7 +50,7 @@ async fn replicator(
     store: &Objects,
     folder: &Folder,
     journal: Arc<dyn Journal>,
-    rules: watch::Receiver<Snapshot>,
+    rules: watch::Receiver<Resources>,
 ) -> Arc<Replicator> {
     let pace = Pace { pause: Duration::from_secs(3600), ..Pace::default() };
     let claims = claims(site, &journal);
@@ -68,7 +68,7 @@ struct World {
     replicator: Arc<Replicator>,
     /// The replicator of `ams`.
     receiving: Arc<Replicator>,
-    rules: [watch::Sender<Snapshot>; 2],
+    rules: [watch::Sender<Resources>; 2],
 }
 
 impl World {
@@ -88,7 +88,7 @@ impl World {
         folder.write_sites(listener.local_addr().unwrap().port(), &format!("[{grants}]"));
         sends.iter().for_each(|bucket| write_rule(&folder, bucket));
         // One of the rules may name a peer that is not there.
-        let at_fra = watch::Sender::new(isthmus_rule::compat::snapshot::read(&folder.of("fra"), None).snapshot);
+        let at_fra = watch::Sender::new(isthmus_rule::watch_directory::read(&folder.of("fra"), None).snapshot);
         let at_ams = folder.read("ams");
         let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
         let receiving = replicator("ams", &ams, &folder, Arc::new(MemoryJournal::default()), at_ams.subscribe()).await;
@@ -135,7 +135,7 @@ impl World {
 
     /// A person changes the rule of a bucket.
     fn change_rule(&self, bucket: &str) {
-        self.rules[0].send_modify(|s| s.rules.rules.get_mut(bucket).expect("it is in force").generation += 1);
+        self.rules[0].send_modify(|s| s.rules.get_mut(bucket).expect("it is in force").generation += 1);
     }
 
     async fn put(&self, bucket: &str) -> Version {
@@ -510,7 +510,7 @@ async fn a_rule_deleted_while_its_link_cannot_start_leaves_nothing_behind() {
         "should the bucket come again, it is known to be another"
     );
 
-    world.rules[0].send_modify(|snapshot| snapshot.rules.rules.clear());
+    world.rules[0].send_modify(|snapshot| snapshot.rules.clear());
     let is_forgotten = async || world.journal.links(None).await.unwrap().is_empty();
     wait::until_within("the journal forgets the link", Duration::from_secs(10), is_forgotten).await;
 }
@@ -540,7 +540,7 @@ async fn the_consumers_of_rules_deleted_while_no_process_ran_are_dropped() {
     assert_eq!(consumers(&world).await, all);
 
     // One of the two rules is deleted; of the other nobody can say.
-    let read = |world: &World| isthmus_rule::compat::snapshot::read(&world.folder.of("fra"), None).snapshot;
+    let read = |world: &World| isthmus_rule::watch_directory::read(&world.folder.of("fra"), None).snapshot;
     std::fs::remove_file(world.folder.of("fra").join("good.yaml")).unwrap();
     world.folder.write("fra", "quiet.yaml", "kind: [");
     world.rules[0].send_replace(read(&world));

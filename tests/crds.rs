@@ -5,10 +5,9 @@ mod cases;
 
 use cases::{Case, cases, good};
 use isthmus_rule::check::{Source, Text, check};
-use isthmus_rule::compat::Resource;
-use isthmus_rule::resource::{FailoverDrill, ReplicationJob, crd};
+use isthmus_rule::resource::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser, crd};
 use kube::core::cel::{ValidationErrors, Validator, compile_schema};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use std::path::Path;
 
 #[test]
@@ -30,27 +29,30 @@ fn said(kind: &str, new: &Json, old: Option<&Json>) -> Vec<String> {
     fn read<K: serde::de::DeserializeOwned>(json: &Json) -> K {
         serde_json::from_value(json.clone()).unwrap_or_else(|e| panic!("{e}: {json}"))
     }
+    let by_definition = |new: &Json, old: Option<&Json>| {
+        let (_, definition) = crd::crds().into_iter().find(|(_, it)| it["spec"]["names"]["kind"] == kind).expect(kind);
+        let rules = compile_schema(&definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]);
+        listed(Validator::new().validate_compiled(&rules, new, old))
+    };
+    let with_defaults = |json: &Json| match kind {
+        "Site" => json!(read::<Site>(json)),
+        "Peer" => json!(read::<Peer>(json)),
+        "ReplicationRule" => json!(read::<ReplicationRule>(json)),
+        "StoreUser" => json!(read::<StoreUser>(json)),
+        "Migration" => json!(read::<Migration>(json)),
+        _ => panic!("unknown kind {kind}"),
+    };
     match (kind, old) {
         ("ReplicationJob", None) => listed(read::<ReplicationJob>(new).validate_cel()),
         ("ReplicationJob", Some(old)) => listed(read::<ReplicationJob>(new).validate_cel_update(&read(old))),
         ("FailoverDrill", None) => listed(read::<FailoverDrill>(new).validate_cel()),
         ("FailoverDrill", Some(old)) => listed(read::<FailoverDrill>(new).validate_cel_update(&read(old))),
-        ("Bucket" | "BucketAccess", _) => {
-            let (_, definition) =
-                crd::crds().into_iter().find(|(_, it)| it["spec"]["names"]["kind"] == kind).expect(kind);
-            let rules = compile_schema(&definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]);
-            listed(Validator::new().validate_compiled(&rules, new, old))
-        }
+        ("Bucket" | "BucketAccess", _) => by_definition(new, old),
         ("SiteReplication" | "FailoverGroup" | "BucketClass", _) => {
             let problems = check(&[Text { file: kind.into(), text: new.to_string() }], &Source::Folder).problems;
             problems.into_iter().filter(|it| it.reason == "InvalidSpec").map(|it| it.message).collect()
         }
-        _ => {
-            let resource =
-                |json: &Json| Resource::from_json(kind, json.clone()).unwrap_or_else(|e| panic!("{e}: {json}"));
-            let old = old.map(resource);
-            resource(new).check_cel(old.as_ref()).into_iter().map(|(_, message)| message).collect()
-        }
+        _ => by_definition(&with_defaults(new), old.map(with_defaults).as_ref()),
     }
 }
 

@@ -14,7 +14,7 @@ use isthmus_peer::{Ack, Outgoing};
 use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_replicator::outbound::refill::Refill;
 use isthmus_report::SiteReport;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_support::certificate;
 use isthmus_telemetry::metrics::Metrics;
 use std::path::Path;
@@ -51,7 +51,7 @@ struct World {
     target: Target,
     tasks: TaskTracker,
     next: AtomicU64,
-    _rules: watch::Sender<Snapshot>,
+    _rules: watch::Sender<Resources>,
 }
 
 impl World {
@@ -154,7 +154,7 @@ fn outgoing(version: Version) -> Outgoing {
     }
 }
 
-fn rules(dir: &Path) -> watch::Sender<Snapshot> {
+fn rules(dir: &Path) -> watch::Sender<Resources> {
     std::fs::create_dir_all(dir).unwrap();
     let document = |kind: &str, name: &str, spec: &str| {
         let text = format!(
@@ -180,7 +180,7 @@ fn rules(dir: &Path) -> watch::Sender<Snapshot> {
              - {{bucket: logs, prefix: allowed/, deletes: Disabled, documents: Enabled}}"
         ),
     );
-    let snapshot = isthmus_rule::compat::snapshot::read(dir, None).snapshot;
+    let snapshot = isthmus_rule::watch_directory::read(dir, None).snapshot;
     assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
     watch::Sender::new(snapshot)
 }

@@ -8,7 +8,7 @@ mod image;
 mod install;
 mod plugin;
 
-use isthmus_rule::compat::judge;
+use isthmus_rule::judge::judge;
 use isthmus_rule::watch_kube::cluster::rights;
 use isthmus_support::document::Node;
 use serde_json::Value as Json;
@@ -231,8 +231,8 @@ fn documents_and_configurations_in_the_manifests_hold() {
     assert_eq!(judged, 3 + 6 + 1, "three Sites, two Peers each, a sample rule");
     for path in files("manifests").into_iter().filter(|p| p.parent().is_some_and(|d| d.ends_with("config"))) {
         let problems = match path.file_stem().and_then(|s| s.to_str()) {
-            Some("store") => isthmus_config::compat::store(&path).err(),
-            Some("replicator") => isthmus_config::compat::replicator(Some(&path), None).err(),
+            Some("store") => isthmus_config::store(&path).err(),
+            Some("replicator") => isthmus_config::replicator(Some(&path), None).err(),
             other => panic!("{other:?} is no role"),
         };
         // What a pod mounts is not here; everything else must hold.

@@ -7,7 +7,7 @@ use isthmus_journal::{Journal, postgres};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::LinkReport;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::{Clock, SystemClock};
@@ -34,7 +34,7 @@ struct Sites {
     fra: Objects,
     ams: Objects,
     port: u16,
-    rules: [watch::Sender<Snapshot>; 2],
+    rules: [watch::Sender<Resources>; 2],
 }
 
 fn grant(folder: &Folder, port: u16, buckets: usize) {

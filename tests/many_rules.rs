@@ -3,11 +3,13 @@ use crate::wait;
 use isthmus_journal::Journal;
 use isthmus_journal::memory::MemoryJournal;
 use isthmus_replicator::state::accepted_documents::{AcceptedDocuments, load as restore};
+use isthmus_rule::accept::Doc;
 use isthmus_rule::allow::{Facts, Refusal, may};
-use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot, read, watch};
-use isthmus_rule::compat::{Doc, judge, validate};
+use isthmus_rule::judge::judge;
 use isthmus_rule::plan::{self, Change};
-use isthmus_rule::{FarDoc, GRANTS_MAX, RULES_MAX};
+use isthmus_rule::validate::validate;
+use isthmus_rule::watch_directory::{LoadedFolder, read, watch};
+use isthmus_rule::{FarDoc, GRANTS_MAX, RULES_MAX, Resources};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::Path;
@@ -48,7 +50,7 @@ fn load(dir: &Path, text: &str, previous: Option<&LoadedFolder>) -> LoadedFolder
 fn a_name_takes_precedence_over_patterns_and_a_longer_pattern_over_a_shorter_one() {
     let dir = tempfile::tempdir().unwrap();
     let grants = ["team-*", "*", "team-1", "team-1*", "isthmus-drill-*"].map(|it| json!({"bucket": it, "prefix": it}));
-    let set = load(dir.path(), &site(json!(grants)), None).snapshot.rules;
+    let set = load(dir.path(), &site(json!(grants)), None).snapshot;
     for (bucket, entry) in [
         ("team-1", Some("team-1")),
         ("team-12", Some("team-1*")),
@@ -73,7 +75,7 @@ fn a_name_takes_precedence_over_patterns_and_a_longer_pattern_over_a_shorter_one
 #[test]
 fn a_link_holds_only_its_own_grant_and_ignores_changes_to_the_others() {
     let dir = tempfile::tempdir().unwrap();
-    let set = |inbound: Json| load(dir.path(), &[site(inbound), rule(1), rule(2)].concat(), None).snapshot.rules;
+    let set = |inbound: Json| load(dir.path(), &[site(inbound), rule(1), rule(2)].concat(), None).snapshot;
     let old = set(json!([{"bucket": "team-*"}]));
     let new = set(json!([{"bucket": "team-*"}, {"bucket": "other"}, {"bucket": "team-2", "prefix": "a/"}]));
     let link = plan::LinkName { rule: new.rules["team-2"].uid.clone(), peer: "ams".into() };
@@ -91,7 +93,7 @@ async fn one_file_with(count: usize) {
     let text: String = std::iter::once(site(grants)).chain((1..=count).map(rule)).collect();
     let first = load(dir.path(), &text, None);
     assert_eq!(first.snapshot.problems, []);
-    assert_eq!(plan::links(&first.snapshot.rules, "fra").len(), 2 * count);
+    assert_eq!(plan::links(&first.snapshot, "fra").len(), 2 * count);
     let journal = MemoryJournal::default();
     let mut saved = AcceptedDocuments::default();
     saved.keep(&journal, &first.snapshot.accepted).await.unwrap();
@@ -99,13 +101,13 @@ async fn one_file_with(count: usize) {
     let second = load(dir.path(), &[rule(0), text.clone(), rule(1)].concat(), Some(&first));
     let changed = second.snapshot.accepted.iter().filter(|(name, it)| first.snapshot.accepted.get(*name) != Some(*it));
     assert_eq!(changed.count(), 1, "resources that only moved are not saved again");
-    assert_eq!(plan::plan(&first.snapshot.rules, &second.snapshot.rules, "fra").len(), 2);
+    assert_eq!(plan::plan(&first.snapshot, &second.snapshot, "fra").len(), 2);
     let duplicate = &second.snapshot.problems[0];
     assert!(duplicate.message.contains("all.yaml:22,"), "{duplicate}");
     assert!(duplicate.place.contains(&format!("all.yaml:{} ", 5 * count + 22)), "{duplicate}");
 
     saved.keep(&journal, &second.snapshot.accepted).await.unwrap();
-    let restarted = read(dir.path(), Some(&LoadedFolder::restore(restore(&journal).await.unwrap())));
+    let restarted = read(dir.path(), Some(&LoadedFolder::of_rows(restore(&journal).await.unwrap())));
     assert!(restarted.snapshot == second.snapshot);
     saved.keep(&journal, &first.snapshot.accepted).await.unwrap();
     assert_eq!(journal.accepted_specs().await.unwrap().len(), count + 3);
@@ -127,7 +129,8 @@ async fn one_file_holds_ten_thousand_rules_and_grants() {
 #[ignore = "slow"]
 fn rules_and_grants_beyond_the_limits_are_refused() {
     let nodes = isthmus_support::document::parse(&[site(json!([])), rule(0)].concat()).unwrap();
-    let mut drafts: Vec<_> = nodes.iter().map(|node| judge(node, String::new(), None, None).unwrap().draft()).collect();
+    let mut drafts: Vec<_> =
+        nodes.iter().map(|node| judge(node, String::new(), None, None).unwrap().into_draft()).collect();
     let template = drafts.pop().unwrap();
     let named = |name: String| {
         let mut draft = template.clone();
@@ -137,10 +140,10 @@ fn rules_and_grants_beyond_the_limits_are_refused() {
         draft
     };
     drafts.extend((0..RULES_MAX).map(|number| named(format!("team-{number}"))));
-    let (full, _) = validate(&drafts, None);
+    let full = validate(&Vec::from_iter(&drafts), None);
     drafts.push(named("a-new-one".into()));
-    let (set, problems) = validate(&drafts, Some(&full));
-    assert!(set == full, "the active rules stay");
+    let Resources { rules, problems, .. } = validate(&Vec::from_iter(&drafts), Some(&full));
+    assert!(rules == full.rules, "the active rules stay");
     assert_eq!((problems.len(), problems[0].reason), (1, "TooManyRules"));
 
     let mut peer = nodes[1].to_json();
@@ -159,12 +162,11 @@ async fn every_kind_of_change_is_noticed_in_a_large_directory() {
     let target = outside.path().join("rule");
     fs::write(&target, rule(1)).unwrap();
     std::os::unix::fs::symlink(&target, file("link")).unwrap();
-    let (sender, snapshots) = tokio::sync::watch::channel(Snapshot::default());
+    let (sender, snapshots) = tokio::sync::watch::channel(Resources::default());
     let stop = CancellationToken::new();
     tokio::spawn(watch(dir.path().into(), None, LoadedFolder::default(), sender, Default::default(), stop.clone()));
     let until = async |names: &str| {
-        wait::until(names, async || snapshots.borrow().rules.rules.keys().map(String::as_str).eq(names.split(' ')))
-            .await;
+        wait::until(names, async || snapshots.borrow().rules.keys().map(String::as_str).eq(names.split(' '))).await;
     };
     until("team-1").await;
     fs::write(&target, rule(2)).unwrap();

@@ -16,7 +16,7 @@ use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::send::claim::{Claims, Terms};
 use isthmus_report::job::JobRequest;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc as blocking};
@@ -100,8 +100,8 @@ struct World {
     fra: Objects,
     ams: Objects,
     spy: Arc<Spy>,
-    rules: watch::Sender<Snapshot>,
-    _ams_rules: watch::Sender<Snapshot>,
+    rules: watch::Sender<Resources>,
+    _ams_rules: watch::Sender<Resources>,
     journal: OpenJournal,
     written: usize,
 }
@@ -330,7 +330,7 @@ async fn a_rule_that_is_recreated_during_a_transfer_keeps_its_metrics() {
     };
     world.write(1).await;
     wait::until("both links are sending", async || sending_links() == 2).await;
-    world.rules.send_modify(|now| now.rules.rules.values_mut().for_each(|rule| rule.uid.push_str("-again")));
+    world.rules.send_modify(|now| now.rules.values_mut().for_each(|rule| rule.uid.push_str("-again")));
     wait::until("the new links are sending too", async || {
         world.write(1).await;
         sending_links() == 4

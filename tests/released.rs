@@ -10,7 +10,6 @@ mod binary;
 mod configuration;
 mod fields;
 mod generated_files;
-mod joining;
 mod manual;
 mod source_code;
 

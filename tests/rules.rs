@@ -18,7 +18,8 @@ use isthmus_replicator::Replicator;
 use isthmus_replicator::compat::receiver::SiteReceiver;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::cause::DestinationCause;
-use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot};
+use isthmus_rule::Resources;
+use isthmus_rule::watch_directory::LoadedFolder;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -105,14 +106,14 @@ struct World {
     ams: Objects,
     gate: Arc<Gate>,
     journal: MemoryJournal,
-    _ams_rules: watch::Sender<Snapshot>,
+    _ams_rules: watch::Sender<Resources>,
 }
 
 /// One life of the replicator of `fra`.
 struct Life {
     replicator: Arc<Replicator>,
     loaded: LoadedFolder,
-    tell: watch::Sender<Snapshot>,
+    tell: watch::Sender<Resources>,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -122,7 +123,7 @@ async fn replicator(
     site: &str,
     store: &Objects,
     journal: Arc<MemoryJournal>,
-    rules: watch::Receiver<Snapshot>,
+    rules: watch::Receiver<Resources>,
 ) -> Arc<Replicator> {
     let journal: Arc<dyn Journal> = journal;
     let claims = pair::claims(site, &journal);
@@ -166,8 +167,8 @@ impl World {
     async fn start(&self) -> Life {
         let journal = Arc::new(self.journal.clone());
         let restored =
-            LoadedFolder::restore(isthmus_replicator::state::accepted_documents::load(&*journal).await.unwrap());
-        let loaded = isthmus_rule::compat::snapshot::read(&self.folder.of("fra"), Some(&restored));
+            LoadedFolder::of_rows(isthmus_replicator::state::accepted_documents::load(&*journal).await.unwrap());
+        let loaded = isthmus_rule::watch_directory::read(&self.folder.of("fra"), Some(&restored));
         let (tell, rules) = watch::channel(loaded.snapshot.clone());
         let replicator = replicator(&self.folder, "fra", &self.fra, journal, rules).await;
         let stop = CancellationToken::new();
@@ -178,7 +179,7 @@ impl World {
 
     /// Reads the documents again, as the watcher does.
     fn read_again(&self, life: &mut Life) {
-        life.loaded = isthmus_rule::compat::snapshot::read(&self.folder.of("fra"), Some(&life.loaded));
+        life.loaded = isthmus_rule::watch_directory::read(&self.folder.of("fra"), Some(&life.loaded));
         assert_eq!(life.loaded.snapshot.problems, []);
         life.tell.send_replace(life.loaded.snapshot.clone());
     }

@@ -13,7 +13,7 @@ use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::job::JobRequest;
 use isthmus_report::{LinkReport, LinkVerify, VerifyReport};
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -118,7 +118,7 @@ async fn replicator(
     folder: &Folder,
     site: &str,
     store: Arc<dyn Store>,
-    rules: &watch::Sender<Snapshot>,
+    rules: &watch::Sender<Resources>,
     pace: Pace,
 ) -> Arc<Replicator> {
     let journal: Arc<dyn Journal> = Arc::new(MemoryJournal::default());
@@ -158,7 +158,7 @@ struct World {
     store: Arc<Forgetful>,
     replicator: Arc<Replicator>,
     running: Option<(CancellationToken, JoinHandle<()>)>,
-    rules: [watch::Sender<Snapshot>; 2],
+    rules: [watch::Sender<Resources>; 2],
 }
 
 impl World {

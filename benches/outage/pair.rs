@@ -3,7 +3,7 @@
 use isthmus_backend::compat::Store;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ pub struct Pair {
     pub fra: Arc<Replicator>,
     stop: CancellationToken,
     running: JoinHandle<()>,
-    _rules: [watch::Sender<Snapshot>; 2],
+    _rules: [watch::Sender<Resources>; 2],
     _folder: Folder,
 }
 
@@ -74,7 +74,7 @@ async fn replicator(
     folder: &Folder,
     site: &str,
     store: Arc<dyn Store>,
-    rules: watch::Receiver<Snapshot>,
+    rules: watch::Receiver<Resources>,
 ) -> anyhow::Result<Arc<Replicator>> {
     let file = folder.0.path().join(format!("{site}.sqlite"));
     let journal = isthmus_journal::open(&isthmus_journal::Settings::Sqlite(file)).await?;

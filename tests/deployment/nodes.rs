@@ -46,7 +46,7 @@ fn answers(node: &Process, args: &[&str], code: i32, expected: &str) -> bool {
 #[test]
 fn an_unsafe_or_contradictory_cluster_section_is_refused_at_its_key() {
     let ports = [[1, 2, 3], [4, 5, 6], [7, 8, 9], [10, 11, 12]];
-    let parse = |file: &Json| isthmus_config::compat::store_text(Path::new("store.yaml"), &file.to_string());
+    let parse = |file: &Json| isthmus_config::store_text(Path::new("store.yaml"), &file.to_string());
     for (pointer, value, key) in [
         ("/store/parity", json!(3), "store.parity"),
         ("/store/drives", (0..35).map(|drive| format!("d{drive}")).collect(), "store.drives"),
@@ -86,7 +86,7 @@ fn an_unsafe_or_contradictory_cluster_section_is_refused_at_its_key() {
     assert_eq!((settings.store.parity, cluster.listen.port()), (Some(2), 9002));
     assert_eq!(cluster.node, hostname::get().unwrap().to_string_lossy());
     let site = json!({ "store": file["store"], "cluster": file["cluster"] }).to_string();
-    assert_eq!(isthmus_config::compat::site_text(Path::new("site.yaml"), &site).unwrap_err()[0].key, "cluster");
+    assert_eq!(isthmus_config::site_text(Path::new("site.yaml"), &site).unwrap_err()[0].key, "cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -216,7 +216,7 @@ async fn a_store_whose_drives_arrive_late_does_not_wait_for_the_replicator() {
 async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint() {
     let sites = Sites::start(IN_POD).await;
     let (dir, file) = (sites.a.dir.clone(), sites.store().config());
-    let endpoint = format!("--endpoint http://{}", isthmus_config::compat::store(&file).unwrap().store.s3_listen);
+    let endpoint = format!("--endpoint http://{}", isthmus_config::store(&file).unwrap().store.s3_listen);
     let pool = async |line: &str, expected: &str| {
         let mut command = crate::harness::async_command();
         command.args(["store", "pool"]).args(line.split(' ')).current_dir(&dir).kill_on_drop(true);
@@ -236,5 +236,5 @@ async fn a_separate_store_changes_pools_through_its_replicator_and_its_endpoint(
     sites.until_readiness(200).await;
     sites.until_healthy_with(3).await;
     pool("remove 1", "no longer lists it").await;
-    assert!(isthmus_config::compat::store(&file).unwrap().store.drives.is_empty());
+    assert!(isthmus_config::store(&file).unwrap().store.drives.is_empty());
 }

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 /// The journal settings of a configuration file in `dir` with this `journal.postgres` section.
 fn settings(dir: &Path, postgres: Json) -> isthmus_journal::Settings {
     let text = json!({"store": {"drives": ["d"]}, "journal": {"postgres": postgres}}).to_string();
-    isthmus_config::compat::site_text(&dir.join("site.yaml"), &text).expect("a valid configuration").replicator.journal
+    isthmus_config::site_text(&dir.join("site.yaml"), &text).expect("a valid configuration").replicator.journal
 }
 
 #[tokio::test]

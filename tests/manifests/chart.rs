@@ -8,7 +8,7 @@ mod values;
 use super::{list, parse, root, texts, tool};
 use clap::Parser;
 use isthmus_cli::Cli;
-use isthmus_rule::compat::judge;
+use isthmus_rule::judge::judge;
 use isthmus_support::document;
 use serde_json::{Value as Json, json};
 use std::fs;
@@ -210,8 +210,7 @@ fn names_that_look_like_numbers_or_booleans_stay_text() {
         let file = |map: &str, key: &str| find(&objects, "ConfigMap", map)["data"][key].as_str().expect("a file");
 
         let text = file("isthmus-store-config", "store.yaml");
-        isthmus_config::compat::store_text(Path::new("store.yaml"), text)
-            .unwrap_or_else(|wrong| panic!("{site}: {wrong:?}"));
+        isthmus_config::store_text(Path::new("store.yaml"), text).unwrap_or_else(|wrong| panic!("{site}: {wrong:?}"));
         let config: Json = serde_json::from_str(text).expect("JSON");
         assert_eq!([&config["origin"], &config["store"]["region"]], [site; 2]);
         assert_eq!([&config["store"]["buckets"][0]["name"], &config["store"]["users"][1]["access_key"]], [name; 2]);

@@ -2,7 +2,7 @@
 use super::{files, parse, root, texts, tool};
 use isthmus_config::install::layout::StoreLayout;
 use isthmus_config::install::{ClusterSite, Component, manifests};
-use isthmus_rule::compat::judge;
+use isthmus_rule::judge::judge;
 use isthmus_support::document::Node;
 use serde_json::Value as Json;
 use std::fs;
@@ -67,7 +67,7 @@ fn the_site_and_its_store_are_valid() {
     for site in choices() {
         let document = parse(&site.site(), "the Site").remove(0);
         judge(&Node::from_json(&document), "site".into(), None, Some(1)).unwrap_or_else(|wrong| panic!("{wrong:?}"));
-        let settings = isthmus_config::compat::store_text(Path::new("store.yaml"), &site.store());
+        let settings = isthmus_config::store_text(Path::new("store.yaml"), &site.store());
         assert_eq!(settings.expect("it holds").store.buckets.len(), site.buckets.len());
     }
 }
@@ -143,7 +143,7 @@ fn the_members_of_a_store_are_its_pods_and_its_drives_are_their_volumes() {
     let all = parse(&String::from_utf8_lossy(&output.stdout), "the output");
     let store = &all.iter().find(|object| object["kind"] == "StatefulSet").expect("a store")["spec"];
     let text = all.iter().find_map(|object| object["data"]["store.yaml"].as_str()).expect("a configuration");
-    let settings = isthmus_config::compat::store_text(Path::new("store.yaml"), text).expect("a valid configuration");
+    let settings = isthmus_config::store_text(Path::new("store.yaml"), text).expect("a valid configuration");
 
     let name = store["serviceName"].as_str().expect("a name");
     let service = &all.iter().find(|object| object["metadata"]["name"] == name).expect("a Service")["spec"];

@@ -116,12 +116,12 @@ async fn no_rule_is_displaced_while_priorities_change_one_at_a_time() {
     write(&world, &[("a", ""), ("b", "x"), ("c", "xy")], &[]);
     let dir = world.folder.of("fra");
     let mut text = std::fs::read_to_string(dir.join("rule.yaml")).unwrap();
-    let mut loaded = isthmus_rule::compat::snapshot::read(&dir, None);
+    let mut loaded = isthmus_rule::watch_directory::read(&dir, None);
     for (priority, prefix, active) in [(0, "", [0, 1, 2]), (1, "x", [0, 1, 2]), (2, "xy", [1, 2, 3])] {
         let lines = |priority: u32| format!("priority: {priority}\n  filter: {{prefix: '{prefix}'}}");
         text = text.replace(&lines(priority), &lines(priority + 1));
         world.write_rule_file(&text);
-        loaded = isthmus_rule::compat::snapshot::read(&dir, Some(&loaded));
-        assert_eq!(loaded.snapshot.rules.rules.values().map(|rule| rule.priority).collect::<Vec<_>>(), active);
+        loaded = isthmus_rule::watch_directory::read(&dir, Some(&loaded));
+        assert_eq!(loaded.snapshot.rules.values().map(|rule| rule.priority).collect::<Vec<_>>(), active);
     }
 }

@@ -95,7 +95,7 @@ async fn a_site_on_four_nodes_shares_new_buckets_whichever_node_is_down() {
     for (number, node) in fra.processes.iter().enumerate() {
         fra.until_succeeds("status").await;
         node.kill().await;
-        let settings = isthmus_config::compat::store(&fra.processes[(number + 1) % 4].dir.join("store.yaml"));
+        let settings = isthmus_config::store(&fra.processes[(number + 1) % 4].dir.join("store.yaml"));
         let endpoint = format!("http://{}", settings.expect("a valid configuration").store.s3_listen);
         let client =
             http::s3_client(&endpoint, crate::harness::mesh::ACCESS_KEY, crate::harness::mesh::SECRET_KEY, None);

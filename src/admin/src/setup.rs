@@ -17,7 +17,6 @@
 //! [`LocalSite`] has what all of them need, and returns each service, as in `local.joining().invite(..)`.
 pub mod access;
 mod audit;
-pub mod compat;
 mod error;
 pub mod failover;
 pub mod joining;
@@ -32,7 +31,6 @@ pub mod rules;
 pub mod site_replication;
 pub mod users;
 
-use compat::Lock;
 use error::Error;
 use failover::ReadinessCheck;
 use isthmus_backend::audit::PendingEntry;
@@ -42,10 +40,8 @@ use isthmus_config::setup::documents::trust_domain;
 use isthmus_peer::visit::{self, Host};
 use isthmus_report::SiteReport;
 use isthmus_report::capability::Capability;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::Snapshot;
-use isthmus_rule::{PeerDoc, SiteDoc};
+use isthmus_rule::{PeerDoc, Resources, SiteDoc};
 use isthmus_support::words::printable;
 use joining::{Invitations, Joining};
 use key_rotation::PeerCas;
@@ -68,6 +64,7 @@ use storage_core::identity::{Identity, IdentityFiles};
 use storage_object::audit::AuditEntry;
 use storage_object::cluster::{NodeReport, NodeRole};
 use storage_s3::provision::settings::BucketSettings;
+use tokio::sync::watch;
 use users::{UserState, Users};
 
 /// How long to wait for a written resource to become active. It usually takes a second, but longer on a slow drive.
@@ -77,12 +74,12 @@ const IN_FORCE_MAX: Duration = Duration::from_secs(10);
 const UNKNOWN_QUESTION: &str = "this site does not know that question; upgrade it";
 
 /// This site as the services of this module see it: its resources, its store and its connections to peers.
-pub struct LocalSite<'a> {
+pub struct LocalSite {
     /// The name of the Site resource.
     pub site: String,
     /// Where new and changed resources are written.
     pub documents: Arc<dyn Documents>,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub refs: Refs,
     /// The certificate of the peer listener.
     pub identity: Arc<Identity>,
@@ -90,20 +87,20 @@ pub struct LocalSite<'a> {
     /// Reads the settings of the local store's buckets and creates buckets.
     pub provisioning: Option<Arc<dyn Provisioning>>,
     /// Returns the current status of the site's peers and links.
-    pub report: Box<dyn Fn() -> SiteReport + Send + Sync + 'a>,
+    pub report: Box<dyn Fn() -> SiteReport + Send + Sync>,
     pub clock: Arc<dyn Clock>,
     /// A lock that serializes joining and changes to this site's rules, peer write permissions (grants) and pending
     /// `isthmus replicate` approvals (consents).
-    pub turn: Lock<'a, tokio::sync::Mutex<()>>,
+    pub turn: tokio::sync::Mutex<()>,
 
     // The state of the services. Its fields are private to each service's module.
-    pub invitations: Invitations<'a>,
+    pub invitations: Invitations,
     pub consents: Consents,
-    pub user_state: UserState<'a>,
+    pub user_state: UserState,
 }
 
 /// The services. Each is only a reference to the site.
-impl LocalSite<'_> {
+impl LocalSite {
     pub fn joining(&self) -> Joining<'_> {
         Joining { local: self }
     }
@@ -149,16 +146,16 @@ fn on_running_node(endpoint: &str, nodes: &[NodeReport]) -> Option<String> {
     hosts().find(|(_, role)| *role == NodeRole::Primary).map(|(host, _)| format!("{host}:{port}"))
 }
 
-impl LocalSite<'_> {
+impl LocalSite {
     fn own(&self) -> Result<SiteDoc, Error> {
-        let own = self.rules.borrow().rules.sites.get(&self.site).cloned();
+        let own = self.rules.borrow().sites.get(&self.site).cloned();
         own.ok_or_else(|| Error::NotFound("the Site resource no longer exists".into()))
     }
 
     fn peer(&self, name: &str) -> Result<PeerDoc, Error> {
         let snapshot = self.rules.borrow();
-        let known = || snapshot.rules.peer_names().cloned().collect::<Vec<_>>().join(", ");
-        snapshot.rules.peers.get(name).cloned().ok_or_else(|| match known() {
+        let known = || snapshot.peer_names().cloned().collect::<Vec<_>>().join(", ");
+        snapshot.peers.get(name).cloned().ok_or_else(|| match known() {
             all if all.is_empty() => Error::NotFound(format!(
                 "peer {name} not found: this site has no peers; to add it, run: isthmus peer invite {name}"
             )),
@@ -194,7 +191,7 @@ impl LocalSite<'_> {
 
     /// Returns how this site reaches and recognizes a peer.
     async fn introduction_of(&self, name: &str) -> Option<Introduction> {
-        let peer = self.rules.borrow().rules.peers.get(name)?.without_grants();
+        let peer = self.rules.borrow().peers.get(name)?.without_grants();
         let bundle = tokio::fs::read_to_string(self.refs.file(&peer.ca).ok()?).await.ok()?;
         Some(Introduction {
             site: peer.site_id,
@@ -297,7 +294,7 @@ impl LocalSite<'_> {
     ///
     /// # Errors
     /// The wait timed out, usually because a written resource was rejected.
-    async fn wait_until_active(&self, is_so: impl Fn(&Snapshot) -> bool) -> Result<(), Error> {
+    async fn wait_until_active(&self, is_so: impl Fn(&Resources) -> bool) -> Result<(), Error> {
         let mut rules = self.rules.clone();
         let deadline = tokio::time::Instant::now() + IN_FORCE_MAX;
         while !is_so(&rules.borrow_and_update()) {

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use isthmus_config::{self as config, Inspection, Role};
 use isthmus_rule::SiteDoc;
 use isthmus_rule::cause::ProblemCause;
-use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, has_only_claims, no_effect};
+use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
 use isthmus_rule::refs::{Refs, unusable};
 use isthmus_rule::watch_directory::{list, read_text};
 use isthmus_rule::watch_kube::cluster::chain;
@@ -213,7 +213,7 @@ fn no_site(args: &Args, inspection: Option<&Inspection>, checked: &Checked) -> O
     let replicator = inspection.and_then(|i| i.replicator.as_ref());
     let name = replicator.and_then(|r| r.site_name.as_deref());
     // If there are several Sites, only a configuration says which one the process serves.
-    if replicator.is_none() && (!checked.rules.sites.is_empty() || has_only_claims(checked)) {
+    if replicator.is_none() && (!checked.resources.sites.is_empty() || checked.has_only_claims()) {
         return None;
     }
     let message = checked.without_site(name)?;
@@ -252,7 +252,7 @@ async fn check_files(
     }
     let refs = Refs::new(&replicator.refs_dir);
     checked.check_files(&refs);
-    let Ok(site) = checked.rules.own_site(replicator.site_name.as_deref()).cloned() else { return };
+    let Ok(site) = checked.resources.own_site(replicator.site_name.as_deref()).cloned() else { return };
     check_certificates(&refs, &site, inspection.role, checked).await;
 }
 
@@ -266,7 +266,7 @@ async fn check_certificates(refs: &Refs, site: &SiteDoc, role: Role, checked: &m
     }
     // Most peers use the site's own certificate. An error in it is reported only once.
     let mut reported = BTreeSet::new();
-    let peers = checked.rules.peers.values();
+    let peers = checked.resources.peers.values();
     all.extend(peers.map(|peer| ("Peer", peer.name.clone(), "spec.replicator.tls", refs.towards(site, peer))));
     for (kind, name, field, files) in all {
         let object = format!("{kind}/{name}");

@@ -6,7 +6,6 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod address;
-pub mod compat;
 pub mod edit;
 pub mod install;
 mod journal;

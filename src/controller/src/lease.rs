@@ -242,11 +242,11 @@ impl Election {
         spec.lease_duration_seconds = Some(1);
         self.api.replace(&self.name, &PostParams::default(), &lease).await.map(drop)
     }
-}
 
-/// Announces this kind of journal on the Lease while this process holds it.
-pub fn announcing(election: Election, journal: &'static str) -> Election {
-    Election { journal: Some(journal), ..election }
+    /// Announces this kind of journal on the Lease while this process holds it.
+    pub fn announcing(self, journal: &'static str) -> Election {
+        Election { journal: Some(journal), ..self }
+    }
 }
 
 #[cfg(test)]

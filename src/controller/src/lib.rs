@@ -8,7 +8,6 @@
 #[macro_use]
 extern crate isthmus_support;
 
-mod compat;
 mod finalizers;
 pub mod lease;
 mod reconciler;
@@ -16,13 +15,13 @@ mod services;
 pub mod status;
 mod teams;
 
-pub use services::{Leader, Services};
+pub use services::Services;
 pub use teams::TeamController;
 
 use finalizers::Finalizers;
 use isthmus_report::link::is_standby;
 use isthmus_report::{Leadership, LinkReport, SiteSnapshot};
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::watch_kube::Objects;
 use reconciler::{Pass, Reconciler};
 use status::Writer;
@@ -49,7 +48,7 @@ const UNKNOWN_OTHERS_EVERY: Duration = Duration::from_secs(2);
 pub struct Controller {
     pub services: Services,
     pub objects: watch::Receiver<Option<Arc<Objects>>>,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub leadership: watch::Receiver<Leadership>,
     pub writer: Writer,
 }
@@ -77,7 +76,7 @@ impl Controller {
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let (leader, objects) = (self.leadership.borrow().clone(), self.objects.borrow().clone());
             match objects.filter(|_| leader.is_ours) {
-                Some(_) if term.idle_ticks > 0 && !self.rules.has_changed() => term.idle_ticks -= 1,
+                Some(_) if term.idle_ticks > 0 && !self.rules.has_changed().unwrap_or(false) => term.idle_ticks -= 1,
                 Some(objects) => {
                     let pass = self.pass(&objects, &leader, &mut term);
                     stop.run_until_cancelled(worker.pass(pass)).await;
@@ -101,14 +100,15 @@ impl Controller {
 
     async fn pass(&mut self, objects: &Objects, leader: &Leadership, term: &mut Term) {
         let now = self.services.site.now_millis();
-        let (rules, problems, has_changed) = {
-            let (snapshot, is_new) = self.rules.borrow_and_check();
-            (snapshot.rules.clone(), snapshot.problems.clone(), is_new)
+        let (rules, has_changed) = {
+            let snapshot = self.rules.borrow_and_update();
+            (snapshot.clone(), snapshot.has_changed())
         };
         let state = self.state(term).await;
         let site = self.services.site.site_name();
         let (leader, leader_epoch) = (&leader.holder, leader.transitions);
-        let view = View { site, rules: &rules, problems: &problems, report: &state.report, leader, leader_epoch, now };
+        let view =
+            View { site, rules: &rules, problems: &rules.problems, report: &state.report, leader, leader_epoch, now };
         self.writer.retain(objects);
         let snapshots = &self.rules;
         let writer = &mut self.writer;

@@ -8,11 +8,12 @@ use super::status::replication::View;
 use super::status::{self, DueStatus, FINALIZER, WantedStatus, Writer};
 use async_trait::async_trait;
 use isthmus_report::{Kind, SiteSnapshot};
+use isthmus_rule::Resources;
 use isthmus_rule::accept::parse_duration;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::resource::shared::Duration as Ttl;
 use isthmus_rule::watch_kube::{Object, Objects};
 use serde::Serialize;
+use tokio::sync::watch;
 
 /// Acts on the resources of one kind, and computes their status.
 #[async_trait]
@@ -80,7 +81,7 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
 pub(super) struct Pass<'a> {
     pub view: View<'a>,
     pub state: &'a SiteSnapshot,
-    pub snapshots: &'a Snapshots,
+    pub snapshots: &'a watch::Receiver<Resources>,
     pub objects: &'a Objects,
     pub writer: &'a mut Writer,
     pub due: Vec<DueStatus>,

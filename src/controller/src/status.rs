@@ -21,7 +21,7 @@ use events::NewEvent;
 use futures::{Stream, StreamExt};
 use isthmus_report::Kind;
 use isthmus_rule::resource::API_VERSION;
-use isthmus_rule::watch_kube::cluster::{Cluster, chain, may_write_status};
+use isthmus_rule::watch_kube::cluster::{Cluster, chain};
 use isthmus_rule::watch_kube::{Object, ObjectId, Objects, Packed};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
@@ -165,7 +165,7 @@ impl Writer {
 
     /// Whether this process may write the status of an optional kind.
     pub(super) fn may_write(&self, kind: Kind) -> bool {
-        may_write_status(&self.cluster, kind.word())
+        self.cluster.may_write_status(kind.word())
     }
 
     /// Clears the cache of written statuses, because another leader may overwrite them.

@@ -19,7 +19,7 @@ use assignment::{Assigned, Duty, Offer};
 use isthmus_replicator::Replicator;
 use isthmus_report::teams::ClaimReport;
 use isthmus_report::{Kind, Leadership};
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::claims::{self, Claims};
 use isthmus_rule::watch_kube::cluster::Cluster;
 use listing::Listing;
@@ -44,7 +44,7 @@ pub struct TeamController {
     cluster: Cluster,
     site: Arc<Replicator>,
     watches: watch::Sender<Watches>,
-    rules: Snapshots,
+    rules: watch::Receiver<Resources>,
     leadership: watch::Receiver<Leadership>,
 }
 

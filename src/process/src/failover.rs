@@ -199,7 +199,7 @@ async fn take_or_create(
             anyhow::bail!(Waiting("a replicator without journal_in_store is active"));
         }
         // Every link registers a consumer, except one that imports.
-        let resources = replication.snapshot().rules;
+        let resources = replication.snapshot();
         let is_new = matches!(store.completeness(None).await?, Some((Completeness::Unchecked, _)))
             || (resources.foreign.is_empty() && resources.migrations.is_empty() && store.consumers().await?.is_empty());
         let has_waited = unserved_since.get_or_insert_with(Instant::now).elapsed() > EARLIER_JOURNAL_WAIT;

@@ -38,11 +38,9 @@ use isthmus_replicator::state::store_users::UserStates;
 use isthmus_replicator::state::{accepted_documents, store_users};
 use isthmus_replicator::{Replicator, admin, declare_loss, having_had_peers};
 use isthmus_report::OtherCertificates;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::watch_directory::{self, LoadedFolder};
-use isthmus_rule::{SiteDoc, site_replication};
+use isthmus_rule::{Resources, SiteDoc, site_replication};
 use isthmus_telemetry::exported_spans::SpanMetrics;
 use isthmus_telemetry::metrics::Metrics;
 use isthmus_telemetry::trace;
@@ -128,7 +126,7 @@ impl Replication {
     }
 
     /// Returns the current resources.
-    pub(super) fn snapshot(&self) -> Snapshot {
+    pub(super) fn snapshot(&self) -> Resources {
         match &self.source {
             Source::Folder(loaded) => watch_directory::read(&self.config.rules_dir, Some(loaded)).snapshot,
             Source::Kubernetes(watching) => watching.tell.borrow().clone(),
@@ -313,7 +311,7 @@ impl Bound {
             Source::Kubernetes(watching) => (watching.tell.clone(), watching.rules()),
         };
         let with_derived = watch::Sender::new(as_written.borrow_and_update().clone());
-        let rules = Snapshots::Own(with_derived.subscribe());
+        let rules = with_derived.subscribe();
         if let Some(applied) = site.external.clone() {
             let journal = shared.journal.clone();
             let external =
@@ -475,9 +473,9 @@ impl Bound {
     }
 }
 
-pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyhow::Result<SiteDoc> {
+pub(super) fn own_site(first: &Resources, settings: &config::Replicator) -> anyhow::Result<SiteDoc> {
     let problems: Vec<_> = first.problems.iter().map(ToString::to_string).collect();
-    let site = first.rules.own_site(settings.site_name.as_deref());
+    let site = first.own_site(settings.site_name.as_deref());
     site.cloned().map_err(|why| {
         let found = if problems.is_empty() { String::new() } else { format!("; {}", problems.join("; ")) };
         match &settings.kubernetes {
@@ -495,10 +493,10 @@ pub(super) async fn identity(site: &SiteDoc, refs: &Refs) -> anyhow::Result<Arc<
 }
 
 /// Finds the Peer that a certificate belongs to, under the present documents.
-fn resolver(rules: Snapshots, refs: Refs) -> isthmus_peer::server::Resolver {
+fn resolver(rules: watch::Receiver<Resources>, refs: Refs) -> isthmus_peer::server::Resolver {
     Arc::new(move |uri| {
         let snapshot = rules.borrow();
-        let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
+        let peer = snapshot.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
         let authority = refs.bundle(peer).ok()?;
         Some(KnownPeer { site: peer.site_id.clone(), peer: peer.name.clone(), authority })
     })

@@ -11,7 +11,6 @@ use isthmus_backend::bundled::network::NetworkStore;
 use isthmus_backend::bundled::network::line::Target;
 use isthmus_config as config;
 use isthmus_report::{OtherCertificate, Validity};
-use isthmus_rule::check_bundled;
 use isthmus_support::{certificate, shutdown};
 use isthmus_telemetry::metrics::Metrics;
 use isthmus_telemetry::trace;
@@ -80,7 +79,7 @@ impl RemoteStore {
     /// Connects to the store that the Site resource names.
     pub async fn of_site(replication: &Replication) -> Result<RemoteStore, Failed> {
         let site = &replication.site;
-        check_bundled(site).map_err(|message| Configuration(anyhow!(message)))?;
+        site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
         let identity = replication.store_identity().await.context(NO_CERTIFICATE).map_err(Configuration)?;
         let target = Target {
             identity: certificate::store_id(&site.trust_domain, &site.site_id),
@@ -97,7 +96,7 @@ impl RemoteStore {
         endpoint: String,
         files: IdentityFiles,
     ) -> Result<RemoteStore, Failed> {
-        check_bundled(&replication.site).map_err(|message| Configuration(anyhow!(message)))?;
+        replication.site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
         let identity = Identity::load(files).await.context(NO_CERTIFICATE).map_err(Configuration)?;
         let origin = replication.site.site_id.clone();
         let target =

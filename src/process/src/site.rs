@@ -10,7 +10,6 @@ use isthmus_config as config;
 use isthmus_replicator::inbound::read::neighbour::Neighbours;
 use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_report::{OtherCertificate, OtherCertificates, Validity};
-use isthmus_rule::check_bundled;
 use isthmus_support::shutdown;
 use isthmus_telemetry::metrics::{Metrics, collect_store};
 use isthmus_telemetry::trace;
@@ -60,7 +59,7 @@ async fn serve(
         return Ok(());
     };
     let replication = opened?;
-    check_bundled(&replication.site).map_err(|message| Configuration(anyhow!(message)))?;
+    replication.site.check_bundled().map_err(|message| Configuration(anyhow!(message)))?;
     let origin = Origin::new(&replication.site.site_id);
     // The journal reveals the loss at once, so a member on replaced disks never passes for complete.
     let may_resync = replication.receives_from_members()
@@ -69,7 +68,7 @@ async fn serve(
     let knows_store = replication.knows_store().await?;
     settings.store.had_store = !new_store && !may_resync && (is_backup || knows_store);
     // Otherwise the empty site would ask a load balancer for clients until a peer has revealed the loss.
-    let is_new_site = !is_backup && replication.snapshot().rules.peers.is_empty();
+    let is_new_site = !is_backup && replication.snapshot().peers.is_empty();
     let has_yet_to_join = is_new_site && replication.was_resyncing().await?;
     let kind_of_loss = if is_new_site { DeclaredLoss::Site } else { DeclaredLoss::Drives };
     let loss = (new_store && (!knows_store || has_yet_to_join)).then_some(kind_of_loss);

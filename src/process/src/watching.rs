@@ -6,7 +6,7 @@ use super::Failed::{Configuration, Unprepared};
 use super::replication::{identity, own_site};
 use anyhow::Context;
 use isthmus_config as config;
-use isthmus_controller::lease::{Election, Terms, announcing, journal_kind};
+use isthmus_controller::lease::{Election, Terms, journal_kind};
 use isthmus_controller::status::Writer;
 use isthmus_controller::{Controller, Services, TeamController};
 use isthmus_journal as journal;
@@ -14,13 +14,11 @@ use isthmus_replicator::Replicator;
 use isthmus_replicator::monitoring::external_site;
 use isthmus_replicator::state::store_users::UserStates;
 use isthmus_report::{Kind, Leadership};
-use isthmus_rule::SiteDoc;
-use isthmus_rule::channel::Snapshots;
-use isthmus_rule::refs::{Refs, watched_refs};
-use isthmus_rule::snapshot::Snapshot;
-use isthmus_rule::watch_kube::cluster::{self, Cluster, may_write_status};
+use isthmus_rule::refs::Refs;
+use isthmus_rule::watch_kube::cluster::{self, Cluster};
 use isthmus_rule::watch_kube::secrets::Secrets;
 use isthmus_rule::watch_kube::{self, Judge, Objects, Outputs, site_file};
+use isthmus_rule::{Resources, SiteDoc};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
@@ -39,7 +37,7 @@ const DUTIES_END_MAX: Duration = Duration::from_secs(5);
 /// The running watches on a Kubernetes API server.
 pub struct Watching {
     pub cluster: Cluster,
-    pub tell: watch::Sender<Snapshot>,
+    pub tell: watch::Sender<Resources>,
     pub new_windows: site_file::NewWindows,
     lease: String,
     /// The kind of journal that this process uses.
@@ -88,7 +86,7 @@ impl Watching {
         let journal = if matches!(journal, journal::Settings::Postgres(_)) { "PostgreSQL" } else { "SQLite" };
         journal_kind::wait_for_other_kind(&cluster, &settings.lease, journal, Terms::default()).await;
         let secrets = Secrets::new(refs.clone(), !settings.watches_secrets);
-        let (tell, _) = watch::channel(Snapshot::default());
+        let (tell, _) = watch::channel(Resources::default());
         let (tell_objects, objects) = watch::channel(None);
         let stop = CancellationToken::new();
         if let Some(file) = &settings.site_file {
@@ -97,7 +95,7 @@ impl Watching {
         }
         let outputs = Outputs { objects: tell_objects, rules: tell.clone() };
         let judged = Judge::restore(accepted);
-        let watched = watched_refs(refs, settings.watches_secrets);
+        let watched = refs.watched(settings.watches_secrets);
         let watching = watch_kube::watch(cluster.clone(), judged, watched, Some(secrets), outputs, stop.clone());
         tokio::spawn(worker::inherit(watching));
         let lease = settings.lease.clone();
@@ -117,7 +115,7 @@ impl Watching {
     }
 
     /// Returns a watch channel with the current snapshot of the resources.
-    pub fn rules(&self) -> watch::Receiver<Snapshot> {
+    pub fn rules(&self) -> watch::Receiver<Resources> {
         self.tell.subscribe()
     }
 
@@ -182,9 +180,9 @@ impl Watching {
         };
         let election = Election::new(&self.cluster, &self.lease, me.clone(), Terms::default(), clock, tell);
         let writer = Writer::new(self.cluster.clone(), &me);
-        let (objects, rules) = (self.objects.clone(), Snapshots::Own(self.rules()));
-        self.duties.spawn(worker::inherit(announcing(election, self.journal).run(drained.clone())));
-        let users = may_write_status(&self.cluster, Kind::User.word()).then_some(users);
+        let (objects, rules) = (self.objects.clone(), self.rules());
+        self.duties.spawn(worker::inherit(election.announcing(self.journal).run(drained.clone())));
+        let users = self.cluster.may_write_status(Kind::User.word()).then_some(users);
         let controller = Controller { services: Services::new(replicator, users), objects, rules, leadership, writer };
         if let Some(teams) = TeamController::new(&controller, &self.cluster) {
             self.duties.spawn(worker::inherit(drained.clone().run_until_cancelled_owned(teams.run())));

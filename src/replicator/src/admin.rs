@@ -216,7 +216,7 @@ async fn measure_transport(
 }
 
 async fn migrations(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {
-    Json(replicator.migrations.reports(&replicator.rules.borrow().rules))
+    Json(replicator.migrations.reports(&replicator.rules.borrow()))
 }
 
 async fn coverage(State(replicator): State<Arc<Replicator>>) -> impl IntoResponse {

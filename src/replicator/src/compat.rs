@@ -9,12 +9,11 @@ use crate::Replicator;
 use crate::inbound::receive::stale_pieces;
 use crate::state::store_users;
 use isthmus_backend::compat::{Administration, Store, adopt, adopt_administration, expose};
-use isthmus_rule::channel::Snapshots;
-use isthmus_rule::compat::snapshot::Snapshot;
-use isthmus_rule::{SiteDoc, refs::Refs};
+use isthmus_rule::{Resources, SiteDoc, refs::Refs};
 use std::sync::Arc;
 use storage_core::{clock::Clock, identity::Identity};
 use stores::SiteResources;
+use tokio::sync::watch;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
@@ -25,9 +24,9 @@ impl Replicator {
         shared: SiteResources,
         refs: Refs,
         listener: Arc<Identity>,
-        rules: Receiver<Snapshot>,
+        rules: Receiver<Resources>,
     ) -> Self {
-        Replicator::following(doc, shared, refs, listener, rules.into())
+        Replicator::following(doc, shared, refs, listener, rules)
     }
 
     /// Like [`Replicator::new`], for either kind of snapshots.
@@ -36,7 +35,7 @@ impl Replicator {
         shared: SiteResources,
         refs: Refs,
         listener: Arc<Identity>,
-        rules: Snapshots,
+        rules: watch::Receiver<Resources>,
     ) -> Self {
         crate::create(doc, shared.into_product(), refs, listener, rules, None)
     }
@@ -48,11 +47,11 @@ impl Replicator {
 }
 
 /// Periodically removes stale chunks from every bucket that a peer or an import writes to, until the future is dropped.
-pub async fn forget(store: Arc<dyn Store>, rules: Receiver<Snapshot>, clock: Arc<dyn Clock>) {
-    stale_pieces::run(adopt(store), rules.into(), clock).await;
+pub async fn forget(store: Arc<dyn Store>, rules: Receiver<Resources>, clock: Arc<dyn Clock>) {
+    stale_pieces::run(adopt(store), rules, clock).await;
 }
 
 /// Syncs the StoreUser resources to the store after every change, until `stop`. Cancel-safe.
-pub async fn bring(rules: Receiver<Snapshot>, refs: Refs, store: Arc<dyn Administration>, stop: CancellationToken) {
-    store_users::sync(rules.into(), refs, adopt_administration(store), Sender::default(), stop).await;
+pub async fn bring(rules: Receiver<Resources>, refs: Refs, store: Arc<dyn Administration>, stop: CancellationToken) {
+    store_users::sync(rules, refs, adopt_administration(store), Sender::default(), stop).await;
 }

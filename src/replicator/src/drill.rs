@@ -129,7 +129,7 @@ impl DrillRunner {
         if let Some(other) = self.driven_report().filter(|report| !report.is_over()) {
             return Ok(already_running(plan, &other, now));
         }
-        check_peer(&self.site.rules.borrow().rules, &plan.peer)?;
+        check_peer(&self.site.rules.borrow(), &plan.peer)?;
         if let Err(why) = preflight::check(&self.participant, &plan, extent).await {
             return Ok(Report::refused(plan, &self.site.site_id, now, why.to_string()));
         }

@@ -41,10 +41,8 @@ use isthmus_report::cause::Causes;
 use isthmus_report::job::JobRequest;
 use isthmus_report::site_replication::replication_conditions;
 use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, SiteSnapshot, Validity, VerifyReport};
-use isthmus_rule::SiteDoc;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::{Resources, SiteDoc};
 use isthmus_telemetry::metrics::encode_with;
 use isthmus_telemetry::service_gauges;
 use monitoring::link_status::LinkStatus;
@@ -95,7 +93,7 @@ pub struct Replicator {
     listener: Arc<Identity>,
     /// Certificates of the other listeners of this process.
     other_certificates: OtherCertificates,
-    rules: Snapshots,
+    rules: watch::Receiver<Resources>,
     tasks: Tasks,
     /// Wakes [`Replicator::run`] to plan the links again: suspensions, drills or migrations have changed.
     replan: Arc<Notify>,
@@ -148,7 +146,7 @@ pub fn create(
     shared: SiteResources,
     refs: Refs,
     listener: Arc<Identity>,
-    rules: Snapshots,
+    rules: watch::Receiver<Resources>,
     provisioning: Option<Arc<dyn Provisioning>>,
 ) -> Replicator {
     Replicator::assemble(doc, shared, refs, listener, rules, provisioning)
@@ -161,7 +159,7 @@ impl Replicator {
         shared: SiteResources,
         refs: Refs,
         listener: Arc<Identity>,
-        rules: Snapshots,
+        rules: watch::Receiver<Resources>,
         provisioning: Option<Arc<dyn Provisioning>>,
     ) -> Self {
         let (site, site_id) = (doc.name.clone(), doc.site_id.clone());
@@ -392,13 +390,13 @@ impl Replicator {
         stop.run_until_cancelled(reloader.first_suspensions()).await;
         self.refill.evaluate_start().await;
         while !stop.is_cancelled() {
-            let (snapshot, is_loading) = {
+            let (mut set, is_loading) = {
                 let snapshot = rules.borrow_and_update();
                 (snapshot.clone(), self.members.is_loading())
             };
-            let unmet = snapshot.unmet(&self.site);
-            let Snapshot { rules: mut set, accepted, rule_options, connection_limits: limits, .. } = snapshot;
-            self.links.options.send_replace(rule_options);
+            let unmet = set.unmet(&self.site);
+            // The links keep their resources, and must not keep the much larger saved forms alive.
+            let accepted = std::mem::take(&mut set.accepted);
             self.migrations.lay_over(&mut set);
             self.copies.lay_over(&mut set);
             let has_all_suspensions = self.suspensions.is_complete();
@@ -425,7 +423,7 @@ impl Replicator {
             });
             self.coordination.apply(&set, unmet);
             let apply = async {
-                self.connections.apply(&set, &limits, &self.dial).await;
+                self.connections.apply(&set, &self.dial).await;
                 self.links.apply(set, &successors, &self.connections).await;
                 self.links.may_start.send_replace(has_all_suspensions);
                 documents.keep(&*self.shared.journal, &accepted).await
@@ -522,7 +520,7 @@ impl Replicator {
         let (conditions, guarantees, causes) = (conditions.concat(), self.coordination.reports(), self.causes());
         let snapshot = self.rules.borrow();
         let mut unneeded_consumers =
-            operations::consumers::unneeded(&snapshot.rules, self.health.consumers.get().unwrap_or_default());
+            operations::consumers::unneeded(&snapshot, self.health.consumers.get().unwrap_or_default());
         // The list is up to a minute old, and the consumers of a deleted bucket have gone with it.
         if let Some(store) = store.as_ref().filter(|store| store.usage_error.is_none()) {
             unneeded_consumers.retain(|consumer| store.buckets.iter().any(|it| it.bucket == consumer.bucket));
@@ -532,7 +530,7 @@ impl Replicator {
             peers,
             links,
             blocked_incoming: self.status.observations.blocked_incoming(now),
-            migrations: self.migrations.reports(&snapshot.rules),
+            migrations: self.migrations.reports(&snapshot),
             guarantees,
             problems: snapshot.problems.iter().map(ProblemReport::from).collect(),
             conflicts: self.receive.counts.conflicts.load(Ordering::Relaxed),

@@ -8,13 +8,11 @@ use super::bucket_class::Class;
 use super::failover_group::DeclaredGroup;
 use super::migration::MigrationDoc;
 use super::resource::peer::{Inbound, PeerSpec, ReplicatorPeer, S3Peer};
-use super::resource::peer_options::PeerResource;
 use super::resource::replication_rule::{Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
-use super::resource::rule_options::{RuleOptions, RuleResource};
 use super::resource::shared::{Bytes, CaKind, Duration, Switch};
 use super::resource::site::{SiteSpec, StoreS3};
 use super::resource::store_user::StoreUserSpec;
-use super::resource::{Site, StoreUser};
+use super::resource::{Peer, ReplicationRule, Site, StoreUser};
 use super::site_replication::SiteGroup;
 use super::{
     Brake, Destination, Direction, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc, StoreUserDoc,
@@ -26,11 +24,11 @@ use storage_core::access::{Owner, Policy};
 #[derive(Clone, Debug, PartialEq)]
 pub enum Doc {
     Site(SiteDoc),
-    /// A Peer of type Replicator, with its `maxConnections`.
-    Peer(PeerDoc, Option<usize>),
+    /// A Peer of type Replicator.
+    Peer(PeerDoc),
     Foreign(ForeignDoc),
     /// A ReplicationRule. Its `uid` is empty if the resource has none, and `rule/validate.rs` then derives one.
-    Rule(Rule, RuleOptions),
+    Rule(Rule),
     User(StoreUserDoc),
     Migration(MigrationDoc),
     SiteGroup(Box<SiteGroup>),
@@ -43,9 +41,9 @@ impl Doc {
     pub fn id(&self) -> (&'static str, &str) {
         match self {
             Doc::Site(site) => ("Site", &site.name),
-            Doc::Peer(peer, _) => ("Peer", &peer.name),
+            Doc::Peer(peer) => ("Peer", &peer.name),
             Doc::Foreign(target) => ("Peer", &target.name),
-            Doc::Rule(rule, _) => ("ReplicationRule", &rule.name),
+            Doc::Rule(rule) => ("ReplicationRule", &rule.name),
             Doc::User(user) => ("StoreUser", &user.name),
             Doc::Migration(migration) => ("Migration", &migration.name),
             Doc::SiteGroup(group) => ("SiteReplication", &group.name),
@@ -54,7 +52,7 @@ impl Doc {
         }
     }
 
-    /// Returns the name of the Site if this is a group: a resource that selects buckets and Peers, and is not in a `RuleSet`.
+    /// Returns the name of the Site if this is a group: a resource that selects buckets and Peers.
     pub(super) fn group_site(&self) -> Option<&str> {
         match self {
             Doc::SiteGroup(group) => Some(&group.spec.site_ref.name),
@@ -118,13 +116,13 @@ fn accept_external_store(store: &StoreS3) -> Result<ForeignDoc, UnusableField> {
     accept_s3_target(String::new(), &s3, None, false).map_err(|error| UnusableField { field: "spec.store.s3", ..error })
 }
 
-pub(super) fn accept_peer(peer: &PeerResource) -> Result<Doc, UnusableField> {
-    let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend } = &peer.spec.released;
+pub(super) fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
+    let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend, max_connections } = &peer.spec;
     let name = peer.metadata.name.clone().unwrap_or_default();
     let bandwidth = parse_rate("spec.bandwidthLimit", bandwidth_limit)?;
     let Some(ReplicatorPeer { site_id, endpoint, tls, inbound, drills, offers, give_users, take_users }) = replicator
     else {
-        if peer.spec.max_connections.is_some() {
+        if max_connections.is_some() {
             let message = "it applies only to a Peer of type Replicator; remove it".into();
             return Err(UnusableField { field: "spec.maxConnections", message });
         }
@@ -149,8 +147,9 @@ pub(super) fn accept_peer(peer: &PeerResource) -> Result<Doc, UnusableField> {
         take_users: is_on(take_users),
         suspend: *suspend,
         bandwidth,
+        connections_max: max_connections.and_then(|max| usize::try_from(max).ok()),
     };
-    Ok(Doc::Peer(value, peer.spec.max_connections.and_then(|max| usize::try_from(max).ok())))
+    Ok(Doc::Peer(value))
 }
 
 fn file(kind: &CaKind, name: &str, key: &str) -> FileRef {
@@ -210,11 +209,11 @@ fn grant(inbound: &Inbound) -> Grant {
     }
 }
 
-pub(super) fn accept_rule(rule: RuleResource, generation: u64) -> Result<Doc, UnusableField> {
-    let spec = &rule.spec.released;
+pub(super) fn accept_rule(rule: &ReplicationRule, generation: u64) -> Result<Rule, UnusableField> {
+    let spec = &rule.spec;
     let r = &spec.replicate;
     let rpo = spec.recovery_point_objective.as_ref();
-    let value = Rule {
+    Ok(Rule {
         uid: rule.metadata.uid.clone().unwrap_or_default(),
         name: rule.metadata.name.clone().unwrap_or_default(),
         site: spec.site_ref.name.clone(),
@@ -246,9 +245,13 @@ pub(super) fn accept_rule(rule: RuleResource, generation: u64) -> Result<Doc, Un
         deciding_site: spec.conditional_writes.as_ref().map(|it| it.deciding_site.clone()),
         synchronous: spec.synchronous.as_ref().map(synchronous).transpose()?,
         suspend: spec.suspend,
+        kms_key: spec.kms_key.clone(),
+        hold_recoverable_deletes: spec.hold_recoverable_deletes,
+        recovery_window: spec.recovery_window.clone(),
+        order_with_window: spec.order_with_window,
+        awaits_default_forward: false,
         generation,
-    };
-    Ok(Doc::Rule(value, rule.spec.options))
+    })
 }
 
 pub(super) fn brake(spec: &super::resource::replication_rule::Brake) -> Result<Brake, UnusableField> {

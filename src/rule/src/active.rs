@@ -4,10 +4,8 @@ use super::accept::Doc;
 use super::judge::{Finding, Input, StoredDocument, ValidDocument, judge};
 use super::refs::{Refs, is_missing};
 use super::requested::Requested;
-use super::site_replication::members;
-use super::snapshot::{AcceptedSpec, Snapshot};
 use super::validate::{Draft, NAMESPACE, common_namespace, namespace_error, namespaces, validate};
-use super::{Objection, Problem, forwarding};
+use super::{AcceptedSpec, Objection, Problem, Resources};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,9 +34,9 @@ impl Active {
         generation: Option<u64>,
         input: Option<Input>,
     ) -> Result<Active, Vec<Finding>> {
-        let last = last.and_then(|last| StoredDocument::decode_with(last.stored.generation, &last.stored.spec));
+        let last = last.and_then(|last| StoredDocument::decode(last.stored.generation, &last.stored.spec));
         let document = judge(node, place, last.map(|(_, last, _)| (last.generation, last.json)), generation)?;
-        let spec = StoredDocument::encode_with(file.into(), &document, input.clone());
+        let spec = StoredDocument::encode(file.into(), &document, input.clone());
         Ok(Active::new(document, spec, input))
     }
 
@@ -52,7 +50,7 @@ impl Active {
 
     /// Reads a row of the journal, and returns the resource with its file, or `None` if this release cannot read it.
     pub fn of_row((generation, spec): (u64, String)) -> Option<(PathBuf, Active)> {
-        let (file, document, input) = StoredDocument::decode_with(generation, &spec)?;
+        let (file, document, input) = StoredDocument::decode(generation, &spec)?;
         Some((file, Active::new(document, spec, input)))
     }
 
@@ -80,71 +78,78 @@ impl Active {
     }
 }
 
-/// Checks the resources against each other. `problems` are those of single resources and files, and `options` is
+/// Checks the resources against each other. `problems` are those of single resources and files, and `requested` is
 /// what the invalid ones among them ask for.
 pub(super) fn snapshot(
     documents: &[&Active],
     mut problems: Vec<Problem>,
-    mut options: Vec<Requested>,
-    previous: &Snapshot,
-) -> Snapshot {
+    mut requested: Vec<Requested>,
+    previous: &Resources,
+) -> Resources {
     let drafts: Vec<&Draft> = documents.iter().map(|document| &document.draft).collect();
-    let (mut rules, mismatches) = validate(&drafts, Some(&previous.rules));
-    problems.extend(mismatches);
     let namespace = common_namespace(namespaces(&drafts));
-    let (mut snapshot, mut accepted, mut names) = (Snapshot::default(), BTreeMap::new(), BTreeSet::new());
-    let mut omitting_forward = BTreeSet::new();
+    let mut resources = validate(&drafts, Some(previous));
+    problems.append(&mut resources.problems);
+    problems.extend(suspend_rules_with_ineffective_options(&mut resources, namespace));
+
+    requested.extend(drafts.iter().filter_map(|draft| match &draft.value {
+        Doc::Rule(rule) => Requested::of_rule(rule),
+        _ => None,
+    }));
+    let unmet = requested.into_iter().filter_map(|it| it.unmet_in(&resources)).collect();
+
+    let accepted = accepted_specs(documents, namespace, &resources, previous).into();
+    Resources { problems, unmet, accepted, ..resources }
+}
+
+/// Suspends the rules that would replicate without an option that they ask for, and returns their problems.
+fn suspend_rules_with_ineffective_options(resources: &mut Resources, namespace: &str) -> Vec<Problem> {
+    let objections =
+        resources.rules.values().filter_map(|rule| Some((rule.name.clone(), rule.ineffective_option(resources)?)));
+
+    let mut problems = Vec::new();
+    for (name, Objection { field, reason, message }) in Vec::from_iter(objections) {
+        let document = format!("{}/{namespace}/{name}", Kind::Rule.word());
+        let message = message + "; the rule is suspended until then";
+        problems.push(Problem { document, place: field, reason, message });
+        resources.rules.entry(name).and_modify(|rule| rule.suspend = true);
+    }
+    problems
+}
+
+/// Returns the versions of the resources that the journal must save, so that a restart finds the same ones active.
+fn accepted_specs(
+    documents: &[&Active],
+    namespace: &str,
+    resources: &Resources,
+    previous: &Resources,
+) -> BTreeMap<String, AcceptedSpec> {
+    let mut accepted = BTreeMap::new();
+    let mut names = BTreeSet::new();
     for document in documents {
-        let (draft, (kind, name)) = (&document.draft, document.id());
         // Of two resources with the same name the first one counts, as in `rule/validate.rs`.
-        let counts = namespace_error(draft, namespace).is_none() && names.insert((kind, name));
-        if !counts && draft.value.group_site().is_some() {
+        let (kind, name) = document.id();
+        let counts = namespace_error(&document.draft, namespace).is_none() && names.insert((kind, name));
+        if !counts && document.draft.value.group_site().is_some() {
             continue;
         }
+
         // If the edit of a rule conflicts with other resources, its earlier version stays active, also after a restart.
-        let earlier = (rules.rules.get(name))
+        let earlier = (resources.rules.get(name))
             .filter(|rule| kind == Kind::Rule.word() && rule.generation != document.stored.generation)
             .and_then(|rule| previous.accepted.get(&document.name).filter(|it| it.generation == rule.generation));
         accepted.entry(document.name.clone()).or_insert_with(|| earlier.unwrap_or(&document.stored).clone());
-        if counts && earlier.is_some() {
-            snapshot.rule_options.extend(previous.rule_options.get(name).map(|it| (name.to_owned(), it.clone())));
-            snapshot.rule_windows.extend(previous.rule_windows.get(name).map(|it| (name.to_owned(), it.clone())));
-        } else if counts {
-            snapshot.add(&draft.value);
-            if matches!(&draft.value, Doc::Rule(_, options) if options.omits_forward) {
-                omitting_forward.insert(name.to_owned());
-            }
-        }
     }
-    problems.extend(snapshot.rule_options.iter().filter_map(|(name, options)| {
-        let Objection { field, reason, message } = options.objection(rules.rules.get(name)?, &rules)?;
-        rules.rules.get_mut(name)?.suspend = true;
-        let message = message + "; the rule is suspended until then";
-        Some(Problem { document: format!("{}/{namespace}/{name}", Kind::Rule.word()), place: field, reason, message })
-    }));
-    options.extend(drafts.iter().filter_map(|draft| match &draft.value {
-        Doc::Rule(rule, _) => Requested::of_rule(rule),
-        _ => None,
-    }));
-    let unmet = options.into_iter().filter_map(|it| it.unmet_in(&rules)).collect();
-    let mut snapshot = Snapshot { rules, problems, accepted: accepted.into(), unmet, ..snapshot };
-    apply_default_forward(&mut snapshot, &omitting_forward);
-    snapshot
-}
-
-/// Decides what the named rules forward, which depends on who else writes to their buckets.
-pub(super) fn apply_default_forward(snapshot: &mut Snapshot, rules: &BTreeSet<String>) {
-    let members = BTreeMap::from_iter(snapshot.rules.sites.keys().map(|site| (site.clone(), members(snapshot, site))));
-    forwarding::apply_default(&mut snapshot.rules, rules, |rule| {
-        let sharing = members.get(&rule.site).into_iter().flatten().filter(|it| it.grant(&rule.bucket, None).is_some());
-        sharing.map(|member| member.peer.clone()).collect()
-    });
+    accepted
 }
 
 /// Adds the references that are missing, and sends the snapshot if it differs from the last one.
-pub(super) fn publish(sender: &Sender<Snapshot>, mut snapshot: Snapshot, refs: Option<&Refs>) {
+pub(super) fn publish(sender: &Sender<Resources>, mut snapshot: Resources, refs: Option<&Refs>) {
     snapshot.problems.retain(|problem| !is_missing(problem));
-    snapshot.problems.extend(refs.iter().flat_map(|refs| refs.missing(&snapshot.rules)));
+    if let Some(refs) = refs {
+        snapshot.problems.extend(refs.missing(&snapshot));
+    }
+
     // Comparing and freeing snapshots under the write lock would hold up every incoming version.
     let has_changed = *sender.borrow() != snapshot;
     if has_changed {
@@ -153,8 +158,8 @@ pub(super) fn publish(sender: &Sender<Snapshot>, mut snapshot: Snapshot, refs: O
 }
 
 /// Looks again for missing references, and updates the published snapshot if the result differs.
-pub(super) fn update_missing(sender: &Sender<Snapshot>, refs: &Refs) {
-    let missing = refs.missing(&sender.borrow().rules);
+pub(super) fn update_missing(sender: &Sender<Resources>, refs: &Refs) {
+    let missing = refs.missing(&sender.borrow());
     let has_changed = sender.borrow().problems.iter().filter(|problem| is_missing(problem)).ne(&missing);
     if has_changed {
         sender.send_modify(|snapshot| {

@@ -6,7 +6,7 @@ use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Version
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
 use super::site_replication::recovery_window::days;
-use super::{Objection, RuleSet};
+use super::{Objection, Resources};
 use isthmus_drill as drill;
 use storage_core::bucket_pattern;
 use storage_core::shared_buckets::Window;
@@ -113,7 +113,7 @@ impl Class {
     }
 
     /// Returns the conflicts with the rule set.
-    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
+    pub fn objections(&self, rules: &Resources) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
         if site.external.is_some() {
             let message =

@@ -17,13 +17,12 @@ use super::request::{Obstacle, drill, job};
 use super::resource::{API_VERSION, FailoverDrill, REQUEST_KINDS, Request};
 use super::validate::{Draft, check_namespace, common_namespace, derive_uid, namespaces, position, validate_in};
 use super::watch_kube::Object;
-use super::{Objection, Problem, RuleSet, check_bundled};
+use super::{Objection, Problem, Resources};
 use isthmus_drill::Plan;
 use isthmus_report::Kind;
 use isthmus_support::document::{self, Node, Value};
 use serde::Serialize;
 use std::path::Path;
-pub use teams::has_only_claims;
 
 /// Where a replicator will read the resources from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,9 +53,9 @@ pub struct Checked {
     pub warnings: Vec<Diagnostic>,
     /// The Kubernetes objects that are not isthmus resources.
     pub skipped: Vec<Skipped>,
-    /// The rule set that would become active.
+    /// The resources that would become active.
     #[serde(skip)]
-    pub rules: RuleSet,
+    pub resources: Resources,
 }
 
 /// An isthmus resource found in the input.
@@ -224,13 +223,12 @@ impl Checked {
         for (draft, Objection { field, reason, message }) in mismatches {
             self.report(indices[position(&drafts, draft)], field, reason, message);
         }
-        let rules = with_default_forward(rules, &drafts);
         claims.admit(&drafts, source, self);
         let index = Index::of(&rules);
         let groups = Vec::from_iter(drafts.iter().map(|it| &it.value).filter(|it| matches!(it, Doc::SiteGroup(_))));
         for (at, draft) in indices.into_iter().zip(&drafts) {
-            if let Doc::Rule(rule, options) = &draft.value
-                && let Some(Objection { field, reason, message }) = options.objection(rule, &rules)
+            if let Doc::Rule(rule) = &draft.value
+                && let Some(Objection { field, reason, message }) = rule.ineffective_option(&rules)
             {
                 self.report(at, field, reason, message);
             }
@@ -252,7 +250,7 @@ impl Checked {
             }
             self.warn(at, find_warnings(&request, &namespace));
         }
-        self.rules = rules;
+        self.resources = rules;
     }
 
     /// Adds warnings about the resource at this index, unless it has problems: those must be fixed first.
@@ -268,9 +266,9 @@ impl Checked {
     /// Adds warnings for Site fields that are ignored when the store runs in the same process. `name` is the configured
     /// `site_name`.
     pub fn check_one_process_site(&mut self, name: Option<&str>) {
-        let Ok(site) = self.rules.own_site(name) else { return };
+        let Ok(site) = self.resources.own_site(name) else { return };
         if let Some(at) = self.documents.iter().position(|d| d.kind == Kind::Site.word() && d.name == site.name) {
-            if let Err(message) = check_bundled(site) {
+            if let Err(message) = site.check_bundled() {
                 return self.report(at, "spec.store.s3".into(), "InvalidSpec", message.into());
             }
             self.warn(at, no_effect::in_one_process_site(site));
@@ -301,7 +299,7 @@ impl Checked {
 
     /// Adds a diagnostic for each missing file that an accepted resource refers to.
     pub fn check_files(&mut self, refs: &Refs) {
-        for Problem { document, place, reason, message } in refs.missing(&self.rules) {
+        for Problem { document, place, reason, message } in refs.missing(&self.resources) {
             let (kind, name) = document.split_once('/').unwrap_or_default();
             self.report_on(kind, name, &place, reason, message);
         }
@@ -312,12 +310,12 @@ impl Checked {
     pub fn without_site(&self, name: Option<&str>) -> Option<String> {
         let is_broken = self.documents.iter().any(|d| d.kind == Kind::Site.word() && !d.in_force)
             || self.problems.iter().any(|f| ProblemCause::parse(&f.reason) == Some(ProblemCause::NotYaml));
-        self.rules.own_site(name).err().filter(|_| !is_broken)
+        self.resources.own_site(name).err().filter(|_| !is_broken)
     }
 
     /// How many links would run, at all Sites of the set.
     pub fn links(&self) -> usize {
-        self.rules.sites.keys().map(|site| self.rules.links_of(site).count()).sum()
+        self.resources.sites.keys().map(|site| self.resources.links_of(site).count()).sum()
     }
 }
 
@@ -333,24 +331,8 @@ impl Document {
     }
 }
 
-/// Gives the rules that omit `forward` the value that a process would choose.
-fn with_default_forward(rules: RuleSet, drafts: &[Draft]) -> RuleSet {
-    let mut snapshot = crate::snapshot::Snapshot { rules, ..Default::default() };
-    let mut omitting_forward = std::collections::BTreeSet::new();
-    for draft in drafts {
-        snapshot.add(&draft.value);
-        if let Doc::Rule(rule, options) = &draft.value
-            && options.omits_forward
-        {
-            omitting_forward.insert(rule.name.clone());
-        }
-    }
-    crate::active::apply_default_forward(&mut snapshot, &omitting_forward);
-    snapshot.rules
-}
-
 /// Why a job or a drill would wait or be refused under these rules: a reason, and a message that begins with the field.
-fn find_obstacle(request: &Request, rules: &RuleSet, namespace: &str) -> Option<(&'static str, String)> {
+fn find_obstacle(request: &Request, rules: &Resources, namespace: &str) -> Option<(&'static str, String)> {
     let (Obstacle::Waiting(reason, why) | Obstacle::Refused(reason, why)) = match request {
         Request::Job(job) => job::find_obstacle(&job.spec, rules)?,
         Request::Drill(it) => plan_drill(it, namespace).err().or_else(|| drill::find_obstacle(&it.spec, rules))?,
@@ -379,7 +361,7 @@ fn plan_drill(drill: &FailoverDrill, namespace: &str) -> Result<Plan, Obstacle> 
 fn summary(value: &Doc) -> String {
     match value {
         Doc::Site(site) => format!("site {}, advertised at {}", site.site_id, site.advertised_endpoint),
-        Doc::Peer(peer, _) => format!("site {} at {}", peer.site_id, peer.endpoint),
+        Doc::Peer(peer) => format!("site {} at {}", peer.site_id, peer.endpoint),
         Doc::Foreign(target) => format!("S3 at {}", target.endpoint),
         Doc::Migration(migration) => format!("migration from {}", migration.from.endpoint),
         Doc::User(user) => {
@@ -389,7 +371,7 @@ fn summary(value: &Doc) -> String {
         Doc::SiteGroup(group) => group.summary(),
         Doc::FailoverGroup(group) => group.summary(),
         Doc::Class(class) => class.summary(),
-        Doc::Rule(rule, _) => {
+        Doc::Rule(rule) => {
             let to = rule.destinations.iter().map(|d| match d.bucket == rule.bucket {
                 true => d.peer.clone(),
                 false => format!("{}/{}", d.peer, d.bucket),

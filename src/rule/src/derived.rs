@@ -1,6 +1,6 @@
 //! Adds the rules and grants of shared buckets to a rule set. They exist only in memory. Pure.
 use super::site_replication::Member;
-use super::{Rule, RuleSet};
+use super::{Resources, Rule};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::shared_buckets::{Binding, Windows};
@@ -13,9 +13,11 @@ pub fn is_derived(uid: &str) -> bool {
     uid.starts_with(UID_PREFIX)
 }
 
-/// Whether the rule comes from the template of a SiteReplication.
-pub fn is_derived_rule(rule: &Rule) -> bool {
-    is_derived(&rule.uid)
+impl Rule {
+    /// Whether the rule comes from the template of a SiteReplication.
+    pub fn is_derived(&self) -> bool {
+        is_derived(&self.uid)
+    }
 }
 
 /// How the shared buckets of one member relate to the written resources.
@@ -41,7 +43,7 @@ pub struct Acceptance {
 /// A recovery window sends permanent deletes and batches, unless the member is known not to accept them. No link sends before
 /// that is known, and the assumption spares the links a comparison after every restart.
 pub fn add(
-    set: &mut RuleSet,
+    set: &mut Resources,
     site: &str,
     member: &Member,
     shared: &[(&String, &Binding)],

@@ -2,7 +2,7 @@
 use super::accept::{UnusableField, is_on, parse_duration};
 use super::cause::ProblemCause;
 use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
-use super::{Objection, RuleSet};
+use super::{Objection, Resources};
 use isthmus_drill as drill;
 use isthmus_report::failover::{DEFAULT_TIMEOUT_MILLIS, SwitchRequest};
 use storage_object::site_roles::{Consent, Patterns};
@@ -37,13 +37,13 @@ impl DeclaredGroup {
     }
 
     /// Returns the conflicts with the rule set.
-    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
+    pub fn objections(&self, rules: &Resources) -> Vec<Objection> {
         self.objections_except(rules, &[])
     }
 
     /// Like [`Self::objections`], but a site that an operator has `removed` may stay listed, so that its replacement is a
     /// member again.
-    pub(crate) fn objections_except(&self, rules: &RuleSet, removed: &[String]) -> Vec<Objection> {
+    pub(crate) fn objections_except(&self, rules: &Resources, removed: &[String]) -> Vec<Objection> {
         let is_external = rules.sites.get(&self.spec.site_ref.name).is_some_and(|site| site.external.is_some());
         if is_external != self.spec.fence.is_some() {
             let message = if is_external {
@@ -70,7 +70,7 @@ impl DeclaredGroup {
     }
 
     /// Returns what the resource agrees to, for the peers that exist.
-    pub fn consent(&self, rules: &RuleSet) -> Consent {
+    pub fn consent(&self, rules: &Resources) -> Consent {
         let FailoverGroupSpec { peers, buckets, .. } = self.spec.clone();
         Consent {
             peers: peers.iter().filter_map(|name| Some(rules.peers.get(name)?.site_id.clone())).collect(),

@@ -1,9 +1,10 @@
 //! Chooses the default of a rule's `forward`. An off-site copy should hold the whole bucket, whichever site wrote it, whereas
 //! sites that send to each other need no relay. Pure.
 use super::index::Index;
-use super::{Rule, RuleSet};
+use super::site_replication::members;
+use super::{Resources, Rule};
 use serde_json::Value as Json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Keeps `forward: Own` in a rule that was active with that value. Earlier releases stored that default, and an upgrade must not
 /// begin to send other sites' data. `last` is the active version of the resource `json`.
@@ -13,22 +14,29 @@ pub(super) fn inherit(json: &mut Json, last: &Json) {
     }
 }
 
-/// Applies the default to the rules with the given names. `sharing` returns the peers that site replication lets write to a
-/// rule's bucket, whose grants are not in the set.
-pub(super) fn apply_default(set: &mut RuleSet, names: &BTreeSet<String>, sharing: impl Fn(&Rule) -> Vec<String>) {
+/// Decides what the rules that omit `forward` send, which depends on who else writes to their buckets.
+pub(super) fn apply_default(set: &mut Resources) {
     let index = Index::of(set);
-    for name in names {
-        let Some(rule) = set.rules.get(name) else { continue };
+    let members = BTreeMap::from_iter(set.sites.keys().map(|site| (site, members(set, site))));
+
+    let decide = |rule: &Rule| {
         let granted = set.peers.values().filter(|peer| index.grant(peer, &rule.bucket).is_some());
-        let writers = granted.map(|peer| peer.name.clone()).chain(sharing(rule)).collect();
-        if forwards_all(rule, set, &writers) {
-            set.rules.entry(name.clone()).and_modify(|rule| rule.forward_all = true);
-        }
+        // The grants of site replication are derived later, so the Peers do not have them yet.
+        let sharing = members.get(&rule.site).into_iter().flatten().filter(|it| it.grant(&rule.bucket, None).is_some());
+        let writers = granted.map(|peer| peer.name.clone()).chain(sharing.map(|member| member.peer.clone())).collect();
+        forwards_all(rule, set, &writers)
+    };
+    let decisions = Vec::from_iter(set.rules.values().filter(|rule| rule.awaits_default_forward).map(decide));
+
+    let undecided = set.rules.values_mut().filter(|rule| rule.awaits_default_forward);
+    for (rule, forward_all) in undecided.zip(decisions) {
+        rule.forward_all = forward_all;
+        rule.awaits_default_forward = false;
     }
 }
 
 /// Whether a rule forwards by default. `writers` are the peers that may write to its bucket.
-fn forwards_all(rule: &Rule, set: &RuleSet, writers: &BTreeSet<String>) -> bool {
+fn forwards_all(rule: &Rule, set: &Resources, writers: &BTreeSet<String>) -> bool {
     if rule.active_active || rule.is_import() {
         return false;
     }

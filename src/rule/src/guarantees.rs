@@ -1,5 +1,5 @@
 //! Validates the options of a rule that make writes wait for other sites: `conditionalWrites` and `synchronous`.
-use super::{Objection, Rule, RuleSet, objection};
+use super::{Objection, Resources, Rule, objection};
 
 const CONDITIONAL: &str = "spec.conditionalWrites";
 
@@ -17,7 +17,7 @@ impl Rule {
 
 /// Returns the field, the reason code and the message if the options cannot work with the rest of `rule` or with the `related`
 /// rules of `set`.
-pub(super) fn check(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Result<(), Objection> {
+pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(), Objection> {
     let field = if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.synchronous" };
     let Some(site) = set.sites.get(&rule.site) else { return Ok(()) };
     if rule.has_guarantees() && (site.external.is_some() || rule.is_import()) {

@@ -1,6 +1,6 @@
 //! Imports: rules that replicate an external bucket into a local one, and their validation.
 use super::cause::ProblemCause;
-use super::{Brake, Destination, Filter, Objection, Replicate, Rule, RuleSet, objection};
+use super::{Brake, Destination, Filter, Objection, Replicate, Resources, Rule, objection};
 
 /// The most versions and bytes that an import has in flight. Each version takes at least one HTTP request to the source.
 pub(super) const WINDOW: (usize, u64) = (192, 128 << 20);
@@ -48,6 +48,11 @@ impl Rule {
             rpo_millis: None,
             deciding_site: None,
             synchronous: None,
+            kms_key: None,
+            hold_recoverable_deletes: None,
+            recovery_window: None,
+            order_with_window: None,
+            awaits_default_forward: false,
             suspend: false,
             generation: 1,
         }
@@ -65,7 +70,7 @@ impl Rule {
 }
 
 /// Returns why `rule` cannot join `set`: it is an invalid import, or it conflicts with one of the `related` rules.
-pub(super) fn check(rule: &Rule, set: &RuleSet, related: &[&Rule]) -> Result<(), Objection> {
+pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(), Objection> {
     let of_source = rule.source().and_then(|source| unsupported_field(rule).or_else(|| unusable_source(source, set)));
     let mut others = related.iter().filter(|other| other.name != rule.name && other.site == rule.site);
     of_source.or_else(|| others.find_map(|other| conflict(rule, other, set))).map_or(Ok(()), Err)
@@ -90,7 +95,7 @@ fn unsupported_field(rule: &Rule) -> Option<Objection> {
     Some(objection(field, "InvalidSpec", format!("not supported with spec.source, because {why}; remove the field")))
 }
 
-fn unusable_source(source: &Destination, set: &RuleSet) -> Option<Objection> {
+fn unusable_source(source: &Destination, set: &Resources) -> Option<Objection> {
     let peer = &source.peer;
     if set.peers.contains_key(peer) {
         let message = format!(
@@ -106,7 +111,7 @@ fn unusable_source(source: &Destination, set: &RuleSet) -> Option<Objection> {
     ))
 }
 
-fn conflict(rule: &Rule, other: &Rule, set: &RuleSet) -> Option<Objection> {
+fn conflict(rule: &Rule, other: &Rule, set: &Resources) -> Option<Objection> {
     if !(rule.is_import() || other.is_import()) || !rule.filter.meets(&other.filter) {
         return None;
     }

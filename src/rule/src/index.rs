@@ -1,9 +1,9 @@
 //! Finds the rules and grants of a bucket without searching all those of the site.
-use super::{Grant, PeerDoc, Rule, RuleSet, pattern};
+use super::{Grant, PeerDoc, Resources, Rule, pattern};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// An index of one [`RuleSet`]. Its methods must be given that set, or one of its Peers.
+/// An index of one [`Resources`]. Its methods must be given that set, or one of its Peers.
 #[derive(Debug, Default)]
 pub struct Index {
     /// The names of the rules, in order, by local bucket.
@@ -17,7 +17,7 @@ pub struct Index {
 }
 
 impl Index {
-    pub fn of(set: &RuleSet) -> Index {
+    pub fn of(set: &Resources) -> Index {
         let mut index = Index::default();
         for (name, rule) in &set.rules {
             index.rules.entry(rule.bucket.clone()).or_default().push(name.clone());
@@ -43,14 +43,14 @@ impl Index {
     }
 
     /// Returns the rules of a local bucket, ordered by name.
-    pub fn rules<'a>(&'a self, set: &'a RuleSet, bucket: &str) -> impl Iterator<Item = &'a Rule> + use<'a> {
+    pub fn rules<'a>(&'a self, set: &'a Resources, bucket: &str) -> impl Iterator<Item = &'a Rule> + use<'a> {
         self.rules.get(bucket).into_iter().flatten().filter_map(move |name| set.rules.get(name))
     }
 
     /// Returns a set that has nothing but the rules of a local bucket.
-    pub fn subset(&self, set: &RuleSet, bucket: &str) -> RuleSet {
+    pub fn subset(&self, set: &Resources, bucket: &str) -> Resources {
         let rules = self.rules(set, bucket).map(|rule| (rule.name.clone(), rule.clone())).collect();
-        RuleSet { rules, ..RuleSet::default() }
+        Resources { rules, ..Resources::default() }
     }
 
     /// Returns the other local buckets that have the name `bucket` at some peer.
@@ -77,7 +77,7 @@ impl Index {
     }
 
     /// Whether any peer has a grant that applies to `bucket`.
-    pub fn is_granted(&self, set: &RuleSet, bucket: &str) -> bool {
+    pub fn is_granted(&self, set: &Resources, bucket: &str) -> bool {
         set.peers.values().any(|peer| self.grant(peer, bucket).is_some())
     }
 }

@@ -4,7 +4,7 @@
 //! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
 //! `rule/validate.rs` checks resources against each other.
 use super::kinds::{self, declared_kinds};
-use super::resource::{API_VERSION, REQUEST_KINDS, RULE_SET_KINDS, Request, check_cel, spec_schema};
+use super::resource::{API_VERSION, REQUEST_KINDS, Request, check_cel, spec_schema};
 use super::validate::Draft;
 use super::{accept, claims, forwarding};
 use isthmus_support::document::{Node, Value, schema};
@@ -14,6 +14,9 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+
+/// The kinds whose generation in a rules directory also increases with a change of their metadata.
+const KINDS_COUNTING_METADATA: [&str; 5] = ["Site", "Peer", "ReplicationRule", "StoreUser", "Migration"];
 
 /// A resource that passed individual validation.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,7 +43,7 @@ pub struct Finding {
 
 /// A valid resource in the form in which the journal stores it.
 #[derive(Serialize, Deserialize)]
-pub struct StoredDocument {
+pub(super) struct StoredDocument {
     /// The resource's file, which is empty for an object of an API server.
     pub(super) file: PathBuf,
     pub(super) place: String,
@@ -68,7 +71,7 @@ impl Input {
 
 impl StoredDocument {
     /// Writes a resource that came from `file` as JSON.
-    pub(super) fn encode_with(file: PathBuf, document: &ValidDocument, input: Option<Input>) -> String {
+    pub(super) fn encode(file: PathBuf, document: &ValidDocument, input: Option<Input>) -> String {
         let (place, kind) = (document.place.clone(), document.value.id().0.into());
         let stored = StoredDocument { file, place, kind, document: document.json.clone(), input };
         serde_json::to_string(&stored).expect("the value serializes to JSON")
@@ -76,7 +79,7 @@ impl StoredDocument {
 
     /// Parses a resource that the journal has stored. Returns `None` if this release cannot read the JSON, in which case the
     /// resource is treated as never accepted.
-    pub(super) fn decode_with(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
+    pub(super) fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
         let StoredDocument { file, place, kind, document, input } = serde_json::from_str(json).ok()?;
         let (_, accept) = kinds::find(&kind)?;
         let value = accept(&document, generation).ok()?;
@@ -122,7 +125,7 @@ pub fn judge(
         forwarding::inherit(&mut json, old);
     }
     report_cel(node, check_cel(kind, &json, old.as_ref()))?;
-    let counted = if RULE_SET_KINDS.contains(&kind) { "" } else { "/spec" };
+    let counted = if KINDS_COUNTING_METADATA.contains(&kind) { "" } else { "/spec" };
     let has_changed = old.is_none_or(|old| old.pointer(counted) != json.pointer(counted));
     let generation = generation.unwrap_or_else(|| last.map_or(1, |(last, _)| last + u64::from(has_changed)));
     Ok(ValidDocument { place, generation, value: accept(&json, generation).map_err(unusable)?, json })

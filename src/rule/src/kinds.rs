@@ -2,16 +2,15 @@
 //!
 //! To add a kind, give it a variant of [`Doc`] and a row in `KINDS`, and list it in `resource/crd.rs` and among the optional
 //! kinds of `watch_kube/cluster.rs`. The watchers and `isthmus check` then validate it like any other. Services get it
-//! from `Snapshot::add`.
+//! from a field of `Resources`, which `validate.rs` fills.
+use super::Rule;
 use super::accept::{self, Doc, UnusableField};
 use super::bucket_class::Class;
 use super::failover_group::DeclaredGroup;
 use super::resource::bucket_class::BucketClass;
 use super::resource::failover_group::FailoverGroup;
-use super::resource::peer_options::PeerResource;
-use super::resource::rule_options::RuleResource;
 use super::resource::site_replication::SiteReplication;
-use super::resource::{Migration, Site, StoreUser};
+use super::resource::{Migration, Peer, ReplicationRule, Site, StoreUser};
 use super::site_replication::SiteGroup;
 use isthmus_report::Kind;
 use serde::Serialize;
@@ -25,7 +24,7 @@ type Accept = fn(&Json, u64) -> Result<Doc, UnusableField>;
 
 const KINDS: &[(Kind, Complete, Accept)] = &[
     (Kind::Site, complete::<Site>, |it, _| accept::accept_site(&parse(it)?).map(Doc::Site)),
-    (Kind::Peer, complete::<PeerResource>, |it, _| accept::accept_peer(&parse(it)?)),
+    (Kind::Peer, complete::<Peer>, |it, _| accept::accept_peer(&parse(it)?)),
     (Kind::Rule, complete_rule, accept_rule),
     (Kind::User, complete::<StoreUser>, |it, _| accept::accept_user(&parse(it)?).map(Doc::User)),
     (Kind::Migration, complete::<Migration>, |it, _| accept::migration::accept(&parse(it)?).map(Doc::Migration)),
@@ -59,9 +58,9 @@ fn complete<R: Serialize + DeserializeOwned>(json: &Json) -> Result<Json, Unusab
 }
 
 fn complete_rule(json: &Json) -> Result<Json, UnusableField> {
-    let mut rule: RuleResource = parse(json)?;
+    let mut rule: ReplicationRule = parse(json)?;
     // Existing journals have such a rule with a map of annotations, and any difference would count as a new generation.
-    if rule.spec.options.kms_key.is_some() {
+    if rule.spec.kms_key.is_some() {
         rule.metadata.annotations.get_or_insert_default();
     }
     let mut completed = serde_json::json!(rule);
@@ -72,9 +71,8 @@ fn complete_rule(json: &Json) -> Result<Json, UnusableField> {
 }
 
 fn accept_rule(json: &Json, generation: u64) -> Result<Doc, UnusableField> {
-    let mut rule: RuleResource = parse(json)?;
-    rule.spec.options.omits_forward = omits_forward(json);
-    accept::accept_rule(rule, generation)
+    let rule = accept::accept_rule(&parse(json)?, generation)?;
+    Ok(Doc::Rule(Rule { awaits_default_forward: omits_forward(json), ..rule }))
 }
 
 fn omits_forward(json: &Json) -> bool {

@@ -1,7 +1,7 @@
 //! Loads a site's resources (called documents in the code) from files or Kubernetes, and converts them to plain values.
 //!
 //! [`kinds`] lists the kinds. [`watch_directory`] and [`watch_kube`] load resources, [`accept`] converts each one, and
-//! [`validate`] checks them against each other. Services follow the result, a complete [`snapshot`], on a [`channel`].
+//! [`validate`] checks them against each other. Services follow the result, [`Resources`], on a `watch` channel.
 //! [`plan`] computes link changes, [`allow`] authorizes peers, and [`check`] validates offline.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -11,10 +11,8 @@ pub mod allow;
 pub mod bucket_class;
 pub mod cause;
 pub mod changes;
-pub mod channel;
 pub mod check;
 pub mod claims;
-pub mod compat;
 pub mod derived;
 pub mod failover_group;
 mod forwarding;
@@ -31,9 +29,9 @@ pub mod refs;
 pub mod request;
 pub mod requested;
 pub mod resource;
+mod resources;
 pub mod rule_window;
 pub mod site_replication;
-pub mod snapshot;
 pub mod validate;
 pub mod watch_directory;
 pub mod watch_kube;
@@ -41,11 +39,11 @@ pub mod watch_kube;
 pub use import::Direction;
 pub use isthmus_link::{BrakeTerms as Brake, Filter};
 pub use resource::peer::Dialect;
+pub use resources::{AcceptedSpec, Resources};
 pub use storage_core::feed::delivery::Synchronous;
 
 use isthmus_link as link;
 use isthmus_report::ProblemReport;
-use std::collections::BTreeMap;
 use storage_model::version::Origin;
 
 /// The maximum number of versions in flight on one link. At a 200 ms round trip this allows about 20,000 versions per second,
@@ -60,23 +58,6 @@ const SITE_WINDOW_BYTES: u64 = 128 << 20;
 pub const RULES_MAX: usize = 32_000;
 /// The maximum number of entries in a Peer's `inbound` list.
 pub const GRANTS_MAX: usize = 16_000;
-
-/// All valid resources of one namespace, by name.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct RuleSet {
-    /// The Site resources: usually one, or several if replicators of different sites share a namespace.
-    pub sites: BTreeMap<String, SiteDoc>,
-    /// The Peer resources that are other isthmus sites.
-    pub peers: BTreeMap<String, PeerDoc>,
-    /// The Peer resources that are external S3 targets. A name is never in both this map and `peers`.
-    pub foreign: BTreeMap<String, ForeignDoc>,
-    /// Valid rules, each with only those destinations that exist.
-    pub rules: BTreeMap<String, Rule>,
-    /// The StoreUser resources, which add to the users in the store's configuration.
-    pub users: BTreeMap<String, StoreUserDoc>,
-    /// The Migration resources.
-    pub migrations: BTreeMap<String, migration::MigrationDoc>,
-}
 
 /// A Site: this cluster's identity towards its peers.
 #[derive(Clone, Debug, PartialEq)]
@@ -104,11 +85,13 @@ pub struct SiteDoc {
     pub transfers_max: Option<usize>,
 }
 
-/// Checks that the Site suits a process that runs the bundled store.
-pub fn check_bundled(site: &SiteDoc) -> Result<(), &'static str> {
-    let message = "the Site selects an external store, but this process runs the bundled one; use `isthmus serve --only \
-                   replicator` with a configuration that has no `store` section";
-    if site.external.is_some() { Err(message) } else { Ok(()) }
+impl SiteDoc {
+    /// Checks that the Site suits a process that runs the bundled store.
+    pub fn check_bundled(&self) -> Result<(), &'static str> {
+        let message = "the Site selects an external store, but this process runs the bundled one; use `isthmus serve --only \
+                       replicator` with a configuration that has no `store` section";
+        if self.external.is_some() { Err(message) } else { Ok(()) }
+    }
 }
 
 /// A Peer: another site's replicator.
@@ -144,6 +127,8 @@ pub struct PeerDoc {
     pub suspend: bool,
     /// The bandwidth limit for all rules to this peer, in bytes per second.
     pub bandwidth: Option<u64>,
+    /// The maximum number of connections that each replicator keeps open to this peer.
+    pub connections_max: Option<usize>,
 }
 
 impl PeerDoc {
@@ -165,6 +150,7 @@ impl PeerDoc {
             take_users: false,
             suspend: false,
             bandwidth: None,
+            connections_max: None,
         }
     }
 }
@@ -285,6 +271,9 @@ pub struct Rule {
     pub replicate: Replicate,
     /// Whether the rule also relays versions written at other sites, except those that the destination itself wrote.
     pub forward_all: bool,
+    /// Whether `forward_all` is undecided, because the resource omits `forward`. Its default depends on the other resources,
+    /// so `rule/forwarding.rs` decides it when the rule becomes active.
+    pub awaits_default_forward: bool,
     /// Whether a GET may be answered from a peer.
     pub read_from_peers: bool,
     /// Whether the rule has bulk priority and yields bandwidth to interactive rules.
@@ -303,6 +292,14 @@ pub struct Rule {
     pub deciding_site: Option<String>,
     /// The settings that make writes wait for the rule's destinations.
     pub synchronous: Option<Synchronous>,
+    /// The SSE-KMS key that encrypts new replicas.
+    pub kms_key: Option<String>,
+    /// Whether the brake holds mass deletes that a recovery window could undo, or `None` for the default.
+    pub hold_recoverable_deletes: Option<bool>,
+    /// The recovery window that the rule follows: a number of days such as `30d`, or `inherit`.
+    pub recovery_window: Option<String>,
+    /// Whether the recovery window selects commit order, or `None` for the default.
+    pub order_with_window: Option<bool>,
     pub suspend: bool,
     /// The rule's generation, which increases with each change of the spec. For a rules directory, counting starts when the
     /// journal is created.
@@ -369,58 +366,7 @@ impl From<&Problem> for ProblemReport {
     }
 }
 
-impl RuleSet {
-    /// Returns the Site that this process serves: the named one, or the only one.
-    ///
-    /// # Errors
-    /// Returns a message that lists the available Sites and says how to choose one.
-    pub fn own_site(&self, name: Option<&str>) -> Result<&SiteDoc, String> {
-        let names = || self.sites.keys().cloned().collect::<Vec<_>>().join(", ");
-        match (name, self.sites.len()) {
-            (Some(name), _) => self.sites.get(name).ok_or_else(|| match names() {
-                known if known.is_empty() => format!("Site `{name}` not found: no Site resource exists"),
-                known => format!("Site `{name}` not found; available: {known}"),
-            }),
-            (None, 1) => Ok(self.sites.values().next().expect("exactly one Site exists")),
-            (None, 0) => Err("no Site resource found; create one that identifies this site".into()),
-            (None, _) => {
-                Err(format!("found several Sites ({}); set site_name to the one that this process serves", names()))
-            }
-        }
-    }
-
-    /// The Peer of this name, whether a site or an S3 endpoint.
-    pub fn far(&self, name: &str) -> Option<FarDoc> {
-        let site = || self.peers.get(name).cloned().map(FarDoc::Site);
-        site().or_else(|| self.foreign.get(name).cloned().map(FarDoc::S3))
-    }
-
-    /// Names of all Peers.
-    pub fn peer_names(&self) -> impl Iterator<Item = &String> {
-        self.peers.keys().chain(self.foreign.keys())
-    }
-
-    /// Filters of the rules with a higher priority that send the same bucket to the same peer.
-    ///
-    /// If several rules cover an object, only the one with the highest priority applies, even where it replicates less.
-    /// Overlapping rules never have the same priority (`rule/validate.rs`).
-    pub fn higher(&self, rule: &Rule, peer: &str) -> Vec<Filter> {
-        higher_among(self.rules.values(), rule, peer)
-    }
-
-    /// The links of a Site: each rule with each of its destinations.
-    pub fn links_of<'a>(&'a self, site: &'a str) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
-        let rules = self.rules.values().filter(move |rule| rule.site == site);
-        rules.flat_map(|rule| rule.destinations.iter().map(move |d| (rule, d)))
-    }
-}
-
-/// Whether the Peer of this name has `suspend` set. Unlike [`RuleSet::far`], it does not copy the Peer's grants.
-pub fn is_peer_suspended(set: &RuleSet, name: &str) -> bool {
-    set.peers.get(name).is_some_and(|it| it.suspend) || set.foreign.get(name).is_some_and(|it| it.suspend)
-}
-
-/// Computes [`RuleSet::higher`] from `others`, which must include all rules of the bucket.
+/// Computes [`Resources::higher`] from `others`, which must include all rules of the bucket.
 fn higher_among<'a>(others: impl Iterator<Item = &'a Rule>, rule: &Rule, peer: &str) -> Vec<Filter> {
     let is_higher = |other: &&Rule| {
         (&other.site, &other.bucket) == (&rule.site, &rule.bucket)
@@ -438,7 +384,7 @@ fn higher_among<'a>(others: impl Iterator<Item = &'a Rule>, rule: &Rule, peer: &
 /// enforces them. A link of a bulk rule may have only a quarter as much in flight (to a site, half the bytes), which leaves bandwidth for interactive
 /// links to the same peer.
 ///
-/// `yields_to` is left empty: it depends on other rules ([`RuleSet::higher`]).
+/// `yields_to` is left empty: it depends on other rules ([`Resources::higher`]).
 pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far: &FarDoc) -> link::Settings {
     let share = if rule.is_bulk { 4 } else { 1 };
     let (versions_max, window_bytes) = if rule.is_import() { import::WINDOW } else { (WINDOW_VERSIONS, WINDOW_BYTES) };

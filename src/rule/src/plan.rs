@@ -4,7 +4,7 @@
 //! An updated link keeps its cursor, and a stopped link drains. Each link works out its own backfill
 //! (`link/existing.rs`), because rules can also change while no process is running.
 use super::index::Index;
-use super::{Destination, FarDoc, Filter, Rule, RuleSet, SiteDoc, higher_among, link_settings};
+use super::{Destination, FarDoc, Filter, Resources, Rule, SiteDoc, higher_among, link_settings};
 use isthmus_link as link;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,12 +61,12 @@ impl LinkView {
 }
 
 /// The links of a Site that should run.
-pub fn links(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
+pub fn links(set: &Resources, site: &str) -> BTreeMap<LinkName, LinkView> {
     views(set, &Index::of(set), site, |_| true)
 }
 
 /// Returns at least those links of a Site that import a bucket.
-pub fn imports(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
+pub fn imports(set: &Resources, site: &str) -> BTreeMap<LinkName, LinkView> {
     let buckets: BTreeSet<&String> =
         set.rules.values().filter(|rule| rule.is_import()).map(|rule| &rule.bucket).collect();
     if buckets.is_empty() {
@@ -76,7 +76,12 @@ pub fn imports(set: &RuleSet, site: &str) -> BTreeMap<LinkName, LinkView> {
 }
 
 /// Returns the links of the local buckets that `selects` accepts.
-fn views(set: &RuleSet, index: &Index, site: &str, selects: impl Fn(&String) -> bool) -> BTreeMap<LinkName, LinkView> {
+fn views(
+    set: &Resources,
+    index: &Index,
+    site: &str,
+    selects: impl Fn(&String) -> bool,
+) -> BTreeMap<LinkName, LinkView> {
     let Some(own) = set.sites.get(site) else { return BTreeMap::new() };
     let view = |(rule, destination): (&Rule, &Destination)| {
         let peer = match set.peers.get(&destination.peer) {
@@ -92,12 +97,12 @@ fn views(set: &RuleSet, index: &Index, site: &str, selects: impl Fn(&String) -> 
 }
 
 /// Computes the links of a Site to start, update and stop when the rule set changes from `old` to `new`.
-pub fn plan(old: &RuleSet, new: &RuleSet, site: &str) -> Vec<Change> {
+pub fn plan(old: &Resources, new: &Resources, site: &str) -> Vec<Change> {
     changes(old, new, site).0
 }
 
 /// Computes the same as [`plan`], and also returns the new views of at least the links that start or are updated.
-pub fn changes(old: &RuleSet, new: &RuleSet, site: &str) -> (Vec<Change>, BTreeMap<LinkName, LinkView>) {
+pub fn changes(old: &Resources, new: &Resources, site: &str) -> (Vec<Change>, BTreeMap<LinkName, LinkView>) {
     let [before, after] = affected(old, new, site);
     let mut changes = Vec::new();
     for (name, view) in &before {
@@ -116,9 +121,9 @@ pub fn changes(old: &RuleSet, new: &RuleSet, site: &str) -> (Vec<Change>, BTreeM
 }
 
 /// Returns all links of the buckets that a change of the rule set may affect, before and after the change.
-pub fn affected(old: &RuleSet, new: &RuleSet, site: &str) -> [BTreeMap<LinkName, LinkView>; 2] {
+pub fn affected(old: &Resources, new: &Resources, site: &str) -> [BTreeMap<LinkName, LinkView>; 2] {
     let (old_index, new_index) = (Index::of(old), Index::of(new));
-    let peers = |set: &RuleSet| set.peers.values().map(|peer| peer.without_grants()).collect::<Vec<_>>();
+    let peers = |set: &Resources| set.peers.values().map(|peer| peer.without_grants()).collect::<Vec<_>>();
     let affects_all = old.sites != new.sites || old.foreign != new.foreign || peers(old) != peers(new);
     let regranted: Vec<_> =
         old.peers.values().zip(new.peers.values()).filter(|(a, b)| a.inbound != b.inbound).collect();

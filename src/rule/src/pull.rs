@@ -1,7 +1,7 @@
 //! Derives the import that fills a bucket from its copy at an external target. It exists only in memory. Pure.
 use super::changes::{ChangesDoc, EventsDoc};
 use super::validate::derive_uid;
-use super::{Destination, Direction, Filter, ForeignDoc, Replicate, Rule, RuleSet};
+use super::{Destination, Direction, Filter, ForeignDoc, Replicate, Resources, Rule};
 
 /// The prefix of the names of the derived rules and Peers. No resource can have such a name.
 const PREFIX: &str = "restore:";
@@ -9,7 +9,7 @@ const PREFIX: &str = "restore:";
 const SCAN_INTERVAL_MILLIS: u64 = 30 * 86_400_000;
 
 /// Lists the links of a Site that write a copy to an external target.
-pub fn copies<'a>(set: &'a RuleSet, site: &'a str) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
+pub fn copies<'a>(set: &'a Resources, site: &'a str) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
     set.links_of(site).filter(|(rule, to)| !rule.is_import() && set.foreign.contains_key(&to.peer))
 }
 

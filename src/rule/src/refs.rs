@@ -3,7 +3,7 @@
 //!
 //! This module returns paths and checks that files exist, but never reads a secret.
 use super::cause::ProblemCause;
-use super::{FileRef, ForeignDoc, PeerDoc, Problem, RuleSet, SiteDoc, StoreUserDoc};
+use super::{FileRef, ForeignDoc, PeerDoc, Problem, Resources, SiteDoc, StoreUserDoc};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use storage_core::identity::{self, CaBundle, IdentityFiles};
@@ -104,7 +104,7 @@ impl Refs {
     }
 
     /// Reports referenced files that do not exist. The rules stay active, because a file may appear shortly afterwards.
-    pub fn missing(&self, set: &RuleSet) -> Vec<Problem> {
+    pub fn missing(&self, set: &Resources) -> Vec<Problem> {
         let mut problems = Vec::new();
         for site in set.sites.values() {
             self.check(
@@ -156,15 +156,12 @@ impl Refs {
             problems.push(Problem { document: document.into(), place: field.into(), reason, message });
         }
     }
-}
 
-/// Sets whether the files are copied from an API server. Messages then name the Secret or ConfigMap instead of its file.
-pub fn watched_refs(refs: Refs, is_watched: bool) -> Refs {
-    Refs { is_watched, ..refs }
+    /// Sets whether the files are copied from an API server. Messages then name the Secret or ConfigMap instead of its file.
+    pub fn watched(self, is_watched: bool) -> Refs {
+        Refs { is_watched, ..self }
+    }
 }
-
-/// The reason codes of the problems that [`Refs::missing`] reports.
-pub const MISSING_REASONS: [&str; 2] = [ProblemCause::SecretNotFound.word(), ProblemCause::ConfigMapNotFound.word()];
 
 pub(crate) fn is_missing(problem: &Problem) -> bool {
     ProblemCause::of(problem).is_some_and(ProblemCause::is_missing_file)
@@ -172,7 +169,7 @@ pub(crate) fn is_missing(problem: &Problem) -> bool {
 
 /// Lists all Secrets and ConfigMaps that the resources refer to, as `(is_secret, name)`. This includes the Secret with the
 /// client certificate for the local store.
-pub fn named(set: &RuleSet) -> BTreeSet<(bool, String)> {
+pub fn named(set: &Resources) -> BTreeSet<(bool, String)> {
     let of_store = set.sites.values().flat_map(|site| match &site.external {
         Some(store) => s3_target_references(store),
         None => vec![secret(&site.api_secret, "tls.crt")],

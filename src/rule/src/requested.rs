@@ -1,17 +1,16 @@
 //! Finds the rules that ask for `synchronous` or `conditionalWrites` without getting it, because they are invalid or lack a
 //! Peer. The store refuses the writes that they cover. Pure.
-use super::{Rule, RuleSet, Synchronous};
+use super::{Resources, Rule, Synchronous};
 use isthmus_report::Kind;
 use isthmus_support::document::{Node, section};
 use regex::Regex;
-use serde::{Deserialize, Serialize};
 use storage_core::feed::delivery::ObjectFilter;
 
 /// The length of the longest valid name of a resource.
 const NAME_MAX: usize = 253;
 
 /// The options that a rule asks for as it is written, and the writes that they cover.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Requested {
     /// The name of the rule or, if that cannot be parsed, of its file.
     pub rule: String,
@@ -91,7 +90,7 @@ impl Requested {
     }
 
     /// Removes the options that the active version of the rule provides, and returns the rest, if any.
-    pub(super) fn unmet_in(mut self, set: &RuleSet) -> Option<Requested> {
+    pub(super) fn unmet_in(mut self, set: &Resources) -> Option<Requested> {
         let active =
             if self.is_malformed { set.rules.values().collect() } else { Vec::from_iter(set.rules.get(&self.rule)) };
         for rule in active.into_iter().filter(|rule| rule.bucket == self.bucket) {

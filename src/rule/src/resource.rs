@@ -23,9 +23,7 @@ pub mod failover_group;
 pub mod job;
 pub mod migration;
 pub mod peer;
-pub mod peer_options;
 pub mod replication_rule;
-pub mod rule_options;
 pub mod shared;
 pub mod site;
 pub mod site_replication;
@@ -33,7 +31,6 @@ pub mod store_user;
 
 pub use drill::FailoverDrill;
 pub use job::ReplicationJob;
-pub(crate) use kube::core::ObjectMeta;
 pub use migration::Migration;
 pub use peer::Peer;
 pub use replication_rule::ReplicationRule;
@@ -49,8 +46,6 @@ use std::sync::OnceLock;
 /// Group and version of every kind.
 pub const API_VERSION: &str = "replication.isthmus.dev/v1alpha1";
 
-/// The kinds that declare a site's desired state.
-pub const RULE_SET_KINDS: [&str; 5] = ["Site", "Peer", "ReplicationRule", "StoreUser", "Migration"];
 /// The resource kinds that request a one-time operation, as opposed to declaring lasting configuration.
 pub const REQUEST_KINDS: [&str; 2] = ["ReplicationJob", "FailoverDrill"];
 

@@ -1,8 +1,7 @@
 //! Gives the written rules that have a `recoveryWindow` what a generated rule gets from a window: commit order, and permanent
 //! deletes wherever they can be undone. The changes exist only in memory. Pure.
 use crate::site_replication::ordering::Choices;
-use crate::snapshot::Snapshot;
-use crate::{Destination, Grant, Rule, RuleSet};
+use crate::{Destination, Grant, Resources, Rule};
 use isthmus_report::consistency::WindowState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,14 +46,11 @@ pub struct Applied {
 ///
 /// A peer that has not answered is assumed to agree, which spares the links a comparison after every restart. Its permanent
 /// deletes are withheld meanwhile.
-pub fn apply(snapshot: &mut Snapshot, site: &str, windows: &Windows, answers: &BTreeMap<String, Answer>) -> Applied {
-    let orderings = Choices::of(&snapshot.site_groups(site));
+pub fn apply(set: &mut Resources, site: &str, windows: &Windows, answers: &BTreeMap<String, Answer>) -> Applied {
+    let orderings = Choices::of(&set.site_groups(site));
     let mut applied = Applied::default();
-    for (name, options) in snapshot.rule_options.iter().filter(|(_, options)| options.recovery_window.is_some()) {
-        let set = &mut snapshot.rules;
-        let Some(mut rule) = set.rules.get(name).filter(|it| it.site == site && !it.is_import()).cloned() else {
-            continue;
-        };
+    let follows_window = |rule: &&Rule| rule.recovery_window.is_some() && rule.site == site && !rule.is_import();
+    for mut rule in Vec::from_iter(set.rules.values().filter(follows_window).cloned()) {
         let has_window = windows.recovery_days(&rule.bucket, None).is_some();
         let state_of = |to: &Destination| if has_window { state(to, set, answers) } else { WindowState::NoWindow };
         let states = Vec::from_iter(rule.destinations.iter().map(state_of));
@@ -77,18 +73,18 @@ pub fn apply(snapshot: &mut Snapshot, site: &str, windows: &Windows, answers: &B
         let publishes =
             |to: &Destination| set.peers.contains_key(&to.peer) && answers.get(&to.peer).is_none_or(|it| it.publishes);
         let suits_order = rule.synchronous.is_none() && rule.destinations.iter().all(publishes);
-        rule.commit_order |= options.order_with_window.or(orderings.orders(&rule.bucket, None)).unwrap_or(suits_order);
+        rule.commit_order |= rule.order_with_window.or(orderings.orders(&rule.bucket, None)).unwrap_or(suits_order);
 
         if rule.active_active {
             accept_deletes(set, &rule);
         }
-        set.rules.insert(name.clone(), rule);
+        set.rules.insert(rule.name.clone(), rule);
     }
     applied
 }
 
 /// Says whether a destination can undo the permanent deletes that it is sent.
-fn state(to: &Destination, set: &RuleSet, answers: &BTreeMap<String, Answer>) -> WindowState {
+fn state(to: &Destination, set: &Resources, answers: &BTreeMap<String, Answer>) -> WindowState {
     if !set.peers.contains_key(&to.peer) {
         return WindowState::ExternalTarget;
     }
@@ -103,7 +99,7 @@ fn state(to: &Destination, set: &RuleSet, answers: &BTreeMap<String, Answer>) ->
 }
 
 /// Widens the grants with which the destinations of a two-way rule write to its bucket. Their other limits stay.
-fn accept_deletes(set: &mut RuleSet, rule: &Rule) {
+fn accept_deletes(set: &mut Resources, rule: &Rule) {
     for to in &rule.destinations {
         let Some(peer) = set.peers.get_mut(&to.peer) else { continue };
         let Some(grant) = peer.grant(&rule.bucket).filter(|it| it.deletes && !it.version_deletes) else { continue };
@@ -123,7 +119,7 @@ mod tests {
     const HEAD: &str = "apiVersion: replication.isthmus.dev/v1alpha1\nkind: ";
 
     /// Returns a site whose rule sends `photos` to `ams`, with these further fields, and the other resources in `more`.
-    fn site(fields: &str, more: &str) -> Snapshot {
+    fn site(fields: &str, more: &str) -> Resources {
         let text = format!(
             "{HEAD}Site\nmetadata: {{name: fra}}\nspec:\n  siteID: fra\n  trustDomain: fra.test\n  \
              store: {{apiEndpoint: 'https://fra:1', apiTlsSecretRef: {{name: tls}}}}\n  \
@@ -149,12 +145,12 @@ mod tests {
     }
 
     /// Returns whether the rule is ordered, whether it sends permanent deletes, and what its link knows.
-    fn outcome(snapshot: &mut Snapshot, answer: Option<Answer>) -> (bool, bool, Option<LinkWindow>) {
+    fn outcome(snapshot: &mut Resources, answer: Option<Answer>) -> (bool, bool, Option<LinkWindow>) {
         assert_eq!(snapshot.problems, []);
         let windows = recovery_window::windows(snapshot, "fra");
         let answers = BTreeMap::from_iter(answer.map(|answer| ("ams".into(), answer)));
         let link = apply(snapshot, "fra", &windows, &answers).links.into_values().next();
-        let rule = &snapshot.rules.rules["rule"];
+        let rule = &snapshot.rules["rule"];
         (rule.commit_order, rule.replicate.version_deletes, link)
     }
 
@@ -202,7 +198,7 @@ mod tests {
         for (mode, expected) in [("OneWay", false), ("ActiveActive", true)] {
             let mut snapshot = site(&format!("{TO_AMS}, recoveryWindow: 7d, mode: {mode}"), "");
             outcome(&mut snapshot, None);
-            let accepts = |bucket| snapshot.rules.peers["ams"].grant(bucket).unwrap().version_deletes;
+            let accepts = |bucket| snapshot.peers["ams"].grant(bucket).unwrap().version_deletes;
             assert_eq!((accepts("photos"), accepts("plans")), (expected, false));
         }
     }

@@ -7,9 +7,8 @@ use super::bucket_class::Class;
 use super::cause::ProblemCause;
 use super::resource::replication_rule::{Ordering, TransferClass};
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
-use super::snapshot::Snapshot;
 use super::validate::derive_uid;
-use super::{Destination, Direction, Filter, Grant, Objection, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
+use super::{Destination, Direction, Filter, Grant, Objection, PeerDoc, Replicate, Resources, Rule, SiteDoc};
 use isthmus_drill as drill;
 use isthmus_report::Kind;
 use ordering::Choices;
@@ -97,6 +96,11 @@ impl SiteGroup {
             rpo_millis: template.recovery_point_objective.as_ref().and_then(parse_duration),
             deciding_site: None,
             synchronous: None,
+            kms_key: None,
+            hold_recoverable_deletes: None,
+            recovery_window: None,
+            order_with_window: None,
+            awaits_default_forward: false,
             suspend: spec.suspend,
             generation,
         };
@@ -109,7 +113,7 @@ impl SiteGroup {
     }
 
     /// Returns the conflicts with the rule set, and with the groups whose names sort before this one.
-    pub(super) fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
+    pub(super) fn objections(&self, rules: &Resources, earlier: &[Self]) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
         if let Some((field, message)) = self.needs_bundled_store().filter(|_| site.external.is_some()) {
             return vec![Objection { field: format!("spec.{field}"), reason: "InvalidSpec", message }];
@@ -160,7 +164,7 @@ impl SiteGroup {
         &self,
         name: &str,
         site: &SiteDoc,
-        rules: &'a RuleSet,
+        rules: &'a Resources,
         earlier: &[SiteGroup],
     ) -> Result<&'a PeerDoc, (&'static str, String)> {
         if rules.foreign.contains_key(name) {
@@ -281,16 +285,15 @@ pub struct Member {
 }
 
 /// Returns the peers that the Site named `site` replicates with as a whole.
-pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
-    let rules = &snapshot.rules;
-    let Some(own) = rules.sites.get(site) else { return Vec::new() };
+pub fn members(snapshot: &Resources, site: &str) -> Vec<Member> {
+    let Some(own) = snapshot.sites.get(site) else { return Vec::new() };
     let groups = snapshot.site_groups(site);
     let windows = recovery_window::windows(snapshot, site).into();
     let mut members = Vec::new();
     for (position, group) in groups.iter().enumerate() {
         let shared = Arc::new(group.clone());
         for listed in &group.spec.peers {
-            let peer = group.resolve(&listed.name, own, rules, &groups[..position]).ok();
+            let peer = group.resolve(&listed.name, own, snapshot, &groups[..position]).ok();
             members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer, &windows, &groups)));
         }
     }
@@ -298,13 +301,15 @@ pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
 }
 
 /// Returns [`members`] with their classes, and the peers that only a BucketClass lists.
-pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
-    let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
-    let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
+pub fn members_and_class_peers(snapshot: &Resources, site: &str) -> Vec<Member> {
+    let mut all = members(snapshot, site);
+    let Some((own, defaults)) = snapshot.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else {
+        return all;
+    };
     let windows = recovery_window::windows(snapshot, site).into();
     let groups = snapshot.site_groups(site);
     for class in snapshot.classes(site).into_iter().filter(|_| own.external.is_none()).map(Arc::new) {
-        for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
+        for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, snapshot, &[]).ok()) {
             if all.iter().all(|member| member.peer != peer.name) {
                 let member = Member::new(&defaults, PeerDirection::Both, own, peer, &windows, &groups);
                 all.push(Member { sends: false, receives: false, buckets: Selection::default(), ..member });
@@ -319,9 +324,9 @@ pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
 }
 
 /// Returns the Peers with which only a BucketClass replicates a bucket. The snapshot must have the derived rules.
-pub fn class_peers_of(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<String> {
+pub fn class_peers_of(snapshot: &Resources, site: &str, bucket: &str) -> Vec<String> {
     let others = members_and_class_peers(snapshot, site).into_iter().filter(|it| it.rule(bucket, None).is_none());
-    others.map(|it| it.peer).filter(|peer| snapshot.rules.rules.contains_key(&rule_name(bucket, peer))).collect()
+    others.map(|it| it.peer).filter(|peer| snapshot.rules.contains_key(&rule_name(bucket, peer))).collect()
 }
 
 impl Member {

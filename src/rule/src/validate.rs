@@ -1,12 +1,11 @@
-//! Checks resources against each other, after `rule/judge.rs` has validated each one alone. Consistent resources form a
-//! `RuleSet`, and the others are reported and excluded.
+//! Checks resources against each other, after `rule/judge.rs` has validated each one alone. Consistent resources
+//! become active, and the others are reported and excluded.
 //!
 //! If a change makes a rule invalid, its last accepted version stays active as long as that version is still
 //! consistent. If a destination's Peer is removed, the rule loses only that destination.
 use super::accept::Doc;
 use super::cause::ProblemCause;
-use super::resource::rule_options::RuleOptions;
-use super::{Objection, Problem, RULES_MAX, Rule, RuleSet, guarantees, import, objection};
+use super::{Objection, Problem, RULES_MAX, Resources, Rule, forwarding, guarantees, import, objection};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,9 +30,8 @@ pub(super) fn position(drafts: &[Draft], draft: &Draft) -> usize {
     drafts.partition_point(|other| std::ptr::from_ref(other) < std::ptr::from_ref(draft))
 }
 
-/// Returns the rule set of mutually consistent resources, and the problems of the rest. `previous` is the currently
-/// active set.
-pub fn validate(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
+/// Returns the mutually consistent resources, with the problems of the rest. `previous` has the currently active ones.
+pub fn validate(drafts: &[&Draft], previous: Option<&Resources>) -> Resources {
     let namespace = common_namespace(namespaces(drafts));
     let (set, mut mismatches) = validate_in(drafts, namespace, previous);
     // Groups come last, because their problems often follow from those of a Site or Peer.
@@ -51,7 +49,7 @@ pub fn validate(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<
     // document stay in the order in which they were found, because its condition shows the first.
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.clone()));
-    (set, problems)
+    Resources { problems, ..set }
 }
 
 /// Checks the resources of `namespace` against each other, like [`validate`]. Returns the consistent rule set, and each
@@ -59,24 +57,31 @@ pub fn validate(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<
 pub fn validate_in<'a>(
     drafts: &[&'a Draft],
     namespace: &str,
-    previous: Option<&RuleSet>,
-) -> (RuleSet, Vec<Mismatch<'a>>) {
+    previous: Option<&Resources>,
+) -> (Resources, Vec<Mismatch<'a>>) {
     let mut checker =
-        Checker { namespace, set: RuleSet::default(), by_bucket: BTreeMap::new(), mismatches: Vec::new() };
+        Checker { namespace, set: Resources::default(), by_bucket: BTreeMap::new(), mismatches: Vec::new() };
     let candidates = checker.select_candidates(drafts);
     for draft in &candidates {
         match &draft.value {
             Doc::Site(site) => _ = checker.set.sites.insert(site.name.clone(), site.clone()),
             Doc::Foreign(target) => _ = checker.set.foreign.insert(target.name.clone(), target.clone()),
             Doc::User(user) => _ = checker.set.users.insert(user.name.clone(), user.clone()),
-            _ => {}
+            Doc::SiteGroup(group) => _ = checker.set.site_groups.insert(group.name.clone(), (**group).clone()),
+            Doc::FailoverGroup(group) => _ = checker.set.failover_groups.insert(group.name.clone(), group.clone()),
+            Doc::Class(class) => _ = checker.set.classes.insert(class.name.clone(), class.clone()),
+            // These depend on other resources, so they are added below.
+            Doc::Peer(_) | Doc::Rule(_) | Doc::Migration(_) => {}
         }
     }
+
     checker.refuse_users_of_external_store(&candidates);
     checker.add_peers(&candidates);
     checker.add_rules(&candidates, previous);
     checker.add_migrations(&candidates, previous);
     checker.check_groups(candidates);
+
+    forwarding::apply_default(&mut checker.set);
     (checker.set, checker.mismatches)
 }
 
@@ -116,7 +121,7 @@ fn list_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
 /// Builds a rule set by checking each resource against those that were already accepted.
 struct Checker<'a, 'n> {
     namespace: &'n str,
-    set: RuleSet,
+    set: Resources,
     /// The names of the rules in `set`, by each bucket that they use.
     by_bucket: BTreeMap<(Usage, String), Vec<String>>,
     mismatches: Vec<Mismatch<'a>>,
@@ -130,17 +135,17 @@ enum Usage {
     ExternalTarget,
 }
 
-impl RuleOptions {
+impl Rule {
     /// Returns the option that would have no effect at the rule's site, or at one of its destinations.
-    pub(super) fn objection(&self, rule: &Rule, set: &RuleSet) -> Option<Objection> {
-        let is_external = set.sites.get(&rule.site).is_some_and(|site| site.external.is_some());
+    pub(super) fn ineffective_option(&self, set: &Resources) -> Option<Objection> {
+        let is_external = set.sites.get(&self.site).is_some_and(|site| site.external.is_some());
         if is_external && self.recovery_window.is_some() {
             let message = "recoveryWindow needs the bundled store; set it at a peer, and remove the field here";
             return Some(objection("spec.recoveryWindow", "InvalidSpec", message.into()));
         }
 
         let peer =
-            &rule.destinations.iter().find(|to| self.kms_key.is_some() && set.peers.contains_key(&to.peer))?.peer;
+            &self.destinations.iter().find(|to| self.kms_key.is_some() && set.peers.contains_key(&to.peer))?.peer;
         let message = format!(
             "Peer {peer} is an isthmus site, which chooses its own key; set the default encryption of its bucket instead"
         );
@@ -199,7 +204,7 @@ impl<'a> Checker<'a, '_> {
             taken.insert(site.site_id.clone(), format!("Site {}", site.name));
         }
         for draft in candidates {
-            let Doc::Peer(peer, _) = &draft.value else { continue };
+            let Doc::Peer(peer) = &draft.value else { continue };
             // In a namespace with several Sites these may be each other's peers. A single Site cannot be its own peer.
             let is_other_site = self.set.sites.len() > 1 && self.set.sites.values().any(|s| s.site_id == peer.site_id);
             if let Some(holder) = taken.get(&peer.site_id).filter(|_| !is_other_site) {
@@ -213,8 +218,8 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
-    fn add_rules(&mut self, candidates: &[&'a Draft], previous: Option<&RuleSet>) {
-        let rule_of = |it: &'a Draft| if let Doc::Rule(rule, _) = &it.value { Some((rule, it)) } else { None };
+    fn add_rules(&mut self, candidates: &[&'a Draft], previous: Option<&Resources>) {
+        let rule_of = |it: &'a Draft| if let Doc::Rule(rule) = &it.value { Some((rule, it)) } else { None };
         let mut drafts: Vec<(&Rule, &'a Draft)> = candidates.iter().copied().filter_map(rule_of).collect();
         // If two rules exclude each other, the one in force wins, then the first by name. The order of files does not
         // matter.
@@ -238,6 +243,7 @@ impl<'a> Checker<'a, '_> {
                     "the limit of {RULES_MAX} rules is reached; remove a rule, or merge the rules of a bucket into one with several destinations"
                 );
                 self.report(draft, objection("metadata.name", "TooManyRules", message));
+                self.set.inactive_rules.insert(rule.name.clone(), rule.clone());
                 continue;
             }
             let resolved = match self.resolve(rule, draft) {
@@ -254,6 +260,8 @@ impl<'a> Checker<'a, '_> {
                     self.by_bucket.entry(bucket).or_default().push(rule.name.clone());
                 }
                 self.set.rules.insert(rule.name.clone(), rule);
+            } else {
+                self.set.inactive_rules.insert(rule.name.clone(), rule.clone());
             }
         }
     }
@@ -275,7 +283,7 @@ impl<'a> Checker<'a, '_> {
     }
 
     /// Adds the Migrations. Accounts are imported per old store, so of two with the same one, only the active one is kept.
-    fn add_migrations(&mut self, candidates: &[&'a Draft], previous: Option<&RuleSet>) {
+    fn add_migrations(&mut self, candidates: &[&'a Draft], previous: Option<&Resources>) {
         let mut drafts = candidates.to_vec();
         drafts.retain(|draft| matches!(draft.value, Doc::Migration(_)));
         drafts.sort_by_key(|draft| previous.is_none_or(|set| !set.migrations.contains_key(draft.value.id().1)));

@@ -1,5 +1,5 @@
 //! Loads resources from a directory of YAML files, with the same types and validation as on Kubernetes. [`watch`] sends
-//! a new [`Snapshot`] to the replicator after each change.
+//! a new [`Resources`] to the replicator after each change.
 //!
 //! If a resource becomes invalid, its last valid version stays active. If the directory cannot be listed, nothing
 //! changes. A file's resources are removed when a successful listing no longer contains the file.
@@ -7,13 +7,11 @@ mod file;
 mod stamps;
 pub mod teams;
 
-use super::Problem;
 use super::active::{self, Active};
 use super::cause::ProblemCause;
 use super::refs::Refs;
-use super::snapshot::Snapshot;
-pub(crate) use file::Files;
-use file::Reader;
+use super::{Problem, Resources};
+use file::{Files, Reader};
 use isthmus_support::document;
 use stamps::Detector;
 use std::path::{Path, PathBuf};
@@ -31,8 +29,8 @@ pub const POLL: Duration = Duration::from_millis(500);
 /// The result of the last read of a rules directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LoadedFolder {
-    pub(crate) files: Files,
-    pub snapshot: Snapshot,
+    files: Files,
+    pub snapshot: Resources,
 }
 
 /// Sends a snapshot of a directory at once and after each change. A change applies once two consecutive reads agree,
@@ -41,7 +39,7 @@ pub async fn watch(
     dir: PathBuf,
     refs: Option<PathBuf>,
     first: LoadedFolder,
-    tx: Sender<Snapshot>,
+    tx: Sender<Resources>,
     written: Arc<Notify>,
     token: CancellationToken,
 ) {
@@ -75,9 +73,9 @@ struct Watcher {
     refs: Option<Refs>,
     files: Files,
     /// The snapshot that the first read starts from. Later reads start from the published one.
-    first: Option<Snapshot>,
+    first: Option<Resources>,
     detector: Detector,
-    tx: Sender<Snapshot>,
+    tx: Sender<Resources>,
 }
 
 impl Watcher {
@@ -99,7 +97,7 @@ impl Watcher {
 }
 
 /// Fails the current pass if the directory or a file could not be read. An invalid resource is not a failure of the watch.
-fn report_unreadable(snapshot: &Snapshot) {
+fn report_unreadable(snapshot: &Resources) {
     if let Some(problem) =
         snapshot.problems.iter().find(|problem| ProblemCause::of(problem).is_some_and(ProblemCause::is_unreadable))
     {
@@ -145,7 +143,7 @@ pub fn read(dir: &Path, previous: Option<&LoadedFolder>) -> LoadedFolder {
 }
 
 /// Loads a directory without opening the files that are known to be the same as in `before`.
-fn load(dir: &Path, before: &Files, previous: &Snapshot, is_unchanged: impl Fn(&Path) -> bool) -> LoadedFolder {
+fn load(dir: &Path, before: &Files, previous: &Resources, is_unchanged: impl Fn(&Path) -> bool) -> LoadedFolder {
     let paths = match list(dir) {
         Ok(paths) => paths,
         Err(error) => {
@@ -160,7 +158,7 @@ fn load(dir: &Path, before: &Files, previous: &Snapshot, is_unchanged: impl Fn(&
     LoadedFolder::of(paths.into_iter().map(read).collect(), previous)
 }
 
-fn snapshot_of_unreadable_dir(dir: &Path, e: &std::io::Error, previous: &Snapshot) -> Snapshot {
+fn snapshot_of_unreadable_dir(dir: &Path, e: &std::io::Error, previous: &Resources) -> Resources {
     let mut kept = previous.clone();
     let message = format!("cannot list the directory ({e}); the previously loaded rules stay active");
     let name = dir.display().to_string();
@@ -195,7 +193,7 @@ impl LoadedFolder {
         for (file, document) in rows.into_iter().filter_map(Active::of_row) {
             files.entry(file.into_os_string()).or_default().documents.push(Arc::new(document));
         }
-        LoadedFolder::of(files, &Snapshot::default())
+        LoadedFolder::of(files, &Resources::default())
     }
 
     /// Returns the same resources as if their files had been in `dir`. The journal may come from another directory or node.
@@ -208,7 +206,7 @@ impl LoadedFolder {
         LoadedFolder { files, ..self }
     }
 
-    fn of(files: Files, previous: &Snapshot) -> LoadedFolder {
+    fn of(files: Files, previous: &Resources) -> LoadedFolder {
         let documents: Vec<&Active> = files.values().flat_map(|file| &file.documents).map(Arc::as_ref).collect();
         let problems = files.values().flat_map(|file| file.problems.clone()).collect();
         let requested = files.values().flat_map(|file| file.requested.clone()).collect();

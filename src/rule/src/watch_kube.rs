@@ -1,4 +1,4 @@
-//! Watches the isthmus resources in one Kubernetes namespace and publishes a complete [`Snapshot`] after each change.
+//! Watches the isthmus resources in one Kubernetes namespace and publishes a complete [`Resources`] after each change.
 //!
 //! Nothing is published until every kind has been listed once. If the API server later becomes unavailable, the last
 //! rule set stays active and replication continues. Objects are received untyped and validated individually, so an
@@ -11,13 +11,12 @@ pub mod secrets;
 pub mod site_file;
 pub mod written;
 
-use super::Problem;
 use super::active::{self, Active, update_missing};
 use super::judge::{Finding, Input};
 use super::kinds::is_declared;
 use super::refs::Refs;
 use super::requested::Requested;
-use super::snapshot::Snapshot;
+use super::{Problem, Resources};
 use cluster::Cluster;
 use futures::StreamExt;
 use isthmus_support::document::Node;
@@ -102,15 +101,15 @@ impl Object {
         }
     }
 
+    /// The name of the Site that the resource refers to, or an empty string. The rest of the spec need not be valid.
+    pub fn site_ref(&self) -> &str {
+        self.spec["siteRef"]["name"].as_str().unwrap_or_default()
+    }
+
     fn document(&self, namespace: &str) -> Json {
         let metadata = json!({"name": self.name, "namespace": namespace, "uid": self.uid});
         json!({"apiVersion": super::resource::API_VERSION, "kind": self.kind, "metadata": metadata, "spec": self.spec})
     }
-}
-
-/// The name of the Site that the resource refers to, or an empty string. The rest of the spec need not be valid.
-pub fn site_ref(object: &Object) -> &str {
-    object.spec["siteRef"]["name"].as_str().unwrap_or_default()
 }
 
 /// Validates Kubernetes objects, and remembers the last valid version of each and the active rule set.
@@ -118,7 +117,7 @@ pub fn site_ref(object: &Object) -> &str {
 pub struct Judge {
     verdicts: BTreeMap<ObjectId, Verdict>,
     /// The last snapshot, unless it was handed to a channel.
-    last: Option<Snapshot>,
+    last: Option<Resources>,
 }
 
 #[derive(Debug, Default)]
@@ -141,11 +140,12 @@ impl Judge {
             let id = (kind, name.to_owned());
             judge.verdicts.insert(id, Verdict { in_force: Some(Box::new(document)), ..Verdict::default() });
         }
-        judge.last = Some(judge.combine(&Snapshot::default()));
+        judge.last = Some(judge.combine(&Resources::default()));
         judge
     }
 
-    pub(crate) fn validate(&mut self, objects: &Objects, namespace: &str) -> Snapshot {
+    /// Returns the last valid version of every object, with the problems of any that have since become invalid.
+    pub fn snapshot(&mut self, objects: &Objects, namespace: &str) -> Resources {
         self.update(objects, namespace);
         let previous = self.last.take().unwrap_or_default();
         let snapshot = self.combine(&previous);
@@ -154,7 +154,7 @@ impl Judge {
     }
 
     /// Publishes what [`Judge::snapshot`] would return, without keeping a second copy of it.
-    fn publish(&mut self, objects: &Objects, namespace: &str, sender: &Sender<Snapshot>, refs: &Refs) {
+    fn publish(&mut self, objects: &Objects, namespace: &str, sender: &Sender<Resources>, refs: &Refs) {
         self.update(objects, namespace);
         let snapshot = match self.last.take() {
             Some(restored) => self.combine(&restored),
@@ -175,7 +175,7 @@ impl Judge {
         }
     }
 
-    fn combine(&self, previous: &Snapshot) -> Snapshot {
+    fn combine(&self, previous: &Resources) -> Resources {
         let documents: Vec<&Active> = self.verdicts.values().filter_map(|v| v.in_force.as_deref()).collect();
         let problems = self.verdicts.values().flat_map(|v| v.problems.clone()).collect();
         let requested = self.verdicts.values().filter_map(|v| v.requested.clone()).collect();
@@ -213,7 +213,7 @@ impl Judge {
 pub struct Outputs {
     /// The watched objects, or `None` until every kind has been listed.
     pub objects: Sender<Option<Arc<Objects>>>,
-    pub rules: Sender<Snapshot>,
+    pub rules: Sender<Resources>,
 }
 
 /// Watches the API server until `token` is cancelled, and retries while it is unreachable.
@@ -272,7 +272,7 @@ pub async fn watch(
                 let Ok(back) = worker.pass(validate).await else { return };
                 judge = back;
                 if let Some(secrets) = &mut secrets {
-                    secrets.want(&cluster, &outputs.rules.borrow().rules);
+                    secrets.want(&cluster, &outputs.rules.borrow());
                 }
                 outputs.objects.send_replace(Some(objects));
             }

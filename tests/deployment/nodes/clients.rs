@@ -247,10 +247,10 @@ fn an_invalid_rate_limit_is_refused_at_its_key() {
         (json!([{"name": "*"}, {"name": "*"}]), "[1].name"),
     ] {
         let file = json!({"store": {"drives": ["d0"], "limits": {"users": users}}});
-        let problems = isthmus_config::compat::site_text(Path::new("site.yaml"), &file.to_string()).unwrap_err();
+        let problems = isthmus_config::site_text(Path::new("site.yaml"), &file.to_string()).unwrap_err();
         assert_eq!(problems[0].key, format!("store.limits.users{key}"));
     }
     let file = json!({"store": {"drives": ["d0"], "limits": {"buckets": [{"name": "*"}, {"name": "Team_0"}]}}});
-    let problems = isthmus_config::compat::site_text(Path::new("site.yaml"), &file.to_string()).unwrap_err();
+    let problems = isthmus_config::site_text(Path::new("site.yaml"), &file.to_string()).unwrap_err();
     assert_eq!(problems[0].key, "store.limits.buckets[1].name");
 }

@@ -32,7 +32,7 @@ store:
 ";
     let objects = render("storage", &[NO_CRDS, values]);
     let text = find(&objects, "ConfigMap", "isthmus-store-config")["data"]["store.yaml"].as_str().expect("a file");
-    isthmus_config::compat::store_text(Path::new("store.yaml"), text).unwrap_or_else(|wrong| panic!("{wrong:?}"));
+    isthmus_config::store_text(Path::new("store.yaml"), text).unwrap_or_else(|wrong| panic!("{wrong:?}"));
     let console = &serde_json::from_str::<Json>(text).expect("JSON")["store"]["console"];
     assert_eq!(console["s3_url"], "https://s3.example.org");
 

@@ -9,7 +9,7 @@ use isthmus_rule::changes::EventsDoc;
 use isthmus_rule::check::{Source, Text, check};
 use isthmus_rule::request::{drill, job};
 use isthmus_rule::watch_kube::Object;
-use isthmus_rule::{FileRef, ForeignDoc, RuleSet, plan};
+use isthmus_rule::{FileRef, ForeignDoc, Resources, plan};
 use isthmus_support::document;
 use serde_json::Value as Json;
 use std::fmt::Debug;
@@ -169,11 +169,11 @@ fn check_cases<T: Debug>(cases: &[Case<T>], load: impl Fn(&str, &[&str]) -> T) {
     }
 }
 
-fn rule_set(object: &str, changes: &[&str]) -> RuleSet {
+fn rule_set(object: &str, changes: &[&str]) -> Resources {
     let text = Text { file: "resources.yaml".into(), text: resources(object, changes) };
     let checked = check(&[text], &Source::ApiServer { namespace: None });
     assert_eq!(checked.problems, []);
-    checked.rules
+    checked.resources
 }
 
 /// A job or a drill as the API server would deliver it.
@@ -204,7 +204,7 @@ fn a_changed_field_changes_exactly_its_setting() {
             let (parent, key) = pointer.rsplit_once('/').expect("a JSON pointer");
             section.pointer_mut(parent).expect("the parent exists")[key] = merged(value, &[]);
         }
-        isthmus_config::compat::site_text(Path::new("site.yaml"), &format!("store: {section}"))
+        isthmus_config::site_text(Path::new("site.yaml"), &format!("store: {section}"))
             .expect("a valid configuration")
             .store
     });
@@ -223,7 +223,7 @@ fn the_keys_of_a_replicator_mean_the_same_in_role_site() {
             let (file, content) = (dir.path().join("config.yaml"), merged(keys, &[more]));
             assert_eq!(names(&content), names(&role.schema()["properties"]), "the test sets every key");
             std::fs::write(&file, content.to_string()).expect("write the configuration");
-            let inspection = isthmus_config::compat::inspect(&file, Some(role), false).expect("read the configuration");
+            let inspection = isthmus_config::inspect(&file, Some(role), false).expect("read the configuration");
             format!("{:?}", inspection.replicator.expect("it is valid"))
         });
     assert_eq!(site, replicator);

@@ -2,7 +2,8 @@
 use isthmus_config::setup::documents;
 use isthmus_rule::Rule;
 use isthmus_rule::check::{Source, Text, check};
-use isthmus_rule::compat::snapshot::{LoadedFolder, generated_rules};
+use isthmus_rule::site_replication::members;
+use isthmus_rule::watch_directory::LoadedFolder;
 
 /// A field of the template, a change in YAML, and the same change to a generated rule.
 pub const CASES: &[(&str, &str, fn(&mut Rule))] = &[
@@ -33,11 +34,12 @@ fn manifests(template: &str) -> String {
 fn load(template: &str, previous: Option<&LoadedFolder>) -> LoadedFolder {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("all.yaml"), manifests(template)).unwrap();
-    isthmus_rule::compat::snapshot::read(directory.path(), previous)
+    isthmus_rule::watch_directory::read(directory.path(), previous)
 }
 
 fn rule(loaded: &LoadedFolder) -> Rule {
-    generated_rules(&loaded.snapshot, "fra", "media").pop().unwrap_or_else(|| panic!("{:?}", loaded.snapshot.problems))
+    let generated = members(&loaded.snapshot, "fra").pop().and_then(|member| member.rule("media", None));
+    generated.unwrap_or_else(|| panic!("{:?}", loaded.snapshot.problems))
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn each_field_of_the_template_changes_one_setting_of_the_rule() {
 #[test]
 fn the_last_valid_version_outlasts_an_invalid_edit_and_a_restart() {
     let first = load("transferClass: Bulk", None);
-    let restored = LoadedFolder::restore(first.snapshot.accepted.values().map(|it| (it.generation, it.spec.clone())));
+    let restored = LoadedFolder::of_rows(first.snapshot.accepted.values().map(|it| (it.generation, it.spec.clone())));
     let broken = load("transferClass: Fast", Some(&restored));
     assert_eq!((rule(&broken), broken.snapshot.problems.len()), (rule(&first), 1));
     assert_eq!(rule(&load("", Some(&broken))).generation, 2);

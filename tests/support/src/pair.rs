@@ -12,7 +12,7 @@ use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::send::claim::{Claims, Terms};
 use isthmus_report::LinkVerify;
 use isthmus_report::job::JobRequest;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use isthmus_support::certificate;
 use isthmus_telemetry::metrics::Metrics;
@@ -133,8 +133,8 @@ impl Folder {
 
     /// The documents of a site as they are now.
     #[track_caller]
-    pub fn read(&self, site: &str) -> watch::Sender<Snapshot> {
-        let snapshot = isthmus_rule::compat::snapshot::read(&self.of(site), None).snapshot;
+    pub fn read(&self, site: &str) -> watch::Sender<Resources> {
+        let snapshot = isthmus_rule::watch_directory::read(&self.of(site), None).snapshot;
         assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
         watch::Sender::new(snapshot)
     }
@@ -143,9 +143,9 @@ impl Folder {
         &self,
         site: &str,
         shared: SiteResources,
-        rules: watch::Receiver<Snapshot>,
+        rules: watch::Receiver<Resources>,
     ) -> Arc<Replicator> {
-        let own = rules.borrow().rules.sites[site].clone();
+        let own = rules.borrow().sites[site].clone();
         let identity = Identity::load(self.files(site)).await.unwrap();
         Arc::new(Replicator::new(&own, shared, Refs::new(self.0.path()), Arc::new(identity), rules))
     }

@@ -1,8 +1,7 @@
 //! What each peer may read and write at this site, for `isthmus status`. Pure.
 use super::replication::consent::Consent;
 use isthmus_rule::site_replication::members_and_class_peers;
-use isthmus_rule::snapshot::Snapshot;
-use isthmus_rule::{Grant, PeerDoc, RuleSet};
+use isthmus_rule::{Grant, PeerDoc, Resources};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +57,7 @@ pub struct PendingConsent {
 }
 
 /// Returns the permissions of every peer of the Site named `site`.
-pub fn of_peers(rules: &RuleSet, site: &str, consents: &[Consent]) -> Vec<PeerAccess> {
+pub fn of_peers(rules: &Resources, site: &str, consents: &[Consent]) -> Vec<PeerAccess> {
     let Some(own) = rules.sites.get(site) else { return Vec::new() };
     let access = |peer: &PeerDoc| {
         let sent = rules.links_of(site).filter(|(_, to)| to.peer == peer.name);
@@ -91,8 +90,8 @@ pub fn of_peers(rules: &RuleSet, site: &str, consents: &[Consent]) -> Vec<PeerAc
 }
 
 /// Returns the same as [`of_peers`], including what SiteReplication and BucketClass resources allow.
-pub(super) fn with_members(snapshot: &Snapshot, site: &str, consents: &[Consent]) -> Vec<PeerAccess> {
-    let mut all = of_peers(&snapshot.rules, site, consents);
+pub(super) fn with_members(snapshot: &Resources, site: &str, consents: &[Consent]) -> Vec<PeerAccess> {
+    let mut all = of_peers(snapshot, site, consents);
     for member in members_and_class_peers(snapshot, site) {
         let Some(access) = all.iter_mut().find(|access| access.peer == member.peer) else { continue };
         access.reads_users |= member.accounts && member.sends;

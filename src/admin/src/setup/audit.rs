@@ -7,7 +7,7 @@ use storage_core::percent::encode_component;
 use storage_object::audit::AuditEntry;
 
 /// Begins the audit line of a request, unless it only reads.
-pub(super) fn begin(local: &LocalSite<'_>, visitor: &Visitor, question: &Question) -> Option<PendingEntry> {
+pub(super) fn begin(local: &LocalSite, visitor: &Visitor, question: &Question) -> Option<PendingEntry> {
     let (operation, name, value) = match (question, &visitor.peer) {
         (Question::Join { me, .. }, None) => ("AcceptJoin", "site", &me.site),
         (Question::Offer { bucket, .. }, Some(_)) => ("ReceiveBucket", "bucket", bucket),

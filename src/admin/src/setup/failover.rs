@@ -10,5 +10,5 @@ use super::LocalSite;
 /// The service that finds what a peer lacks to take over, and answers the same check from peers.
 #[derive(Clone, Copy)]
 pub(super) struct ReadinessCheck<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }

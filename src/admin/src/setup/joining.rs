@@ -6,7 +6,6 @@ mod leave;
 pub mod token;
 
 use super::LocalSite;
-use super::compat::Lock;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use token::Secret;
@@ -14,24 +13,20 @@ use token::Secret;
 /// The service that adds and removes peers.
 #[derive(Clone, Copy)]
 pub struct Joining<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 /// The state of [`Joining`]: the invitations that this site has issued, and the one that it is using.
-pub struct Invitations<'a> {
+pub struct Invitations {
     /// The directory of pending invitations.
     directory: PathBuf,
     /// The secret of the token that this site is currently joining with. The inviting site must prove that it knows
     /// this secret when it connects back.
-    expected: Lock<'a, Mutex<Option<Secret>>>,
+    expected: Mutex<Option<Secret>>,
 }
 
-impl<'a> Invitations<'a> {
+impl Invitations {
     pub fn in_directory(directory: PathBuf) -> Self {
-        Self::with_lock(directory, Lock::default())
-    }
-
-    pub(super) fn with_lock(directory: PathBuf, expected: Lock<'a, Mutex<Option<Secret>>>) -> Self {
-        Invitations { directory, expected }
+        Invitations { directory, expected: Mutex::default() }
     }
 }

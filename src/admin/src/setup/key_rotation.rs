@@ -44,7 +44,7 @@ pub struct KeyRotated {
 
 /// The service that replaces the site's key.
 pub struct Rotation {
-    pub local: Arc<LocalSite<'static>>,
+    pub local: Arc<LocalSite>,
     /// Whether the site's Secrets are files that it may write.
     pub owns_secrets: bool,
     /// Whether the replicator presents a certificate to its store.
@@ -62,7 +62,7 @@ impl Rotation {
             "`isthmus serve` did not generate this site's certificate"
         } else if self.has_separate_store && own.api_secret == OWN_TLS {
             "the store relies on this site's CA too"
-        } else if self.local.rules.borrow().rules.peers.values().any(is_shared) {
+        } else if self.local.rules.borrow().peers.values().any(is_shared) {
             "a Peer uses this site's CA, or a client certificate of its own"
         } else {
             return self.local.refs.folder(true, OWN_TLS).map_err(Error::unavailable);
@@ -112,7 +112,7 @@ impl Rotation {
 
     async fn announce(&self, except: &BTreeSet<String>) -> Result<KeyRotated, Error> {
         let mut outcome = KeyRotated { ca: self.local.own_introduction().await?.ca, ..KeyRotated::default() };
-        let mut peers = Vec::from_iter(self.local.rules.borrow().rules.peers.values().map(PeerDoc::without_grants));
+        let mut peers = Vec::from_iter(self.local.rules.borrow().peers.values().map(PeerDoc::without_grants));
         peers.retain(|peer| !except.contains(&peer.name));
         let mut calls = Vec::new();
         for peer in &peers {
@@ -148,7 +148,7 @@ impl Rotation {
 /// The service that replaces a peer's CA when the peer announces a new one.
 #[derive(Clone, Copy)]
 pub(super) struct PeerCas<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 impl PeerCas<'_> {
@@ -175,7 +175,7 @@ impl PeerCas<'_> {
         if let Some(manager) = self.local.manager_of_peer(name).await? {
             return Err(Error::Conflict(format!("Peer {name} is managed by {manager}")));
         }
-        let is_shared = self.local.rules.borrow().rules.peers.values().any(|it| it.name != *name && it.ca == peer.ca);
+        let is_shared = self.local.rules.borrow().peers.values().any(|it| it.name != *name && it.ca == peer.ca);
         if is_shared || peer.crl.is_some() || peer.ca.name == self.local.own()?.tls_secret {
             return Err(Error::Conflict(format!("the CA of Peer {name} has a revocation list, or other users")));
         }

@@ -52,7 +52,7 @@ pub struct Changed {
 /// The service that edits the site's Migration resources.
 #[derive(Clone, Copy)]
 pub(super) struct Migrations<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 impl Migrations<'_> {
@@ -65,7 +65,7 @@ impl Migrations<'_> {
             let records = self.local.store.migrations().await?;
             report.buckets.retain(|it| records.iter().any(|record| record.bucket == it.bucket));
         }
-        let known = self.local.rules.borrow().rules.migrations.clone();
+        let known = self.local.rules.borrow().migrations.clone();
         let is_other = |doc: &MigrationDoc| doc.site != self.local.site || doc.from.endpoint != report.from;
         report.name = free_name(&report.name, |name| known.get(name).is_some_and(is_other));
         let name = report.name.clone();
@@ -82,9 +82,7 @@ impl Migrations<'_> {
                 .map_err(Error::Resources)?;
         }
         self.local.documents.put_migration(&name, resource).await.map_err(Error::Resources)?;
-        self.local
-            .wait_until_active(|now| now.rules.migrations.get(&name).is_some_and(|doc| doc.buckets == buckets))
-            .await?;
+        self.local.wait_until_active(|now| now.migrations.get(&name).is_some_and(|doc| doc.buckets == buckets)).await?;
         buckets.retain(|bucket, _| selected.contains(bucket));
         Ok(Changed { name, buckets })
     }

@@ -52,7 +52,7 @@ fn refusal(visitor: &Visitor, error: &Error) -> Answer {
 }
 
 #[async_trait]
-impl Reception for LocalSite<'static> {
+impl Reception for LocalSite {
     async fn answer(&self, visitor: Visitor, request: Vec<u8>) -> Vec<u8> {
         self.peer_requests().respond(visitor, request).await
     }
@@ -61,7 +61,7 @@ impl Reception for LocalSite<'static> {
 /// The service that passes each request of another site to the service that handles it.
 #[derive(Clone, Copy)]
 pub(super) struct PeerRequests<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 impl PeerRequests<'_> {

@@ -22,5 +22,5 @@ use super::LocalSite;
 /// The service that sets up the replication of one bucket with a peer.
 #[derive(Clone, Copy)]
 pub(super) struct Replication<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }

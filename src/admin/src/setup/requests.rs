@@ -107,10 +107,6 @@ pub struct LeaveReport {
     pub trouble: Option<String>,
 }
 
-/// The former name of [`LeaveReport`].
-#[deprecated(note = "use `LeaveReport`")]
-pub type Left = LeaveReport;
-
 /// The query parameters of all routes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -139,11 +135,11 @@ struct RuleQuery {
     name: String,
 }
 
-type Site = State<Arc<LocalSite<'static>>>;
+type Site = State<Arc<LocalSite>>;
 type Params = Query<JoiningQuery>;
 
 /// Returns the admin socket's routes for joining, leaving and setting up replication.
-pub fn routes(local: Arc<LocalSite<'static>>) -> Router {
+pub fn routes(local: Arc<LocalSite>) -> Router {
     Router::new()
         .serve(setup::INVITE_SITE, async |site: Site, query: Params| {
             answer(site.joining().invite(&query.site, query.address.as_deref()).await)

@@ -15,13 +15,12 @@ use super::resources::stored::{Inventory, RULE, StoredResource, add_grant};
 use super::site_replication::SiteRequest;
 use isthmus_report::resources::{ResourceReport, RuleOutcome, RuleRequest};
 use isthmus_rule::Rule;
-use isthmus_rule::derived::is_derived_rule;
 use isthmus_support::words::printable;
 
 /// The service that lists resources, and creates and removes rules.
 #[derive(Clone, Copy)]
 pub(super) struct RuleEditor<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 impl RuleEditor<'_> {
@@ -32,7 +31,7 @@ impl RuleEditor<'_> {
     /// Lists the site's resources and derived rules by kind and name.
     pub(super) async fn resources(self) -> Result<Vec<ResourceReport>, Error> {
         let resources = self.inventory().await?.resources;
-        let mut all = Vec::from_iter(self.local.rules.borrow().rules.rules.values().filter_map(report_if_derived));
+        let mut all = Vec::from_iter(self.local.rules.borrow().rules.values().filter_map(report_if_derived));
         // Rendering a thousand resources would block the async threads.
         let render = move || {
             all.extend(resources.into_iter().map(StoredResource::report));
@@ -133,7 +132,7 @@ impl RuleEditor<'_> {
     /// Refuses to change a rule that has no resource of its own.
     pub(super) fn check_not_derived(self, name: &str) -> Result<(), Error> {
         let snapshot = self.local.rules.borrow();
-        let derived = snapshot.rules.rules.get(name).filter(|rule| is_derived_rule(rule));
+        let derived = snapshot.rules.get(name).filter(|rule| rule.is_derived());
         derived.map_or(Ok(()), |rule| Err(Error::Conflict(derived_rule_advice(rule))))
     }
 
@@ -154,7 +153,7 @@ impl RuleEditor<'_> {
             }
         }
         // A pending consent would let the peer bring the rule back.
-        if let Some(rule) = self.local.rules.borrow().rules.rules.get(name) {
+        if let Some(rule) = self.local.rules.borrow().rules.get(name) {
             for destination in &rule.destinations {
                 self.local.replication().consents().remove(
                     &destination.peer,
@@ -165,7 +164,7 @@ impl RuleEditor<'_> {
         }
         self.local.site_replication().keep_windows(|rule| rule.name == name).await?;
         let removed = self.local.documents.remove_rule(name).await.map_err(Error::Resources)?;
-        self.local.wait_until_active(|now| !now.rules.rules.contains_key(name)).await?;
+        self.local.wait_until_active(|now| !now.rules.contains_key(name)).await?;
         Ok(vec![removed])
     }
 }
@@ -179,7 +178,7 @@ fn derived_rule_advice(Rule { name, bucket, .. }: &Rule) -> String {
 }
 
 fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
-    is_derived_rule(rule).then(|| ResourceReport {
+    rule.is_derived().then(|| ResourceReport {
         kind: RULE.into(),
         name: rule.name.clone(),
         place: "derived".into(),

@@ -138,7 +138,7 @@ fn check_unmanaged(resource: &StoredResource, remedy: &str) -> Result<(), Error>
 /// The service that edits the site's SiteReplication resources, and the ledger of their members.
 #[derive(Clone, Copy)]
 pub struct SiteReplication<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 impl SiteReplication<'_> {
@@ -215,9 +215,9 @@ impl SiteReplication<'_> {
         let files = adoption.write(&*self.local.documents).await.map_err(Error::resources)?;
         self.local
             .wait_until_active(|now| {
-                let follows = |rule: &String| now.rule_options.get(rule).is_some_and(|it| it.recovery_window.is_some());
+                let follows = |rule: &String| now.declared_rule(rule).is_some_and(|it| it.recovery_window.is_some());
                 let is_widened = |(peer, bucket): &(String, String)| {
-                    now.rules.peers.get(peer).is_none_or(|peer| peer.grant(bucket).is_some_and(|it| it.version_deletes))
+                    now.peers.get(peer).is_none_or(|peer| peer.grant(bucket).is_some_and(|it| it.version_deletes))
                 };
                 adoption.rules.iter().all(follows) && adoption.grants.iter().all(is_widened)
             })
@@ -230,8 +230,8 @@ impl SiteReplication<'_> {
     pub(super) async fn keep_windows(self, is_removed: impl Fn(&Rule) -> bool) -> Result<(), Error> {
         let ending = {
             let snapshot = self.local.rules.borrow();
-            let rules = snapshot.rules.rules.values().filter(|rule| rule.site == self.local.site && is_removed(rule));
-            let mut ending = Vec::from_iter(rules.filter_map(|rule| snapshot.rule_windows.get(&rule.name).cloned()));
+            let rules = snapshot.rules.values().filter(|rule| rule.site == self.local.site && is_removed(rule));
+            let mut ending = Vec::from_iter(rules.filter_map(RuleWindow::of));
             // Of several windows of one bucket, the longest is written last.
             ending.sort_by_key(|window| window.days);
             ending
@@ -319,7 +319,7 @@ impl SiteReplication<'_> {
         outcome.rule_notes.clone_from(&adoption.notes);
         if let Some(patterns) = exclusion::patterns(request) {
             outcome.rule_notes.extend(effects::remaining_rules(
-                &self.local.rules.borrow().rules,
+                &self.local.rules.borrow(),
                 &self.local.site,
                 &patterns,
             ));

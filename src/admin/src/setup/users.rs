@@ -8,7 +8,6 @@ mod give;
 pub mod leak;
 mod namesakes;
 
-use super::compat::Lock;
 use super::error::Error;
 use super::message::{Answer, Question};
 use super::{LocalSite, bytes, is_unknown_question, unexpected};
@@ -47,27 +46,20 @@ pub(super) enum Message {
 /// The service that copies users from peers, and compares users and keys with them.
 #[derive(Clone, Copy)]
 pub struct Users<'a> {
-    pub(super) local: &'a LocalSite<'a>,
+    pub(super) local: &'a LocalSite,
 }
 
 /// The state of [`Users`].
-pub struct UserState<'a> {
+pub struct UserState {
     /// Manages the local store's users.
     accounts: Option<Arc<dyn Administration>>,
     /// The earliest time at which a peer's next request to compare users may be answered, or `None` for immediately.
-    comparing: Lock<'a, Mutex<Option<Instant>>>,
+    comparing: Mutex<Option<Instant>>,
 }
 
-impl<'a> UserState<'a> {
+impl UserState {
     pub fn new(accounts: Option<Arc<dyn Administration>>) -> Self {
-        Self::with_lock(accounts, Lock::default())
-    }
-
-    pub(super) fn with_lock(
-        accounts: Option<Arc<dyn Administration>>,
-        comparing: Lock<'a, Mutex<Option<Instant>>>,
-    ) -> Self {
-        UserState { accounts, comparing }
+        UserState { accounts, comparing: Mutex::default() }
     }
 }
 
@@ -125,7 +117,7 @@ impl<'a> Users<'a> {
     }
 
     fn peers_where(self, selects: impl Fn(&PeerDoc) -> bool) -> Vec<PeerDoc> {
-        self.local.rules.borrow().rules.peers.values().filter(|peer| selects(peer)).cloned().collect()
+        self.local.rules.borrow().peers.values().filter(|peer| selects(peer)).cloned().collect()
     }
 
     /// Tells the store which peers share users with it. `followed` holds the peers whose users it was last told to keep.
@@ -135,7 +127,7 @@ impl<'a> Users<'a> {
         let (takes, gives, is_complete) = {
             let snapshot = self.local.rules.borrow();
             let sites = |selects: fn(&&PeerDoc) -> bool| {
-                Vec::from_iter(snapshot.rules.peers.values().filter(selects).map(|peer| peer.site_id.clone()))
+                Vec::from_iter(snapshot.peers.values().filter(selects).map(|peer| peer.site_id.clone()))
             };
             (sites(|peer| peer.take_users), sites(|peer| peer.give_users), snapshot.is_complete())
         };

@@ -43,7 +43,7 @@ fn candidate(mock: &Mock, me: &str) -> Candidate {
         Arc::new(SystemClock),
         tell,
     );
-    Candidate { leads, task: tokio::spawn(announcing(election, "SQLite").run(stop.clone())), stop }
+    Candidate { leads, task: tokio::spawn(election.announcing("SQLite").run(stop.clone())), stop }
 }
 
 async fn until(candidate: &mut Candidate, holds: impl Fn(&Leadership) -> bool) -> Leadership {

@@ -6,7 +6,7 @@ use crate::status::drill::{self, Stage};
 use async_trait::async_trait;
 use isthmus_replicator::drill::DrillRunner;
 use isthmus_report::Kind;
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use isthmus_rule::request::drill as request;
 use isthmus_rule::resource::drill::FailoverDrillSpec;
 use isthmus_rule::watch_kube::Object;
@@ -64,7 +64,7 @@ impl DrillReconciler {
         DrillReconciler { runner, claims: BTreeMap::new() }
     }
 
-    async fn stage(&mut self, object: &Object, spec: &FailoverDrillSpec, rules: &RuleSet) -> Stage {
+    async fn stage(&mut self, object: &Object, spec: &FailoverDrillSpec, rules: &Resources) -> Stage {
         let plan = match request::plan(object, spec) {
             Ok(plan) => plan,
             Err(obstacle) => return obstacle.into(),

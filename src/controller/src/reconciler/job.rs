@@ -8,7 +8,7 @@ use isthmus_report::job::JobRequest;
 use isthmus_rule::request::job as request;
 use isthmus_rule::resource::job::ReplicationJobSpec;
 use isthmus_rule::watch_kube::Object;
-use isthmus_rule::{RuleSet, accept};
+use isthmus_rule::{Resources, accept};
 use std::sync::Arc;
 use storage_core::worker;
 
@@ -50,7 +50,7 @@ impl Reconciler for JobReconciler {
 }
 
 impl JobReconciler {
-    async fn stage(&self, object: &Object, spec: &ReplicationJobSpec, rules: &RuleSet) -> Stage {
+    async fn stage(&self, object: &Object, spec: &ReplicationJobSpec, rules: &Resources) -> Stage {
         let is_known = self.jobs.request(&object.uid).is_some();
         if spec.suspend && !is_known {
             return Stage::Suspended;

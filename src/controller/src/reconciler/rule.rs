@@ -5,7 +5,7 @@ use super::{Pass, Reconciler};
 use async_trait::async_trait;
 use isthmus_replicator::Replicator;
 use isthmus_report::Kind;
-use isthmus_rule::watch_kube::{Object, site_ref};
+use isthmus_rule::watch_kube::Object;
 use std::sync::Arc;
 use unsettled::Unsettled;
 
@@ -35,7 +35,7 @@ impl Reconciler for RuleReconciler {
     }
 
     fn needs_finalizer(&self, object: &Object) -> bool {
-        site_ref(object) == self.site.site_name()
+        object.site_ref() == self.site.site_name()
     }
 
     async fn has_ended(&self, object: &Object) -> bool {

@@ -15,8 +15,8 @@ use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
 use isthmus_rule::resource::site::SiteStatus;
-use isthmus_rule::watch_kube::{Object, site_ref};
-use isthmus_rule::{Problem, Rule, RuleSet, SiteDoc};
+use isthmus_rule::watch_kube::Object;
+use isthmus_rule::{Problem, Resources, Rule, SiteDoc};
 use isthmus_support::words::utc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -26,7 +26,7 @@ use serde_json::Value as Json;
 pub struct View<'a> {
     /// Name of the Site resource this process serves.
     pub site: &'a str,
-    pub rules: &'a RuleSet,
+    pub rules: &'a Resources,
     pub problems: &'a [Problem],
     pub report: &'a SiteReport,
     /// The name of the leader process, which writes the status.
@@ -268,7 +268,7 @@ impl View<'_> {
     /// Whether this process is responsible for a rule's status. It is if it serves the rule's Site, or if that Site
     /// does not exist.
     pub fn is_ours(&self, rule: &Object) -> bool {
-        let site = site_ref(rule);
+        let site = rule.site_ref();
         site == self.site || !self.rules.sites.contains_key(site)
     }
 

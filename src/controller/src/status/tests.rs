@@ -4,9 +4,8 @@ use super::*;
 use isthmus_report::cause::{Causes, PeerCause};
 use isthmus_report::link::with_unknown_lag;
 use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, SiteSnapshot, Validity};
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_rule::watch_kube::Judge;
-use isthmus_rule::{Problem, RuleSet};
 use std::sync::Arc;
 use test_servers::api_server::{Mock, specs};
 
@@ -45,16 +44,16 @@ fn link(rule: &str) -> LinkReport {
 }
 
 /// The view of the leader of `fra`.
-fn view<'a>(rules: &'a RuleSet, problems: &'a [Problem], report: &'a SiteReport) -> View<'a> {
-    View { site: "fra", rules, problems, report, leader: "me", leader_epoch: 1, now: NOW }
+fn view<'a>(rules: &'a Resources, report: &'a SiteReport) -> View<'a> {
+    View { site: "fra", rules, problems: &rules.problems, report, leader: "me", leader_epoch: 1, now: NOW }
 }
 
 /// The status of rule `a` for this report of its link, and its conditions as `type: status reason`.
 fn shown(spec: Json, link: Option<LinkReport>) -> (Json, BTreeMap<String, String>) {
     let objects = objects(&[("a", spec)]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
+    let rules = Judge::default().snapshot(&objects, "default");
     let report = SiteReport { links: link.into_iter().collect(), ..SiteReport::default() };
-    let view = view(&rules, &problems, &report);
+    let view = view(&rules, &report);
     let status = serde_json::to_value(view.rule(&objects[&("ReplicationRule", "a".to_string())])).unwrap();
     (status.clone(), conditions_of(&status))
 }
@@ -127,8 +126,8 @@ fn an_option_that_does_not_work_has_its_own_condition_and_makes_the_rule_unready
     let too_old = OptionState::of_role(&Default::default(), &["ams".into()].into());
     let rule = GuaranteeReport { rule: "a".into(), conditional_writes: Some(too_old), ..Default::default() };
     let report = SiteReport { links: vec![link("a")], guarantees: vec![rule], ..SiteReport::default() };
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
-    let status = view(&rules, &problems, &report).rule(&objects[&("ReplicationRule", "a".to_string())]);
+    let rules = Judge::default().snapshot(&objects, "default");
+    let status = view(&rules, &report).rule(&objects[&("ReplicationRule", "a".to_string())]);
     let conditions = conditions_of(&serde_json::to_value(status).unwrap());
     assert_eq!([&conditions["ConditionalWrites"], &conditions["Ready"]], ["False PeerTooOld"; 2]);
     assert!(!conditions.contains_key("Synchronous"));
@@ -164,9 +163,9 @@ fn a_bucket_that_is_not_at_the_peer_is_what_the_rule_refers_to() {
 /// The conditions of Peer `ams` for this report.
 fn peer_conditions(peer: PeerReport) -> BTreeMap<String, String> {
     let objects = objects(&[]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
+    let rules = Judge::default().snapshot(&objects, "default");
     let report = SiteReport { peers: vec![PeerReport { peer: "ams".into(), ..peer }], ..SiteReport::default() };
-    let status = view(&rules, &problems, &report).peer(&objects[&("Peer", "ams".to_string())]);
+    let status = view(&rules, &report).peer(&objects[&("Peer", "ams".to_string())]);
     conditions_of(&serde_json::to_value(status).unwrap())
 }
 
@@ -189,9 +188,9 @@ fn a_peer_says_which_of_its_files_its_line_or_its_build_is_to_be_mended() {
 #[test]
 fn a_site_says_what_ails_its_certificate_its_store_and_its_journal() {
     let objects = objects(&[]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
+    let rules = Judge::default().snapshot(&objects, "default");
     let conditions = |report: SiteReport| {
-        let status = view(&rules, &problems, &report).site(&objects[&("Site", "fra".to_string())]);
+        let status = view(&rules, &report).site(&objects[&("Site", "fra".to_string())]);
         conditions_of(&serde_json::to_value(status).unwrap())
     };
     let over = Some(Validity { issued_at: NOW - 1_000, expires_at: NOW });
@@ -216,8 +215,8 @@ fn a_site_says_what_ails_its_certificate_its_store_and_its_journal() {
 fn a_site_says_how_many_drives_may_fail_and_stays_ready() {
     use isthmus_report::fixture::{site, store, with_lost_versions};
     let objects = objects(&[]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
-    let status = |store| json!(view(&rules, &problems, &site(store)).site(&objects[&("Site", "fra".to_string())]));
+    let rules = Judge::default().snapshot(&objects, "default");
+    let status = |store| json!(view(&rules, &site(store)).site(&objects[&("Site", "fra".to_string())]));
     for (store, condition, tolerated) in [
         (store("....", Some(2)), "True FullRedundancy", json!(2)),
         (store("x...", Some(1)), "False RedundancyReduced", json!(1)),
@@ -239,7 +238,7 @@ fn a_site_says_how_many_drives_may_fail_and_stays_ready() {
 #[test]
 fn the_leader_takes_reasons_from_causes_and_not_from_messages() {
     let objects = objects(&[]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
+    let rules = Judge::default().snapshot(&objects, "default");
     let refused = Some("cannot reach tls.identity.example:8443: Connection refused".to_string());
     let report = SiteReport {
         peers: vec![PeerReport { peer: "ams".into(), last_error: refused.clone(), ..PeerReport::default() }],
@@ -248,7 +247,7 @@ fn the_leader_takes_reasons_from_causes_and_not_from_messages() {
         store_error: refused,
         ..SiteReport::default()
     };
-    let view = view(&rules, &problems, &report);
+    let view = view(&rules, &report);
     let site =
         conditions_of(&json!(view.site_status(&objects[&("Site", "fra".to_string())], &SiteSnapshot::of(&report))));
     assert_eq!([&site["StoreReachable"], &site["JournalReady"]], ["False Unreachable", "True Ready"]);
@@ -379,7 +378,7 @@ async fn a_round_writes_however_long_it_takes_to_say_what_is_wanted() {
 
 /// The statuses that the leader of a site with one rule wants to write.
 fn wanted(objects: &Objects, is_up: bool) -> Vec<WantedStatus> {
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(objects, "default");
+    let rules = Judge::default().snapshot(objects, "default");
     let peer = PeerReport {
         peer: "ams".into(),
         is_up,
@@ -387,7 +386,7 @@ fn wanted(objects: &Objects, is_up: bool) -> Vec<WantedStatus> {
         ..PeerReport::default()
     };
     let report = SiteReport { links: vec![link("a")], peers: vec![peer], ..SiteReport::default() };
-    let view = view(&rules, &problems, &report);
+    let view = view(&rules, &report);
     let one = |object: &Arc<Object>| {
         let status = match object.kind {
             "Site" => serde_json::to_value(view.site(object)),
@@ -469,7 +468,7 @@ fn a_certificate_that_nobody_renews_is_told_before_it_expires() {
     let status = |expires_at| {
         let certificate = Some(Validity { issued_at: NOW - 1_000, expires_at });
         let report = SiteReport { certificate, ..SiteReport::default() };
-        serde_json::to_value(view(&RuleSet::default(), &[], &report).site(&object)).unwrap()
+        serde_json::to_value(view(&Resources::default(), &[], &report).site(&object)).unwrap()
     };
     let condition = |status: &Json| {
         let all = status["conditions"].as_array().unwrap();
@@ -490,12 +489,12 @@ fn a_certificate_that_nobody_renews_is_told_before_it_expires() {
 #[test]
 fn a_certificate_for_another_site_is_told_with_its_secret() {
     let objects = objects(&[]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
+    let rules = Judge::default().snapshot(&objects, "default");
     let site = rules.sites.values().next().expect("there is a Site");
     let own = isthmus_support::certificate::spiffe_id(&site.trust_domain, &site.site_id);
     let conditions = |uri: &str| {
         let report = SiteReport { certificate_uri: Some(uri.into()), ..SiteReport::default() };
-        let status = view(&rules, &problems, &report).site(&objects[&("Site", site.name.clone())]);
+        let status = view(&rules, &report).site(&objects[&("Site", site.name.clone())]);
         let of = |kind: &str| status.conditions.iter().find(|c| c.type_ == kind).unwrap().clone();
         (of("ResolvedRefs"), of("Ready"))
     };
@@ -516,7 +515,7 @@ fn a_certificate_of_any_listener_is_told_by_name() {
         let other = |whose: &str, left| OtherCertificate { whose: whose.into(), holds: holds(left) };
         let other_certificates = vec![other("the S3 listener's", s3), other("the private API's", api)];
         let report = SiteReport { certificate: own.map(holds), other_certificates, ..SiteReport::default() };
-        let status = view(&RuleSet::default(), &[], &report).site(&object);
+        let status = view(&Resources::default(), &[], &report).site(&object);
         let condition = status.conditions.into_iter().find(|c| c.type_ == "CertificateValid").unwrap();
         (format!("{} {}", condition.status, condition.reason), condition.message)
     };
@@ -578,7 +577,7 @@ fn a_job_says_what_it_found() {
 fn a_rule_is_not_ready_while_its_store_its_journal_or_the_peer_of_a_standby_link_is_down() {
     use isthmus_report::cause::{Failure, JournalCause};
     let objects = objects(&[("a", specs::rule("logs", "ams"))]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
+    let rules = Judge::default().snapshot(&objects, "default");
     let site = SiteReport { links: vec![LinkReport { state: "standby".into(), ..link("a") }], ..SiteReport::default() };
     let down = PeerReport { peer: "ams".into(), last_error: Some("refused".into()), ..PeerReport::default() };
     for (report, journal, ready, peers_ready) in [
@@ -588,7 +587,7 @@ fn a_rule_is_not_ready_while_its_store_its_journal_or_the_peer_of_a_standby_link
         (SiteReport { peers: vec![down], ..site }, None, "False PeerUnreachable", "0/1"),
     ] {
         let (rule, causes) = (&objects[&("ReplicationRule", "a".to_string())], Causes { journal, ..Causes::default() });
-        let status = json!(view(&rules, &problems, &report).rule_status(rule, &causes));
+        let status = json!(view(&rules, &report).rule_status(rule, &causes));
         assert_eq!([&conditions_of(&status)["Ready"], &conditions_of(&status["destinations"][0])["Ready"]], [ready; 2]);
         assert_eq!(status["peersReady"], peers_ready);
     }
@@ -598,8 +597,8 @@ fn a_rule_is_not_ready_while_its_store_its_journal_or_the_peer_of_a_standby_link
 fn an_offline_drive_shows_in_the_conditions_and_events_of_its_site() {
     use isthmus_report::fixture::{site, store};
     let objects = objects(&[]);
-    let Snapshot { rules, problems, .. } = Judge::default().snapshot(&objects, "default");
-    let status = |store| json!(view(&rules, &problems, &site(store)).site(&objects[&("Site", "fra".to_string())]));
+    let rules = Judge::default().snapshot(&objects, "default");
+    let status = |store| json!(view(&rules, &site(store)).site(&objects[&("Site", "fra".to_string())]));
     let [good, bad, unknown] = [store("....", Some(2)), store("..x.", Some(1)), store("....", None)].map(status);
     let shown = |status| ["DrivesOnline", "Healthy"].map(|kind| conditions_of(status)[kind].clone());
     assert_eq!(shown(&good), ["True Online", "True Healthy"]);

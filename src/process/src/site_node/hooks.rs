@@ -29,7 +29,7 @@ impl NodeHooks {
     }
 
     /// Makes the requests of other sites wait until the store has saved the site's files, and tells those sites about all nodes.
-    pub fn reception(&self, local_site: Arc<LocalSite<'static>>) -> Arc<dyn Reception> {
+    pub fn reception(&self, local_site: Arc<LocalSite>) -> Arc<dyn Reception> {
         Arc::new(NodeReception(self.clone(), local_site))
     }
 
@@ -51,7 +51,7 @@ async fn answer(State(hooks): State<NodeHooks>, request: Request, next: Next) ->
     response
 }
 
-struct NodeReception(NodeHooks, Arc<LocalSite<'static>>);
+struct NodeReception(NodeHooks, Arc<LocalSite>);
 
 #[async_trait]
 impl Reception for NodeReception {

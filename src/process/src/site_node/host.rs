@@ -91,7 +91,7 @@ impl Host {
         let dir = self.local.rules_dir.clone();
         let read = tokio::task::spawn_blocking(move || watch_directory::read(&dir, None).snapshot).await;
         // The journal may have the last valid version of a Site that is invalid now.
-        read.is_ok_and(|found| !found.rules.sites.is_empty() || (!found.accepted.is_empty() && !found.is_complete()))
+        read.is_ok_and(|found| !found.sites.is_empty() || (!found.accepted.is_empty() && !found.is_complete()))
     }
 
     pub async fn known_settings(&self) -> config::Replicator {

@@ -17,7 +17,7 @@ use isthmus_report::answer::{ConflictReport, DeleteReport, RowReport, VersionMar
 use isthmus_report::link::is_standby;
 use isthmus_routes::error::AdminError;
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Destination, Rule, RuleSet};
+use isthmus_rule::{Destination, Resources, Rule};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -288,8 +288,8 @@ impl Commands {
         Ok((subject, named))
     }
 
-    fn documents(&self) -> RuleSet {
-        let mut set = self.status.rules.borrow().rules.clone();
+    fn documents(&self) -> Resources {
+        let mut set = self.status.rules.borrow().clone();
         self.migrations.lay_over(&mut set);
         set
     }

@@ -12,7 +12,6 @@ use isthmus_backend::recovery_window::RecoverableData;
 use isthmus_report::recoverable::{RecoverableBucket, RecoverableReport, RemovalStep};
 use isthmus_report::space::{BucketSpace, SpaceUsed};
 use isthmus_routes::error::{AdminError, RouteGroup};
-use isthmus_rule::derived::is_derived_rule;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -128,7 +127,7 @@ fn adoption(replicator: &Replicator) -> Option<String> {
     let set = replicator.links.applied();
     let (rule, to) = set
         .links_of(&replicator.site)
-        .find(|(rule, to)| !is_derived_rule(rule) && to.bucket == rule.bucket && set.peers.contains_key(&to.peer))?;
+        .find(|(rule, to)| !rule.is_derived() && to.bucket == rule.bucket && set.peers.contains_key(&to.peer))?;
     let direction = if rule.active_active { "with" } else { "to" };
     Some(format!("isthmus replicate {} --{direction} {} --recovery-window 30d", rule.bucket, to.peer))
 }

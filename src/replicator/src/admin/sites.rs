@@ -14,7 +14,7 @@ use isthmus_report::site_replication::{MemberState, SiteReplicationReport, with_
 use isthmus_report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
 use isthmus_report::{LinkReport, PeerReport, SiteReport, SiteSnapshot};
 use isthmus_routes::error::RouteGroup;
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use isthmus_rule::site_replication::Selection;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -143,7 +143,7 @@ async fn status(replicator: &Replicator, is_fresh: bool) -> SiteSnapshot {
 }
 
 /// Asks a peer about itself. If it does not answer, it and whatever it may send here are unknown.
-async fn ask(replicator: &Replicator, set: &RuleSet, peer: &str, question: &Question) -> Answer {
+async fn ask(replicator: &Replicator, set: &Resources, peer: &str, question: &Question) -> Answer {
     let (doc, own) = (&set.peers[peer], &replicator.site_id);
     let limit = if question.is_fresh { FRESH_PEER_TIMEOUT } else { PEER_TIMEOUT };
     let answer: Result<Answer, CallError> = replicator.channel.call(peer, TOPIC, question, limit).await;
@@ -217,7 +217,7 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question)
 }
 
 /// Returns what a site sends to each of its peers, and what it imports.
-fn flows(report: &SiteReport, set: &RuleSet, members: &SiteReplicationReport) -> Vec<Flow> {
+fn flows(report: &SiteReport, set: &Resources, members: &SiteReplicationReport) -> Vec<Flow> {
     let mut flows = Vec::new();
     for peer in set.peer_names() {
         let site = set.peers.get(peer).map_or(peer, |doc| &doc.site_id);

@@ -17,8 +17,7 @@ use isthmus_peer::frame::roles::RoleNews;
 use isthmus_peer::ordered::Slot;
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_report::capability::Capability;
-use isthmus_rule::channel::Snapshots;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +31,7 @@ use tokio::sync::watch;
 pub struct SiteReceiver {
     /// This site's siteID.
     pub site_id: String,
-    pub rules: watch::Receiver<Snapshot>,
+    pub rules: watch::Receiver<Resources>,
     pub store: Arc<dyn Store>,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
@@ -61,8 +60,6 @@ pub struct Drills {
     site: Option<SiteServices>,
     epochs: Arc<Epochs>,
     counts: Arc<Counts>,
-    /// The replicator's snapshots, and the released channel that stands for them.
-    followed: Option<(Snapshots, watch::Receiver<Snapshot>)>,
 }
 
 impl Replicator {
@@ -79,10 +76,7 @@ impl SiteReceiver {
     }
 
     fn around(own: &receive::SiteReceiver) -> SiteReceiver {
-        let rules = match &own.rules {
-            Snapshots::Released(converter) => converter.channel.clone(),
-            Snapshots::Own(_) => watch::channel(Snapshot::default()).1,
-        };
+        let rules = own.rules.clone();
         let drills = Drills {
             drills: own.drills.clone(),
             grants: own.grants.clone(),
@@ -90,7 +84,6 @@ impl SiteReceiver {
             site: own.site.clone(),
             epochs: own.epochs.clone(),
             counts: own.counts.clone(),
-            followed: Some((own.rules.clone(), rules.clone())),
         };
         SiteReceiver {
             site_id: own.site_id.clone(),
@@ -109,11 +102,8 @@ impl SiteReceiver {
 
     /// Builds the product's receiver for one request.
     fn own(&self) -> receive::SiteReceiver {
-        let Drills { drills, grants, provisioned_grants, site, epochs, counts, followed } = &*self.drills;
-        let rules = match followed {
-            Some((own, released)) if released.same_channel(&self.rules) => own.clone(),
-            _ => self.rules.clone().into(),
-        };
+        let Drills { drills, grants, provisioned_grants, site, epochs, counts } = &*self.drills;
+        let rules = self.rules.clone();
         receive::SiteReceiver {
             site_id: self.site_id.clone(),
             rules,

@@ -76,7 +76,7 @@ impl Gate {
     pub async fn keep(self) {
         let Gate { store, journal, clock, refs, view, far, trouble, unfit } = self;
         let gate = gate::Gate { store: adopt(store), journal, clock, refs, view, far, trouble, unfit };
-        gate.check_forever(watch::Sender::default().subscribe()).await;
+        gate.check_forever().await;
     }
 }
 

@@ -9,7 +9,6 @@ use isthmus_drill::{LIVE_DELETES_MAX, Plan, Type, place};
 use isthmus_peer::frame::drill::LiveLink;
 use isthmus_report::LinkState;
 use isthmus_report::failover::GroupReport;
-use isthmus_rule::derived::is_derived_rule;
 use isthmus_rule::plan::{LinkName, LinkView};
 use isthmus_rule::{Filter, PeerDoc, Rule};
 
@@ -36,7 +35,7 @@ pub(super) fn named_links(site: &DrillSite, plan: &Plan) -> anyhow::Result<Vec<O
         check_drillable(site, view).map_err(|why| anyhow!("rule {rule} {why}"))?;
         check_clients_are_served(plan, &view.rule, &site.failover.reports())?;
         let is_detour = |other: &&LinkView| {
-            is_derived_rule(&other.rule)
+            other.rule.is_derived()
                 && other.rule.bucket == view.rule.bucket
                 && other.rule.active_active
                 && other.peer.name() != plan.peer

@@ -9,10 +9,10 @@ use crate::outbound::drill_registry::Drills;
 use crate::outbound::links::Links;
 use crate::outbound::resources::SiteResources;
 use crate::state::tasks::Tasks;
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use std::sync::Arc;
 use storage_core::identity::Identity;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// Handles to the services that a drill acts on and measures. It has no state of its own.
 pub(crate) struct DrillSite {
@@ -20,7 +20,7 @@ pub(crate) struct DrillSite {
     pub shared: SiteResources,
     /// The certificate of the peer listener, which must outlast a drill.
     pub listener: Arc<Identity>,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub drills: Arc<Drills>,
     pub connections: Arc<Connections>,
     pub links: Arc<Links>,

@@ -9,11 +9,12 @@ use crate::outbound::resources::SiteResources;
 use crate::sharing::members::Members;
 use isthmus_backend::{self as store, Completeness, Store};
 use isthmus_journal::{self as journal, Journal};
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// How often the store is asked for its state.
@@ -41,7 +42,7 @@ pub(crate) struct CompletenessCheck {
     groups: Arc<Groups>,
     refill: Arc<Refill>,
     members: Arc<Members>,
-    rules: Snapshots,
+    rules: watch::Receiver<Resources>,
     /// Whether the site was connected to another site before this process started. An empty store then means data loss.
     pub had_peers: bool,
     /// Whether the store last said that it is waiting for this check.
@@ -52,7 +53,7 @@ impl CompletenessCheck {
     pub fn new(
         shared: &SiteResources,
         refill: Arc<Refill>,
-        rules: Snapshots,
+        rules: watch::Receiver<Resources>,
         members: Arc<Members>,
         groups: Arc<Groups>,
     ) -> Self {
@@ -129,7 +130,7 @@ impl CompletenessCheck {
         if let Some(member) = self.members.unheard().pop() {
             return Some(member);
         }
-        let set = &self.rules.borrow().rules;
+        let set = &self.rules.borrow();
         let is_destination =
             |name: &str| set.rules.values().flat_map(|rule| &rule.destinations).any(|d| d.peer == name);
         let mut sharing = set.peers.values().filter(|peer| !peer.inbound.is_empty() || is_destination(&peer.name));

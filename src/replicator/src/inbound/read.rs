@@ -13,7 +13,7 @@ use crate::outbound::refill::{DeclaredLoss, Refill};
 use crate::sharing::members::Members;
 use crate::state::grants::Grants;
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
+use isthmus_rule::{Destination, PeerDoc, Resources, Rule};
 use neighbour::ReadProxy;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl ReadSources {
     }
 
     /// Whether this site replaces a destroyed one, and replicates with no other yet.
-    fn has_yet_to_join(&self, applied: &RuleSet) -> bool {
+    fn has_yet_to_join(&self, applied: &Resources) -> bool {
         let has_member = !self.members.select(|_, _| Some(())).is_empty();
         let has_grant = applied.peers.values().any(|peer| !peer.inbound.is_empty());
         let replicates = has_member || has_grant || applied.links_of(&self.site).next().is_some();
@@ -96,7 +96,7 @@ impl ReadSources {
     /// all rules allow them, until the resync has ended.
     fn links_with_proxied_reads<'a>(
         &'a self,
-        applied: &'a RuleSet,
+        applied: &'a Resources,
     ) -> impl Iterator<Item = (&'a Rule, &'a Destination)> {
         let is_incomplete = self.is_incomplete();
         let allows = move |(rule, d): &(&Rule, &Destination)| {

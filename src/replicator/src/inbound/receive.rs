@@ -36,9 +36,8 @@ use isthmus_peer::{Ack, Incoming, Portion, Receiver};
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::{DestinationCause, JournalCause};
 use isthmus_rule::allow::{Permission, Refusal, may_apply};
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::index::Index;
-use isthmus_rule::{Grant, PeerDoc, RuleSet};
+use isthmus_rule::{Grant, PeerDoc, Resources};
 use isthmus_telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, Metrics, RefusedLabels};
 use isthmus_telemetry::trace::span::{self, Work};
 use std::collections::BTreeMap;
@@ -54,6 +53,7 @@ use storage_object::migration::{MigrationPhase, MigrationRequest};
 use storage_object::piece_layout_of;
 use storage_object::publication::{Stage, Ticket};
 use storage_object::site_roles::Group;
+use tokio::sync::watch;
 use tracing::Instrument;
 
 /// Longest key. Source: Amazon S3 User Guide, "Naming Amazon S3 objects".
@@ -69,7 +69,7 @@ const EPOCH_FRESH_MS: u64 = 2_000;
 pub(crate) struct SiteReceiver {
     /// This site's siteID.
     pub site_id: String,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub store: Arc<dyn Store>,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,
@@ -182,7 +182,7 @@ impl Receiver for SiteReceiver {
     }
 
     async fn call(&self, site: &str, peer: &str, request: Fields) -> Fields {
-        let is_suspended = self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend);
+        let is_suspended = self.rules.borrow().peers.get(peer).is_none_or(|doc| doc.suspend);
         channel::response(match &self.site {
             _ if is_suspended => Err(CallError::Unavailable(Refusal::Suspended.to_string())),
             Some(SiteServices { channel, .. }) => {
@@ -203,7 +203,7 @@ impl SiteReceiver {
     }
 
     /// Calls `read` with the current resources and their index.
-    fn read<T>(&self, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&Resources, &Index) -> T) -> T {
         self.grants.read(&self.rules, read)
     }
 
@@ -243,7 +243,7 @@ impl SiteReceiver {
                 buckets.extend_from_slice(index.renamed_to(bucket));
             }
             let rules = buckets.iter().flat_map(|bucket| index.subset(set, bucket).rules).collect();
-            (RuleSet { sites: set.sites.clone(), rules, ..RuleSet::default() }, buckets)
+            (Resources { sites: set.sites.clone(), rules, ..Resources::default() }, buckets)
         });
         for bucket in &buckets {
             let Some(doc) = self.peer_for(peer, bucket).await? else { return Ok(None) };

@@ -4,14 +4,14 @@ use isthmus_backend::external::{ENTRIES_CATALOG, ExternalStore, Observer, Settin
 use isthmus_backend::{ProvisionRequest, Provisioning, Store};
 use isthmus_drill::is_canary;
 use isthmus_journal::Journal;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::index::Index;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::{ForeignDoc, RuleSet};
+use isthmus_rule::{ForeignDoc, Resources};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// The name of the site's own catalog in the journal.
@@ -37,7 +37,7 @@ pub struct ExternalSite {
     pub site: String,
     /// The Site's `store.s3` that the store currently uses.
     pub applied: ForeignDoc,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub refs: Refs,
     pub journal: Arc<dyn Journal>,
 }
@@ -59,7 +59,7 @@ impl ExternalSite {
         let mut next_listing = Instant::now();
         let mut lister = None;
         loop {
-            let has_patterns = self.rules.borrow().rules.peers.values().any(|peer| peer.has_patterns());
+            let has_patterns = self.rules.borrow().peers.values().any(|peer| peer.has_patterns());
             if !has_patterns {
                 lister = None;
             } else if Instant::now() >= next_listing {
@@ -73,8 +73,8 @@ impl ExternalSite {
             }
             let (buckets, doc, is_complete) = {
                 let snapshot = self.rules.borrow_and_update();
-                let doc = snapshot.rules.sites.get(&self.site).and_then(|site| site.external.clone());
-                (replicated_buckets(&snapshot.rules, &self.site, &existing), doc, snapshot.is_complete())
+                let doc = snapshot.sites.get(&self.site).and_then(|site| site.external.clone());
+                (replicated_buckets(&snapshot, &self.site, &existing), doc, snapshot.is_complete())
             };
             if buckets != watched || !is_complete || doc.is_none() {
                 stable_since = Instant::now();
@@ -113,7 +113,7 @@ impl ExternalSite {
 
 /// Returns the local buckets and prefixes that a rule of the site names, or that a peer may write to. Patterns select from
 /// `existing`.
-fn replicated_buckets(set: &RuleSet, site: &str, existing: &[String]) -> BTreeSet<(String, String)> {
+fn replicated_buckets(set: &Resources, site: &str, existing: &[String]) -> BTreeSet<(String, String)> {
     let of_rules = set.rules.values().filter(|rule| rule.site == site).map(|rule| (&rule.bucket, &rule.filter.prefix));
     let grants = set.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
     let of_grants = grants.map(|grant| (&grant.bucket, &grant.prefix));

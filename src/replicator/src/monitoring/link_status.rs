@@ -12,13 +12,14 @@ use isthmus_report::LinkReport;
 use isthmus_report::consistency::{Consistency, ReplicaState};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::link::{aged_to, for_generation, starting_report};
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::plan::LinkName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::worker::Worker;
+use tokio::sync::watch;
 
 /// How often a replicator checks whether it has new observations for the site's other replicators.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ const SHARE_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct LinkStatus {
     /// The name of the Site resource.
     pub site: String,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub store: Arc<dyn Store>,
     pub links: Arc<Links>,
     pub suspensions: Arc<SuspensionStore>,
@@ -95,7 +96,7 @@ impl LinkStatus {
         let started = self.links.reports().into_iter().map(|report| aged_to(report, now));
         let mut reports: BTreeMap<_, _> = started.map(|l| ((l.rule.clone(), l.peer.clone()), l)).collect();
         let suspensions = self.suspensions.current();
-        let set = &self.rules.borrow().rules;
+        let set = &self.rules.borrow();
         for (rule, destination) in set.links_of(&self.site) {
             let name = (rule.name.clone(), destination.peer.clone());
             let report = reports.remove(&name).unwrap_or_else(|| {

@@ -103,7 +103,7 @@ impl Receipts {
     /// Returns until when this site has what the peer with this name or site ID wrote to the selected buckets, in Unix
     /// milliseconds.
     pub fn until(&self, peer: &str, selects: impl Fn(&str) -> bool) -> Option<u64> {
-        let site = self.sender.status.rules.borrow().rules.peers.get(peer).map(|doc| doc.site_id.clone());
+        let site = self.sender.status.rules.borrow().peers.get(peer).map(|doc| doc.site_id.clone());
         self.figures.get(site.as_deref().unwrap_or(peer))?.table.until(selects)
     }
 
@@ -403,7 +403,7 @@ impl Receipts {
     /// Starts and stops one task for each peer.
     fn follow_peers(self: &Arc<Self>) {
         let snapshot = self.sender.status.rules.borrow();
-        let peers = &snapshot.rules.peers;
+        let peers = &snapshot.peers;
         let mut contacts = self.contacts.lock();
         contacts.retain(|name, (contact, _)| peers.get(name).is_some_and(|doc| doc.site_id == contact.site));
         for (name, doc) in peers {

@@ -9,7 +9,7 @@ use isthmus_peer::client::meter::{Bottleneck, Totals, TransportStats};
 use isthmus_peer::client::{Connection, Transport};
 use isthmus_report::LinkReport;
 use isthmus_report::transport::{TransportLimit, TransportReport};
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use isthmus_rule::plan::LinkName;
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ fn describe(peer: &str, connection: &Connection, stats: TransportStats, limit: T
 /// Returns the configured limit that a link has recently reached.
 fn configured_limit(
     links: &Links,
-    rules: &RuleSet,
+    rules: &Resources,
     report: &LinkReport,
     bottleneck: Option<Bottleneck>,
 ) -> Option<TransportLimit> {

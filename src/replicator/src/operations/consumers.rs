@@ -12,9 +12,8 @@ use isthmus_drill::is_canary;
 use isthmus_journal::LinkId;
 use isthmus_report::ConsumerReport;
 use isthmus_routes::error::AdminError;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::watch_directory::LoadedFolder;
-use isthmus_rule::{Rule, RuleSet};
+use isthmus_rule::{Resources, Rule};
 use isthmus_support::words::bytes;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use storage_core::worker::{self, Worker};
 use storage_object::DocumentKind;
 use storage_s3::check_document;
 use storage_services::event::receiver_of_consumer;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// Shortest and longest time between two attempts to find consumers that were left behind.
@@ -31,7 +31,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 /// Rules by their UIDs.
 type Rules<'a> = HashMap<&'a str, &'a Rule>;
 
-fn by_uid(set: &RuleSet) -> Rules<'_> {
+fn by_uid(set: &Resources) -> Rules<'_> {
     set.rules.values().map(|rule| (rule.uid.as_str(), rule)).collect()
 }
 
@@ -63,7 +63,7 @@ fn is_of_drill(usage: &ConsumerUsage) -> bool {
 }
 
 /// Returns the change feed consumers that are not used by any rule, drill or notification target.
-pub(crate) fn unneeded(rules: &RuleSet, found: Vec<ConsumerUsage>) -> Vec<ConsumerReport> {
+pub(crate) fn unneeded(rules: &Resources, found: Vec<ConsumerUsage>) -> Vec<ConsumerReport> {
     let rules = &by_uid(rules);
     let others = found.into_iter().filter(|usage| !is_of_drill(usage));
     let reports = others.map(|usage| report(rules, usage));
@@ -88,7 +88,7 @@ enum Error {
 /// Lists and removes the consumers of the local store's change feeds.
 pub(crate) struct Consumers {
     pub shared: SiteResources,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     /// Caches the list of consumers for status reports. It is refreshed after a removal.
     pub health: Arc<Health>,
 }
@@ -101,7 +101,7 @@ impl Consumers {
     pub async fn list(&self) -> Result<Vec<ConsumerReport>, AdminError> {
         let found = self.shared.store.consumers().await.map_err(|e| AdminError::Unavailable(e.to_string()))?;
         let snapshot = self.rules.borrow();
-        let rules = &by_uid(&snapshot.rules);
+        let rules = &by_uid(&snapshot);
         Ok(found.into_iter().map(|usage| report(rules, usage)).collect())
     }
 
@@ -119,7 +119,7 @@ impl Consumers {
             e => AdminError::Unavailable(e.to_string()),
         })?;
         let snapshot = self.rules.borrow();
-        let rules = &by_uid(&snapshot.rules);
+        let rules = &by_uid(&snapshot);
         let named = |(consumer, count): (String, u64)| {
             let link = link_of_consumer(&consumer);
             let rule = link.as_ref().and_then(|link| rule_of(rules, link));
@@ -226,20 +226,20 @@ impl Consumers {
             return Err(Error::Documents);
         }
         let journal = &self.shared.journal;
-        crate::outbound::import::pull::add_possible(&mut snapshot.rules);
-        crate::outbound::import::drop_unused_catalogs(&**journal, &snapshot.rules).await?;
+        crate::outbound::import::pull::add_possible(&mut snapshot);
+        crate::outbound::import::drop_unused_catalogs(&**journal, &snapshot).await?;
         // The rules of migrations become active later, once the store has been asked.
-        for migration in snapshot.rules.migrations.values() {
+        for migration in snapshot.migrations.values() {
             let derived = migration.buckets.keys().map(|bucket| migration.rule(bucket));
-            snapshot.rules.rules.extend(derived.map(|rule| (rule.uid.clone(), rule)));
+            snapshot.rules.extend(derived.map(|rule| (rule.uid.clone(), rule)));
         }
         let links: Vec<LinkId> = journal.links(None).await?.into_iter().map(|(link, _)| link).collect();
         // A link that had nothing to send has no row, but the journal still has the last form of its rule.
         let accepted = journal.accepted_specs().await?.into_iter().map(|(_, generation, spec)| (generation, spec));
-        let former = LoadedFolder::of_rows(accepted).snapshot.rules;
+        let former = LoadedFolder::of_rows(accepted).snapshot;
         let known = links.iter().map(|link| &link.rule).chain(former.rules.values().map(|rule| &rule.uid));
         let known: BTreeSet<&String> = known.collect();
-        let active = by_uid(&snapshot.rules);
+        let active = by_uid(&snapshot);
         let is_left =
             |link: &LinkId| known.contains(&link.rule) && !is_canary(&link.rule) && rule_of(&active, link).is_none();
         let registered = self.shared.store.consumers().await?;
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
     use crate::outbound::run::consumer_name;
     use isthmus_rule::Problem;
-    use isthmus_rule::snapshot::Snapshot;
+    use isthmus_rule::Resources;
 
     #[test]
     fn a_consumer_names_its_link() {
@@ -282,13 +282,13 @@ mod tests {
     #[test]
     fn a_document_that_cannot_be_read_may_be_a_rule() {
         let with = |reason| {
-            let mut snapshot = Snapshot::default();
+            let mut snapshot = Resources::default();
             snapshot.problems.push(Problem { document: "d".into(), place: "p".into(), reason, message: "m".into() });
             snapshot
         };
         for reason in ["FolderUnreadable", "FileUnreadable", "NotYaml", "InvalidSpec", "UnknownKind"] {
             assert!(!with(reason).is_complete(), "{reason}");
         }
-        assert!(Snapshot::default().is_complete() && with("SecretNotFound").is_complete());
+        assert!(Resources::default().is_complete() && with("SecretNotFound").is_complete());
     }
 }

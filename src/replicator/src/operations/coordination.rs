@@ -20,7 +20,7 @@ use isthmus_peer::client::Connection;
 use isthmus_report::guarantee::{GuaranteeReport, OptionState, not_in_effect, without_peers};
 use isthmus_rule::plan::{self, LinkName, LinkView};
 use isthmus_rule::requested::Requested;
-use isthmus_rule::{Rule, RuleSet};
+use isthmus_rule::{Resources, Rule};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl Coordination {
     }
 
     /// Takes the links with options from a new rule set, and the options that it does not provide.
-    pub fn apply(&self, set: &RuleSet, unmet: Vec<Requested>) {
+    pub fn apply(&self, set: &Resources, unmet: Vec<Requested>) {
         // An external store cannot refuse writes, so its rules are only reported as rejected.
         *self.unmet.lock() = if self.store.external().is_some() { Vec::new() } else { unmet };
         let links = set.rules.values().any(Rule::has_guarantees).then(|| plan::links(set, &self.site));

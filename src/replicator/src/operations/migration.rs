@@ -26,8 +26,7 @@ use bucket::BucketTask;
 use isthmus_backend::{self as store, Administration, Provisioning};
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::{MigrationReport, Problem};
-use isthmus_rule::RuleSet;
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use losses::Losses;
 use old_store::OldStore;
@@ -55,7 +54,7 @@ pub struct Migrations {
     /// The name of the Site resource.
     site: String,
     shared: SiteResources,
-    rules: Snapshots,
+    rules: watch::Receiver<Resources>,
     links: Arc<Links>,
     /// Makes the replicator plan its links again.
     replan: Arc<Notify>,
@@ -83,18 +82,18 @@ impl Migrations {
     }
 
     /// Adds the import rule and the Peer of each bucket that is being copied.
-    pub(crate) fn lay_over(&self, set: &mut RuleSet) {
+    pub(crate) fn lay_over(&self, set: &mut Resources) {
         self.state().lay_over(set);
     }
 
     /// Returns the report of each migration, including those whose resource was deleted too early.
-    pub(crate) fn reports(&self, set: &RuleSet) -> Vec<MigrationReport> {
+    pub(crate) fn reports(&self, set: &Resources) -> Vec<MigrationReport> {
         self.state().reports(set.migrations.values().filter(|doc| doc.site == self.site))
     }
 
     /// Returns what each migration leaves out. It asks the old stores for their buckets.
     pub(crate) async fn coverage(&self) -> Result<Vec<Coverage>, store::Error> {
-        let docs = self.rules.borrow().rules.migrations.clone();
+        let docs = self.rules.borrow().migrations.clone();
         let mut all = Vec::new();
         for doc in docs.values().filter(|doc| doc.site == self.site) {
             let url = &doc.from.endpoint;
@@ -113,7 +112,7 @@ impl Migrations {
         let mut old_stores: BTreeMap<String, Arc<OldStore>> = BTreeMap::new();
         let mut tasks: BTreeMap<BucketId, AbortOnDropHandle<()>> = BTreeMap::new();
         loop {
-            let mut docs = rules.borrow_and_update().rules.migrations.clone();
+            let mut docs = rules.borrow_and_update().migrations.clone();
             docs.retain(|_, doc| doc.site == self.site);
             let is_wanted = |id: &BucketId| docs.get(&id.migration).is_some_and(|doc| id.is_in(doc));
             old_stores.retain(|url, _| docs.values().any(|doc| doc.from.endpoint == *url));
@@ -149,7 +148,7 @@ impl Migrations {
         let mut inventories = BTreeMap::new();
         for (subject, json) in &entries {
             let Some(url) = subject.strip_prefix(inventory::SUBJECT_PREFIX) else { continue };
-            let is_used = self.rules.borrow().rules.migrations.values().any(|doc| doc.from.endpoint == url);
+            let is_used = self.rules.borrow().migrations.values().any(|doc| doc.from.endpoint == url);
             if is_complete && !is_used {
                 self.shared.journal.set_verb_state(subject, None).await?;
             } else if let Ok(inventory) = serde_json::from_str(json) {

@@ -25,7 +25,7 @@ use isthmus_report::verification::{Outcome, link_outcome};
 use isthmus_report::{Condition, LinkReport, VerifyReport};
 use isthmus_rule::index::Index;
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Rule, RuleSet};
+use isthmus_rule::{Resources, Rule};
 use parking_lot::Mutex;
 use results::{Candidate, Results, Usage};
 use search::{Findings, Pace};
@@ -314,7 +314,7 @@ impl Protection {
         (report, candidates)
     }
 
-    fn coverage(&self, rules: (&RuleSet, &Index), bucket: &str, peer: &str) -> Option<Coverage> {
+    fn coverage(&self, rules: (&Resources, &Index), bucket: &str, peer: &str) -> Option<Coverage> {
         let since =
             |rule: &Rule| self.links.report(&LinkName { rule: rule.uid.clone(), peer: peer.into() })?.copies_since;
         Coverage::of(rules, &self.local.site, (bucket, peer), since)

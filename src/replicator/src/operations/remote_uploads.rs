@@ -12,11 +12,12 @@ use futures::stream::FuturesUnordered;
 use isthmus_backend::Provisioning;
 use isthmus_peer::channel::{BODY_BYTES_MAX, CallError, Caller, SiteChannel};
 use isthmus_routes::error::{AdminError, RouteGroup};
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::site_replication::{self, Member};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_s3::remote_upload::{PATH, Reply, Request};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 const TOPIC: &str = "uploads";
@@ -32,7 +33,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub struct RemoteUploads {
     /// The name of the Site resource.
     pub site: String,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub members: Arc<Members>,
     pub channel: Arc<SiteChannel>,
     pub store: Option<Arc<dyn Provisioning>>,
@@ -57,10 +58,10 @@ impl RemoteUploads {
         let snapshot = self.rules.borrow();
         let mut members = site_replication::members(&snapshot, &self.site);
         members.retain(|member| {
-            let grant = snapshot.rules.peers.get(&member.peer).and_then(|peer| peer.grant(bucket));
+            let grant = snapshot.peers.get(&member.peer).and_then(|peer| peer.grant(bucket));
             member.accounts
                 && grant.is_some_and(|grant| key.starts_with(&grant.prefix))
-                && snapshot.rules.links_of(&self.site).any(|(rule, to)| {
+                && snapshot.links_of(&self.site).any(|(rule, to)| {
                     (&rule.bucket, &to.bucket, &to.peer) == (bucket, bucket, &member.peer)
                         && key.starts_with(&rule.filter.prefix)
                 })

@@ -175,7 +175,7 @@ impl Teams {
             claims: claims.unwrap_or_default(),
             classes: classes.into_iter().map(|class| (class.name.clone(), class)).collect(),
             may_lack_classes: plan::may_lack_classes(&snapshot),
-            store_host: snapshot.rules.sites.get(site).map(crate::sharing::endpoints::store_host).unwrap_or_default(),
+            store_host: snapshot.sites.get(site).map(crate::sharing::endpoints::store_host).unwrap_or_default(),
         }
     }
 

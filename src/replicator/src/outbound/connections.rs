@@ -14,7 +14,7 @@ use isthmus_report::PeerReport;
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::{Failure, PeerCause};
 use isthmus_rule::refs::Refs;
-use isthmus_rule::{PeerDoc, RuleSet, SiteDoc};
+use isthmus_rule::{PeerDoc, Resources, SiteDoc};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +29,6 @@ use tokio_util::task::TaskTracker;
 #[derive(Clone)]
 pub(crate) struct PeerHandle {
     pub doc: PeerDoc,
-    /// The Peer's `maxConnections`.
-    limit: Option<usize>,
     state: Arc<ConnectionState>,
     /// The error that explains why the peer is not connected, if there is one.
     pub failure: watch::Receiver<Option<Failure<PeerCause>>>,
@@ -124,11 +122,9 @@ impl Connections {
     }
 
     /// Starts, replaces and stops peer connections to match the Peer resources in `set`. Calls must not overlap.
-    pub async fn apply(&self, set: &RuleSet, limits: &BTreeMap<String, usize>, dial: &Arc<dyn Dial>) {
+    pub async fn apply(&self, set: &Resources, dial: &Arc<dyn Dial>) {
         for (name, peer) in &set.peers {
-            let limit = limits.get(name).copied();
             let state = match self.get(name) {
-                Some(current) if current.limit != limit => current.state.clone(),
                 Some(current) if current.doc == *peer => continue,
                 // Grants do not concern the outgoing connection, and replacing it would interrupt every link.
                 Some(current) if current.doc.without_grants() == peer.without_grants() => {
@@ -143,7 +139,7 @@ impl Connections {
             if let Some(old) = self.get(name) {
                 old.stop();
             }
-            let started = Arc::new(self.start(set, peer, limit, state, dial.clone()));
+            let started = Arc::new(self.start(set, peer, state, dial.clone()));
             self.peers.lock().insert(name.clone(), started);
         }
         self.update_trusted_cas(set).await;
@@ -172,14 +168,7 @@ impl Connections {
         self.peers.lock().values().cloned().collect()
     }
 
-    fn start(
-        &self,
-        set: &RuleSet,
-        peer: &PeerDoc,
-        limit: Option<usize>,
-        state: Arc<ConnectionState>,
-        dial: Arc<dyn Dial>,
-    ) -> PeerHandle {
+    fn start(&self, set: &Resources, peer: &PeerDoc, state: Arc<ConnectionState>, dial: Arc<dyn Dial>) -> PeerHandle {
         let (failure, error_watch) = watch::channel(None);
         let (ended, end_watch) = watch::channel(None);
         let (lacks, last_lacks) = watch::channel(Vec::new());
@@ -188,7 +177,6 @@ impl Connections {
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(learning));
         let handle = PeerHandle {
             doc: peer.clone(),
-            limit,
             state: state.clone(),
             failure: error_watch,
             ended: end_watch,
@@ -215,12 +203,12 @@ impl Connections {
         tasks.spawn(stop.clone().run_until_cancelled_owned(following));
         let connection =
             Line { peer: peer.name.clone(), target, dial, files, tasks, standing: state, trouble: failure, ended };
-        self.tasks.spawn(worker::inherit(line::maintain(connection, limit, stop)));
+        self.tasks.spawn(worker::inherit(line::maintain(connection, peer.connections_max, stop)));
         handle
     }
 
     /// Makes the peer listener trust exactly the CAs of the Peers in `set`.
-    async fn update_trusted_cas(&self, set: &RuleSet) {
+    async fn update_trusted_cas(&self, set: &Resources) {
         let bundles = set.peers.values().filter_map(|peer| self.refs.bundle(peer).ok()).collect();
         if let Err(e) = self.listener.trust(bundles).await {
             tracing::warn!(error = %e, "Cannot reload the CAs of peers; the peer listener keeps the previous ones and retries within a minute.");
@@ -228,7 +216,7 @@ impl Connections {
     }
 
     /// The certificate this site shows to one peer, and the CA that the peer's certificate must chain to.
-    fn identity_files_for(&self, set: &RuleSet, peer: &PeerDoc) -> anyhow::Result<IdentityFiles> {
+    fn identity_files_for(&self, set: &Resources, peer: &PeerDoc) -> anyhow::Result<IdentityFiles> {
         let site = set.sites.get(&self.site).context("the Site resource no longer exists")?;
         Ok(self.refs.towards(site, peer)?)
     }

@@ -10,7 +10,7 @@ use isthmus_drill::{Cut, Fence, PREFIX, canary, is_canary};
 use isthmus_peer::frame::drill::{DrillAsk, DrillState};
 use isthmus_report::LinkReport;
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Direction, Grant, PeerDoc, Replicate, Rule, RuleSet};
+use isthmus_rule::{Direction, Grant, PeerDoc, Replicate, Resources, Rule};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -131,7 +131,7 @@ pub(crate) struct Drills {
 
 impl Drills {
     /// Adds to `set` the temporary rule of each canary drill, which replicates the drill's temporary bucket.
-    pub(crate) fn lay_over(&self, set: &mut RuleSet, site: &str) {
+    pub(crate) fn lay_over(&self, set: &mut Resources, site: &str) {
         let is_run = |part: &Part| part.live.is_none() && part.is_made_here && !part.is_ending;
         for (id, part) in self.parts().iter().filter(|(_, part)| is_run(part)) {
             if set.peers.contains_key(&part.peer) {

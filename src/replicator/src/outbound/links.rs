@@ -30,8 +30,7 @@ use isthmus_report::link::{is_standby, starting_report};
 use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
 use isthmus_rule::plan::{self, Change, LinkName, LinkView};
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::OptionsByRule;
-use isthmus_rule::{FarDoc, ForeignDoc, RuleSet};
+use isthmus_rule::{FarDoc, ForeignDoc, Resources};
 use isthmus_support::shutdown;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -136,8 +135,6 @@ pub(crate) struct Links {
     /// The bandwidth and transfer limits that the links share.
     pub limits: SiteLimits,
     pub activity: Arc<Activity>,
-    /// Set before the rules that it belongs to are applied.
-    pub options: watch::Sender<OptionsByRule>,
     /// Set once the applied rules include every suspension. Until then, no link starts.
     pub may_start: watch::Sender<bool>,
     /// The external stores that imports read.
@@ -152,7 +149,7 @@ pub(crate) struct Links {
 #[derive(Default)]
 struct State {
     /// The rule set that was applied last, including suspensions and the rules of drills.
-    applied: Arc<RuleSet>,
+    applied: Arc<Resources>,
     links: BTreeMap<LinkName, LinkHandle>,
     /// Links that were stopped and may still be draining.
     ending: BTreeMap<LinkName, JoinHandle<()>>,
@@ -173,7 +170,7 @@ impl Links {
         comparer: Comparer,
         tasks: Tasks,
     ) -> Self {
-        let (limits, activity, options, state) = Default::default();
+        let (limits, activity, state) = Default::default();
         let sources = Sources::new(shared.clone(), refs.clone(), tasks.clone());
         Links {
             sources,
@@ -188,14 +185,13 @@ impl Links {
             limits,
             turns: Arc::default(),
             activity,
-            options,
             may_start: watch::Sender::new(false),
             state,
         }
     }
 
     /// Returns the rule set that was applied last.
-    pub fn applied(&self) -> Arc<RuleSet> {
+    pub fn applied(&self) -> Arc<Resources> {
         self.state.lock().applied.clone()
     }
 
@@ -346,7 +342,7 @@ impl Links {
 
     /// Applies a new rule set by starting, updating and stopping links and rate limits. `connections` must already
     /// match `set`. The `successors` start or restart with the backlogs that they take over. Calls must not overlap.
-    pub async fn apply(&self, set: RuleSet, successors: &BTreeSet<LinkName>, connections: &Connections) {
+    pub async fn apply(&self, set: Resources, successors: &BTreeSet<LinkName>, connections: &Connections) {
         let set = Arc::new(set);
         let old = std::mem::replace(&mut self.state.lock().applied, set.clone());
         self.state.lock().ending.retain(|_, task| !task.is_finished());
@@ -388,13 +384,16 @@ impl Links {
         }
     }
 
-    /// Passes a changed rule to the link's background verification and health check.
+    /// Passes a changed rule to the link's background verification, health check and importer.
     fn update_side_tasks(&self, name: &LinkName, view: &LinkView) {
         let state = self.state.lock();
         let Some(link) = state.links.get(name) else { return };
         link.compared.send_replace(Arc::new(self.comparer.comparison(view, link.watch.clone(), true)));
         if let Some(gate) = &link.gate {
             gate.send_replace(view.clone());
+        }
+        if let Some(importer) = &link.watch.importer {
+            importer.kms_key.lock().clone_from(&view.rule.kms_key);
         }
     }
 
@@ -403,7 +402,7 @@ impl Links {
         // At an S3 endpoint the gate reports what does not fit, and keeps the link from sending. Otherwise the bucket
         // watcher reports it and the link's loop obeys.
         let (show_conditions, watched) = watch::channel(Vec::new());
-        let importer = self.sources.importer(&view, self.options.subscribe());
+        let importer = self.sources.importer(&view);
         let (far_end, failure, gate, conditions) = match &view.peer {
             FarDoc::Site(peer) => {
                 let Some(connection) = connections.get(&peer.name) else { return };
@@ -485,7 +484,7 @@ impl Links {
         let SiteResources { store, journal, clock, .. } = self.shared.clone();
         let gate_task =
             Gate { store, journal, clock, refs: self.refs.clone(), view, far, trouble: report_error, unfit };
-        self.tasks.spawn_until(stop, gate_task.check_forever(self.options.subscribe()));
+        self.tasks.spawn_until(stop, gate_task.check_forever());
         Gateway { far_end, failure, gate, conditions }
     }
 }

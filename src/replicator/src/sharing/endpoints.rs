@@ -8,9 +8,8 @@ use isthmus_journal::{self as journal, Journal};
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_report::endpoints::{ClientEndpoint, EndpointsReport, bundle};
 use isthmus_routes::error::AdminError;
-use isthmus_rule::SiteDoc;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::site_replication::members_and_class_peers;
+use isthmus_rule::{Resources, SiteDoc};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +27,7 @@ const ANSWER_BYTES_MAX: usize = 32 << 10;
 
 pub struct Endpoints {
     pub(crate) site: String,
-    pub(crate) rules: Snapshots,
+    pub(crate) rules: watch::Receiver<Resources>,
     pub(crate) members: Arc<Members>,
     pub(crate) channel: Arc<SiteChannel>,
     pub(crate) journal: Arc<dyn Journal>,
@@ -78,7 +77,7 @@ impl Endpoints {
         let Some(store) = self.members.provisioning.as_ref() else { return Ok(ClientEndpoint::default()) };
         let settings = store.endpoint_settings().await?.unwrap_or_default();
         let scheme = if settings.certificate_names.is_some() { "https" } else { "http" };
-        let host = self.rules.borrow().rules.sites.get(&self.site).map(store_host);
+        let host = self.rules.borrow().sites.get(&self.site).map(store_host);
         let url = |service: &str, listen: Option<SocketAddr>| match (listen?, self.namespace.get()) {
             (listen, _) if listen.port() == 0 => None,
             (listen, _) if !listen.ip().is_unspecified() => Some(format!("{scheme}://{listen}")),
@@ -96,8 +95,8 @@ impl Endpoints {
         let snapshot = self.rules.borrow();
         let members = members_and_class_peers(&snapshot, &self.site).into_iter();
         let members = members.filter(|it| it.sends || !it.classes.is_empty()).map(|it| it.peer);
-        let links = snapshot.rules.links_of(&self.site).map(|(_, to)| to.peer.clone());
-        members.chain(links).filter(|peer| snapshot.rules.peers.contains_key(peer)).collect()
+        let links = snapshot.links_of(&self.site).map(|(_, to)| to.peer.clone());
+        members.chain(links).filter(|peer| snapshot.peers.contains_key(peer)).collect()
     }
 
     /// Asks the destinations, saves their answers, and forgets all other peers.

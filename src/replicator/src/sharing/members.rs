@@ -9,9 +9,9 @@ use isthmus_backend::{Error, Provisioning, Store};
 use isthmus_peer::channel::SiteChannel;
 use isthmus_report::Condition;
 use isthmus_report::site_replication::{Allowed, MemberReport, MemberState, SiteReplicationReport};
+use isthmus_rule::Resources;
 use isthmus_rule::derived::{Acceptance, Derivation};
 use isthmus_rule::site_replication::{Member, members_and_class_peers, recovery_window};
-use isthmus_rule::snapshot::{OptionsByRule, Snapshot};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -123,8 +123,6 @@ pub struct Members {
     pub(crate) rule_windows: rule_windows::RuleWindows,
     /// Notified when a peer accepts other deletes than before.
     pub(crate) acceptances: Notify,
-    /// The options of the written rules, which may ask for a brake.
-    rule_options: Mutex<OptionsByRule>,
     /// When a mass delete last passed in each bucket, in Unix milliseconds.
     mass_deletes: Mutex<BTreeMap<String, u64>>,
     /// Whether the derived rules are still missing after the start.
@@ -170,7 +168,6 @@ impl Members {
             rule_windows: Default::default(),
             acceptances: Notify::new(),
             mass_deletes: Mutex::default(),
-            rule_options: Mutex::default(),
             group_conditions: Default::default(),
             open_waits: Semaphore::new(clearance::OPEN_WAITS_MAX),
             provisioning,
@@ -308,8 +305,7 @@ impl Members {
     }
 
     /// Replaces the members and the windows with those of a Site, and returns whether that changed anything.
-    pub(crate) fn replace(&self, snapshot: &Snapshot, site: &str) -> bool {
-        *self.rule_options.lock() = snapshot.rule_options.clone();
+    pub(crate) fn replace(&self, snapshot: &Resources, site: &str) -> bool {
         let (members, windows) =
             (members_and_class_peers(snapshot, site), Arc::new(recovery_window::windows(snapshot, site)));
         let mut has_changed = std::mem::replace(&mut *self.windows.lock(), windows.clone()) != windows;

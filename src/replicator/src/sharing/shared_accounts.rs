@@ -6,7 +6,7 @@ use super::members::{Members, Passes};
 use anyhow::{Context, Result, bail};
 use isthmus_backend::Administration;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::site_replication::Member;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use storage_core::clock::poll_interval;
 use storage_core::worker::{self, Worker};
 use storage_services::account::members::{MemberStatus, Poll, Request, Response, Update};
 use storage_services::account::sharing;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -62,7 +62,7 @@ impl SharedAccounts {
     }
 
     /// Keeps the store informed of the members, and one task for each. `rules` changes after the members do. Cancel-safe.
-    pub async fn run(self: Arc<Self>, mut rules: Snapshots) {
+    pub async fn run(self: Arc<Self>, mut rules: watch::Receiver<Resources>) {
         let mut tasks: BTreeMap<String, (Arc<Passes>, AbortOnDropHandle<()>)> = BTreeMap::new();
         let mut may_configure = false;
         let mut is_idle = false;

@@ -7,8 +7,8 @@ mod peer_windows;
 
 use super::members::{Members, StoreError, bindings};
 use exchange::Exchange;
+use isthmus_rule::Resources;
 use isthmus_rule::derived;
-use isthmus_rule::snapshot::Snapshot;
 use peer_windows::PeerWindows;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,8 +35,8 @@ type Questions = BTreeMap<String, (BTreeSet<String>, AbortOnDropHandle<()>)>;
 pub struct SiteSync {
     /// The name of the Site resource.
     site: String,
-    written: watch::Receiver<Snapshot>,
-    published: watch::Sender<Snapshot>,
+    written: watch::Receiver<Resources>,
+    published: watch::Sender<Resources>,
     members: Arc<Members>,
     exchange: Arc<Exchange>,
     peer_windows: Arc<PeerWindows>,
@@ -47,8 +47,8 @@ impl SiteSync {
     /// last seen.
     pub fn new(
         site: String,
-        written: watch::Receiver<Snapshot>,
-        published: watch::Sender<Snapshot>,
+        written: watch::Receiver<Resources>,
+        published: watch::Sender<Resources>,
         members: Arc<Members>,
     ) -> Self {
         let channel = members.channel.clone();
@@ -187,14 +187,14 @@ impl SiteSync {
     }
 
     /// Adds the derived rules and grants to the written resources, and passes them to their readers.
-    fn publish(&self, mut snapshot: Snapshot) {
+    fn publish(&self, mut snapshot: Resources) {
         let mut has_all = true;
         for (member, status, there) in
             self.members.select(|member, known| Some((member.clone(), known.buckets.clone(), known.acceptance.clone())))
         {
             has_all &= status.is_some();
             let shared = Vec::from_iter(status.iter().flat_map(|status| bindings(status)));
-            let derivation = derived::add(&mut snapshot.rules, &self.site, &member, &shared, there.as_ref());
+            let derivation = derived::add(&mut snapshot, &self.site, &member, &shared, there.as_ref());
             self.members.with(&member.peer, |_, known| known.derivation = derivation);
         }
         self.members.apply_rule_windows(&mut snapshot, &self.site);

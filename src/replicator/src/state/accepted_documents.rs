@@ -4,7 +4,7 @@
 //! The saved resources are restored before the rules directory is first read. `rule/watch_directory.rs` validates them.
 use futures::future::join_all;
 use isthmus_journal::{Error, Journal};
-use isthmus_rule::snapshot::AcceptedSpec;
+use isthmus_rule::AcceptedSpec;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 

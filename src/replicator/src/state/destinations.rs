@@ -11,7 +11,7 @@ use isthmus_drill::is_canary;
 use isthmus_link::Scope;
 use isthmus_rule::plan::{self, LinkView};
 use isthmus_rule::requested::Requested;
-use isthmus_rule::{FarDoc, RuleSet};
+use isthmus_rule::{FarDoc, Resources};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 use storage_core::feed::delivery::{Destination, Destinations, Guarantees, Selection, Synchronous};
@@ -27,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Changes the replication destinations of a site's buckets from those of `old` to those of `new`. Canary buckets of drills
 /// are omitted.
-pub(crate) fn update(all: &mut Destinations, old: &RuleSet, new: &RuleSet, site: &str) {
+pub(crate) fn update(all: &mut Destinations, old: &Resources, new: &Resources, site: &str) {
     let [before, after] = plan::affected(old, new, site);
     for view in before.values() {
         all.remove(&view.rule.bucket);

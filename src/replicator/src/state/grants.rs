@@ -2,13 +2,13 @@
 //! It also keeps patterns away from the audit bucket and from buckets that are being migrated.
 use isthmus_backend::audit_bucket::AuditBucket;
 use isthmus_backend::{Error, Provisioning, Store};
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::index::Index;
-use isthmus_rule::{Grant, PeerDoc, RuleSet};
+use isthmus_rule::{Grant, PeerDoc, Resources};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use storage_object::migration::{MigrationPhase, MigrationRequest};
+use tokio::sync::watch;
 
 /// The number of edits of grants that are remembered, and the number of buckets that are remembered for one edit.
 const EDITS_MAX: usize = 32;
@@ -26,11 +26,11 @@ struct Edit {
 #[derive(Default)]
 pub(crate) struct Grants {
     /// The index of the snapshot that this receiver saw last. It is locked before the snapshot is borrowed.
-    published: Mutex<Option<(Snapshots, Index)>>,
+    published: Mutex<Option<(watch::Receiver<Resources>, Index)>>,
     /// The latest edits, oldest first. No other lock is taken while this one is held.
     edits: Mutex<VecDeque<Edit>>,
     /// The index of the rule set that the links run under.
-    applied: Mutex<(Weak<RuleSet>, Arc<Index>)>,
+    applied: Mutex<(Weak<Resources>, Arc<Index>)>,
     /// Names the audit bucket. Without it, patterns match no bucket with Object Lock.
     provisioning: Option<Arc<dyn Provisioning>>,
     /// The audit bucket, and the session of the store in which it was read.
@@ -43,20 +43,20 @@ impl Grants {
     }
 
     /// Calls `read` with the current resources and their index.
-    pub fn read<T>(&self, rules: &Snapshots, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
+    pub fn read<T>(&self, rules: &watch::Receiver<Resources>, read: impl FnOnce(&Resources, &Index) -> T) -> T {
         let mut published = self.published.lock();
         published.take_if(|(receiver, _)| !receiver.same_channel(rules));
         let is_first = published.is_none();
         let (receiver, index) = published.get_or_insert_with(|| (rules.clone(), Index::default()));
-        let (snapshot, is_new) = receiver.borrow_and_check();
-        if is_first || is_new {
-            let old = std::mem::replace(index, Index::of(&snapshot.rules));
-            self.record_edits(&snapshot.rules, &old, index);
+        let snapshot = receiver.borrow_and_update();
+        if is_first || snapshot.has_changed() {
+            let old = std::mem::replace(index, Index::of(&snapshot));
+            self.record_edits(&snapshot, &old, index);
         }
-        read(&snapshot.rules, index)
+        read(&snapshot, index)
     }
 
-    fn record_edits(&self, set: &RuleSet, old: &Index, new: &Index) {
+    fn record_edits(&self, set: &Resources, old: &Index, new: &Index) {
         let mut edits = self.edits.lock();
         edits.retain(|edit| set.peers.contains_key(&edit.peer));
         for peer in set.peers.keys().filter(|peer| old.fingerprint(peer) != new.fingerprint(peer)) {
@@ -79,7 +79,7 @@ impl Grants {
     }
 
     /// Returns the index of the applied rule set.
-    pub fn index_of(&self, set: &Arc<RuleSet>) -> Arc<Index> {
+    pub fn index_of(&self, set: &Arc<Resources>) -> Arc<Index> {
         let mut applied = self.applied.lock();
         if applied.0.as_ptr() != Arc::as_ptr(set) {
             *applied = (Arc::downgrade(set), Arc::new(Index::of(set)));
@@ -93,7 +93,7 @@ impl Grants {
     /// A pattern matches, but the store does not answer or the bucket is being migrated. The peer should try again.
     pub async fn peer_for(
         &self,
-        rules: &Snapshots,
+        rules: &watch::Receiver<Resources>,
         store: &dyn Store,
         peer: &str,
         bucket: &str,

@@ -6,7 +6,7 @@
 use isthmus_journal::{Error, Journal, LinkId};
 use isthmus_link::handover::Unfinished;
 use isthmus_link::{Checkpoint, Scope, scopes_meet};
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use isthmus_rule::plan::{self, LinkName, LinkView};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -57,11 +57,11 @@ pub(crate) async fn pending(journal: &dyn Journal) -> Result<BTreeMap<String, Ha
 /// Returns the journal's errors. The new rule set must not be applied then.
 pub(crate) async fn save(
     journal: &dyn Journal,
-    old: Option<&RuleSet>,
-    new: &RuleSet,
+    old: Option<&Resources>,
+    new: &Resources,
     site: &str,
 ) -> Result<BTreeSet<LinkName>, Error> {
-    let [before, mut successors] = plan::affected(old.unwrap_or(&RuleSet::default()), new, site);
+    let [before, mut successors] = plan::affected(old.unwrap_or(&Resources::default()), new, site);
     let ended = before.iter().filter(|(name, _)| !successors.contains_key(name));
     let removed: BTreeSet<(String, String)> = ended.map(|(name, view)| (name.rule.clone(), view.far_end())).collect();
     let before = by_destination(before.into_values(), LinkView::far_end);

@@ -1,7 +1,7 @@
 //! The error of the replicator's public admin methods, and the checks of names that its services share.
 use isthmus_journal as journal;
 use isthmus_routes::error::AdminError;
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 
 /// Why an admin command was rejected.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ impl From<AdminError> for Refused {
 ///
 /// # Errors
 /// Returns an error that lists the configured Peers.
-pub(crate) fn check_peer(set: &RuleSet, peer: &str) -> Result<(), AdminError> {
+pub(crate) fn check_peer(set: &Resources, peer: &str) -> Result<(), AdminError> {
     match set.far(peer) {
         Some(_) => Ok(()),
         None => Err(AdminError::NotFound(format!("peer {peer} not found; {}", existing(set.peer_names().collect())))),

@@ -5,9 +5,8 @@
 mod state;
 
 use isthmus_backend::{AccountRequest, Administration, Error};
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::{CREDENTIALS, Refs};
-use isthmus_rule::{FileRef, StoreUserDoc};
+use isthmus_rule::{FileRef, Resources, StoreUserDoc};
 pub use state::{UserState, UserStates};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +25,7 @@ const SOURCE: &str = storage_services::account::RESOURCE_SOURCE;
 
 /// Syncs the StoreUser resources to the store after every change, and publishes the result for each user.
 pub async fn sync(
-    mut rules: Snapshots,
+    mut rules: watch::Receiver<Resources>,
     refs: Refs,
     store: Arc<dyn Administration>,
     states: watch::Sender<UserStates>,
@@ -35,7 +34,7 @@ pub async fn sync(
     let worker = Worker::start("store-users");
     let mut applied = None;
     loop {
-        let users: Vec<StoreUserDoc> = rules.borrow_and_update().rules.users.values().cloned().collect();
+        let users: Vec<StoreUserDoc> = rules.borrow_and_update().users.values().cloned().collect();
         let pass = async {
             let wanted = read(&users, &refs);
             let listed = apply(&wanted, users.is_empty(), &*store, &mut applied).await;
@@ -130,7 +129,6 @@ mod tests {
     use super::*;
     use crate::compat::bring;
     use isthmus_backend::{AccountAnswer, Error};
-    use isthmus_rule::compat::snapshot::Snapshot;
     use parking_lot::Mutex;
 
     /// Records the changes that it is asked for.
@@ -175,9 +173,9 @@ mod tests {
             policy: Some(serde_json::json!({"a": "policy"})),
             disabled: false,
         };
-        let mut snapshot = Snapshot::default();
+        let mut snapshot = Resources::default();
         for doc in [user("airflow", "airflow-s3"), user("mlflow", "gone")] {
-            snapshot.rules.users.insert(doc.name.clone(), doc);
+            snapshot.users.insert(doc.name.clone(), doc);
         }
         let (tell, rules) = watch::channel(snapshot);
         let (store, stop) = (Arc::new(Asked::default()), CancellationToken::new());
@@ -193,7 +191,7 @@ mod tests {
         let airflow = &accounts.users["airflow"];
         assert_eq!(airflow.policies, ["readonly", "StoreUser-airflow"]);
         assert_eq!(airflow.keys[0].secret_key, Secret("secret of airflow".into()));
-        tell.send_replace(Snapshot::default());
+        tell.send_replace(Resources::default());
         let AccountRequest::Replace { accounts, .. } = asked(1).await else { panic!("it replaces them") };
         assert!(accounts.users.is_empty(), "documents that are gone take their users with them");
         stop.cancel();

@@ -5,7 +5,7 @@ mod backup;
 use isthmus_backend::Store;
 use isthmus_journal::{self as journal, Journal};
 use isthmus_report::answer::Suspended;
-use isthmus_rule::{Destination, Rule, RuleSet, is_peer_suspended};
+use isthmus_rule::{Destination, Resources, Rule};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -118,7 +118,7 @@ impl Suspensions {
     }
 
     /// Marks the destinations covered by these suspensions as suspended in `set`.
-    pub fn lay_over(&self, set: &mut RuleSet) {
+    pub fn lay_over(&self, set: &mut Resources) {
         for rule in set.rules.values_mut() {
             for destination in &mut rule.destinations {
                 destination.suspend |= self.0.keys().any(|subject| subject.covers(&rule.uid, &destination.peer));
@@ -128,7 +128,7 @@ impl Suspensions {
 
     /// Returns the command or resource field that suspends a link, or `None` if the link is not suspended. `set` must hold
     /// the resources as written, without these suspensions applied.
-    pub fn why(&self, set: &RuleSet, rule: &Rule, destination: &Destination) -> Option<Suspended> {
+    pub fn why(&self, set: &Resources, rule: &Rule, destination: &Destination) -> Option<Suspended> {
         let command = self.0.iter().find(|(subject, _)| subject.covers(&rule.uid, &destination.peer));
         if let Some((subject, since)) = command {
             return Some(Suspended { by: subject.command(&rule.name), since: Some(*since) });
@@ -136,7 +136,7 @@ impl Suspensions {
         let document = match () {
             () if destination.suspend => format!("spec.destinations of ReplicationRule {}", rule.name),
             () if rule.suspend => format!("spec.suspend of ReplicationRule {}", rule.name),
-            () if is_peer_suspended(set, &destination.peer) => {
+            () if set.is_peer_suspended(&destination.peer) => {
                 format!("spec.suspend of Peer {}", destination.peer)
             }
             () if set.sites.get(&rule.site).is_some_and(|s| s.suspend) => format!("spec.suspend of Site {}", rule.site),

@@ -7,7 +7,7 @@ use crate::index::Index;
 use crate::resource::drill::{DrillScope, FailoverDrillSpec};
 use crate::resource::job::{Compare, JobType, ReplicationJobSpec};
 use crate::site_replication::recovery_window::asks_for_brake;
-use crate::{ForeignDoc, Rule, RuleSet, SiteDoc};
+use crate::{ForeignDoc, Resources, Rule, SiteDoc};
 use isthmus_drill::Plan;
 use isthmus_support::document::Node;
 use std::net::IpAddr;
@@ -27,7 +27,7 @@ fn select<const N: usize>(rows: [(bool, &'static str, &str); N]) -> Vec<Warning>
 
 /// Returns warnings for the fields of a Site, Peer, ReplicationRule or StoreUser that have no effect. `node` is the resource
 /// as it was written, and `groups` has the SiteReplications.
-pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
+pub(super) fn in_resource(value: &Doc, node: &Node, rules: &Resources, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
     match value {
         Doc::Site(SiteDoc { external: Some(store), .. }) => select([path_style("spec.store.s3.pathStyle", store)]),
         Doc::Site(_) => select([(
@@ -44,8 +44,8 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
                 "no rule names this Peer as its source; remove the field",
             ),
         ]),
-        Doc::Rule(rule, options) => {
-            let lacks_window = options.order_with_window.is_some() && options.recovery_window.is_none();
+        Doc::Rule(rule) => {
+            let lacks_window = rule.order_with_window.is_some() && rule.recovery_window.is_none();
             let of_options =
                 select([(lacks_window, "spec.orderWithWindow", "the rule has no recoveryWindow; remove the field")]);
             [rule_warnings(rule, rules, index, groups), of_options].concat()
@@ -54,7 +54,7 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
             user.policy.iter().flat_map(user_policy_warnings).map(|text| ("spec.policy", text)).collect()
         }
         Doc::Migration(migration) => select([path_style("spec.from.pathStyle", &migration.from)]),
-        Doc::Peer(peer, _) if !rules.sites.is_empty() && rules.sites.values().all(|site| site.external.is_some()) => {
+        Doc::Peer(peer) if !rules.sites.is_empty() && rules.sites.values().all(|site| site.external.is_some()) => {
             let why = "an external store manages its own users; remove the field";
             select([
                 (peer.give_users, "spec.replicator.giveUsers", why),
@@ -68,11 +68,11 @@ pub(super) fn in_resource(value: &Doc, node: &Node, rules: &RuleSet, index: &Ind
             let why = format!("that site is no member; choose from {}", Vec::from_iter(members).join(", "));
             select([(is_unknown, "spec.switch.to", why.as_str())])
         }
-        Doc::Peer(..) | Doc::SiteGroup(_) | Doc::Class(_) => Vec::new(),
+        Doc::Peer(_) | Doc::SiteGroup(_) | Doc::Class(_) => Vec::new(),
     }
 }
 
-fn rule_warnings(rule: &Rule, rules: &RuleSet, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
+fn rule_warnings(rule: &Rule, rules: &Resources, index: &Index, groups: &[&Doc]) -> Vec<Warning> {
     let is_only_to_s3 = rule.destinations.iter().all(|destination| rules.foreign.contains_key(&destination.peer));
     let is_shared = groups.iter().any(|it| matches!(it, Doc::SiteGroup(group) if group.receives(&rule.bucket)));
     let is_writable_by_peer = is_shared || index.is_granted(rules, &rule.bucket);

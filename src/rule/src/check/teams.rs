@@ -82,7 +82,9 @@ impl Candidates {
     }
 }
 
-/// Whether the input is a team's manifest, which needs no Site.
-pub fn has_only_claims(checked: &Checked) -> bool {
-    !checked.documents.is_empty() && checked.documents.iter().all(|it| claims::KINDS.contains(&it.kind.as_str()))
+impl Checked {
+    /// Whether the input is a team's manifest, which needs no Site.
+    pub fn has_only_claims(&self) -> bool {
+        !self.documents.is_empty() && self.documents.iter().all(|it| claims::KINDS.contains(&it.kind.as_str()))
+    }
 }

@@ -231,7 +231,10 @@ fn a_folder_is_judged_as_the_process_judges_it() {
         let by_check: BTreeSet<(&str, String)> =
             checked.problems.iter().map(|f| (f.reason.as_str(), f.message.clone())).collect();
         assert_eq!(by_check, by_process);
-        assert_eq!(checked.rules, process.rules);
+        assert_eq!(
+            checked.resources,
+            crate::Resources { problems: Vec::new(), unmet: Vec::new(), accepted: Default::default(), ..process }
+        );
     }
 }
 

@@ -56,12 +56,17 @@ fn rule(name: &str, peers: &[&str]) -> Rule {
         rpo_millis: None,
         deciding_site: None,
         synchronous: None,
+        kms_key: None,
+        hold_recoverable_deletes: None,
+        recovery_window: None,
+        order_with_window: None,
+        awaits_default_forward: false,
         suspend: false,
         generation: 1,
     }
 }
-fn set(rules: Vec<Rule>) -> RuleSet {
-    RuleSet {
+fn set(rules: Vec<Rule>) -> Resources {
+    Resources {
         sites: [("fra".to_string(), site())].into(),
         foreign: BTreeMap::new(),
         peers: ["ams", "nyc"].map(|p| (p.to_string(), peer(p))).into(),
@@ -71,7 +76,7 @@ fn set(rules: Vec<Rule>) -> RuleSet {
     }
 }
 /// The changes as short words: `start logs>ams`.
-fn words(old: &RuleSet, new: &RuleSet) -> Vec<String> {
+fn words(old: &Resources, new: &Resources) -> Vec<String> {
     let names: BTreeMap<String, String> =
         old.rules.values().chain(new.rules.values()).map(|r| (r.uid.clone(), r.name.clone())).collect();
     let link = |l: &LinkName| format!("{}>{}", names[&l.rule], l.peer);
@@ -147,7 +152,7 @@ fn a_link_has_its_own_limit_and_any_suspension_holds() {
 fn carry_out(
     running: &BTreeMap<LinkName, LinkView>,
     changes: &[Change],
-    new: &RuleSet,
+    new: &Resources,
 ) -> BTreeMap<LinkName, LinkView> {
     let wanted = links(new, "fra");
     let mut running = running.clone();
@@ -165,7 +170,7 @@ fn carry_out(
     running
 }
 
-fn any_set() -> impl Strategy<Value = RuleSet> {
+fn any_set() -> impl Strategy<Value = Resources> {
     let any_rule =
         (0..3usize, 0..4usize, 0..2usize, any::<bool>(), 0..2usize).prop_map(|(name, peers, prefix, on, bucket)| {
             let mut r = rule(["a", "b", "c"][name], [&[][..], &["ams"], &["nyc"], &["ams", "nyc"]][peers]);

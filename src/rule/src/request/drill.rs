@@ -3,7 +3,7 @@ use super::Obstacle;
 use crate::resource::drill::{Direction, DrillScope, DrillType, FailoverDrillSpec, Workload};
 use crate::resource::shared::Duration;
 use crate::watch_kube::Object;
-use crate::{RuleSet, accept};
+use crate::{Resources, accept};
 use isthmus_drill::{self as drill, Load, Objectives, Plan, Type};
 
 /// How long the peer serves in a planned switchover, before it is switched back or the drill ends.
@@ -81,7 +81,7 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
 }
 
 /// Reports the first of the drill's rules that is not active or does not replicate to the drill's peer.
-pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &RuleSet) -> Option<Obstacle> {
+pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &Resources) -> Option<Obstacle> {
     let peer = &spec.peer_ref.name;
     if rules.foreign.contains_key(peer) {
         let why =

@@ -2,7 +2,7 @@
 use super::Obstacle;
 use crate::resource::job::{Compare, JobType, ReplicationJobSpec};
 use crate::watch_kube::Object;
-use crate::{RuleSet, accept};
+use crate::{Resources, accept};
 use isthmus_report::job::JobRequest;
 
 /// Parses the spec of a ReplicationJob, or returns `None` if this release cannot read it.
@@ -11,7 +11,7 @@ pub fn read_spec(object: &Object) -> Option<ReplicationJobSpec> {
 }
 
 /// Returns the reason why a job cannot start under these rules, or `None` if it can.
-pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &RuleSet) -> Option<Obstacle> {
+pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &Resources) -> Option<Obstacle> {
     if let Err(e) = accept::parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit) {
         return Some(Obstacle::Waiting("BandwidthLimitUnusable", e.to_string()));
     }

@@ -4,8 +4,6 @@ use super::bucket::Bucket;
 use super::bucket_access::BucketAccess;
 use super::bucket_class::BucketClass;
 use super::failover_group::FailoverGroup;
-use super::peer_options::PeerResource;
-use super::rule_options::RuleResource;
 use super::site_replication::SiteReplication;
 use super::{FailoverDrill, Migration, Peer, ReplicationJob, ReplicationRule, Site, StoreUser};
 use kube::CustomResourceExt;
@@ -15,7 +13,7 @@ use serde_json::Value as Json;
 pub fn crds() -> Vec<(String, Json)> {
     vec![
         definition::<Site>(),
-        extended::<Peer, PeerResource>(),
+        definition::<Peer>(),
         rule_definition(),
         definition::<ReplicationJob>(),
         definition::<FailoverDrill>(),
@@ -33,17 +31,8 @@ pub fn crds() -> Vec<(String, Json)> {
 /// one.
 fn rule_definition() -> (String, Json) {
     const FORWARD: &str = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/forward";
-    let (file, mut crd) = extended::<ReplicationRule, RuleResource>();
+    let (file, mut crd) = definition::<ReplicationRule>();
     crd.pointer_mut(FORWARD).and_then(Json::as_object_mut).expect("a rule has the field").remove("default");
-    (file, crd)
-}
-
-/// Combines the names and columns that the released type declares with the schema of the whole spec.
-fn extended<Released: CustomResourceExt, Whole: CustomResourceExt>() -> (String, Json) {
-    const SPEC: &str = "/spec/versions/0/schema/openAPIV3Schema/properties/spec";
-    let ((file, mut crd), (_, whole)) = (definition::<Released>(), definition::<Whole>());
-    let (spec, whole) = crd.pointer_mut(SPEC).zip(whole.pointer(SPEC)).expect("every kind has a spec");
-    spec.clone_from(whole);
     (file, crd)
 }
 

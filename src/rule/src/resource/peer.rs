@@ -238,6 +238,11 @@ pub struct PeerSpec {
     /// Pauses sending to and receiving from this peer. Changes wait in the change feed. Default: false.
     #[serde(default)]
     pub suspend: bool,
+    /// Maximum number of connections that each replicator keeps open to a peer of type Replicator. Behind a NAT, use at
+    /// most a third of the ports that it gives this machine. Default: 257.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 3, max = 257))]
+    pub max_connections: Option<i32>,
 }
 /// Observed state of a Peer.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]

@@ -1,10 +1,8 @@
 //! The recovery windows of a site, from its SiteReplications, BucketClasses and rules. Pure.
 use super::SiteGroup;
 use crate::resource::replication_rule::Brake;
-use crate::resource::rule_options::RuleOptions;
 use crate::resource::site_replication::{BucketOverrides, Buckets};
-use crate::snapshot::Snapshot;
-use crate::{Rule, accept};
+use crate::{Resources, Rule, accept};
 use isthmus_report::Kind;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -35,20 +33,21 @@ pub struct RuleWindow {
 }
 
 impl RuleWindow {
-    pub(crate) fn of(rule: &Rule, options: &RuleOptions) -> Option<RuleWindow> {
-        let days = days(&options.recovery_window)?;
+    /// Returns the window that a rule gives its bucket. A rule that inherits its window gives none.
+    pub fn of(rule: &Rule) -> Option<RuleWindow> {
+        let days = days(&rule.recovery_window)?;
         Some(RuleWindow { site: rule.site.clone(), bucket: rule.bucket.clone(), days })
     }
 }
 
 /// Returns the windows of the Site named `site`. None depends on a peer, so that no peer can end one by leaving.
-pub fn windows(snapshot: &Snapshot, site: &str) -> Windows {
+pub fn windows(snapshot: &Resources, site: &str) -> Windows {
     windows_with(snapshot, site, &snapshot.site_groups(site))
 }
 
 /// Returns the windows that the Site named `site` would have with these SiteReplications.
-pub fn windows_with(snapshot: &Snapshot, site: &str, groups: &[SiteGroup]) -> Windows {
-    let is_bundled = snapshot.rules.sites.get(site).is_some_and(|own| own.external.is_none());
+pub fn windows_with(snapshot: &Resources, site: &str, groups: &[SiteGroup]) -> Windows {
+    let is_bundled = snapshot.sites.get(site).is_some_and(|own| own.external.is_none());
     if !is_bundled {
         return Windows::default();
     }
@@ -63,8 +62,9 @@ pub fn windows_with(snapshot: &Snapshot, site: &str, groups: &[SiteGroup]) -> Wi
 
     // Overrides come first, so that a command can change the window of a bucket whose rule is in Git.
     let mut named = overrides(groups);
-    let mut of_rules = Vec::from_iter(snapshot.rule_windows.iter().filter(|(_, window)| window.site == site));
-    of_rules.sort_by_key(|(_, window)| Reverse(window.days));
+    let rules = snapshot.rules.values().chain(snapshot.inactive_rules.values()).filter(|rule| rule.site == site);
+    let mut of_rules = Vec::from_iter(rules.filter_map(|rule| Some((&rule.name, RuleWindow::of(rule)?))));
+    of_rules.sort_by_key(|(rule, window)| (Reverse(window.days), *rule));
     for (rule, window) in of_rules {
         let own = named.entry(window.bucket.clone()).or_default();
         own.recovery.get_or_insert(NamedWindow { days: Some(window.days), resource: describe(Kind::Rule, rule) });

@@ -1,12 +1,18 @@
 //! Tests the checks between resources, such as references, duplicate names and overlapping rules.
 use super::*;
-use crate::compat::{Draft, Resource, accept, validate};
+use crate::kinds;
 use serde_json::{Value as Json, json};
 
 fn draft(kind: &str, name: &str, spec: Json) -> Draft {
     let document = json!({"apiVersion": "replication.isthmus.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
-    let value = accept(&Resource::from_json(kind, document).unwrap(), 1).unwrap();
+    let (_, accept) = kinds::find(kind).unwrap();
+    let value = accept(&document, 1).unwrap();
     Draft { place: format!("{name}.yaml:1"), namespace: None, value }
+}
+fn validate(drafts: &[Draft], previous: Option<&Resources>) -> (Resources, Vec<Problem>) {
+    let mut resources = super::validate(&Vec::from_iter(drafts), previous);
+    let problems = std::mem::take(&mut resources.problems);
+    (resources, problems)
 }
 fn site(name: &str) -> Draft {
     let tls = json!({"name": "tls"});
@@ -38,7 +44,7 @@ fn base() -> Vec<Draft> {
     vec![site("fra"), peer("ams", "ams"), peer("nyc", "nyc"), cold()]
 }
 /// Names of the rules in force, and (document, reason) of the problems.
-fn outcome(more: Vec<Draft>, previous: Option<&RuleSet>) -> (Vec<String>, Vec<(String, &'static str)>) {
+fn outcome(more: Vec<Draft>, previous: Option<&Resources>) -> (Vec<String>, Vec<(String, &'static str)>) {
     let (set, problems) = validate(&[base(), more].concat(), previous);
     (set.rules.into_keys().collect(), problems.into_iter().map(|p| (p.document, p.reason)).collect())
 }

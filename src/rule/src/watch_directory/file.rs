@@ -14,10 +14,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The files of a directory by path. A `PathBuf` would be compared by its components, which is much slower.
-pub(crate) type Files = BTreeMap<OsString, File>;
+pub(super) type Files = BTreeMap<OsString, File>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct File {
+pub(super) struct File {
     pub documents: Vec<Arc<Active>>,
     pub problems: Vec<Problem>,
     /// The write guarantees that the file's invalid rules ask for.

@@ -1,7 +1,5 @@
 //! Tests loading resources from a directory, including invalid and changed files.
 use super::*;
-use crate::channel::Snapshots;
-use crate::compat::snapshot as released;
 use std::fs;
 use tempfile::TempDir;
 
@@ -66,12 +64,17 @@ fn problems(loaded: &LoadedFolder) -> Vec<(String, &'static str)> {
     loaded.snapshot.problems.iter().map(|p| (short(&p.place), p.reason)).collect()
 }
 fn rules(loaded: &LoadedFolder) -> Vec<&str> {
-    loaded.snapshot.rules.rules.keys().map(String::as_str).collect()
+    loaded.snapshot.rules.keys().map(String::as_str).collect()
+}
+
+/// The resources without their problems and their saved forms.
+fn active(resources: &Resources) -> Resources {
+    Resources { problems: Vec::new(), unmet: Vec::new(), accepted: Arc::default(), ..resources.clone() }
 }
 
 fn forwards_all(loaded: &LoadedFolder) -> bool {
     assert_eq!(problems(loaded), []);
-    loaded.snapshot.rules.rules["logs"].forward_all
+    loaded.snapshot.rules["logs"].forward_all
 }
 
 #[test]
@@ -108,7 +111,7 @@ fn a_rule_that_was_active_with_own_keeps_it() {
 fn the_example_of_the_design_reads_whole() {
     let folder = Folder::with(&[("all.yaml", &[SITE, PEER, COLD, RULE].join("---\n"))]);
     let loaded = folder.read(None);
-    let set = &loaded.snapshot.rules;
+    let set = &loaded.snapshot;
     assert_eq!(problems(&loaded), []);
     let site = set.own_site(None).unwrap();
     assert_eq!((site.site_id.as_str(), site.advertised_endpoint.as_str()), ("fra", "replication.fra.example.org:8443"));
@@ -184,7 +187,7 @@ fn a_file_that_no_longer_parses_keeps_its_last_good_documents() {
     assert_eq!((problems(&first), rules(&first)), (vec![], vec!["logs"]));
     folder.put("rule.yaml", "apiVersion: [\nkind: x\n");
     let second = folder.read(Some(&first));
-    assert_eq!(second.snapshot.rules, first.snapshot.rules);
+    assert_eq!(active(&second.snapshot), active(&first.snapshot));
     assert_eq!(second.snapshot.problems[0].reason, "NotYaml");
     assert!(second.snapshot.problems[0].place.contains("rule.yaml:"), "{:?}", second.snapshot.problems);
     let third = folder.read(Some(&second));
@@ -200,7 +203,7 @@ fn a_bad_edit_of_one_document_leaves_its_last_form_and_the_others() {
     folder.put("rule.yaml", &[bad, other].join("---\n"));
     let second = folder.read(Some(&first));
     assert_eq!(rules(&second), ["logs", "other"]);
-    assert_eq!(second.snapshot.rules.rules["logs"], first.snapshot.rules.rules["logs"]);
+    assert_eq!(second.snapshot.rules["logs"], first.snapshot.rules["logs"]);
     assert!(problems(&second).contains(&("rule.yaml:4 spec.priorty".into(), "InvalidSpec")), "{:?}", problems(&second));
 }
 
@@ -211,12 +214,12 @@ fn an_immutable_field_cannot_be_edited_and_a_change_raises_the_generation() {
     let rule = fs::read_to_string(folder.0.path().join("rule.yaml")).unwrap();
     folder.put("rule.yaml", &rule.replace("bucket: logs", "bucket: elsewhere"));
     let second = folder.read(Some(&first));
-    assert_eq!(second.snapshot.rules, first.snapshot.rules);
+    assert_eq!(active(&second.snapshot), active(&first.snapshot));
     assert!(second.snapshot.problems[0].message.contains("bucket is immutable"), "{:?}", second.snapshot.problems);
     folder.put("rule.yaml", &rule.replace("15m", "5m"));
     let third = folder.read(Some(&second));
-    assert_eq!((third.snapshot.rules.rules["logs"].generation, problems(&third).len()), (2, 0));
-    assert_eq!(third.snapshot.rules.rules["logs"].uid, first.snapshot.rules.rules["logs"].uid);
+    assert_eq!((third.snapshot.rules["logs"].generation, problems(&third).len()), (2, 0));
+    assert_eq!(third.snapshot.rules["logs"].uid, first.snapshot.rules["logs"].uid);
 }
 
 #[test]
@@ -224,11 +227,11 @@ fn an_unreadable_folder_changes_nothing_and_a_file_that_is_gone_is_a_deletion() 
     let folder = Folder::example();
     let first = folder.read(None);
     let gone = read(&folder.0.path().join("nowhere"), Some(&first));
-    assert_eq!(gone.snapshot.rules, first.snapshot.rules);
+    assert_eq!(active(&gone.snapshot), active(&first.snapshot));
     assert_eq!(gone.snapshot.problems[0].reason, "FolderUnreadable");
     fs::remove_file(folder.0.path().join("rule.yaml")).unwrap();
     let second = folder.read(Some(&gone));
-    assert_eq!((rules(&second), second.snapshot.rules.peers.len()), (vec![], 1));
+    assert_eq!((rules(&second), second.snapshot.peers.len()), (vec![], 1));
     assert_eq!(problems(&second), []);
 }
 
@@ -242,7 +245,7 @@ fn jobs_and_drills_are_refused_in_a_folder_and_other_files_are_passed_over() {
 #[tokio::test]
 async fn changes_of_the_folder_take_effect_live() {
     let folder = Folder::example();
-    let (tx, mut rx) = tokio::sync::watch::channel(Snapshot::default());
+    let (tx, mut rx) = tokio::sync::watch::channel(Resources::default());
     let token = CancellationToken::new();
     let refs = folder.0.path().join("refs");
     let task = tokio::spawn(watch(
@@ -256,7 +259,7 @@ async fn changes_of_the_folder_take_effect_live() {
     async fn within<T>(fact: impl Future<Output = T>) -> T {
         tokio::time::timeout(Duration::from_secs(20), fact).await.expect("it takes effect")
     }
-    within(rx.wait_for(|s| s.rules.rules.contains_key("logs"))).await.unwrap();
+    within(rx.wait_for(|s| s.rules.contains_key("logs"))).await.unwrap();
     within(rx.wait_for(|s| s.problems.iter().any(|p| p.reason == "SecretNotFound"))).await.unwrap();
     for (secret, keys) in [("isthmus-tls", vec!["tls.crt", "tls.key", "ca.crt"]), ("peer-ca", vec!["ca.crt"])] {
         fs::create_dir_all(refs.join("secrets").join(secret)).unwrap();
@@ -265,9 +268,9 @@ async fn changes_of_the_folder_take_effect_live() {
     within(rx.wait_for(|s| s.problems.is_empty())).await.unwrap();
     let rule = fs::read_to_string(folder.0.path().join("rule.yaml")).unwrap();
     folder.put("rule.yaml", &rule.replace("15m}", "15m, suspend: true}"));
-    within(rx.wait_for(|s| s.rules.rules["logs"].suspend)).await.unwrap();
+    within(rx.wait_for(|s| s.rules["logs"].suspend)).await.unwrap();
     fs::remove_file(folder.0.path().join("rule.yaml")).unwrap();
-    within(rx.wait_for(|s| s.rules.rules.is_empty())).await.unwrap();
+    within(rx.wait_for(|s| s.rules.is_empty())).await.unwrap();
     token.cancel();
     within(task).await.unwrap();
 }
@@ -286,7 +289,7 @@ fn after_a_restart_an_edit_that_conflicts_with_other_resources_leaves_the_active
     let mut loaded = folder.read(Some(&first));
     for _ in 0..2 {
         loaded = folder.read(Some(&restarted(&loaded)));
-        assert_eq!(loaded.snapshot.rules, first.snapshot.rules);
+        assert_eq!(active(&loaded.snapshot), active(&first.snapshot));
         assert_eq!(loaded.snapshot.problems[0].reason, "DecidingSiteNotFound");
     }
 }
@@ -299,19 +302,19 @@ fn after_a_restart_a_broken_file_leaves_its_last_form_and_generations_go_on() {
     folder.put("rule.yaml", &rule.replace("15m", "5m"));
     let second = folder.read(Some(&first));
     let again = restarted(&second);
-    assert_eq!(again.snapshot.rules, second.snapshot.rules);
+    assert_eq!(active(&again.snapshot), active(&second.snapshot));
     for (broken, place, reason) in [
         ("spec: [", "rule.yaml:1", "NotYaml"),
         (&rule.replace("bucket:", "bukket:"), "rule.yaml:4 spec.bukket", "InvalidSpec"),
     ] {
         folder.put("rule.yaml", broken);
         let third = folder.read(Some(&again));
-        assert_eq!(third.snapshot.rules, second.snapshot.rules);
+        assert_eq!(active(&third.snapshot), active(&second.snapshot));
         assert_eq!(third.snapshot.accepted, second.snapshot.accepted, "the next restart has it too");
         assert!(problems(&third).contains(&(place.into(), reason)), "{:?}", problems(&third));
     }
     folder.put("rule.yaml", &rule.replace("15m", "1m"));
-    assert_eq!(folder.read(Some(&again)).snapshot.rules.rules["logs"].generation, 3);
+    assert_eq!(folder.read(Some(&again)).snapshot.rules["logs"].generation, 3);
 }
 
 #[test]
@@ -320,7 +323,10 @@ fn after_a_restart_an_unreadable_folder_is_not_an_empty_one() {
     let again = restarted(&folder.read(None));
     let gone = folder.0.path().join("gone");
     let second = read(&gone, Some(&again));
-    assert_eq!((second.snapshot.rules, second.snapshot.accepted), (again.snapshot.rules, again.snapshot.accepted));
+    assert_eq!(
+        (active(&second.snapshot), second.snapshot.accepted),
+        (active(&again.snapshot), again.snapshot.accepted)
+    );
     assert_eq!(second.snapshot.problems[0].reason, "FolderUnreadable");
 }
 
@@ -330,7 +336,7 @@ fn a_file_that_went_while_the_process_was_down_takes_its_rule() {
     let again = restarted(&folder.read(None));
     fs::remove_file(folder.0.path().join("rule.yaml")).unwrap();
     let second = folder.read(Some(&again));
-    assert!(second.snapshot.rules.rules.is_empty());
+    assert!(second.snapshot.rules.is_empty());
     assert!(
         !second.snapshot.accepted.keys().any(|name| name.contains("logs")),
         "{:?}",
@@ -339,21 +345,21 @@ fn a_file_that_went_while_the_process_was_down_takes_its_rule() {
 }
 
 #[test]
-fn a_kms_key_is_saved_as_by_the_released_types_and_suspends_a_rule_to_a_site() {
+fn a_kms_key_is_saved_as_existing_journals_have_it_and_suspends_a_rule_to_a_site() {
     let rule = RULE.replace("15m", "15m, forward: Own, kmsKey: one");
     let folder = Folder::with(&[("site.yaml", SITE), ("peer.yaml", PEER), ("cold.yaml", COLD), ("rule.yaml", &rule)]);
     let first = restarted(&folder.read(None));
-    let Snapshot { rules, problems, accepted, .. } = &first.snapshot;
-    assert!(rules.rules["logs"].suspend);
+    let Resources { rules, problems, accepted, .. } = &first.snapshot;
+    assert!(rules["logs"].suspend);
     assert_eq!((&*problems[0].document, &*problems[0].place), ("ReplicationRule/default/logs", "spec.kmsKey"));
-    let released = crate::compat::Resource::from_json("ReplicationRule", document::parse(&rule).unwrap()[0].to_json());
     let saved: serde_json::Value = serde_json::from_str(&accepted[&problems[0].document].spec).unwrap();
-    assert_eq!(saved["document"], released.unwrap().to_json());
+    assert_eq!(saved["document"]["metadata"], serde_json::json!({"name": "logs", "annotations": {}}));
+    assert_eq!(saved["document"]["spec"]["kmsKey"], "one");
 
     folder.put("rule.yaml", &rule.replace("{peer: ams}, ", "").replace("kmsKey: one", "kmsKey: two"));
-    let Snapshot { rules, rule_options, .. } = folder.read(Some(&first)).snapshot;
-    assert_eq!((rules.rules["logs"].suspend, rules.rules["logs"].generation), (false, 2));
-    assert_eq!(rule_options["logs"].kms_key.as_deref(), Some("two"));
+    let Resources { rules, .. } = folder.read(Some(&first)).snapshot;
+    assert_eq!((rules["logs"].suspend, rules["logs"].generation), (false, 2));
+    assert_eq!(rules["logs"].kms_key.as_deref(), Some("two"));
 }
 
 fn resource(kind: &str, metadata: &str, spec: &str) -> String {
@@ -363,7 +369,7 @@ fn resource(kind: &str, metadata: &str, spec: &str) -> String {
 }
 
 #[test]
-fn the_released_snapshot_carries_every_value() {
+fn the_resources_have_every_kind_and_option() {
     let of_site = |kind, rest: &str| resource(kind, "name: one", &format!("siteRef: {{name: fra}}, {rest}"));
     let others = [
         of_site("SiteReplication", "peers: [{name: ams}]"),
@@ -377,12 +383,10 @@ fn the_released_snapshot_carries_every_value() {
     let own = folder.read(None).snapshot;
     let counts = [own.site_groups("fra").len(), own.failover_groups("fra").len(), own.classes("fra").len()];
     assert_eq!((counts, own.unmet("fra").len()), ([1, 1, 1], 1), "{:?}", own.problems);
-    assert_eq!((own.connection_limits["ams"], own.rule_options["logs"].hold_recoverable_deletes), (7, Some(true)));
+    assert_eq!((own.peers["ams"].connections_max, own.rules["logs"].hold_recoverable_deletes), (Some(7), Some(true)));
     assert!(own.site_groups("ams").is_empty());
     let generated = Vec::from_iter(crate::site_replication::members(&own, "fra")[0].rule("media", None));
     assert_eq!(generated.len(), 1);
-    assert_eq!(released::generated_rules(&own.clone().into(), "fra", "media"), generated);
-    assert_eq!(Snapshot::from(released::Snapshot::from(own.clone())), own);
 }
 
 #[test]
@@ -391,34 +395,15 @@ fn the_options_of_a_rule_belong_to_its_active_version() {
         let spec = format!("siteRef: {{name: fra}}, bucket: logs, kmsKey: {key}, destinations: [{{peer: {peer}}}]");
         resource("ReplicationRule", name, &spec)
     };
-    let key = |loaded: &LoadedFolder| loaded.snapshot.rule_options["logs"].kms_key.clone().unwrap();
+    let key = |loaded: &LoadedFolder| loaded.snapshot.rules["logs"].kms_key.clone().unwrap();
     let folder =
         Folder::with(&[("site.yaml", SITE), ("cold.yaml", COLD), ("rule.yaml", &rule("name: logs", "one", "cold"))]);
     folder.put("stray.yaml", &rule("name: logs, namespace: other", "stray", "cold"));
     let first = folder.read(None);
     assert_eq!(key(&first), "one", "a rule in another namespace is not active");
-    assert_eq!(Snapshot::from(released::Snapshot::from(first.snapshot.clone())), first.snapshot);
 
     folder.put("rule.yaml", &rule("name: logs", "two", "cold").replace("name: fra", "name: unknown"));
     let second = folder.read(Some(&first));
-    assert_eq!((second.snapshot.rules.rules["logs"].generation, key(&second)), (1, "one".into()));
+    assert_eq!((second.snapshot.rules["logs"].generation, key(&second)), (1, "one".into()));
     assert_eq!(key(&folder.read(Some(&restarted(&second)))), "one");
-}
-
-#[tokio::test]
-async fn each_receiver_of_a_released_channel_sees_each_change_once() {
-    let folder = Folder::example();
-    let sender = Sender::new(released::Snapshot::default());
-    let mut one = Snapshots::from(sender.subscribe());
-    assert!(one.borrow_and_update().rules.rules.is_empty());
-    let mut other = one.clone();
-    sender.send_replace(released::read(folder.0.path(), None).snapshot);
-    assert!(one.borrow().rules.rules.contains_key("logs") && one.has_changed());
-    for rules in [&mut one, &mut other] {
-        assert!(rules.borrow_and_check().1);
-        assert!(!rules.borrow_and_check().1 && !rules.has_changed());
-    }
-    assert!(std::ptr::eq(&*Snapshots::from(sender.subscribe()).borrow(), &*one.borrow()), "one conversion serves all");
-    drop(sender);
-    assert!(one.changed().await.is_err());
 }

@@ -288,11 +288,11 @@ impl Cluster {
         let late = |_| Error::Away(format!("no response within {}s", REQUEST_TIMEOUT.as_secs()));
         tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(late)
     }
-}
 
-/// Whether [`Cluster::check`] found the permission to write the status of an optional kind.
-pub fn may_write_status(cluster: &Cluster, kind: &str) -> bool {
-    cluster.writable_statuses.lock().contains(kind)
+    /// Whether [`Cluster::check`] found the permission to write the status of an optional kind.
+    pub fn may_write_status(&self, kind: &str) -> bool {
+        self.writable_statuses.lock().contains(kind)
+    }
 }
 
 /// Describes an isthmus resource kind to the Kubernetes client.

@@ -6,7 +6,7 @@
 use super::cluster::Cluster;
 use super::watch_backoff;
 use super::written::PEER_CAS;
-use crate::RuleSet;
+use crate::Resources;
 use crate::refs::{self, Refs};
 use futures::stream::{BoxStream, SelectAll};
 use futures::{StreamExt, TryStreamExt};
@@ -83,7 +83,7 @@ impl Secrets {
     }
 
     /// Watches exactly the Secrets and ConfigMaps that the resources in `set` refer to.
-    pub fn want(&mut self, cluster: &Cluster, set: &RuleSet) {
+    pub fn want(&mut self, cluster: &Cluster, set: &Resources) {
         let mut wanted = refs::named(set);
         wanted.retain(|id| !self.are_mounted || *id == (false, PEER_CAS.into()));
         // The kubelet updates what the pod mounts.

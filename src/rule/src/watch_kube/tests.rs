@@ -3,8 +3,6 @@ pub(super) mod mock;
 
 use super::cluster::{Error, rights};
 use super::*;
-// The released entry points wrap the watcher, so these tests cover both.
-use crate::compat::snapshot::{Outputs, Snapshot, watch_cluster};
 use mock::{Mock, specs};
 use tokio::sync::watch;
 
@@ -18,8 +16,8 @@ fn object(kind: &'static str, name: &str, generation: u64, spec: Json) -> (Objec
 fn base() -> Objects {
     [object("Site", "fra", 1, specs::site()), object("Peer", "ams", 1, specs::peer("ams"))].into_iter().collect()
 }
-fn rules(snapshot: &Snapshot) -> Vec<(String, String)> {
-    snapshot.rules.rules.values().map(|r| (r.name.clone(), r.bucket.clone())).collect()
+fn rules(snapshot: &Resources) -> Vec<(String, String)> {
+    snapshot.rules.values().map(|r| (r.name.clone(), r.bucket.clone())).collect()
 }
 fn pair(name: &str, bucket: &str) -> (String, String) {
     (name.into(), bucket.into())
@@ -33,7 +31,7 @@ fn a_bad_object_keeps_its_last_form_and_harms_no_other() {
     objects.extend([object("ReplicationRule", "b", 1, specs::rule("data", "ams"))]);
     let first = judge.snapshot(&objects, "default");
     assert_eq!((rules(&first), first.problems.len()), (vec![pair("a", "logs"), pair("b", "data")], 0));
-    assert_eq!(first.rules.rules["a"].uid, "uid-a", "the API server's uid names the rule");
+    assert_eq!(first.rules["a"].uid, "uid-a", "the API server's uid names the rule");
 
     // A definition older than this binary would let this through.
     let mut bad = specs::rule("logs", "ams");
@@ -52,7 +50,7 @@ fn a_bad_object_keeps_its_last_form_and_harms_no_other() {
     // itself but names a missing Peer.
     let rows = second.accepted.values().map(|a| (a.generation, a.spec.clone()));
     let third = Judge::restore(rows).snapshot(&objects, "default");
-    assert_eq!(third.rules, second.rules);
+    assert_eq!((third.sites, third.peers, third.rules), (second.sites, second.peers, second.rules));
 }
 
 #[test]
@@ -76,22 +74,22 @@ struct Watched {
     mock: Mock,
     cluster: Cluster,
     objects: watch::Receiver<Option<Arc<Objects>>>,
-    rules: watch::Receiver<Snapshot>,
+    rules: watch::Receiver<Resources>,
     stop: CancellationToken,
 }
 
 impl Watched {
     fn begin(mock: Mock) -> Watched {
         let (send_objects, objects) = watch::channel(None);
-        let (send_rules, rules) = watch::channel(Snapshot::default());
+        let (send_rules, rules) = watch::channel(Resources::default());
         let (cluster, stop) = (mock.cluster(), CancellationToken::new());
         let refs = Refs::new(std::path::Path::new("/nowhere"));
         let outputs = Outputs { objects: send_objects, rules: send_rules };
-        tokio::spawn(watch_cluster(cluster.clone(), Judge::default(), refs, None, outputs, stop.clone()));
+        tokio::spawn(super::watch(cluster.clone(), Judge::default(), refs, None, outputs, stop.clone()));
         Watched { mock, cluster, objects, rules, stop }
     }
 
-    async fn until(&mut self, holds: impl Fn(&Snapshot) -> bool) -> Snapshot {
+    async fn until(&mut self, holds: impl Fn(&Resources) -> bool) -> Resources {
         let shown = tokio::time::timeout(TIMEOUT, self.rules.wait_for(|s| holds(s))).await;
         shown.expect("in time").expect("it watches").clone()
     }
@@ -133,30 +131,30 @@ async fn nothing_is_told_before_every_kind_was_listed() {
     // The other kinds are listed and watched meanwhile, and one more object arrives.
     watched.mock.put("ReplicationRule", "b", specs::rule("data", "ams"));
     tokio::time::timeout(Duration::from_millis(600), watched.objects.changed()).await.expect_err("it told too early");
-    assert_eq!(*watched.rules.borrow(), Snapshot::default());
+    assert_eq!(*watched.rules.borrow(), Resources::default());
     watched.mock.fail("FailoverDrill", None);
-    watched.until(|s| s.rules.rules.len() == 2).await;
+    watched.until(|s| s.rules.len() == 2).await;
 }
 
 #[tokio::test]
 async fn a_server_that_is_away_or_lists_nothing_after_an_error_stops_no_rule() {
     let mut watched = Watched::begin(mock());
-    watched.until(|s| s.rules.rules.len() == 1).await;
+    watched.until(|s| s.rules.len() == 1).await;
     watched.until_up(true).await;
     for code in [500, 410, 403] {
         for kind in cluster::KINDS {
             watched.mock.fail(kind, Some(code));
         }
         watched.until_up(false).await;
-        assert_eq!(watched.rules.borrow().rules.rules.len(), 1, "after {code}");
+        assert_eq!(watched.rules.borrow().rules.len(), 1, "after {code}");
         for kind in cluster::KINDS {
             watched.mock.fail(kind, None);
         }
         watched.until_up(true).await;
-        assert_eq!(watched.rules.borrow().rules.rules.len(), 1, "after {code}");
+        assert_eq!(watched.rules.borrow().rules.len(), 1, "after {code}");
     }
     watched.mock.put("ReplicationRule", "b", specs::rule("data", "ams"));
-    watched.until(|s| s.rules.rules.len() == 2).await;
+    watched.until(|s| s.rules.len() == 2).await;
 }
 
 #[tokio::test]

@@ -123,14 +123,14 @@ impl Cluster {
         let directory = refs.folder(false, PEER_CAS).map_err(|e| e.to_string())?;
         secrets::write(&directory, &data).map(drop).map_err(|e| format!("cannot write {}: {e}", directory.display()))
     }
-}
 
-/// Returns the spec of one resource, or `None` if it does not exist.
-pub async fn stored_spec(cluster: &Cluster, kind: &str, name: &str) -> anyhow::Result<Option<Json>> {
-    match cluster.api(kind).get(name).await {
-        Ok(mut object) => Ok(Some(object.data["spec"].take())),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-        Err(error) => Err(anyhow::Error::msg(error_message(error))),
+    /// Returns the spec of one resource, or `None` if it does not exist.
+    pub async fn stored_spec(&self, kind: &str, name: &str) -> anyhow::Result<Option<Json>> {
+        match self.api(kind).get(name).await {
+            Ok(mut object) => Ok(Some(object.data["spec"].take())),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+            Err(error) => Err(anyhow::Error::msg(error_message(error))),
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //! to each other.
 use super::net::PORT;
 use super::store::BUCKET;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use isthmus_support::certificate;
 use std::path::{Path, PathBuf};
@@ -37,8 +37,8 @@ impl Ground {
     }
 
     /// The documents of a site in a group of `count`.
-    pub fn documents(&self, count: usize, site: &str) -> Snapshot {
-        isthmus_rule::compat::snapshot::read(&self.folder(count, site), None).snapshot
+    pub fn documents(&self, count: usize, site: &str) -> Resources {
+        isthmus_rule::watch_directory::read(&self.folder(count, site), None).snapshot
     }
 
     pub fn refs(&self) -> Refs {

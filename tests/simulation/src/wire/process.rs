@@ -9,7 +9,7 @@ use isthmus_replicator::Replicator;
 use isthmus_replicator::compat::stores::SiteResources;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_replicator::outbound::send::claim::{Claims, Terms};
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use isthmus_telemetry::metrics::Metrics;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl Launcher {
     pub async fn prepare(
         &self,
         store: Arc<dyn Store>,
-        rules: &watch::Sender<Snapshot>,
+        rules: &watch::Sender<Resources>,
     ) -> turmoil::Result<(Process, Server)> {
         let identity = Arc::new(Identity::load(self.files.clone()).await?);
         let journal = Arc::new(self.journal.clone());
@@ -74,7 +74,7 @@ impl Launcher {
             metrics: Arc::new(Metrics::of(self.name)),
             pace: Pace::default(),
         };
-        let own = rules.borrow().rules.sites[self.name].clone();
+        let own = rules.borrow().sites[self.name].clone();
         let replicator = Replicator::new(&own, shared, self.refs.clone(), identity.clone(), rules.subscribe());
         let replicator = Arc::new(replicator.dialling(self.caller.clone()));
         let server = Server {
@@ -107,10 +107,10 @@ impl Process {
 }
 
 /// Identifies a site's peers by the URIs in their certificates.
-fn resolver(rules: watch::Receiver<Snapshot>, refs: Refs) -> Resolver {
+fn resolver(rules: watch::Receiver<Resources>, refs: Refs) -> Resolver {
     Arc::new(move |uri| {
         let snapshot = rules.borrow();
-        let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
+        let peer = snapshot.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
         let authority = refs.bundle(peer).ok()?;
         Some(KnownPeer { site: peer.site_id.clone(), peer: peer.name.clone(), authority })
     })

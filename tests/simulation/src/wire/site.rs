@@ -14,7 +14,7 @@ use isthmus_peer::server::Settings;
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::compat::receiver::SiteReceiver;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -40,7 +40,7 @@ pub struct Site {
     /// Versions handed to the receiver since the start, over all restarts.
     pub received: Arc<AtomicU64>,
     clock: Arc<dyn Clock>,
-    pub rules: watch::Sender<Snapshot>,
+    pub rules: watch::Sender<Resources>,
     rng: Mutex<Rng>,
     /// The average pause between two writes, milliseconds.
     pause_ms: u64,

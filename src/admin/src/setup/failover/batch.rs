@@ -58,7 +58,7 @@ impl ReadinessCheck<'_> {
         if buckets.len() > BUCKETS_MAX {
             return Err(Error::Invalid(format!("a request may name at most {BUCKETS_MAX} buckets")));
         }
-        let set = self.local.rules.borrow().rules.clone();
+        let set = self.local.rules.borrow().clone();
         let index = Index::of(&set);
         let audit = self.local.audit_bucket().await?;
         let mut shared = Vec::new();

@@ -32,22 +32,16 @@ pub(in crate::setup) struct GroupQuery {
     fence: Option<String>,
 }
 
-pub(in crate::setup) async fn allow(
-    State(local): State<Arc<LocalSite<'static>>>,
-    Query(query): Query<GroupQuery>,
-) -> Response {
+pub(in crate::setup) async fn allow(State(local): State<Arc<LocalSite>>, Query(query): Query<GroupQuery>) -> Response {
     RouteGroup::Joining.respond(write(&local, &query).await)
 }
 
-pub(in crate::setup) async fn remove(
-    State(local): State<Arc<LocalSite<'static>>>,
-    Query(query): Query<GroupQuery>,
-) -> Response {
+pub(in crate::setup) async fn remove(State(local): State<Arc<LocalSite>>, Query(query): Query<GroupQuery>) -> Response {
     RouteGroup::Joining.respond(delete(&local, query.group.as_deref().unwrap_or(DEFAULT_GROUP)).await)
 }
 
 /// Returns the spec of a group, if it exists and isthmus may change it.
-async fn stored(local: &LocalSite<'_>, name: &str) -> Result<Option<Json>, Error> {
+async fn stored(local: &LocalSite, name: &str) -> Result<Option<Json>, Error> {
     match local.documents.resources_of(KIND).await.map_err(Error::resources)?.find(KIND, name) {
         Some(StoredResource { managed_by: Some(manager), place, .. }) => {
             Err(Error::Conflict(format!("{KIND} {name} ({place}) is managed by {manager}; change it there")))
@@ -57,16 +51,15 @@ async fn stored(local: &LocalSite<'_>, name: &str) -> Result<Option<Json>, Error
 }
 
 /// Returns the peers that this site both sends to and receives from.
-fn two_way_peers(local: &LocalSite<'_>) -> BTreeSet<String> {
+fn two_way_peers(local: &LocalSite) -> BTreeSet<String> {
     let snapshot = local.rules.borrow();
-    let set = &snapshot.rules;
-    let sent_to = set.links_of(&local.site).filter_map(|(_, to)| set.peers.get(&to.peer));
+    let sent_to = snapshot.links_of(&local.site).filter_map(|(_, to)| snapshot.peers.get(&to.peer));
     let members = isthmus_rule::site_replication::members(&snapshot, &local.site).into_iter();
     let members = members.filter(|member| member.sends && member.receives).map(|member| member.peer);
     sent_to.filter(|peer| !peer.inbound.is_empty()).map(|peer| peer.name.clone()).chain(members).collect()
 }
 
-async fn write(local: &LocalSite<'_>, query: &GroupQuery) -> Result<String, Error> {
+async fn write(local: &LocalSite, query: &GroupQuery) -> Result<String, Error> {
     let _turn = local.turn.lock().await;
     let name = query.group.as_deref().unwrap_or(DEFAULT_GROUP);
     let list = |text: &str| Json::from_iter(text.split(',').map(str::trim).filter(|item| !item.is_empty()));
@@ -107,11 +100,11 @@ async fn write(local: &LocalSite<'_>, query: &GroupQuery) -> Result<String, Erro
     let value = judge_manifest(&manifest(KIND, name, &spec)).map_err(|error| Error::Invalid(format!("{error:#}")))?;
     let Doc::FailoverGroup(group) = value else { unreachable!("it is a {KIND}") };
     group.spec.peers.iter().try_for_each(|peer| local.peer(peer).map(drop))?;
-    let objection = group.objections(&local.rules.borrow().rules).pop();
+    let objection = group.objections(&local.rules.borrow()).pop();
     if let Some(objection) = objection {
         return Err(Error::Unsupported(objection.message));
     }
-    let asked = group.consent(&local.rules.borrow().rules).buckets;
+    let asked = group.consent(&local.rules.borrow()).buckets;
     if sets_buckets && agreed.is_some_and(|agreed| *agreed != asked) {
         return Err(Error::Conflict(format!(
             "the buckets of group {name} can change only while all sites are active; to switch without waiting for a bucket, \
@@ -127,7 +120,7 @@ async fn write(local: &LocalSite<'_>, query: &GroupQuery) -> Result<String, Erro
 }
 
 /// Refuses bucket policies as a fence if a trial shows that they do not work. Without a bucket, the replicator tries them later.
-async fn check_policies(local: &LocalSite<'_>, buckets: &Patterns) -> Result<(), Error> {
+async fn check_policies(local: &LocalSite, buckets: &Patterns) -> Result<(), Error> {
     let Some(fence) = local.store.external().map(PolicyFence) else { return Ok(()) };
     let verdict = match fence.trial_bucket(buckets) {
         Some(bucket) => fence.try_out(&bucket).await?,
@@ -136,7 +129,7 @@ async fn check_policies(local: &LocalSite<'_>, buckets: &Patterns) -> Result<(),
     verdict.map_err(|why| Error::Unsupported(format!("{why}; use --fence LoadBalancer")))
 }
 
-async fn delete(local: &LocalSite<'_>, name: &str) -> Result<String, Error> {
+async fn delete(local: &LocalSite, name: &str) -> Result<String, Error> {
     let _turn = local.turn.lock().await;
     stored(local, name).await?.ok_or_else(|| Error::NotFound(format!("{KIND} {name:?} not found")))?;
     let groups = local.store.failover(Request::List).await?.unwrap_or_default();

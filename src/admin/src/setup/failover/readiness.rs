@@ -71,7 +71,7 @@ word_enum! {
 impl ReadinessCheck<'_> {
     /// Checks whether a peer has the buckets, settings, users and keys that it needs to take over from this site.
     pub(in crate::setup) async fn readiness(self, peer: &str) -> Result<Readiness, Error> {
-        let rules = self.local.rules.borrow().rules.clone();
+        let rules = self.local.rules.borrow().clone();
         let links = rules.links_of(&self.local.site).filter(|(rule, to)| to.peer == peer && !is_canary(&rule.bucket));
         let sent: BTreeSet<(String, String)> =
             links.map(|(rule, to)| (rule.bucket.clone(), to.bucket.clone())).collect();

@@ -63,7 +63,7 @@ impl Joining<'_> {
             Ok(token) => token,
             Err(why) => return Attempt::Failed(why.into()),
         };
-        let is_peer = |site: &str| self.local.rules.borrow().rules.peers.values().any(|peer| peer.site_id == site);
+        let is_peer = |site: &str| self.local.rules.borrow().peers.values().any(|peer| peer.site_id == site);
         if is_peer(&token.from) {
             return Attempt::Over;
         }

@@ -70,7 +70,7 @@ impl Joining<'_> {
         if site == me.site {
             return Err(Error::Invalid(format!("{site} is this site itself; specify the ID of the other site")));
         }
-        if self.local.rules.borrow().rules.peers.values().any(|peer| peer.site_id == site) {
+        if self.local.rules.borrow().peers.values().any(|peer| peer.site_id == site) {
             return Err(Error::Conflict(format!(
                 "{site} is already a peer; to join again, first run: isthmus peer remove {site}"
             )));
@@ -100,7 +100,7 @@ impl Joining<'_> {
             )));
         }
         let again = format!("for a new token, run at {from}: isthmus peer invite {own}");
-        if self.local.rules.borrow().rules.peers.values().any(|peer| peer.site_id == from) {
+        if self.local.rules.borrow().peers.values().any(|peer| peer.site_id == from) {
             return Err(Error::Conflict(format!(
                 "{from} is already a peer; to join again, first run: isthmus peer remove {from}"
             )));
@@ -136,7 +136,7 @@ impl Joining<'_> {
         // The address in the token is known to work from here.
         let written =
             self.local.documents.add_peer(&Introduction { endpoint, ..other }).await.map_err(Error::Resources)?;
-        self.local.wait_until_active(|snapshot| snapshot.rules.peers.contains_key(&from)).await?;
+        self.local.wait_until_active(|snapshot| snapshot.peers.contains_key(&from)).await?;
         Ok(Joined { peer: from, files: written, there: files, reached_at: you_at })
     }
 
@@ -172,7 +172,7 @@ impl Joining<'_> {
         compare_clocks((&own, now), (&site, clock_millis))?;
         self.local.documents.check().await.map_err(Error::Resources)?;
         let endpoint = self.call_back(visitor, &other, &invitation.secret).await?;
-        let is_known = self.local.rules.borrow().rules.peers.contains_key(&site);
+        let is_known = self.local.rules.borrow().peers.contains_key(&site);
         let mut files = match is_known {
             // The joining site missed the previous response and is retrying.
             true if invitation.used_by.is_some() => Vec::new(),
@@ -188,7 +188,7 @@ impl Joining<'_> {
                 self.local.documents.add_peer(&reachable).await.map_err(Error::Resources)?
             }
         };
-        self.local.wait_until_active(|snapshot| snapshot.rules.peers.contains_key(&site)).await?;
+        self.local.wait_until_active(|snapshot| snapshot.peers.contains_key(&site)).await?;
         if let Some(request) = invitation.replication.take() {
             files.extend(self.local.site_replication().replicate_site(&request).await?.files);
             self.keep(&site, &invitation)?;
@@ -276,10 +276,10 @@ fn compare_clocks(own: (&str, u64), other: (&str, u64)) -> Result<(), Error> {
 }
 
 /// A guard that accepts callbacks with this secret until it is dropped.
-struct Expected<'a>(&'a Invitations<'a>);
+struct Expected<'a>(&'a Invitations);
 
 impl<'a> Expected<'a> {
-    fn new(invitations: &'a Invitations<'a>, secret: Secret) -> Self {
+    fn new(invitations: &'a Invitations, secret: Secret) -> Self {
         *invitations.expected.lock().expect("no panic while held") = Some(secret);
         Expected(invitations)
     }

@@ -61,7 +61,7 @@ impl Joining<'_> {
             .await?;
         let mut removed = self.local.site_replication().forget_member(doc).await?;
         removed.extend(self.local.documents.remove_peer(&doc.name).await.map_err(Error::Resources)?);
-        self.local.wait_until_active(|now| !now.rules.peers.contains_key(&doc.name)).await?;
+        self.local.wait_until_active(|now| !now.peers.contains_key(&doc.name)).await?;
         Ok(removed)
     }
 }

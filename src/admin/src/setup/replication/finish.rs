@@ -127,8 +127,7 @@ impl Replication<'_> {
         let own = self.local.own()?;
         let recovery_days = self.local.site_replication().windows().recovery_days(bucket, None);
         let snapshot = self.local.rules.borrow();
-        let rules =
-            || snapshot.rules.links_of(&self.local.site).map(|(rule, _)| rule).filter(|rule| rule.bucket == bucket);
+        let rules = || snapshot.links_of(&self.local.site).map(|(rule, _)| rule).filter(|rule| rule.bucket == bucket);
         let lacks = Unprotected {
             is_unordered: rules().any(|rule| !rule.commit_order),
             withholds_deletes: rules().any(|rule| !rule.replicate.version_deletes),

@@ -19,7 +19,7 @@ use storage_s3::provision::settings::{BucketChange, BucketSettings};
 
 /// This site's side of the replication of one bucket with one peer.
 pub(in crate::setup) struct Half<'a> {
-    pub local: &'a LocalSite<'a>,
+    pub local: &'a LocalSite,
     pub peer: PeerDoc,
     pub bucket: &'a str,
 }
@@ -59,7 +59,7 @@ impl Half<'_> {
             local.replication().consents().pending(read_millis)?.into_iter().find(applies).map(|consent| consent.terms);
         let links = (local.report)().links;
         let has_lock = bucket.as_ref().is_some_and(|bucket| bucket.object_lock);
-        let rules = side::rules(&local.rules.borrow().rules, (&site.name, &peer.name), (name, has_lock), &links);
+        let rules = side::rules(&local.rules.borrow(), (&site.name, &peer.name), (name, has_lock), &links);
         let is_suspended = site.suspend || peer.suspend;
         Ok(Side { bucket, grant, rules, consent, is_suspended, read_millis })
     }
@@ -197,9 +197,7 @@ impl Half<'_> {
         if mode == Mode::Apply {
             let grant = |peer: &PeerDoc| side::grant(peer, bucket);
             local
-                .wait_until_active(|now| {
-                    now.rules.peers.get(&peer.name).and_then(grant).is_some_and(|it| is_enough(&it))
-                })
+                .wait_until_active(|now| now.peers.get(&peer.name).and_then(grant).is_some_and(|it| is_enough(&it)))
                 .await?;
         }
         Ok(vec![written])
@@ -232,7 +230,7 @@ impl Half<'_> {
         let wanted = self.wanted_rule(here, terms);
         let mut written = Vec::new();
         if terms.send && here.rules.is_empty() {
-            if self.local.rules.borrow().rules.rules.len() >= RULES_MAX {
+            if self.local.rules.borrow().rules.len() >= RULES_MAX {
                 return Err(Error::Conflict(format!("the limit of {RULES_MAX} rules is reached; remove a rule first")));
             }
             written.push(self.put_rule(&wanted, mode, true).await?);
@@ -276,7 +274,7 @@ impl Half<'_> {
         if mode == Mode::Apply {
             let wanted = (change.active_active, change.version_deletes);
             let is_wanted = |rule: &isthmus_rule::Rule| (rule.active_active, rule.replicate.version_deletes) == wanted;
-            self.local.wait_until_active(|now| now.rules.rules.get(&name).is_some_and(is_wanted)).await?;
+            self.local.wait_until_active(|now| now.rules.get(&name).is_some_and(is_wanted)).await?;
             if begins {
                 Box::pin(self.select_ordering(&name)).await?;
             }

@@ -19,7 +19,7 @@ impl Half<'_> {
         let Half { local, peer, bucket } = self;
         let choice = Choices::of(&local.rules.borrow().site_groups(&local.site)).orders(bucket, None);
         // A large object would make the synchronous writes behind it time out.
-        let is_synchronous = local.rules.borrow().rules.rules.get(rule).is_some_and(|it| it.synchronous.is_some());
+        let is_synchronous = local.rules.borrow().rules.get(rule).is_some_and(|it| it.synchronous.is_some());
         let is_implied = choice.is_none() && !is_synchronous && has_window;
         let request = bytes(&Request { publishes_batches: true });
         choice == Some(true) || is_implied && local.exchange(peer, request).await.is_ok_and(|it| it == b"true")
@@ -32,7 +32,7 @@ impl Half<'_> {
         if self.wants_order(rule, has_window).await {
             let patch = serde_json::json!({"ordering": "CommitOrder"});
             local.documents.patch_spec(RULE, rule, &patch).await.map_err(Error::resources)?;
-            local.wait_until_active(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.commit_order)).await?;
+            local.wait_until_active(|now| now.rules.get(rule).is_some_and(|rule| rule.commit_order)).await?;
         }
         Ok(())
     }

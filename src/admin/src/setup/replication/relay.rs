@@ -10,8 +10,7 @@ use crate::setup::{bytes, is_unknown_question, unexpected};
 use isthmus_backend::audit::PendingEntry;
 use isthmus_report::Kind;
 use isthmus_rule::site_replication::{is_generated, members};
-use isthmus_rule::snapshot::Snapshot;
-use isthmus_rule::{Grant, PeerDoc};
+use isthmus_rule::{Grant, PeerDoc, Resources};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -55,14 +54,13 @@ fn origins_of(peer: &PeerDoc, grant: &Grant) -> BTreeSet<String> {
     if grant.origins.is_empty() { [peer.site_id.clone()].into() } else { grant.origins.iter().cloned().collect() }
 }
 
-fn candidates(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<Candidate> {
-    let rules = &snapshot.rules;
+fn candidates(snapshot: &Resources, site: &str, bucket: &str) -> Vec<Candidate> {
     let members = members(snapshot, site);
     let mut all = Vec::new();
-    for (rule, to) in rules.links_of(site).filter(|(rule, _)| rule.bucket == bucket && !is_generated(&rule.name)) {
-        let Some(peer) = rules.peers.get(&to.peer) else { continue };
+    for (rule, to) in snapshot.links_of(site).filter(|(rule, _)| rule.bucket == bucket && !is_generated(&rule.name)) {
+        let Some(peer) = snapshot.peers.get(&to.peer) else { continue };
         let mut offer = Offer { relay_bucket: to.bucket.clone(), writers: BTreeSet::new(), origins: BTreeSet::new() };
-        for other in rules.peers.values().filter(|other| other.name != peer.name) {
+        for other in snapshot.peers.values().filter(|other| other.name != peer.name) {
             // A pattern does not say that the peer has this bucket.
             if let Some(grant) = other.grant(bucket).filter(|grant| !grant.is_pattern()) {
                 offer.writers.insert(other.site_id.clone());
@@ -115,7 +113,7 @@ impl Replication<'_> {
             self.check_editable(RULE, rule).await?;
             let written = self.local.documents.patch_spec(RULE, rule, &json!({"forward": "All"})).await;
             files.push(written.map_err(Error::resources)?);
-            self.local.wait_until_active(|now| now.rules.rules.get(rule).is_some_and(|rule| rule.forward_all)).await?;
+            self.local.wait_until_active(|now| now.rules.get(rule).is_some_and(|rule| rule.forward_all)).await?;
         }
         Ok(accepted.is_some())
     }
@@ -133,7 +131,7 @@ impl Replication<'_> {
 
     /// Has the sites among a rule's destinations widen their grants before it relays. The caller must not hold `turn`.
     pub(in crate::setup) async fn prepare_relay(self, name: &str) -> Result<(), Error> {
-        let Some(bucket) = self.local.rules.borrow().rules.rules.get(name).map(|rule| rule.bucket.clone()) else {
+        let Some(bucket) = self.local.rules.borrow().rules.get(name).map(|rule| rule.bucket.clone()) else {
             return Ok(());
         };
         let candidates = candidates(&self.local.rules.borrow(), &self.local.site, &bucket);
@@ -196,11 +194,9 @@ impl Replication<'_> {
             peer.grant(bucket).ok_or_else(|| Error::Denied(format!("{name} may not write to bucket {bucket}")))?;
         let (is_direct, is_sent) = {
             let snapshot = self.local.rules.borrow();
-            let writes = |site: &String| {
-                snapshot.rules.peers.values().any(|it| it.site_id == *site && it.grant(bucket).is_some())
-            };
+            let writes =
+                |site: &String| snapshot.peers.values().any(|it| it.site_id == *site && it.grant(bucket).is_some());
             let is_sent = snapshot
-                .rules
                 .links_of(&self.local.site)
                 .any(|(rule, to)| rule.bucket == *bucket && to.peer == name && rule.filter == Default::default());
             (offer.writers.iter().all(writes), is_sent)
@@ -227,7 +223,7 @@ impl Replication<'_> {
         line.finish(200, "");
         self.local
             .wait_until_active(|now| {
-                now.rules.peers.get(name).and_then(|it| it.grant(bucket)).is_some_and(|it| it.origins == origins)
+                now.peers.get(name).and_then(|it| it.grant(bucket)).is_some_and(|it| it.origins == origins)
             })
             .await?;
         Ok(Some(vec![file]))

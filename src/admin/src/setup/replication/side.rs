@@ -6,7 +6,7 @@ use isthmus_report::cause::ConditionCause;
 use isthmus_report::link::is_standby;
 use isthmus_report::state::State;
 use isthmus_report::verdict::{Remedy, awaits_operator};
-use isthmus_rule::{Destination, PeerDoc, Rule, RuleSet};
+use isthmus_rule::{Destination, PeerDoc, Resources, Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage_s3::provision::settings::BucketSettings;
@@ -143,7 +143,7 @@ pub fn grant(peer: &PeerDoc, bucket: &str) -> Option<GrantState> {
 
 /// Returns the rules of `site` that replicate a bucket to a peer. A rule without a filter overrides all rules of lower priority.
 pub fn rules(
-    set: &RuleSet,
+    set: &Resources,
     (site, peer): (&str, &str),
     (bucket, has_object_lock): (&str, bool),
     links: &[LinkReport],
@@ -217,7 +217,7 @@ mod tests {
         std::fs::write(dir.path().join("all.yaml"), all.join("---\n")).unwrap();
         let snapshot = isthmus_rule::watch_directory::read(dir.path(), None).snapshot;
         assert_eq!(snapshot.problems, []);
-        let found = rules(&snapshot.rules, ("fra", "ams"), ("photos", true), &[]);
+        let found = rules(&snapshot, ("fra", "ams"), ("photos", true), &[]);
         found.into_iter().flat_map(|rule| rule.limits).collect()
     }
 

@@ -9,7 +9,7 @@ use isthmus_rule::kinds::is_declared;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_kube::cluster::Cluster;
 use isthmus_rule::watch_kube::managers;
-use isthmus_rule::watch_kube::written::{PEER_CAS, stored_spec};
+use isthmus_rule::watch_kube::written::PEER_CAS;
 use isthmus_support::document;
 use serde_json::{Value as Json, json};
 
@@ -76,7 +76,7 @@ impl Documents for Objects {
                 Some(name) => name.to_owned(),
                 None => rule.free_name(|name| taken.iter().any(|other| other == name)),
             };
-            match stored_spec(&self.cluster, RULE, &name).await.map_err(|error| error.to_string())? {
+            match self.cluster.stored_spec(RULE, &name).await.map_err(|error| error.to_string())? {
                 Some(_) if rule.existing.is_none() => taken.push(name),
                 spec => break (name, spec),
             }
@@ -121,7 +121,7 @@ impl Documents for Objects {
 
     async fn put_resource(&self, kind: &'static str, name: &str, spec: &Json) -> anyhow::Result<String> {
         self.check_watched(kind)?;
-        let written = match stored_spec(&self.cluster, kind, name).await? {
+        let written = match self.cluster.stored_spec(kind, name).await? {
             Some(old) => self.cluster.merge(kind, name, &json!({"spec": replacing(&old, spec)})).await,
             None => self.cluster.create(kind, &manifest(kind, name, spec)).await,
         };

@@ -27,11 +27,11 @@ use tokio::time::{Instant, sleep};
 const START_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the route for the local store's requests.
-pub fn routes(local: Arc<LocalSite<'static>>) -> Router {
+pub fn routes(local: Arc<LocalSite>) -> Router {
     Router::new().route(PATH, post(answer)).with_state(local)
 }
 
-async fn answer(State(local): State<Arc<LocalSite<'static>>>, Json(wanted): Json<WantedRules>) -> Response {
+async fn answer(State(local): State<Arc<LocalSite>>, Json(wanted): Json<WantedRules>) -> Response {
     RouteGroup::Joining.respond(replace(&local, wanted).await)
 }
 
@@ -94,7 +94,7 @@ fn filter_of(rule: &StoredResource) -> Filter {
 
 /// Returns the name of each rule's link, or [`IGNORED`]. Nothing is written here until every check has passed and every peer
 /// has agreed.
-async fn replace(local: &LocalSite<'_>, wanted: WantedRules) -> Result<Vec<String>, Error> {
+async fn replace(local: &LocalSite, wanted: WantedRules) -> Result<Vec<String>, Error> {
     let WantedRules { bucket, rules, .. } = wanted;
     let (old, taken) = own_rules(local, &bucket).await?;
     let all = plan(local, &bucket, rules)?;
@@ -139,7 +139,7 @@ async fn replace(local: &LocalSite<'_>, wanted: WantedRules) -> Result<Vec<Strin
     }
     local
         .wait_until_active(|now| {
-            let rules = &now.rules.rules;
+            let rules = &now.rules;
             names.iter().zip(&planned).all(|(name, new)| rules.get(name).is_some_and(|rule| new.is_active_as(rule)))
         })
         .await?;
@@ -151,7 +151,7 @@ async fn replace(local: &LocalSite<'_>, wanted: WantedRules) -> Result<Vec<Strin
 }
 
 /// Waits until the links have their starting positions. An object written before that would count as an existing one.
-async fn wait_for_links(local: &LocalSite<'_>, names: &[String], planned: &[Planned]) -> Result<(), Error> {
+async fn wait_for_links(local: &LocalSite, names: &[String], planned: &[Planned]) -> Result<(), Error> {
     let have_started = || {
         let links = (local.report)().links;
         names.iter().zip(planned).all(|(name, Planned { rule, .. })| {
@@ -173,7 +173,7 @@ async fn wait_for_links(local: &LocalSite<'_>, names: &[String], planned: &[Plan
 }
 
 /// Returns the rules that the S3 API has written for a bucket, and the names of all rules.
-async fn own_rules(local: &LocalSite<'_>, bucket: &str) -> Result<(Vec<StoredResource>, BTreeSet<String>), Error> {
+async fn own_rules(local: &LocalSite, bucket: &str) -> Result<(Vec<StoredResource>, BTreeSet<String>), Error> {
     let members = site_replication::members(&local.rules.borrow(), &local.site);
     if let Some(member) = members.iter().find(|member| member.rule(bucket, None).is_some()) {
         let resource = &member.resource;
@@ -217,9 +217,9 @@ fn stem(bucket: &str, peer: &str) -> String {
 }
 
 /// Finds each rule's peer, and refuses an option that could not be honoured.
-fn plan(local: &LocalSite<'_>, bucket: &str, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error> {
-    let peers: Vec<String> = local.rules.borrow().rules.peers.keys().cloned().collect();
-    let receives = local.rules.borrow().rules.peers.values().any(|peer| peer.grant(bucket).is_some());
+fn plan(local: &LocalSite, bucket: &str, rules: Vec<WantedRule>) -> Result<Vec<Planned>, Error> {
+    let peers: Vec<String> = local.rules.borrow().peers.keys().cloned().collect();
+    let receives = local.rules.borrow().peers.values().any(|peer| peer.grant(bucket).is_some());
     if receives && rules.iter().any(|rule| rule.skips_replica_changes) {
         return Err(Error::Unsupported(format!(
             "bucket {bucket} receives replicas, and changes to them are always replicated; enable ReplicaModifications"

@@ -4,7 +4,7 @@ use crate::setup::resources::stored::{RULE, StoredResource, manifest, merge};
 use crate::setup::{LocalSite, is_endpoint};
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use isthmus_rule::check::{Checked, Source, Text, check};
 use isthmus_rule::site_replication::{class_peers_of, members};
 use serde::Deserialize;
@@ -51,7 +51,7 @@ pub(in crate::setup) struct RuleSettings {
 
 impl PeerSettings {
     /// Returns the changed file or object, once the change is active.
-    pub async fn apply(self, local: &LocalSite<'_>) -> Result<String, Error> {
+    pub async fn apply(self, local: &LocalSite) -> Result<String, Error> {
         if self.address.as_deref().is_some_and(|address| !is_endpoint(address)) {
             return Err(Error::Invalid("invalid address: expected HOST:PORT, such as ams.example.org:8443".into()));
         }
@@ -81,7 +81,7 @@ impl PeerSettings {
                 ("bandwidthLimit", self.bandwidth_limit.map(text)),
             ]))
         };
-        let find = |set: &RuleSet| Some((set.peers.get(&self.name).cloned(), set.foreign.get(&self.name).cloned()));
+        let find = |set: &Resources| Some((set.peers.get(&self.name).cloned(), set.foreign.get(&self.name).cloned()));
         let change = self.revoke.as_deref().map_or(Change::Settings, Change::Revoke);
         apply(local, Kind::Peer, &self.name, change, patch, find).await
     }
@@ -89,14 +89,13 @@ impl PeerSettings {
 
 impl RuleSettings {
     /// Returns the changed file or object, once the change is active.
-    pub async fn apply(self, local: &LocalSite<'_>) -> Result<String, Error> {
+    pub async fn apply(self, local: &LocalSite) -> Result<String, Error> {
         local.rule_editor().check_not_derived(&self.name)?;
         if self.forward.as_deref() == Some("All") {
             local.replication().prepare_relay(&self.name).await?;
         }
         // The default of `ordering` cannot refuse the order of a window, so a rule with one needs a second field.
-        let has_window =
-            local.rules.borrow().rule_options.get(&self.name).is_some_and(|it| it.recovery_window.is_some());
+        let has_window = local.rules.borrow().declared_rule(&self.name).is_some_and(|it| it.recovery_window.is_some());
         let order_with_window = self.ordering.as_ref().filter(|_| has_window).map(|it| (it == "None").then_some(false));
         let patch = given([
             ("orderWithWindow", order_with_window.map(Json::from)),
@@ -114,9 +113,7 @@ impl RuleSettings {
                 .await?;
         if let Some(wanted) = order_with_window {
             local
-                .wait_until_active(|now| {
-                    now.rule_options.get(&self.name).is_some_and(|it| it.order_with_window == wanted)
-                })
+                .wait_until_active(|now| now.declared_rule(&self.name).is_some_and(|it| it.order_with_window == wanted))
                 .await?;
         }
         Ok(place)
@@ -124,7 +121,7 @@ impl RuleSettings {
 }
 
 /// Returns the `inbound` list of a Peer's spec without a bucket. Fails if the peer could still write to the bucket.
-fn grants_without(local: &LocalSite<'_>, name: &str, bucket: &str, spec: &Json) -> Result<Json, Error> {
+fn grants_without(local: &LocalSite, name: &str, bucket: &str, spec: &Json) -> Result<Json, Error> {
     let members = members(&local.rules.borrow(), &local.site);
     if members.iter().any(|member| member.peer == name && member.grant(bucket, None).is_some()) {
         return Err(Error::Conflict(format!(
@@ -163,12 +160,12 @@ fn given<const N: usize>(fields: [(&str, Option<Json>); N]) -> Json {
 
 /// Applies the merge patch that `patch` makes for a resource's spec. `find` returns the resource's accepted form.
 async fn apply<T: PartialEq>(
-    local: &LocalSite<'_>,
+    local: &LocalSite,
     kind: Kind,
     name: &str,
     change: Change<'_>,
     patch: impl FnOnce(&Json) -> Result<Json, Error>,
-    find: impl Fn(&RuleSet) -> Option<T>,
+    find: impl Fn(&Resources) -> Option<T>,
 ) -> Result<String, Error> {
     let _turn = local.turn.lock().await;
     let kind = kind.word();
@@ -189,14 +186,14 @@ async fn apply<T: PartialEq>(
     if let Some(problem) = after.problems.iter().find(|problem| !before.problems.contains(problem)) {
         return Err(Error::Invalid(format!("{} {}: {}", problem.object, problem.field, problem.message)));
     }
-    let active = find(&local.rules.borrow().rules);
+    let active = find(&local.rules.borrow());
     let written = match change {
         Change::Revoke(bucket) => local.documents.remove_grant(name, bucket, &patch).await,
         Change::Settings | Change::Forward => local.documents.patch_spec(kind, name, &patch).await,
     };
     let place = written.map_err(Error::resources)?;
-    if find(&before.rules) != find(&after.rules) {
-        local.wait_until_active(|now| find(&now.rules) != active).await?;
+    if find(&before.resources) != find(&after.resources) {
+        local.wait_until_active(|now| find(now) != active).await?;
     }
     Ok(place)
 }

@@ -40,13 +40,13 @@ struct Link {
 /// Links by bucket.
 type Links = BTreeMap<String, Vec<Link>>;
 
-fn own_links(local: &LocalSite<'_>) -> Links {
+fn own_links(local: &LocalSite) -> Links {
     let suspended = (local.report)().links.into_iter().filter(|link| link.suspended.is_some());
     let suspended = BTreeSet::from_iter(suspended.map(|link| (link.rule, link.peer)));
     let snapshot = local.rules.borrow();
     let mut links = Links::new();
-    for (rule, to) in snapshot.rules.links_of(&local.site).filter(|(rule, to)| rule.bucket == to.bucket) {
-        let Some(peer) = snapshot.rules.peers.get(&to.peer) else { continue };
+    for (rule, to) in snapshot.links_of(&local.site).filter(|(rule, to)| rule.bucket == to.bucket) {
+        let Some(peer) = snapshot.peers.get(&to.peer) else { continue };
         links.entry(rule.bucket.clone()).or_default().push(Link {
             rule: rule.name.clone(),
             peer: peer.name.clone(),
@@ -60,7 +60,7 @@ fn own_links(local: &LocalSite<'_>) -> Links {
 }
 
 /// Tells each peer how this site relays the buckets that the peer may write to.
-pub(super) fn serve(local: Arc<LocalSite<'static>>, channel: &SiteChannel) {
+pub(super) fn serve(local: Arc<LocalSite>, channel: &SiteChannel) {
     channel.serve(TOPIC, move |caller: Caller, buckets: BTreeSet<String>| {
         let answer = local.peer(&caller.peer).map(|peer| {
             let mut links = own_links(&local);
@@ -87,8 +87,8 @@ fn narrower_links<'a>(links: &'a [Link], via: &str) -> Vec<&'a Link> {
 }
 
 /// Finds the detours by asking the peers that receive more than others. A site without such peers sends no request.
-pub(super) async fn find(local: &LocalSite<'_>, channel: &SiteChannel) -> Vec<Detour> {
-    let peers = Vec::from_iter(local.rules.borrow().rules.peers.keys().cloned());
+pub(super) async fn find(local: &LocalSite, channel: &SiteChannel) -> Vec<Detour> {
+    let peers = Vec::from_iter(local.rules.borrow().peers.keys().cloned());
     if peers.len() < 2 {
         return Vec::new();
     }

@@ -3,8 +3,7 @@ use super::SiteReplication;
 use super::{SiteRequest, edit};
 use crate::setup::error::Error;
 use isthmus_backend::ProvisionRequest;
-use isthmus_rule::RuleSet;
-use isthmus_rule::derived::is_derived_rule;
+use isthmus_rule::Resources;
 use isthmus_rule::site_replication::{SiteGroup, recovery_window};
 use isthmus_support::words::{bytes, count, some_of};
 use schemars::JsonSchema;
@@ -115,8 +114,8 @@ pub(super) fn exceptions(windows: &Windows, selects: &dyn Fn(&str) -> bool) -> V
 }
 
 /// Names the written rules that go on sending the buckets which site replication now excludes.
-pub(super) fn remaining_rules(set: &RuleSet, site: &str, excluded: &[String]) -> Vec<WindowNote> {
-    let written = set.rules.values().filter(|rule| rule.site == site && !is_derived_rule(rule));
+pub(super) fn remaining_rules(set: &Resources, site: &str, excluded: &[String]) -> Vec<WindowNote> {
+    let written = set.rules.values().filter(|rule| rule.site == site && !rule.is_derived());
     let notes = written.filter(|rule| any_matches(excluded, &rule.bucket)).map(|rule| {
         let name = &rule.name;
         let bucket = &rule.bucket;

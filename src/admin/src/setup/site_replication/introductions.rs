@@ -49,7 +49,7 @@ struct Holds {
 
 /// The service that exchanges rosters with the members.
 pub struct Introductions {
-    local: Arc<LocalSite<'static>>,
+    local: Arc<LocalSite>,
     channel: Arc<SiteChannel>,
     heard: Mutex<Heard>,
     changed: Notify,
@@ -57,7 +57,7 @@ pub struct Introductions {
 
 impl Introductions {
     /// Creates the service, and answers the members' requests from now on.
-    pub fn new(local: Arc<LocalSite<'static>>, channel: Arc<SiteChannel>) -> Arc<Self> {
+    pub fn new(local: Arc<LocalSite>, channel: Arc<SiteChannel>) -> Arc<Self> {
         let this = Arc::new(Introductions { local, channel, heard: Mutex::default(), changed: Notify::new() });
         let service = this.clone();
         this.channel.serve(ROSTER_TOPIC, move |caller, roster: Roster| service.clone().answer(caller, roster));
@@ -276,7 +276,7 @@ impl Introductions {
         let mut line = local.audit_for(introducer, "IntroduceSite", site);
         if known.is_none() {
             line.changes = local.documents.add_peer(other).await.map_err(Error::Resources)?;
-            local.wait_until_active(|now| now.rules.peers.contains_key(&name)).await?;
+            local.wait_until_active(|now| now.peers.contains_key(&name)).await?;
         }
         line.changes.push(local.site_replication().write_group(&resource).await?);
         line.finish(200, "");
@@ -289,7 +289,7 @@ impl Introductions {
         let resembles = |peer: &&PeerDoc| {
             peer.site_id == other.site || peer.name == other.site || peer.identities.contains(&other.identity)
         };
-        let found = self.local.rules.borrow().rules.peers.values().find(resembles).map(PeerDoc::without_grants);
+        let found = self.local.rules.borrow().peers.values().find(resembles).map(PeerDoc::without_grants);
         let Some(peer) = found else { return Ok(None) };
         let authorities =
             self.local.introduction_of(&peer.name).await.map(|known| known.authorities()).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Applies a recovery window that the Helm chart has added to the site's earlier rules, as a command that sets one does.
 use super::SiteReplication;
 use crate::setup::error::Error;
-use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -29,7 +29,7 @@ impl SiteReplication<'_> {
     }
 
     async fn adopt_for(self, name: &str) -> Result<(), Error> {
-        let group = |now: &Snapshot| {
+        let group = |now: &Resources| {
             now.site_groups(&self.local.site)
                 .into_iter()
                 .find(|it| it.name == name && it.spec.recovery_window.is_some())

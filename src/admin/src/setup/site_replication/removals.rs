@@ -183,7 +183,7 @@ impl SiteReplication<'_> {
         let doc = self.local.peer(peer)?;
         let is_used = {
             let snapshot = self.local.rules.borrow();
-            snapshot.rules.links_of(&self.local.site).any(|(_, to)| to.peer == *peer)
+            snapshot.links_of(&self.local.site).any(|(_, to)| to.peer == *peer)
                 || members_and_class_peers(&snapshot, &self.local.site).iter().any(|it| it.peer == *peer)
         };
         if !is_used && doc.inbound.is_empty() && self.local.manager_of_peer(peer).await?.is_none() {
@@ -230,7 +230,7 @@ impl SiteReplication<'_> {
                     continue;
                 }
                 let is_agreed = is_removed && listed.refuses && !ledger.dates(site).is_removed();
-                let connect = match self.local.rules.borrow().rules.peers.values().find(|it| it.site_id == *site) {
+                let connect = match self.local.rules.borrow().peers.values().find(|it| it.site_id == *site) {
                     Some(peer) => format!("replicate --all --with {}", peer.name),
                     None => format!("peer invite {site} --all"),
                 };

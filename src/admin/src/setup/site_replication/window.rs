@@ -4,10 +4,9 @@ use crate::setup::error::Error;
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::folder::PATCHED;
 use crate::setup::resources::stored::{Inventory, RULE, StoredResource, manifest, merge, to_yaml};
-use isthmus_rule::derived::is_derived_rule;
+use isthmus_rule::Resources;
 use isthmus_rule::resource::site_replication::SiteReplicationSpec;
 use isthmus_rule::site_replication::recovery_window::parse_days;
-use isthmus_rule::snapshot::Snapshot;
 use serde_json::{Value as Json, json};
 use storage_core::shared_buckets::Windows;
 
@@ -40,14 +39,14 @@ pub(super) fn needs_no_peer(SiteRequest { spec, bucket, .. }: &SiteRequest) -> b
 }
 
 /// Refuses an ordering for a bucket that a written rule would go on sending in the other way. `stored` has the rules.
-pub(super) fn check_rules(request: &SiteRequest, snapshot: &Snapshot, stored: &Inventory) -> Result<(), Error> {
+pub(super) fn check_rules(request: &SiteRequest, snapshot: &Resources, stored: &Inventory) -> Result<(), Error> {
     let Some(ordering) = request.spec.get("template").and_then(|it| it["ordering"].as_str()) else { return Ok(()) };
     let follows_bucket = |name: &str| {
         let spec = stored.find(RULE, name).map_or(&Json::Null, |rule| &rule.spec);
         spec[FIELD].is_string() && spec["orderWithWindow"].is_null() && spec["ordering"] != "CommitOrder"
     };
-    let own = snapshot.rules.rules.values().filter(|it| request.bucket.as_ref() == Some(&it.bucket));
-    let mut written = own.filter(|it| !is_derived_rule(it) && !it.is_import() && !follows_bucket(&it.name));
+    let own = snapshot.rules.values().filter(|it| request.bucket.as_ref() == Some(&it.bucket));
+    let mut written = own.filter(|it| !it.is_derived() && !it.is_import() && !follows_bucket(&it.name));
     let Some(rule) = written.find(|it| it.commit_order == (ordering == "None")) else { return Ok(()) };
     let name = &rule.name;
     let option = if rule.commit_order { "none" } else { "commit-order" };

@@ -50,7 +50,7 @@ pub struct KeyAtPeer {
 impl Users<'_> {
     /// Asks all peers at once.
     pub(in crate::setup) async fn key_at_peers(self, access_key: &str) -> Result<Vec<KeyAtPeer>, Error> {
-        let peers = Vec::from_iter(self.local.rules.borrow().rules.peers.values().map(PeerDoc::without_grants));
+        let peers = Vec::from_iter(self.local.rules.borrow().peers.values().map(PeerDoc::without_grants));
         let own = self.local.own()?.site_id;
         let mut calls = Vec::new();
         for peer in &peers {

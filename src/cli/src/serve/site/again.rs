@@ -36,7 +36,7 @@ pub(super) fn check_replicator(
     }
 
     let documents = watch_directory::read(&settings.rules_dir, None);
-    let site = documents.snapshot.rules.own_site(settings.site_name.as_deref()).ok();
+    let site = documents.snapshot.own_site(settings.site_name.as_deref()).ok();
     if let (Some(name), Some(site)) = (&args.name, site)
         && *name != site.site_id
     {
@@ -52,7 +52,7 @@ pub(super) fn check_replicator(
 pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Result<bool> {
     let (rules, line) = (dir.join("rules"), restart_advice(typed, "--recovery-window"));
     let snapshot = watch_directory::read(&rules, None).snapshot;
-    let Some(site) = snapshot.rules.own_site(None).ok().filter(|site| site.external.is_none()) else {
+    let Some(site) = snapshot.own_site(None).ok().filter(|site| site.external.is_none()) else {
         bail!("--recovery-window needs a Site with the bundled store in {}. {line}", rules.display());
     };
     let file = rules.join("sitereplication-recovery.yaml");
@@ -74,7 +74,7 @@ pub(super) fn ensure_window(dir: &Path, days: u32, typed: &Typed) -> anyhow::Res
 pub(super) async fn adopt_rules(dir: &Path) -> anyhow::Result<()> {
     let folder = Folder { rules: dir.join("rules"), refs: dir.join("refs"), written: Default::default() };
     let snapshot = watch_directory::read(&folder.rules, None).snapshot;
-    let Ok(site) = snapshot.rules.own_site(None) else { return Ok(()) };
+    let Ok(site) = snapshot.own_site(None) else { return Ok(()) };
     let windows = recovery_window::windows(&snapshot, &site.name);
 
     let adoption = Adoption::read(&folder, &site.name, &|bucket| windows.recovery_days(bucket, None).is_some()).await?;

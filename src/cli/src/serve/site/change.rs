@@ -43,8 +43,7 @@ pub(super) fn advertise(args: &Args, settings: &config::Replicator, typed: &Type
     let Some(host) = &args.address else { return Ok(()) };
     let host = checked_host(host, typed)?;
     let snapshot = watch_directory::read(&settings.rules_dir, None).snapshot;
-    let rules = &snapshot.rules;
-    let Ok(site) = rules.own_site(settings.site_name.as_deref()) else { return Ok(()) };
+    let Ok(site) = snapshot.own_site(settings.site_name.as_deref()) else { return Ok(()) };
     let old = &site.advertised_endpoint;
     let port = old.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(settings.peer_listen.port());
     let url = documents::endpoint(&host, port);
@@ -57,7 +56,7 @@ pub(super) fn advertise(args: &Args, settings: &config::Replicator, typed: &Type
         Folder { rules: settings.rules_dir.clone(), refs: settings.refs_dir.clone(), written: Default::default() };
     isthmus_admin::setup::advertise(&folder, &site.name, &url).context("--address")?;
     say!("This site now advertises {new} instead of {old}.");
-    for peer in rules.peers.keys() {
+    for peer in snapshot.peers.keys() {
         say!("Run at {peer}: isthmus peer set {} --address {}", site.site_id, quoted(new));
     }
     Ok(())

@@ -2,7 +2,7 @@
 use crate::Replicator;
 use isthmus_drill::is_canary;
 use isthmus_routes::error::AdminError;
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Partner {
 }
 
 /// Returns the site ID of a peer, or the name of any other.
-pub(super) fn site_of(set: &RuleSet, peer: &str) -> String {
+pub(super) fn site_of(set: &Resources, peer: &str) -> String {
     set.peers.get(peer).map_or(peer, |peer| &peer.site_id).to_owned()
 }
 
@@ -82,7 +82,7 @@ pub(super) async fn record(replicator: Arc<Replicator>) {
     }
 }
 
-async fn save(replicator: &Replicator, set: &RuleSet) -> anyhow::Result<BTreeMap<String, Partner>> {
+async fn save(replicator: &Replicator, set: &Resources) -> anyhow::Result<BTreeMap<String, Partner>> {
     let before = read(replicator).await?;
     let all = with_present(replicator, set, before.clone());
     for (site, partner) in all.iter().filter(|(site, partner)| before.get(*site) != Some(partner)) {
@@ -95,7 +95,7 @@ async fn save(replicator: &Replicator, set: &RuleSet) -> anyhow::Result<BTreeMap
 /// Adds what the site sends and receives at present.
 fn with_present(
     replicator: &Replicator,
-    set: &RuleSet,
+    set: &Resources,
     mut all: BTreeMap<String, Partner>,
 ) -> BTreeMap<String, Partner> {
     for (rule, to) in set.links_of(&replicator.site) {

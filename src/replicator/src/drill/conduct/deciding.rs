@@ -21,7 +21,7 @@ impl Conductor {
     fn drilled_rules(&self) -> Vec<Rule> {
         let snapshot = self.site.rules.borrow();
         let named = self.plan.rules.iter().filter(|_| self.plan.is_live());
-        named.filter_map(|name| snapshot.rules.rules.get(name).cloned()).collect()
+        named.filter_map(|name| snapshot.rules.get(name).cloned()).collect()
     }
 
     /// Notes which roles the drill will move, and what the options of its rules mean for the drill.

@@ -1,6 +1,6 @@
 //! Selects the peer sites that may have a copy of a local version. This module uses no I/O.
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::{Grant, RuleSet};
+use isthmus_rule::{Grant, Resources};
 
 /// A peer site that may have a copy of a key's versions.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) struct Source {
 /// Returns the peers to which a rule of `site` replicates a key, and then those that may replicate it here. `is_cut` tells
 /// whether a drill has disconnected a link.
 pub(super) fn of(
-    rules: &RuleSet,
+    rules: &Resources,
     site: &str,
     bucket: &str,
     key: &str,

@@ -10,7 +10,6 @@ use futures::{FutureExt, StreamExt, stream};
 use isthmus_drill::is_canary;
 use isthmus_report::{Code, Condition};
 use isthmus_rule::PeerDoc;
-use isthmus_rule::derived::is_derived_rule;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -134,7 +133,7 @@ impl Resync {
         let site = &self.fetcher.site;
         let mut due =
             Vec::from_iter(site.bound_sources().into_iter().map(|(mark, source)| Due { mark, source, obstacle: None }));
-        for link in site.site_links().into_iter().filter(|link| !is_derived_rule(&link.view.rule)) {
+        for link in site.site_links().into_iter().filter(|link| !link.view.rule.is_derived()) {
             let source = Source::of(&link);
             let Source { peer, bucket, .. } = &source;
             let report = link.watch.report.borrow();

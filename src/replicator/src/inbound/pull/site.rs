@@ -9,17 +9,16 @@ use crate::state::outages::Outages;
 use anyhow::Context as _;
 use isthmus_drill::is_canary;
 use isthmus_peer::client::Connection;
-use isthmus_rule::channel::Snapshots;
-use isthmus_rule::derived::is_derived_rule;
-use isthmus_rule::{FarDoc, PeerDoc};
+use isthmus_rule::{FarDoc, PeerDoc, Resources};
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// The services of the site that a pull uses.
 pub(crate) struct Site {
     /// The name of the Site resource.
     pub name: String,
     pub id: String,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub links: Arc<Links>,
     pub members: Arc<Members>,
     pub connections: Arc<Connections>,
@@ -44,7 +43,7 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn of(link: &ActiveLink) -> Source {
         let (rule, peer_bucket) = (&link.view.rule, link.view.destination.bucket.clone());
-        let (prefix, needs_binding) = (rule.filter.prefix.clone(), is_derived_rule(rule));
+        let (prefix, needs_binding) = (rule.filter.prefix.clone(), rule.is_derived());
         Source { peer: link.name.peer.clone(), bucket: rule.bucket.clone(), peer_bucket, prefix, needs_binding }
     }
 }

@@ -8,7 +8,7 @@ use isthmus_link::part::own_part;
 use isthmus_link::{Settings, includes};
 use isthmus_peer::frame::read::{ReadAnswer, ReadRequest};
 use isthmus_rule::allow::{Facts, may, origins};
-use isthmus_rule::{Grant, PeerDoc, RuleSet, plan};
+use isthmus_rule::{Grant, PeerDoc, Resources, plan};
 use std::collections::BTreeSet;
 use storage_model::version::{Origin, Version, VersionKind};
 
@@ -61,7 +61,7 @@ pub struct PeerReader {
 
 impl PeerReader {
     /// Looks up a peer's read permissions. Returns `None` if the peer is unknown or suspended.
-    pub fn of(own_site: &str, rules: &RuleSet, peer: &str) -> Option<PeerReader> {
+    pub fn of(own_site: &str, rules: &Resources, peer: &str) -> Option<PeerReader> {
         let peer = rules.peers.get(peer).filter(|p| !p.suspend)?;
         let site = rules.sites.values().find(|s| s.site_id == own_site)?;
         let of_peer = plan::links(rules, &site.name).into_values().filter(|view| view.peer.name() == peer.name);

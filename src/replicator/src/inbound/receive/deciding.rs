@@ -12,7 +12,7 @@ use storage_object::coordination::{Outcome, Reply, Request, RoleView, Terms};
 impl SiteReceiver {
     /// Passes a peer's views to the store, and returns this site's. A peer learns only of prefixes that it may write.
     pub(super) async fn exchange_roles(&self, site: &str, peer: &str, news: Vec<RoleNews>) -> Answer {
-        if self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend) {
+        if self.rules.borrow().peers.get(peer).is_none_or(|doc| doc.suspend) {
             return Answer::Unavailable("the receiving site has suspended this peer".into());
         }
         let mut views = Vec::new();

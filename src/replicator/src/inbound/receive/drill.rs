@@ -13,7 +13,7 @@ pub(super) async fn answer(receive: &SiteReceiver, peer: &str, ask: DrillAsk) ->
         tracing::warn!(peer, drill = ask.id, why, "Rejected a drill step requested by a peer.");
         Answer::Refused(why)
     };
-    let doc = receive.rules.borrow().rules.peers.get(peer).map(|doc| doc.without_grants());
+    let doc = receive.rules.borrow().peers.get(peer).map(|doc| doc.without_grants());
     let mut doc = match doc {
         Some(doc) if doc.suspend => return Answer::Unavailable(Refusal::Suspended.to_string()),
         Some(doc) if doc.drills => doc,

@@ -2,36 +2,35 @@
 //! resumes within minutes; one that is interrupted for days starts again from the beginning.
 use crate::state::grants::local_buckets;
 use isthmus_backend::{Error, Store};
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::pull;
-use isthmus_rule::snapshot::Snapshot;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::worker::{self, Worker};
+use tokio::sync::watch;
 
 /// The chunks of a transfer count as abandoned once the newest is this old, in milliseconds (one week).
 const AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Time between two runs. The first run comes early enough for a process that is restarted every day.
 const EVERY: Duration = Duration::from_secs(3600);
 
-pub(crate) async fn run(store: Arc<dyn Store>, rules: Snapshots, clock: Arc<dyn Clock>) {
+pub(crate) async fn run(store: Arc<dyn Store>, rules: watch::Receiver<Resources>, clock: Arc<dyn Clock>) {
     let worker = Worker::start("stale-chunks");
     loop {
         tokio::time::sleep(EVERY).await;
         let Some(chunks) = store.pieces() else { return worker.finish() };
-        let inbound = |snapshot: &Snapshot| -> BTreeSet<String> {
-            let grants =
-                snapshot.rules.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
-            let imports = snapshot.rules.rules.values().filter(|rule| rule.is_import()).map(|rule| rule.bucket.clone());
-            let migrated = snapshot.rules.migrations.values().flat_map(|migration| migration.buckets.keys().cloned());
-            let copies = snapshot.rules.sites.keys().flat_map(|site| pull::copies(&snapshot.rules, site));
+        let inbound = |snapshot: &Resources| -> BTreeSet<String> {
+            let grants = snapshot.peers.values().flat_map(|peer| &peer.inbound).filter(|grant| !grant.is_pattern());
+            let imports = snapshot.rules.values().filter(|rule| rule.is_import()).map(|rule| rule.bucket.clone());
+            let migrated = snapshot.migrations.values().flat_map(|migration| migration.buckets.keys().cloned());
+            let copies = snapshot.sites.keys().flat_map(|site| pull::copies(snapshot, site));
             let restored = copies.map(|(rule, _)| rule.bucket.clone());
             grants.map(|grant| grant.bucket.clone()).chain(imports).chain(migrated).chain(restored).collect()
         };
         let mut buckets = inbound(&rules.borrow());
-        let has_patterns = rules.borrow().rules.peers.values().any(|peer| peer.has_patterns());
+        let has_patterns = rules.borrow().peers.values().any(|peer| peer.has_patterns());
         let remove = async {
             if has_patterns {
                 match local_buckets(&*store).await {

@@ -144,8 +144,7 @@ impl Sender {
         for (link, replica) in links.iter().zip(replicas) {
             let progress = all.entry(link.peer.clone()).or_insert_with(|| Progress::complete(now));
             // The rule may have changed since the link reported.
-            let rule =
-                snapshot.rules.rules.get(&link.rule).filter(|rule| link.rule_generation == Some(rule.generation));
+            let rule = snapshot.rules.get(&link.rule).filter(|rule| link.rule_generation == Some(rule.generation));
             let destination = rule.and_then(|rule| rule.destinations.iter().find(|to| to.peer == link.peer));
             let reported =
                 self.status.store.external().map_or(Some(now), |store| Observer(store).reported_until(&link.bucket));

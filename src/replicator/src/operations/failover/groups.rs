@@ -14,11 +14,10 @@ use isthmus_peer::channel::SiteChannel;
 use isthmus_report::capability::Capability;
 use isthmus_report::failover::{GroupMember, GroupReport, GroupState, Line, Role};
 use isthmus_routes::error::AdminError;
-use isthmus_rule::channel::Snapshots;
+use isthmus_rule::Resources;
 use isthmus_rule::failover_group::DeclaredGroup;
 use isthmus_rule::resource::failover_group::Fence;
 use isthmus_rule::site_replication::{self, Member};
-use isthmus_rule::snapshot::Snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,9 +30,9 @@ use tokio::time::{Instant, timeout};
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns what each FailoverGroup of a Site agrees to.
-pub fn consents(snapshot: &Snapshot, site: &str) -> BTreeMap<String, Consent> {
+pub fn consents(snapshot: &Resources, site: &str) -> BTreeMap<String, Consent> {
     let declared = snapshot.failover_groups(site);
-    declared.iter().map(|group| (group.name.clone(), group.consent(&snapshot.rules))).collect()
+    declared.iter().map(|group| (group.name.clone(), group.consent(snapshot))).collect()
 }
 
 /// Tells a store about the groups before it serves clients. If it has lost its roles, it then waits for its peers.
@@ -125,7 +124,7 @@ impl Known {
 pub(crate) struct Groups {
     /// The name of the Site resource.
     pub(super) site: String,
-    pub(super) rules: Snapshots,
+    pub(super) rules: watch::Receiver<Resources>,
     pub(super) store: Arc<dyn Store>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) refill: Arc<Refill>,
@@ -179,11 +178,11 @@ impl Groups {
 
     /// Returns the ID of the site that an operator has named by its Peer or its ID.
     pub(super) fn site_id(&self, name: &str) -> String {
-        self.rules.borrow().rules.peers.get(name).map_or_else(|| name.into(), |peer| peer.site_id.clone())
+        self.rules.borrow().peers.get(name).map_or_else(|| name.into(), |peer| peer.site_id.clone())
     }
 
     pub(super) fn peer_name(&self, site: &str) -> Option<String> {
-        self.rules.borrow().rules.peers.values().find(|peer| peer.site_id == site).map(|peer| peer.name.clone())
+        self.rules.borrow().peers.values().find(|peer| peer.site_id == site).map(|peer| peer.name.clone())
     }
 
     /// Returns the members whose stores cannot refuse writes by themselves.

@@ -11,7 +11,7 @@ use isthmus_report::site_replication::{BucketNote, MemberReport, MemberState, al
 use isthmus_report::verdict::awaits_operator;
 use isthmus_report::{Code, LinkReport};
 use isthmus_rule::site_replication::is_generated;
-use isthmus_rule::{Destination, Rule, RuleSet};
+use isthmus_rule::{Destination, Resources, Rule};
 use isthmus_support::words::some_of;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -251,7 +251,7 @@ pub(super) fn reconciling(name: &str, own: &Group, delay: Option<&str>) -> Optio
 /// Names the buckets of which the Site's rules do not send every write to the bucket of the same name at `peer`.
 /// A bucket without any rule is no obstacle if site replication leaves it out, and only a temporary one if that will add a rule.
 pub(super) fn unreplicated(
-    set: &RuleSet,
+    set: &Resources,
     site: &str,
     peer: &str,
     buckets: &[&String],

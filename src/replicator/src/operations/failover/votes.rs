@@ -182,7 +182,7 @@ impl Votes {
             peers.iter().find_map(|peer| {
                 let sharing =
                     |bucket: &str| if is_loaded { self.members.sharing(peer, bucket) } else { Sharing::Selected };
-                obstacles::unreplicated(&snapshot.rules, &self.groups.site, peer, &selected, sharing)
+                obstacles::unreplicated(&snapshot, &self.groups.site, peer, &selected, sharing)
             })
         };
         if is_canary(name) || gap(self.bucket_names(false).await?).is_none() {

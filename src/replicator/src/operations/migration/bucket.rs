@@ -11,9 +11,9 @@ use crate::outbound::import::Import;
 use isthmus_report::LinkReport;
 use isthmus_report::link::is_standby;
 use isthmus_report::migration::{BucketMigration, CutoverReport, Phase, Problem};
+use isthmus_rule::Resources;
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use isthmus_rule::plan::LinkName;
-use isthmus_rule::snapshot::Snapshot;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
@@ -399,14 +399,13 @@ pub(super) fn link_name(doc: &MigrationDoc, bucket: &str) -> LinkName {
     LinkName { rule: doc.rule(bucket).uid, peer: doc.from.name.clone() }
 }
 
-fn doc_of<'a>(snapshot: &'a Snapshot, id: &BucketId) -> Option<&'a MigrationDoc> {
-    snapshot.rules.migrations.get(&id.migration).filter(|doc| id.is_in(doc))
+fn doc_of<'a>(snapshot: &'a Resources, id: &BucketId) -> Option<&'a MigrationDoc> {
+    snapshot.migrations.get(&id.migration).filter(|doc| id.is_in(doc))
 }
 
 /// Names a peer or a rule that may replicate into a bucket, if there is one.
-pub(super) fn other_writer(snapshot: &Snapshot, bucket: &str) -> Option<String> {
-    let set = &snapshot.rules;
-    let peers = set.peers.values().filter(|peer| peer.inbound.iter().any(|grant| grant.bucket == bucket));
-    let rules = set.rules.values().filter(|rule| rule.bucket == bucket && rule.is_import());
+pub(super) fn other_writer(snapshot: &Resources, bucket: &str) -> Option<String> {
+    let peers = snapshot.peers.values().filter(|peer| peer.inbound.iter().any(|grant| grant.bucket == bucket));
+    let rules = snapshot.rules.values().filter(|rule| rule.bucket == bucket && rule.is_import());
     peers.map(|it| format!("Peer {}", it.name)).chain(rules.map(|it| format!("rule {}", it.name))).next()
 }

@@ -3,7 +3,7 @@ use super::inventory::Inventory;
 use super::losses::Losses;
 use isthmus_report::cause::MigrationCause;
 use isthmus_report::migration::{AccountsReport, BucketMigration, MigrationReport, Phase, Problem};
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use isthmus_rule::migration::MigrationDoc;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_object::migration::{MigrationPhase, MigrationStatus};
@@ -70,7 +70,7 @@ impl State {
         self.copying.retain(has_task);
     }
 
-    pub fn lay_over(&self, set: &mut RuleSet) {
+    pub fn lay_over(&self, set: &mut Resources) {
         for id in &self.copying {
             let Some(doc) = set.migrations.get(&id.migration).filter(|doc| id.is_in(doc)) else { continue };
             let rule = doc.rule(&id.bucket);

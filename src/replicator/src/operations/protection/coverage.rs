@@ -1,7 +1,7 @@
 //! Decides which versions of a bucket this site's rules leave out for one peer. Pure.
 use isthmus_report::protection::{Unsent, UnsentCause};
 use isthmus_rule::index::Index;
-use isthmus_rule::{Filter, PeerDoc, Rule, RuleSet};
+use isthmus_rule::{Filter, PeerDoc, Resources, Rule};
 use storage_model::version::{Version, VersionKind};
 
 /// What the rules and grants say about one bucket and one peer. The result of a search is valid while this stays equal.
@@ -43,7 +43,7 @@ pub(super) struct Class {
 impl Coverage {
     /// Returns `None` if neither site sends the bucket to the other. `since` tells from when a rule's link copies.
     pub fn of(
-        (set, index): (&RuleSet, &Index),
+        (set, index): (&Resources, &Index),
         site: &str,
         (bucket, peer): (&str, &str),
         since: impl Fn(&Rule) -> Option<u64>,

@@ -8,14 +8,14 @@ use futures::TryStreamExt;
 use isthmus_backend::{self as store, Store};
 use isthmus_link::reconcile::KeyRange;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
-use isthmus_rule::channel::Snapshots;
-use isthmus_rule::{PeerDoc, Rule};
+use isthmus_rule::{PeerDoc, Resources, Rule};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_model::version::Version;
+use tokio::sync::watch;
 
 pub(super) const TOPIC: &str = "holdings";
 /// Asks a site which versions of a bucket it sends to the caller.
@@ -59,7 +59,7 @@ pub(super) fn fingerprint(version: &Version) -> u64 {
 pub(crate) struct Holdings {
     /// The name of the Site resource.
     pub site: String,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub store: Arc<dyn Store>,
     pub grants: Arc<Grants>,
     pub members: Arc<Members>,

@@ -2,13 +2,13 @@
 use super::settings;
 use isthmus_report::Kind;
 use isthmus_report::teams::{ClaimReport, ClaimState, TeamAccess};
+use isthmus_rule::Resources;
 use isthmus_rule::accept::parse_duration;
 use isthmus_rule::bucket_class::Class;
 use isthmus_rule::cause::ProblemCause;
 use isthmus_rule::claims::{Claim, ClaimId, Claims};
 use isthmus_rule::resource::bucket::{BucketSpec, DeletionPolicy};
 use isthmus_rule::resource::bucket_access::{AccessMode, BucketAccessSpec};
-use isthmus_rule::snapshot::Snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::team_buckets::{self as store, Limits, Reason, Request, TeamBucket};
@@ -53,7 +53,7 @@ impl Input {
 }
 
 /// Whether a class may exist although the snapshot lacks it. A problem with a resource of another kind does not hide one.
-pub(super) fn may_lack_classes(snapshot: &Snapshot) -> bool {
+pub(super) fn may_lack_classes(snapshot: &Resources) -> bool {
     snapshot.problems.iter().any(|problem| match problem.document.split('/').next().and_then(Kind::parse) {
         Some(Kind::BucketClass) => ProblemCause::of(problem) != Some(ProblemCause::PeerNotFound),
         kind => kind.is_none(),

@@ -31,7 +31,7 @@ fn link(rule: &str, peer: &str) -> LinkName {
     LinkName { rule: rule.into(), peer: peer.into() }
 }
 
-fn set() -> RuleSet {
+fn set() -> Resources {
     let site = SiteDoc {
         name: "fra".into(),
         site_id: "fra".into(),
@@ -47,7 +47,7 @@ fn set() -> RuleSet {
         transfers_max: None,
     };
     let peers = ["ams", "waw"].map(|name| (name.to_string(), peer(name)));
-    RuleSet { sites: [("fra".into(), site)].into(), peers: peers.into(), ..RuleSet::default() }
+    Resources { sites: [("fra".into(), site)].into(), peers: peers.into(), ..Resources::default() }
 }
 
 #[test]

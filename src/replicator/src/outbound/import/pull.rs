@@ -9,7 +9,7 @@ use isthmus_backend::s3::UnfitCause;
 use isthmus_link::ROWS_MAX;
 use isthmus_rule::plan::LinkName;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::{Destination, ForeignDoc, Rule, RuleSet, pull};
+use isthmus_rule::{Destination, ForeignDoc, Resources, Rule, pull};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -32,20 +32,20 @@ pub(crate) struct Running<'a> {
 }
 
 /// Adds the import of one copy to a rule set.
-fn add(set: &mut RuleSet, sender: &Rule, copy: &Destination) {
+fn add(set: &mut Resources, sender: &Rule, copy: &Destination) {
     let Some(source) = set.foreign.get(&copy.peer).map(pull::source) else { return };
     let rule = pull::rule(sender, copy);
     set.foreign.insert(source.name.clone(), source);
     set.rules.insert(rule.name.clone(), rule);
 }
 
-fn selected(set: &RuleSet, selects: impl Fn(&Rule, &Destination) -> bool) -> Vec<(Rule, Destination)> {
+fn selected(set: &Resources, selects: impl Fn(&Rule, &Destination) -> bool) -> Vec<(Rule, Destination)> {
     let copies = set.sites.keys().flat_map(|site| pull::copies(set, site));
     copies.filter(|(rule, to)| selects(rule, to)).map(|(rule, to)| (rule.clone(), to.clone())).collect()
 }
 
 /// Adds the import of every copy, so that what an interrupted restore has saved does not count as abandoned.
-pub(crate) fn add_possible(set: &mut RuleSet) {
+pub(crate) fn add_possible(set: &mut Resources) {
     selected(set, |_, _| true).iter().for_each(|(sender, copy)| add(set, sender, copy));
 }
 
@@ -56,7 +56,7 @@ impl CopyPulls {
 
     /// Adds the import of each running restore, and suspends the link that writes its copy. That link would look up every
     /// restored version at the target, which can wait.
-    pub fn lay_over(&self, set: &mut RuleSet) {
+    pub fn lay_over(&self, set: &mut Resources) {
         let running = self.running.lock().clone();
         if running.is_empty() {
             return;

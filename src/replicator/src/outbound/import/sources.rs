@@ -14,8 +14,7 @@ use isthmus_backend::s3::{Endpoint, UnfitCause};
 use isthmus_journal::Journal;
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::OptionsByRule;
-use isthmus_rule::{FarDoc, ForeignDoc, RuleSet, pull};
+use isthmus_rule::{FarDoc, ForeignDoc, Resources, pull};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,10 +85,10 @@ impl Sources {
     }
 
     /// Creates the two ends of a link that was passed to [`Sources::apply`]. Returns `None` if it is not an import.
-    pub fn importer(&self, view: &LinkView, options: watch::Receiver<OptionsByRule>) -> Option<Arc<Importer>> {
+    pub fn importer(&self, view: &LinkView) -> Option<Arc<Importer>> {
         let remote = self.peers.lock().get(&catalog_name(source_of(view)?))?.remote.clone();
         let SiteResources { store, clock, .. } = self.shared.clone();
-        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone(), options)))
+        Some(Arc::new(Importer::new(view, remote, store, clock, self.memory.clone())))
     }
 
     /// Returns the open stores, each with the name of its Peer.
@@ -193,7 +192,7 @@ pub(crate) async fn settings(endpoint: &Endpoint, doc: &ForeignDoc, refs: &Refs)
 }
 
 /// Deletes the catalogs of imports and migrations that were removed while no replicator was running. `rules` must be complete.
-pub(crate) async fn drop_unused_catalogs(journal: &dyn Journal, rules: &RuleSet) -> Result<(), store::Error> {
+pub(crate) async fn drop_unused_catalogs(journal: &dyn Journal, rules: &Resources) -> Result<(), store::Error> {
     let imported: BTreeSet<(String, String)> = (rules.rules.values().filter_map(|rule| rule.source()))
         .filter_map(|source| Some((catalog_name(rules.foreign.get(&source.peer)?), source.bucket.clone())))
         .collect();

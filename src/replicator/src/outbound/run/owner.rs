@@ -28,7 +28,6 @@ use isthmus_link::{Holdback, Machine, Options, RelayedDeletes, positions_to_comm
 use isthmus_report::cause::{ConditionCause, Failure, JournalCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport};
-use isthmus_rule::derived::is_derived_rule;
 use isthmus_rule::plan::LinkView;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -388,7 +387,7 @@ async fn start<'a>(
         losses: LinkLosses::new(path.last_loss.clone(), is_new),
     };
     let (covered, losses) = (route.covered.subscribe(), route.losses.heard.subscribe());
-    let relayed_deletes = if is_derived_rule(&view.rule) { RelayedDeletes::Trusted } else { RelayedDeletes::Counted };
+    let relayed_deletes = if view.rule.is_derived() { RelayedDeletes::Trusted } else { RelayedDeletes::Counted };
     let link = Machine::new(settings.clone(), checkpoint, rows, Options { seed: seed.finish(), relayed_deletes });
     Ok(Start::Run(Box::new(RunningLink {
         labels: labels.clone(),

@@ -24,7 +24,6 @@ use isthmus_backend::{self as store, Store};
 use isthmus_link::{Failure, Outcome, Reason, Settings, Why};
 use isthmus_rule::Direction;
 use isthmus_rule::plan::LinkView;
-use isthmus_rule::snapshot::OptionsByRule;
 use plan::Policy;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -65,8 +64,8 @@ pub struct Importer {
     pub(crate) source_bucket: String,
     pub(crate) vanished: parking_lot::Mutex<vanished::Vanished>,
     rule_uid: String,
-    rule_name: String,
-    options: watch::Receiver<OptionsByRule>,
+    /// The rule's `kmsKey`, which can change while the link runs.
+    pub(crate) kms_key: parking_lot::Mutex<Option<String>>,
     is_mirror: bool,
     /// Whether the source is a rule's copy, from which the bucket is restored.
     is_pull: bool,
@@ -102,7 +101,6 @@ impl Importer {
         store: Arc<dyn Store>,
         clock: Arc<dyn Clock>,
         memory: Arc<Memory>,
-        options: watch::Receiver<OptionsByRule>,
     ) -> Self {
         Importer {
             remote,
@@ -111,8 +109,7 @@ impl Importer {
             source_bucket: view.destination.bucket.clone(),
             vanished: Default::default(),
             rule_uid: view.rule.uid.clone(),
-            rule_name: view.rule.name.clone(),
-            options,
+            kms_key: view.rule.kms_key.clone().into(),
             is_mirror: view.rule.direction == Direction::Mirror,
             is_pull: isthmus_rule::pull::is_derived(&view.rule.name),
             copied: Default::default(),

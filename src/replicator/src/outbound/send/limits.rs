@@ -9,7 +9,7 @@ use futures::StreamExt;
 use isthmus_link::token_bucket::{Class, TokenBucket};
 use isthmus_peer::client::meter::Waiting;
 use isthmus_report::transport::TransportLimit;
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -143,7 +143,7 @@ pub struct LinkLimits {
 
 impl SiteLimits {
     /// Updates the limits from the resources, and removes those of deleted rules and peers.
-    pub fn set(&self, set: &RuleSet, site: &str) {
+    pub fn set(&self, set: &Resources, site: &str) {
         let mut rules = self.rules.lock();
         let uids: HashSet<_> = set.rules.values().map(|rule| &rule.uid).collect();
         rules.retain(|uid, _| uids.contains(uid));

@@ -1,7 +1,6 @@
 //! Decides which mass deletes pass the brake, and remembers them for the alert, which must outlive a deleted bucket's links.
 use super::Members;
 use isthmus_rule::Rule;
-use isthmus_rule::derived::is_derived_rule;
 use isthmus_rule::site_replication::recovery_window;
 
 /// How long a mass delete is reported.
@@ -15,16 +14,17 @@ impl Members {
             return false;
         }
         let class = self.binding(peer, &rule.bucket).and_then(|binding| binding.class);
-        let choice = if is_derived_rule(rule) {
+        let choice = if rule.is_derived() {
             self.with(peer, |member, _| {
                 let of_class = member.is_strict(class.as_deref()).then_some(false);
                 of_class.or(member.group.spec.template.hold_recoverable_deletes)
             })
+            .flatten()
         } else {
-            self.rule_options.lock().get(&rule.name).map(|options| options.hold_recoverable_deletes)
+            rule.hold_recoverable_deletes
         };
         let recovers = self.windows.lock().recovery_days(&rule.bucket, class.as_deref()).is_some();
-        recovers && !recovery_window::asks_for_brake(rule, choice.flatten())
+        recovers && !recovery_window::asks_for_brake(rule, choice)
     }
 
     pub(crate) fn note_mass_delete(&self, bucket: &str) {

@@ -1,9 +1,8 @@
 //! What the peers have said about the recovery windows of the buckets that written rules send to, and what follows for each link.
 use super::Members;
 use isthmus_report::consistency::{PeerWindow, WindowState};
-use isthmus_rule::Rule;
 use isthmus_rule::rule_window::{self, Answer, Applied, LinkWindow};
-use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::{Resources, Rule};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
@@ -24,7 +23,7 @@ impl RuleWindows {
 
 impl Members {
     /// Adjusts the user-written rules of a snapshot to their recovery windows and to the peers' answers about theirs.
-    pub(crate) fn apply_rule_windows(&self, snapshot: &mut Snapshot, site: &str) {
+    pub(crate) fn apply_rule_windows(&self, snapshot: &mut Resources, site: &str) {
         let windows = self.windows.lock().clone();
         let answers = self.rule_windows.answers.lock().clone();
         self.rule_windows.applied.send_replace(rule_window::apply(snapshot, site, &windows, &answers));

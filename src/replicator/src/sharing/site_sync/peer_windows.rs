@@ -3,8 +3,8 @@
 //! A request carries the last answer, and the peer holds it until its answer differs. A change therefore arrives at once.
 use crate::sharing::members::Members;
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
+use isthmus_rule::Resources;
 use isthmus_rule::rule_window::{Answer, Protection};
-use isthmus_rule::snapshot::Snapshot;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct Request {
 pub(super) struct PeerWindows {
     members: Arc<Members>,
     channel: Arc<SiteChannel>,
-    published: watch::Receiver<Snapshot>,
+    published: watch::Receiver<Resources>,
 }
 
 impl PeerWindows {
@@ -41,7 +41,7 @@ impl PeerWindows {
     pub fn serving(
         members: Arc<Members>,
         channel: Arc<SiteChannel>,
-        published: watch::Receiver<Snapshot>,
+        published: watch::Receiver<Resources>,
     ) -> Arc<Self> {
         let service = Arc::new(PeerWindows { members, channel, published });
         let answering = service.clone();
@@ -115,7 +115,7 @@ impl PeerWindows {
     /// Describes the recovery windows of the requested buckets. A peer learns nothing about a bucket to which it may not write.
     fn protections(&self, peer: &str, request: &Request) -> Protections {
         let windows = self.members.windows.lock().clone();
-        let doc = self.published.borrow().rules.peers.get(peer).cloned();
+        let doc = self.published.borrow().peers.get(peer).cloned();
         let protection = |bucket: &String| {
             let grant = doc.as_ref()?.grant(bucket)?;
             let class = self.members.binding(peer, bucket).and_then(|binding| binding.class);

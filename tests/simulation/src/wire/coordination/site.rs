@@ -9,7 +9,8 @@ use crate::wire::rng::Rng;
 use crate::wire::store::BUCKET;
 use crate::wire::storm::Host;
 use isthmus_backend::bundled::BundledStore;
-use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot};
+use isthmus_rule::Resources;
+use isthmus_rule::watch_directory::LoadedFolder;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -63,7 +64,7 @@ pub struct Site {
     timeout_seconds: u64,
     folder: tempfile::TempDir,
     resources: Mutex<Option<(RuleOptions, LoadedFolder)>>,
-    rules: watch::Sender<Snapshot>,
+    rules: watch::Sender<Resources>,
     /// The store has one drive, so a record on it is committed.
     drive: Mutex<Arc<MemoryDrive>>,
     bucket: OnceLock<BucketId>,
@@ -118,7 +119,7 @@ impl Site {
             .map_err(|error| format!("cannot write the resources: {error}"))?;
         let mut resources = locked(&self.resources);
         let loaded =
-            isthmus_rule::compat::snapshot::read(self.folder.path(), resources.as_ref().map(|(_, loaded)| loaded));
+            isthmus_rule::watch_directory::read(self.folder.path(), resources.as_ref().map(|(_, loaded)| loaded));
         if !loaded.snapshot.problems.is_empty() {
             return Err(format!("the resources of {} are invalid: {:?}", self.name, loaded.snapshot.problems));
         }

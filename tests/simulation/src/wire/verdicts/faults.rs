@@ -102,7 +102,7 @@ impl Faults {
 
 fn change_rule(site: &Site, change: impl FnOnce(&mut Rule)) {
     site.rules.send_modify(|snapshot| {
-        let rule = snapshot.rules.rules.get_mut(BUCKET).expect("the rule is named after the bucket");
+        let rule = snapshot.rules.get_mut(BUCKET).expect("the rule is named after the bucket");
         rule.generation += 1;
         change(rule);
     });

@@ -34,7 +34,7 @@ impl Oracle {
 
     /// The site's current rule.
     pub fn rule(&self) -> Rule {
-        self.site.rules.borrow().rules.rules[BUCKET].clone()
+        self.site.rules.borrow().rules[BUCKET].clone()
     }
 
     /// Counts a verdict.

@@ -166,7 +166,7 @@ async fn probe_ready(oracle: &Oracle, replicator: &Replicator, _: &mut Rng) {
     for link in &mut report.links {
         link.complete_from(&others);
     }
-    let (site, rules, problems) = (oracle.site.name, &snapshot.rules, &snapshot.problems);
+    let (site, rules, problems) = (oracle.site.name, &snapshot, &snapshot.problems);
     let view = View { site, rules, problems, report: &report, leader: site, leader_epoch: 1, now };
     let status = view.rule(&Object { kind: "ReplicationRule", name: BUCKET.into(), ..Object::default() });
     if !status.conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True") {

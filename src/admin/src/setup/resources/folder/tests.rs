@@ -16,7 +16,7 @@ fn other() -> Introduction {
 }
 
 /// The documents in force in a folder with a Site.
-fn in_force(folder: &Folder) -> isthmus_rule::snapshot::Snapshot {
+fn in_force(folder: &Folder) -> isthmus_rule::Resources {
     let site = documents::site("fra", "fra.isthmus.internal", "https://10.0.0.4:8443");
     std::fs::write(folder.rules.join("site.yaml"), site).unwrap();
     isthmus_rule::watch_directory::read(&folder.rules, None).snapshot
@@ -35,17 +35,17 @@ async fn what_is_written_is_in_force_and_goes_whole() {
 
     let snapshot = in_force(&folder);
     assert_eq!(snapshot.problems, []);
-    let peer = &snapshot.rules.peers["ams"];
+    let peer = &snapshot.peers["ams"];
     let buckets: Vec<&str> = peer.inbound.iter().map(|grant| grant.bucket.as_str()).collect();
     assert_eq!((buckets, peer.offers), (vec!["a.b", "photos"], true));
     assert_eq!((peer.endpoint.as_str(), peer.server_name.as_str()), ("10.0.0.5:8443", "ams.isthmus.internal"));
-    let rule = &snapshot.rules.rules["photos-to-ams"];
+    let rule = &snapshot.rules["photos-to-ams"];
     assert_eq!((rule.bucket.as_str(), rule.active_active), ("photos", true));
 
     folder.check_removal("ams").unwrap();
     assert_eq!(folder.remove_peer("ams").unwrap().len(), 3);
     let left = in_force(&folder);
-    assert_eq!((left.problems.len(), left.rules.peers.len(), left.rules.rules.len()), (0, 0, 0));
+    assert_eq!((left.problems.len(), left.peers.len(), left.rules.len()), (0, 0, 0));
     assert!(!dir.path().join("refs/secrets/peer-ams").exists());
 }
 
@@ -85,8 +85,8 @@ async fn every_legal_name_is_accepted_and_none_collides() {
     std::fs::write(folder.rules.join("site.yaml"), site).unwrap();
     let snapshot = isthmus_rule::watch_directory::read(&folder.rules, None).snapshot;
     assert_eq!(snapshot.problems, []);
-    let grants: usize = snapshot.rules.peers.values().map(|peer| peer.inbound.len()).sum();
-    assert_eq!((snapshot.rules.peers.len(), snapshot.rules.rules.len(), grants), (sites.len(), count, count));
+    let grants: usize = snapshot.peers.values().map(|peer| peer.inbound.len()).sum();
+    assert_eq!((snapshot.peers.len(), snapshot.rules.len(), grants), (sites.len(), count, count));
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn only_a_generated_rule_is_edited() {
     }
     std::fs::write(&file, generated).unwrap();
     folder.put_rule(&change, Mode::Apply).await.unwrap();
-    let rule = &in_force(&folder).rules.rules[&name];
+    let rule = &in_force(&folder).rules[&name];
     assert!(rule.active_active && rule.replicate.version_deletes);
 }
 

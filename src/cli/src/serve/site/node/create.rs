@@ -89,7 +89,7 @@ pub(super) fn convert(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<
     let block = folder::inspect(&all[0]).context("the site's first drive must stay on this machine")?;
     members::check(&members, drives_per_node, Some(block.parity)).context("cannot convert the site")?;
     let resources = watch_directory::read(&settings.replicator.rules_dir, None);
-    let own = resources.snapshot.rules.own_site(settings.replicator.site_name.as_deref());
+    let own = resources.snapshot.own_site(settings.replicator.site_name.as_deref());
     let site = own.map_err(|why| anyhow!("{}: {why}", settings.replicator.rules_dir.display()))?.site_id.clone();
 
     let is_shareable = matches!(settings.replicator.journal, isthmus_journal::Settings::Sqlite(_));

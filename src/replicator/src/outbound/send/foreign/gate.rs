@@ -12,7 +12,6 @@ use isthmus_report::ConditionReport;
 use isthmus_report::cause::{Failure, PeerCause};
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::OptionsByRule;
 use isthmus_rule::{FarDoc, ForeignDoc};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,12 +81,12 @@ pub fn cause_of(error: &Error) -> PeerCause {
 
 impl<E> Gate<E> {
     /// Runs the health checks until the future is dropped, and publishes errors with or without their cause.
-    pub(crate) async fn check_forever(mut self, options: watch::Receiver<OptionsByRule>)
+    pub(crate) async fn check_forever(mut self)
     where
         E: From<Failure<PeerCause>> + PartialEq,
     {
         loop {
-            let last_error = match self.open(&options).await {
+            let last_error = match self.open().await {
                 Ok((settings, end)) => {
                     let rule = self.view.borrow().rule.name.clone();
                     tracing::info!(
@@ -100,7 +99,7 @@ impl<E> Gate<E> {
                     self.trouble.send_replace(None);
                     self.unfit.send_replace(Vec::new());
                     self.far.send_replace(Some(FarEnd::S3(end.clone())));
-                    let closed = self.probe(&settings, &end, &options).await;
+                    let closed = self.probe(&settings, &end).await;
                     self.far.send_replace(None);
                     match closed {
                         Some(last_error) => last_error,
@@ -118,35 +117,35 @@ impl<E> Gate<E> {
             }
             self.trouble.send_replace(failure);
             self.unfit.send_replace(condition_of(&last_error).into_iter().collect());
-            if !self.wait(&last_error, &options).await {
+            if !self.wait(&last_error).await {
                 return;
             }
         }
     }
 
     /// Waits until a failed health check may be retried. Returns `false` if the link is gone.
-    async fn wait(&mut self, last_error: &Error, options: &watch::Receiver<OptionsByRule>) -> bool {
+    async fn wait(&mut self, last_error: &Error) -> bool {
         let pause = match last_error {
             _ if is_about_credentials(last_error) => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
             _ if UnfitCause::AccessDenied.is_cause_of(last_error) => DENIED_PAUSE,
             _ => PAUSE,
         };
-        let tried = self.settings(options).await.ok();
+        let tried = self.settings().await.ok();
         let again = Instant::now() + pause;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(PAUSE) => {}
                 changed = self.view.changed() => return changed.is_ok(),
             }
-            if Instant::now() >= again || self.settings(options).await.ok() != tried {
+            if Instant::now() >= again || self.settings().await.ok() != tried {
                 return true;
             }
         }
     }
 
     /// Returns the settings with which the target would be opened now.
-    async fn settings(&self, options: &watch::Receiver<OptionsByRule>) -> Result<GateSettings, Error> {
+    async fn settings(&self) -> Result<GateSettings, Error> {
         let view = self.view.borrow().clone();
         let FarDoc::S3(doc) = view.peer.clone() else {
             return Err(Error::Unreachable("the Peer is not of type S3".into()));
@@ -160,9 +159,8 @@ impl<E> Gate<E> {
             Err(e) => return Err(Error::Body(e.to_string())),
         };
         let missing = |message: String| UnfitCause::CredentialsMissing.error(message);
-        let kms_key = options.borrow().get(&view.rule.name).and_then(|it| it.kms_key.clone());
         Ok(GateSettings {
-            kms_key,
+            kms_key: view.rule.kms_key.clone(),
             endpoint: endpoint(&self.refs, &doc).await.map_err(missing)?,
             bucket: view.destination.bucket.clone(),
             prefix: view.rule.filter.prefix.clone(),
@@ -171,9 +169,9 @@ impl<E> Gate<E> {
         })
     }
 
-    async fn open(&mut self, options: &watch::Receiver<OptionsByRule>) -> Result<(GateSettings, Arc<End>), Error> {
+    async fn open(&mut self) -> Result<(GateSettings, Arc<End>), Error> {
         self.view.mark_unchanged();
-        let settings = self.settings(options).await?;
+        let settings = self.settings().await?;
         let want = dialect(&settings.doc);
         let canary = self.canary(&settings);
         let time_limit = Duration::from_millis(settings.doc.probe_timeout_millis) * REQUESTS;
@@ -208,12 +206,7 @@ impl<E> Gate<E> {
     }
 
     /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).
-    async fn probe(
-        &mut self,
-        opened: &GateSettings,
-        end: &End,
-        options: &watch::Receiver<OptionsByRule>,
-    ) -> Option<Error> {
+    async fn probe(&mut self, opened: &GateSettings, end: &End) -> Option<Error> {
         let interval = Duration::from_millis(opened.doc.probe_interval_millis);
         let time_limit = Duration::from_millis(opened.doc.probe_timeout_millis);
         let (mut failures, mut tried_at) = (0, Instant::now());
@@ -238,7 +231,7 @@ impl<E> Gate<E> {
                 Some(error @ (Error::Unfit { .. } | Error::Refused(_))) => return Some(error),
                 _ => {}
             }
-            match self.settings(options).await {
+            match self.settings().await {
                 Ok(settings) if settings == *opened => {}
                 Ok(_) => return None,
                 // Errors of the own store do not concern the target. Missing files are reported as `Unfit`.

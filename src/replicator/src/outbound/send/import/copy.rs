@@ -225,8 +225,7 @@ impl Transfer {
         let size = birth.size_bytes;
         // A copy may have recorded the original's CRC.
         let recorded_crc = (self.importer.is_pull && birth.crc64nvme != 0).then_some(birth.crc64nvme);
-        let Importer { options, rule_name, .. } = &*self.importer;
-        let named = options.borrow().get(rule_name).and_then(|it| it.kms_key.as_deref()).map(Encryption::by_key);
+        let named = self.importer.kms_key.lock().as_deref().map(Encryption::by_key);
         let encryption = named.or_else(|| birth.encryption.clone());
         let layout = layout.map(|layout| layout.encrypted(encryption.is_some()));
         let body = match body {
