@@ -50,7 +50,7 @@ fn said(kind: &str, new: &Json, old: Option<&Json>) -> Vec<String> {
         ("Bucket" | "BucketAccess", _) => by_definition(new, old),
         ("SiteReplication" | "FailoverGroup" | "BucketClass", _) => {
             let problems = check(&[Text { file: kind.into(), text: new.to_string() }], &Source::Folder).problems;
-            problems.into_iter().filter(|it| it.reason == "InvalidSpec").map(|it| it.message).collect()
+            problems.into_iter().filter(|it| it.cause.word() == "InvalidSpec").map(|it| it.message).collect()
         }
         _ => by_definition(&with_defaults(new), old.map(with_defaults).as_ref()),
     }

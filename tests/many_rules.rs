@@ -144,7 +144,7 @@ fn rules_and_grants_beyond_the_limits_are_refused() {
     drafts.push(named("a-new-one".into()));
     let Resources { rules, problems, .. } = validate(&Vec::from_iter(&drafts), Some(&full));
     assert!(rules == full.rules, "the active rules stay");
-    assert_eq!((problems.len(), problems[0].reason), (1, "TooManyRules"));
+    assert_eq!((problems.len(), problems[0].cause.word()), (1, "TooManyRules"));
 
     let mut peer = nodes[1].to_json();
     peer["spec"]["replicator"]["inbound"] = (0..=GRANTS_MAX).map(|n| json!({"bucket": format!("team-{n}")})).collect();

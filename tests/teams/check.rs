@@ -29,7 +29,7 @@ fn a_bucket_is_checked_against_its_class_and_its_directory() {
     ] {
         let texts = [Text { file: "rules/site.yaml".into(), text: site.clone() }, Text { file: file.into(), text }];
         let problems = check(&texts, &Source::Folder).problems;
-        let found = Vec::from_iter(problems.iter().map(|it| format!("{} {}", it.reason, it.field)));
+        let found = Vec::from_iter(problems.iter().map(|it| format!("{} {}", it.cause.word(), it.field)));
         assert_eq!(found.join(", "), expected, "{problems:?}");
     }
 }

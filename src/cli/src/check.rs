@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use isthmus_config::{self as config, Inspection, Role};
 use isthmus_rule::SiteDoc;
 use isthmus_rule::cause::ProblemCause;
-use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, no_effect};
+use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check};
 use isthmus_rule::refs::{Refs, unusable};
 use isthmus_rule::watch_directory::{list, read_text};
 use isthmus_rule::watch_kube::cluster::chain;
@@ -103,7 +103,7 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
     let mut problems = Vec::new();
     let inspection = args.config.as_deref().and_then(|path| {
         let inspection = config::inspect(path, args.role.map(Role::from), !args.without_files);
-        inspection.map_err(|e| problems.push(config_diagnostic(e, ProblemCause::FileUnreadable.word()))).ok()
+        inspection.map_err(|e| problems.push(config_diagnostic(e, ProblemCause::FileUnreadable))).ok()
     });
     let source = source(args, inspection.as_ref())?;
     let rules_dir = inspection.as_ref().and_then(|i| i.replicator.as_ref()).map(|r| &r.rules_dir);
@@ -118,11 +118,15 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
         if !args.without_files {
             check_files(inspection, args.config.as_deref(), &mut checked, &mut problems).await;
         }
-        problems.extend(inspection.problems.iter().cloned().map(|p| config_diagnostic(p, "InvalidConfiguration")));
+        problems.extend(
+            inspection.problems.iter().cloned().map(|p| config_diagnostic(p, ProblemCause::InvalidConfiguration)),
+        );
         if let (Role::Site, Some(replicator)) = (inspection.role, &inspection.replicator) {
             checked.check_one_process_site(replicator.site_name.as_deref());
         }
-        checked.warnings.extend(inspection.warnings.iter().cloned().map(|w| config_diagnostic(w, no_effect::REASON)));
+        checked
+            .warnings
+            .extend(inspection.warnings.iter().cloned().map(|w| config_diagnostic(w, ProblemCause::NoEffect)));
         checked.warnings.sort();
     }
     checked.problems.extend(problems);
@@ -141,7 +145,7 @@ async fn report(args: &Args) -> Result<Report, &'static str> {
 }
 
 fn is_unreadable(problem: &Diagnostic) -> bool {
-    ProblemCause::parse(&problem.reason).is_some_and(ProblemCause::is_unreadable)
+    problem.cause.is_unreadable()
 }
 
 /// Where the documents will be read from. Without a configuration it is an API server, which allows all kinds.
@@ -164,11 +168,7 @@ fn read_files<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<D
     for path in paths {
         let files = match path.is_dir() {
             true => list(path).unwrap_or_else(|e| {
-                problems.push(whole_file(
-                    path,
-                    ProblemCause::FolderUnreadable.word(),
-                    format!("cannot be listed: {e}"),
-                ));
+                problems.push(whole_file(path, ProblemCause::FolderUnreadable, format!("cannot be listed: {e}")));
                 Vec::new()
             }),
             false => vec![path.clone()],
@@ -180,11 +180,9 @@ fn read_files<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<D
             let read = if file == Path::new("-") { read_stdin() } else { read_text(&file) };
             match read {
                 Ok(text) => texts.push(Text { file: file.display().to_string(), text }),
-                Err(e) => problems.push(whole_file(
-                    &file,
-                    ProblemCause::FileUnreadable.word(),
-                    format!("cannot be read: {e}"),
-                )),
+                Err(e) => {
+                    problems.push(whole_file(&file, ProblemCause::FileUnreadable, format!("cannot be read: {e}")))
+                }
             }
         }
     }
@@ -198,14 +196,14 @@ fn read_stdin() -> std::io::Result<String> {
 }
 
 /// A problem with an entire file or directory.
-fn whole_file(path: &Path, reason: &str, message: String) -> Diagnostic {
+fn whole_file(path: &Path, cause: ProblemCause, message: String) -> Diagnostic {
     let (object, field) = Default::default();
-    Diagnostic { file: path.display().to_string(), line: None, object, field, reason: reason.into(), message }
+    Diagnostic { file: path.display().to_string(), line: None, object, field, cause, message }
 }
 
-fn config_diagnostic(problem: config::Problem, reason: &str) -> Diagnostic {
+fn config_diagnostic(problem: config::Problem, cause: ProblemCause) -> Diagnostic {
     let config::Problem { file, line, key, message } = problem;
-    Diagnostic { file, line, object: String::new(), field: key, reason: reason.into(), message }
+    Diagnostic { file, line, object: String::new(), field: key, cause, message }
 }
 
 /// The problem that there is no Site which the process could serve.
@@ -223,7 +221,7 @@ fn no_site(args: &Args, inspection: Option<&Inspection>, checked: &Checked) -> O
         (_, _, Some(path)) => (path, ""),
         (None, _, None) => return None,
     };
-    Some(Diagnostic { field: field.into(), ..whole_file(file, ProblemCause::SiteNotFound.word(), message) })
+    Some(Diagnostic { field: field.into(), ..whole_file(file, ProblemCause::SiteNotFound, message) })
 }
 
 /// Reads the files that the configuration and the documents name, as a process does when it starts.
@@ -237,7 +235,7 @@ async fn check_files(
     let config = config.unwrap_or(Path::new(""));
     let problem = |key: &str, e: &dyn std::error::Error| {
         let why = chain(e);
-        Diagnostic { field: key.into(), ..whole_file(config, "InvalidConfiguration", why) }
+        Diagnostic { field: key.into(), ..whole_file(config, ProblemCause::InvalidConfiguration, why) }
     };
     if let Some(store) = inspection.store.as_ref().filter(|_| !is_missing("store.")) {
         problems.extend(node::check_files(store).await.err().map(|e| problem("store", &e)));
@@ -270,15 +268,13 @@ async fn check_certificates(refs: &Refs, site: &SiteDoc, role: Role, checked: &m
     all.extend(peers.map(|peer| ("Peer", peer.name.clone(), "spec.replicator.tls", refs.towards(site, peer))));
     for (kind, name, field, files) in all {
         let object = format!("{kind}/{name}");
-        let is_missing = |p: &Diagnostic| {
-            p.object == object && ProblemCause::parse(&p.reason).is_some_and(ProblemCause::is_missing_file)
-        };
+        let is_missing = |p: &Diagnostic| p.object == object && p.cause.is_missing_file();
         // Missing files and bad names already have a diagnostic.
         let (Ok(files), false) = (files, checked.problems.iter().any(is_missing)) else { continue };
-        if let Err((reason, why)) = load(files).await
+        if let Err((cause, why)) = load(files).await
             && reported.insert(why.clone())
         {
-            checked.report_on(kind, &name, field, reason, why);
+            checked.report_on(kind, &name, field, cause, why);
         }
     }
 }
@@ -286,8 +282,8 @@ async fn check_certificates(refs: &Refs, site: &SiteDoc, role: Role, checked: &m
 /// Loads a certificate, its key and its CAs.
 ///
 /// # Errors
-/// A condition's reason that says which of them cannot be used, and why.
-async fn load(files: IdentityFiles) -> Result<(), (&'static str, String)> {
+/// The cause that says which of them cannot be used, and why.
+async fn load(files: IdentityFiles) -> Result<(), (ProblemCause, String)> {
     let loaded = Identity::load(files.clone()).await;
     loaded.map(drop).map_err(|e| (unusable(&files, &e), chain(&e)))
 }
@@ -367,7 +363,7 @@ fn diagnostics(all: &[Diagnostic], mark: &str, title: &str, format: Format) -> S
         let object = if p.object.is_empty() { "-" } else { &p.object };
         let mut row = vec![mark.into(), format!("{}{line}", p.file), object.into()];
         if format == Format::Wide {
-            row.push(p.reason.clone());
+            row.push(p.cause.word().into());
         }
         row.push(format!("{field}{}", p.message));
         row

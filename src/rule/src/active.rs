@@ -108,10 +108,10 @@ fn suspend_rules_with_ineffective_options(resources: &mut Resources, namespace: 
         resources.rules.values().filter_map(|rule| Some((rule.name.clone(), rule.ineffective_option(resources)?)));
 
     let mut problems = Vec::new();
-    for (name, Objection { field, reason, message }) in Vec::from_iter(objections) {
+    for (name, Objection { field, cause, message }) in Vec::from_iter(objections) {
         let document = format!("{}/{namespace}/{name}", Kind::Rule.word());
         let message = message + "; the rule is suspended until then";
-        problems.push(Problem { document, place: field, reason, message });
+        problems.push(Problem { document, place: field, cause, message });
         resources.rules.entry(name).and_modify(|rule| rule.suspend = true);
     }
     problems

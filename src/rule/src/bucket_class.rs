@@ -118,17 +118,17 @@ impl Class {
         if site.external.is_some() {
             let message =
                 "a BucketClass needs the bundled store; create buckets with the external store's tools".into();
-            return vec![Objection { field: "spec.siteRef".into(), reason: "InvalidSpec", message }];
+            return vec![Objection { field: "spec.siteRef".into(), cause: ProblemCause::InvalidSpec, message }];
         }
         let of_peer = |(position, name): (usize, &String)| {
-            let (reason, problem) = match rules.peers.get(name) {
+            let (cause, problem) = match rules.peers.get(name) {
                 Some(peer) if peer.site_id != site.site_id => return None,
-                Some(_) => ("TargetIsSource", "is this site itself;"),
-                None if rules.foreign.contains_key(name) => ("InvalidSpec", "is an external S3 target;"),
-                None => (ProblemCause::PeerNotFound.word(), "does not exist or is invalid; connect that site, or"),
+                Some(_) => (ProblemCause::TargetIsSource, "is this site itself;"),
+                None if rules.foreign.contains_key(name) => (ProblemCause::InvalidSpec, "is an external S3 target;"),
+                None => (ProblemCause::PeerNotFound, "does not exist or is invalid; connect that site, or"),
             };
             let message = format!("Peer {name} {problem} remove it from the list");
-            Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
+            Some(Objection { field: format!("spec.peers[{position}].name"), cause, message })
         };
         self.peers.iter().enumerate().filter_map(of_peer).collect()
     }
@@ -156,7 +156,7 @@ impl Class {
             return Ok(());
         }
         let problem = format!("does not allow the namespace {namespace}; ask the site's administrator");
-        Err(Objection { reason: "NamespaceNotAllowed", ..self.objection("spec.className", &problem) })
+        Err(Objection { cause: ProblemCause::NamespaceNotAllowed, ..self.objection("spec.className", &problem) })
     }
 
     /// Checks one Bucket. The store checks the namespace's totals, and who owns the name.
@@ -204,6 +204,6 @@ impl Class {
 
     fn objection(&self, field: &str, problem: &str) -> Objection {
         let message = format!("BucketClass {} {problem}", self.name);
-        Objection { field: field.into(), reason: "NotAllowedByClass", message }
+        Objection { field: field.into(), cause: ProblemCause::NotAllowedByClass, message }
     }
 }

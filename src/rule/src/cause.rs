@@ -1,27 +1,59 @@
-//! The causes of problems with resources on which a caller acts.
-use crate::Problem;
+//! The causes of problems with resources.
+use serde::{Serialize, Serializer};
 
 storage_core::word_enum! {
-    /// Why a resource is rejected. The released [`Problem`] carries the word as its reason code.
+    /// What is wrong with a resource. Its word is the reason code in conditions and reports. The variants are in the order of
+    /// their words, because diagnostics are sorted by them.
+    #[derive(PartialOrd, Ord, Hash)]
     pub enum ProblemCause {
-        FolderUnreadable = "FolderUnreadable",
-        FileUnreadable = "FileUnreadable",
-        NotYaml = "NotYaml",
-        SiteNotFound = "SiteNotFound",
-        PeerNotFound = "PeerNotFound",
-        SecretNotFound = "SecretNotFound",
+        BandwidthLimitUnusable = "BandwidthLimitUnusable",
+        ClassNotFound = "ClassNotFound",
+        CompareUnsupported = "CompareUnsupported",
         ConfigMapNotFound = "ConfigMapNotFound",
+        DecidingSiteNotFound = "DecidingSiteNotFound",
+        DuplicateName = "DuplicateName",
+        EndpointInUse = "EndpointInUse",
+        FileUnreadable = "FileUnreadable",
+        FolderUnreadable = "FolderUnreadable",
+        InvalidCrl = "InvalidCRL",
+        InvalidCertificate = "InvalidCertificate",
+        /// A configuration file is invalid. Only `isthmus check` reports this cause.
+        InvalidConfiguration = "InvalidConfiguration",
+        InvalidSpec = "InvalidSpec",
+        KindUnsupported = "KindUnsupported",
+        ModeUnsupportedByPeer = "ModeUnsupportedByPeer",
+        NamespaceNotAllowed = "NamespaceNotAllowed",
+        /// A field is accepted but has no effect. Only the warnings of `isthmus check` have this cause.
+        NoEffect = "NoEffect",
+        NotAllowedByClass = "NotAllowedByClass",
+        NotConfirmed = "NotConfirmed",
+        NotYaml = "NotYaml",
+        NothingToCompare = "NothingToCompare",
+        OverlapsRule = "OverlapsRule",
+        PeerInUse = "PeerInUse",
+        PeerNotFound = "PeerNotFound",
+        PeerNotOfRule = "PeerNotOfRule",
+        PreflightFailed = "PreflightFailed",
+        ReplicationLoop = "ReplicationLoop",
         /// A rule has no valid destination.
         ResolvedNothing = "ResolvedNothing",
+        RuleNotFound = "RuleNotFound",
+        SecretNotFound = "SecretNotFound",
+        SiteIdInUse = "SiteIDInUse",
+        SiteNotFound = "SiteNotFound",
+        TargetIsSource = "TargetIsSource",
+        TooManyRules = "TooManyRules",
+        UnknownKind = "UnknownKind",
+    }
+}
+
+impl Serialize for ProblemCause {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.word())
     }
 }
 
 impl ProblemCause {
-    /// Reads a problem's reason code. Returns `None` for one on which no caller acts.
-    pub fn of(problem: &Problem) -> Option<ProblemCause> {
-        ProblemCause::parse(problem.reason)
-    }
-
     /// Whether it is unknown which resources exist.
     pub fn is_unreadable(self) -> bool {
         matches!(self, Self::FolderUnreadable | Self::FileUnreadable)

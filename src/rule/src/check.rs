@@ -85,8 +85,8 @@ pub struct Diagnostic {
     pub object: String,
     /// The field path, such as `spec.destinations[0].peer`, or empty for the whole resource.
     pub field: String,
-    /// The reason code, as used in Kubernetes conditions.
-    pub reason: String,
+    #[serde(rename = "reason")]
+    pub cause: ProblemCause,
     /// A message that describes the problem and how to fix it.
     pub message: String,
 }
@@ -125,7 +125,7 @@ pub fn check(texts: &[Text], source: &Source) -> Checked {
                 line: Some(e.line),
                 object: String::new(),
                 field: String::new(),
-                reason: ProblemCause::NotYaml.into(),
+                cause: ProblemCause::NotYaml,
                 message: e.message,
             }),
         }
@@ -208,8 +208,8 @@ impl Checked {
             Err(findings) => (String::new(), findings),
         };
         self.documents.push(Document { file: file.into(), line: node.line, kind, name, in_force: true, says, node });
-        for Finding { line, field, reason, message } in findings {
-            self.report_at_line(at, line, field, reason, message);
+        for Finding { line, field, cause, message } in findings {
+            self.report_at_line(at, line, field, cause, message);
         }
     }
 
@@ -220,33 +220,33 @@ impl Checked {
         let named = namespaces(&all).chain(requests.iter().map(|(_, namespace, _)| namespace.as_deref()));
         let namespace = source.namespace().unwrap_or_else(|| common_namespace(named)).to_string();
         let (rules, mismatches) = validate_in(&all, &namespace, None);
-        for (draft, Objection { field, reason, message }) in mismatches {
-            self.report(indices[position(&drafts, draft)], field, reason, message);
+        for (draft, Objection { field, cause, message }) in mismatches {
+            self.report(indices[position(&drafts, draft)], field, cause, message);
         }
         claims.admit(&drafts, source, self);
         let index = Index::of(&rules);
         let groups = Vec::from_iter(drafts.iter().map(|it| &it.value).filter(|it| matches!(it, Doc::SiteGroup(_))));
         for (at, draft) in indices.into_iter().zip(&drafts) {
             if let Doc::Rule(rule) = &draft.value
-                && let Some(Objection { field, reason, message }) = rule.ineffective_option(&rules)
+                && let Some(Objection { field, cause, message }) = rule.ineffective_option(&rules)
             {
-                self.report(at, field, reason, message);
+                self.report(at, field, cause, message);
             }
             let is_served_class = source.is_api_server() && matches!(draft.value, Doc::Class(_));
             if is_served_class && let Some(message) = check_namespace(draft.namespace.as_deref(), &namespace) {
-                self.report(at, "metadata.namespace".into(), "InvalidSpec", message);
+                self.report(at, "metadata.namespace".into(), ProblemCause::InvalidSpec, message);
             }
             self.warn(at, no_effect::in_resource(&draft.value, &self.documents[at].node, &rules, &index, &groups));
         }
         for (at, named, request) in requests {
             if let Some(message) = check_namespace(named.as_deref(), &namespace) {
-                self.report(at, "metadata.namespace".into(), "InvalidSpec", message);
-            } else if let Some((reason, why)) = find_obstacle(&request, &rules, &namespace) {
+                self.report(at, "metadata.namespace".into(), ProblemCause::InvalidSpec, message);
+            } else if let Some((cause, why)) = find_obstacle(&request, &rules, &namespace) {
                 let (field, message) = match why.split_once(": ") {
                     Some((field, rest)) if field.starts_with("spec.") => (field.to_string(), rest.to_string()),
                     _ => (String::new(), why),
                 };
-                self.report(at, field, reason, message);
+                self.report(at, field, cause, message);
             }
             self.warn(at, find_warnings(&request, &namespace));
         }
@@ -259,7 +259,7 @@ impl Checked {
         let warnings = warnings.into_iter().filter(|_| document.in_force);
         for (field, message) in warnings {
             let line = document.node.line_of(field);
-            self.warnings.push(document.diagnostic(line, field.into(), no_effect::REASON, message));
+            self.warnings.push(document.diagnostic(line, field.into(), ProblemCause::NoEffect, message));
         }
     }
 
@@ -269,7 +269,7 @@ impl Checked {
         let Ok(site) = self.resources.own_site(name) else { return };
         if let Some(at) = self.documents.iter().position(|d| d.kind == Kind::Site.word() && d.name == site.name) {
             if let Err(message) = site.check_bundled() {
-                return self.report(at, "spec.store.s3".into(), "InvalidSpec", message.into());
+                return self.report(at, "spec.store.s3".into(), ProblemCause::InvalidSpec, message.into());
             }
             self.warn(at, no_effect::in_one_process_site(site));
             self.warnings.sort();
@@ -277,31 +277,31 @@ impl Checked {
     }
 
     /// Adds a diagnostic about a field of the document at this index.
-    fn report(&mut self, at: usize, field: String, reason: &str, message: String) {
+    fn report(&mut self, at: usize, field: String, cause: ProblemCause, message: String) {
         let line = self.documents[at].node.line_of(&field);
-        self.report_at_line(at, line, field, reason, message);
+        self.report_at_line(at, line, field, cause, message);
     }
 
-    fn report_at_line(&mut self, at: usize, line: u64, field: String, reason: &str, message: String) {
+    fn report_at_line(&mut self, at: usize, line: u64, field: String, cause: ProblemCause, message: String) {
         let document = &mut self.documents[at];
         document.in_force = false;
-        self.problems.push(document.diagnostic(line, field, reason, message));
+        self.problems.push(document.diagnostic(line, field, cause, message));
     }
 
     /// Adds a diagnostic for the accepted resource with this kind and name.
-    pub fn report_on(&mut self, kind: &str, name: &str, field: &str, reason: &str, message: String) {
+    pub fn report_on(&mut self, kind: &str, name: &str, field: &str, cause: ProblemCause, message: String) {
         // If two have the same name, the first one is in force.
         if let Some(at) = self.documents.iter().position(|d| d.kind == kind && d.name == name) {
-            self.report(at, field.into(), reason, message);
+            self.report(at, field.into(), cause, message);
             self.problems.sort();
         }
     }
 
     /// Adds a diagnostic for each missing file that an accepted resource refers to.
     pub fn check_files(&mut self, refs: &Refs) {
-        for Problem { document, place, reason, message } in refs.missing(&self.resources) {
+        for Problem { document, place, cause, message } in refs.missing(&self.resources) {
             let (kind, name) = document.split_once('/').unwrap_or_default();
-            self.report_on(kind, name, &place, reason, message);
+            self.report_on(kind, name, &place, cause, message);
         }
     }
 
@@ -309,7 +309,7 @@ impl Checked {
     /// invalid or a file could not be parsed, because those have their own diagnostics.
     pub fn without_site(&self, name: Option<&str>) -> Option<String> {
         let is_broken = self.documents.iter().any(|d| d.kind == Kind::Site.word() && !d.in_force)
-            || self.problems.iter().any(|f| ProblemCause::parse(&f.reason) == Some(ProblemCause::NotYaml));
+            || self.problems.iter().any(|f| f.cause == ProblemCause::NotYaml);
         self.resources.own_site(name).err().filter(|_| !is_broken)
     }
 
@@ -320,9 +320,9 @@ impl Checked {
 }
 
 impl Document {
-    fn diagnostic(&self, line: u64, field: String, reason: &str, message: String) -> Diagnostic {
+    fn diagnostic(&self, line: u64, field: String, cause: ProblemCause, message: String) -> Diagnostic {
         let (file, object) = (self.file.clone(), self.object());
-        Diagnostic { file, line: Some(line), object, field, reason: reason.into(), message }
+        Diagnostic { file, line: Some(line), object, field, cause, message }
     }
 
     /// Formats the resource as `kind/name`, omitting missing parts.
@@ -331,13 +331,13 @@ impl Document {
     }
 }
 
-/// Why a job or a drill would wait or be refused under these rules: a reason, and a message that begins with the field.
-fn find_obstacle(request: &Request, rules: &Resources, namespace: &str) -> Option<(&'static str, String)> {
-    let (Obstacle::Waiting(reason, why) | Obstacle::Refused(reason, why)) = match request {
+/// Why a job or a drill would wait or be refused under these rules: a cause, and a message that begins with the field.
+fn find_obstacle(request: &Request, rules: &Resources, namespace: &str) -> Option<(ProblemCause, String)> {
+    let (Obstacle::Waiting(cause, why) | Obstacle::Refused(cause, why)) = match request {
         Request::Job(job) => job::find_obstacle(&job.spec, rules)?,
         Request::Drill(it) => plan_drill(it, namespace).err().or_else(|| drill::find_obstacle(&it.spec, rules))?,
     };
-    Some((reason, why))
+    Some((cause, why))
 }
 
 /// The fields of a job or a drill that have no effect.

@@ -3,6 +3,7 @@
 //! They are not part of a snapshot, so a team's mistake is never a problem of the site.
 use super::accept::UnusableField;
 use super::bucket_class::parse_quota;
+use super::cause::ProblemCause;
 use super::judge::{Finding, check_schema, finding, report_cel};
 use super::resource::bucket::{BucketSpec, LifecycleRule, Versioning};
 use super::resource::bucket_access::BucketAccessSpec;
@@ -134,8 +135,8 @@ pub(super) fn judge<S: Spec>(node: &Node) -> Result<S, Vec<Finding>> {
     let mut json = check_schema(node, kind, &KINDS)?;
     report_cel(node, check_cel(kind, &json, None))?;
     let spec: S = serde_json::from_value(json["spec"].take())
-        .map_err(|error| finding(node, "spec", "InvalidSpec", error.to_string()))?;
-    spec.check().map_err(|error| finding(node, error.field, "InvalidSpec", error.message))?;
+        .map_err(|error| finding(node, "spec", ProblemCause::InvalidSpec, error.to_string()))?;
+    spec.check().map_err(|error| finding(node, error.field, ProblemCause::InvalidSpec, error.message))?;
     Ok(spec)
 }
 

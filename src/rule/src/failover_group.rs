@@ -52,19 +52,23 @@ impl DeclaredGroup {
             } else {
                 "the bundled store refuses writes at a standby by itself; leave out the fence"
             };
-            return vec![Objection { field: "spec.fence".into(), reason: "InvalidSpec", message: message.into() }];
+            return vec![Objection {
+                field: "spec.fence".into(),
+                cause: ProblemCause::InvalidSpec,
+                message: message.into(),
+            }];
         }
         let of_peer = |(position, name): (usize, &String)| {
-            let (reason, message) = if rules.foreign.contains_key(name) {
-                ("InvalidSpec", "an S3 target cannot be a member, because it has no replicator".to_owned())
+            let (cause, message) = if rules.foreign.contains_key(name) {
+                (ProblemCause::InvalidSpec, "an S3 target cannot be a member, because it has no replicator".to_owned())
             } else if !rules.peers.contains_key(name) && !removed.contains(name) {
                 let remedy =
                     "list the others with `isthmus failover allow PEER`, or end the group with `isthmus failover deny`";
-                (ProblemCause::PeerNotFound.word(), format!("Peer {name} does not exist; {remedy}"))
+                (ProblemCause::PeerNotFound, format!("Peer {name} does not exist; {remedy}"))
             } else {
                 return None;
             };
-            Some(Objection { field: format!("spec.peers[{position}]"), reason, message })
+            Some(Objection { field: format!("spec.peers[{position}]"), cause, message })
         };
         self.spec.peers.iter().enumerate().filter_map(of_peer).collect()
     }

@@ -1,4 +1,5 @@
 //! Validates the options of a rule that make writes wait for other sites: `conditionalWrites` and `synchronous`.
+use super::cause::ProblemCause;
 use super::{Objection, Resources, Rule, objection};
 
 const CONDITIONAL: &str = "spec.conditionalWrites";
@@ -15,7 +16,7 @@ impl Rule {
     }
 }
 
-/// Returns the field, the reason code and the message if the options cannot work with the rest of `rule` or with the `related`
+/// Returns the field, the cause and the message if the options cannot work with the rest of `rule` or with the `related`
 /// rules of `set`.
 pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(), Objection> {
     let field = if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.synchronous" };
@@ -26,12 +27,12 @@ pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(
         } else {
             "only writes to the bundled store can wait for peers, and only under a rule with destinations"
         };
-        return Err(objection(field, "InvalidSpec", format!("{message}; remove the field")));
+        return Err(objection(field, ProblemCause::InvalidSpec, format!("{message}; remove the field")));
     }
     if let Some(named) = &rule.deciding_site {
         if let Some(needed) = missing_setting(rule) {
             let message = format!("the deciding site must see every write, so conditionalWrites requires {needed}");
-            return Err(objection(CONDITIONAL, "InvalidSpec", message));
+            return Err(objection(CONDITIONAL, ProblemCause::InvalidSpec, message));
         }
         // A missing Peer is reported by itself, and the rule stays active for its other destinations.
         let has_all_peers = rule.destinations.iter().all(|it| set.peers.contains_key(&it.peer));
@@ -39,7 +40,7 @@ pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(
         if has_all_peers && *named != site.site_id && !peers.contains(&named.as_str()) {
             let (own, peers) = (&site.site_id, peers.join(", "));
             let message = format!("{named} is not the siteID of this site ({own}) or of a Peer ({peers})");
-            return Err(objection("spec.conditionalWrites.decidingSite", "DecidingSiteNotFound", message));
+            return Err(objection("spec.conditionalWrites.decidingSite", ProblemCause::DecidingSiteNotFound, message));
         }
     }
     let contradicts = |other: &&&Rule| other.name != rule.name && have_conflicting_deciding_sites(rule, other);
@@ -49,7 +50,11 @@ pub(super) fn check(rule: &Rule, set: &Resources, related: &[&Rule]) -> Result<(
          conditionalWrites need the same prefix and decidingSite",
         other.name
     );
-    Err(objection(if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.filter" }, "OverlapsRule", message))
+    Err(objection(
+        if rule.deciding_site.is_some() { CONDITIONAL } else { "spec.filter" },
+        ProblemCause::OverlapsRule,
+        message,
+    ))
 }
 
 /// Returns a setting that a deciding site needs and the rule lacks.

@@ -92,7 +92,11 @@ fn unsupported_field(rule: &Rule) -> Option<Objection> {
         ),
     ];
     let (_, field, why) = fields.into_iter().find(|(is_set, ..)| *is_set)?;
-    Some(objection(field, "InvalidSpec", format!("not supported with spec.source, because {why}; remove the field")))
+    Some(objection(
+        field,
+        ProblemCause::InvalidSpec,
+        format!("not supported with spec.source, because {why}; remove the field"),
+    ))
 }
 
 fn unusable_source(source: &Destination, set: &Resources) -> Option<Objection> {
@@ -101,14 +105,10 @@ fn unusable_source(source: &Destination, set: &Resources) -> Option<Objection> {
         let message = format!(
             "Peer {peer} is an isthmus site, and a source must be of type S3; create a rule at that site instead"
         );
-        return Some(objection("spec.source.peer", "InvalidSpec", message));
+        return Some(objection("spec.source.peer", ProblemCause::InvalidSpec, message));
     }
     let message = format!("Peer {peer} does not exist or is invalid; create a Peer of type S3 with this name");
-    (!set.foreign.contains_key(peer)).then_some(objection(
-        "spec.source.peer",
-        ProblemCause::PeerNotFound.word(),
-        message,
-    ))
+    (!set.foreign.contains_key(peer)).then_some(objection("spec.source.peer", ProblemCause::PeerNotFound, message))
 }
 
 fn conflict(rule: &Rule, other: &Rule, set: &Resources) -> Option<Objection> {
@@ -118,7 +118,7 @@ fn conflict(rule: &Rule, other: &Rule, set: &Resources) -> Option<Objection> {
     let name = &other.name;
     if rule.is_import() && other.is_import() {
         let message = format!("rule {name} imports the same keys into this bucket; give the rules separate prefixes");
-        return (rule.bucket == other.bucket).then_some(objection("spec.filter", "OverlapsRule", message));
+        return (rule.bucket == other.bucket).then_some(objection("spec.filter", ProblemCause::OverlapsRule, message));
     }
     // Two Peers may name one endpoint. The local buckets are not compared, because a loop can pass through several.
     let place = |end: &Destination| Some((set.foreign.get(&end.peer)?.endpoint.to_lowercase(), end.bucket.clone()));
@@ -129,5 +129,5 @@ fn conflict(rule: &Rule, other: &Rule, set: &Resources) -> Option<Objection> {
     let message = format!(
         "rule {name} {does} bucket {bucket} at {endpoint}, so objects could be copied in a loop; remove one of the rules, or give them separate prefixes"
     );
-    Some(objection(field, "ReplicationLoop", message))
+    Some(objection(field, ProblemCause::ReplicationLoop, message))
 }

@@ -3,6 +3,7 @@
 //! The directory watcher, the Kubernetes watcher and `isthmus check` all use this module, so they accept the same
 //! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
 //! `rule/validate.rs` checks resources against each other.
+use super::cause::ProblemCause;
 use super::kinds::{self, declared_kinds};
 use super::resource::{API_VERSION, REQUEST_KINDS, Request, check_cel, spec_schema};
 use super::validate::Draft;
@@ -37,7 +38,7 @@ pub struct Finding {
     pub line: u64,
     /// The field path, such as `spec.destinations[0].peer`.
     pub field: String,
-    pub reason: &'static str,
+    pub cause: ProblemCause,
     pub message: String,
 }
 
@@ -109,15 +110,15 @@ pub fn judge(
     let kind = node.text("kind").unwrap_or_default();
     if REQUEST_KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
         let message = format!("{kind} is supported only on Kubernetes, not in a rules directory");
-        return Err(finding(node, "kind", "KindUnsupported", message));
+        return Err(finding(node, "kind", ProblemCause::KindUnsupported, message));
     }
     if claims::KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
         let message = format!("a {kind} belongs to a team; move it to teams/NAMESPACE/ in the rules directory");
-        return Err(finding(node, "kind", "KindUnsupported", message));
+        return Err(finding(node, "kind", ProblemCause::KindUnsupported, message));
     }
     let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(claims::KINDS)))?;
     let (complete, accept) = kinds::find(kind).expect("all other kinds were refused");
-    let unusable = |error: accept::UnusableField| finding(node, error.field, "InvalidSpec", error.message);
+    let unusable = |error: accept::UnusableField| finding(node, error.field, ProblemCause::InvalidSpec, error.message);
     let mut json = complete(&json).map_err(unusable)?;
     // An earlier release may have saved it with fewer defaults.
     let old = last.as_ref().filter(|(_, old)| old["kind"] == kind).and_then(|(_, old)| complete(old).ok());
@@ -145,23 +146,27 @@ pub fn judge_manifest(manifest: &Json) -> anyhow::Result<accept::Doc> {
 pub fn judge_request(node: &Node) -> Result<Request, Vec<Finding>> {
     let kind = node.text("kind").unwrap_or_default();
     let json = check_schema(node, kind, &REQUEST_KINDS)?;
-    let request = Request::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
+    let request = Request::from_json(kind, json).map_err(|e| finding(node, "spec", ProblemCause::InvalidSpec, e))?;
     report_cel(node, request.check_cel())?;
     Ok(request)
 }
 
-pub(super) fn finding(node: &Node, field: &str, reason: &'static str, message: String) -> Vec<Finding> {
-    vec![Finding { line: node.line_of(field), field: field.into(), reason, message }]
+pub(super) fn finding(node: &Node, field: &str, cause: ProblemCause, message: String) -> Vec<Finding> {
+    vec![Finding { line: node.line_of(field), field: field.into(), cause, message }]
 }
 
 /// Checks a document against its schema and returns it as JSON, without its status.
 pub(super) fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Finding>> {
-    let schema =
-        document_schema(node, kind, kinds).map_err(|(field, message)| finding(node, field, "UnknownKind", message))?;
+    let schema = document_schema(node, kind, kinds)
+        .map_err(|(field, message)| finding(node, field, ProblemCause::UnknownKind, message))?;
     let findings = schema::check(schema, node, "");
     if !findings.is_empty() {
-        let of_schema =
-            |f: schema::Finding| Finding { line: f.line, field: f.path, reason: "InvalidSpec", message: f.message };
+        let of_schema = |f: schema::Finding| Finding {
+            line: f.line,
+            field: f.path,
+            cause: ProblemCause::InvalidSpec,
+            message: f.message,
+        };
         return Err(findings.into_iter().map(of_schema).collect());
     }
     let mut json = node.to_json();
@@ -171,7 +176,7 @@ pub(super) fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Js
 
 /// Turns broken CEL rules, as (field, message), into findings.
 pub(super) fn report_cel(node: &Node, broken: Vec<(String, String)>) -> Result<(), Vec<Finding>> {
-    let to_findings = |(field, message): (String, String)| finding(node, &field, "InvalidSpec", message);
+    let to_findings = |(field, message): (String, String)| finding(node, &field, ProblemCause::InvalidSpec, message);
     let findings: Vec<Finding> = broken.into_iter().flat_map(to_findings).collect();
     if findings.is_empty() { Ok(()) } else { Err(findings) }
 }

@@ -42,6 +42,7 @@ pub use resource::peer::Dialect;
 pub use resources::{AcceptedSpec, Resources};
 pub use storage_core::feed::delivery::Synchronous;
 
+use cause::ProblemCause;
 use isthmus_link as link;
 use isthmus_report::ProblemReport;
 use storage_model::version::Origin;
@@ -332,12 +333,12 @@ pub struct Replicate {
 /// What is wrong with a resource. It becomes a [`Problem`] once the resource is named.
 pub struct Objection {
     pub field: String,
-    pub reason: &'static str,
+    pub cause: ProblemCause,
     pub message: String,
 }
 
-fn objection(field: &str, reason: &'static str, message: String) -> Objection {
-    Objection { field: field.into(), reason, message }
+fn objection(field: &str, cause: ProblemCause, message: String) -> Objection {
+    Objection { field: field.into(), cause, message }
 }
 
 /// A validation problem in one resource. Other resources stay active.
@@ -347,22 +348,21 @@ pub struct Problem {
     pub document: String,
     /// The location as `file:line`, with the field if one applies.
     pub place: String,
-    /// The reason code in CamelCase, as used in Kubernetes conditions.
-    pub reason: &'static str,
+    pub cause: ProblemCause,
     /// A message that describes the problem and how to fix it.
     pub message: String,
 }
 
 impl std::fmt::Display for Problem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}: {}: {}", self.place, self.document, self.reason, self.message)
+        write!(f, "{}: {}: {}: {}", self.place, self.document, self.cause.word(), self.message)
     }
 }
 
 impl From<&Problem> for ProblemReport {
     fn from(problem: &Problem) -> Self {
-        let Problem { document, place, reason, message } = problem.clone();
-        ProblemReport { document, place, reason: reason.into(), message }
+        let Problem { document, place, cause, message } = problem.clone();
+        ProblemReport { document, place, reason: cause.word().into(), message }
     }
 }
 

@@ -136,11 +136,8 @@ impl Refs {
 
     fn check(&self, document: &str, field: &str, references: &[FileRef], problems: &mut Vec<Problem>) {
         for reference in references {
-            let reason = if reference.is_secret {
-                ProblemCause::SecretNotFound.word()
-            } else {
-                ProblemCause::ConfigMapNotFound.word()
-            };
+            let cause =
+                if reference.is_secret { ProblemCause::SecretNotFound } else { ProblemCause::ConfigMapNotFound };
             let message = match self.file(reference) {
                 Ok(path) if path.is_file() => continue,
                 Ok(_) if self.is_watched => {
@@ -153,7 +150,7 @@ impl Refs {
                 Ok(path) => format!("file {} does not exist; create it", super::watch_directory::shown(&path)),
                 Err(bad) => bad.to_string(),
             };
-            problems.push(Problem { document: document.into(), place: field.into(), reason, message });
+            problems.push(Problem { document: document.into(), place: field.into(), cause, message });
         }
     }
 
@@ -164,7 +161,7 @@ impl Refs {
 }
 
 pub(crate) fn is_missing(problem: &Problem) -> bool {
-    ProblemCause::of(problem).is_some_and(ProblemCause::is_missing_file)
+    problem.cause.is_missing_file()
 }
 
 /// Lists all Secrets and ConfigMaps that the resources refer to, as `(is_secret, name)`. This includes the Secret with the
@@ -207,10 +204,10 @@ fn peer_references(peer: &PeerDoc) -> Vec<FileRef> {
     std::iter::once(peer.ca.clone()).chain(peer.crl.clone()).chain(own).collect()
 }
 
-/// Returns the reason code for an error in loading a peer's TLS `files`. The code says whether a revocation list or a
+/// Returns the cause of an error in loading a peer's TLS `files`. It says whether a revocation list or a
 /// certificate is at fault.
-pub fn unusable(files: &IdentityFiles, e: &identity::Error) -> &'static str {
-    if is_about_revocation_list(files, e) { "InvalidCRL" } else { "InvalidCertificate" }
+pub fn unusable(files: &IdentityFiles, e: &identity::Error) -> ProblemCause {
+    if is_about_revocation_list(files, e) { ProblemCause::InvalidCrl } else { ProblemCause::InvalidCertificate }
 }
 
 /// Whether an error in loading a peer's TLS `files` concerns one of its revocation lists.

@@ -4,11 +4,13 @@
 pub mod drill;
 pub mod job;
 
-/// Why a job or drill cannot run, as a reason code and message.
+use crate::cause::ProblemCause;
+
+/// Why a job or drill cannot run, as a cause and a message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Obstacle {
     /// The problem may resolve later, for example when a missing resource is applied.
-    Waiting(&'static str, String),
+    Waiting(ProblemCause, String),
     /// The problem persists until the request is changed.
-    Refused(&'static str, String),
+    Refused(ProblemCause, String),
 }

@@ -116,17 +116,17 @@ impl SiteGroup {
     pub(super) fn objections(&self, rules: &Resources, earlier: &[Self]) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
         if let Some((field, message)) = self.needs_bundled_store().filter(|_| site.external.is_some()) {
-            return vec![Objection { field: format!("spec.{field}"), reason: "InvalidSpec", message }];
+            return vec![Objection { field: format!("spec.{field}"), cause: ProblemCause::InvalidSpec, message }];
         }
         let of_peer = |(position, name): (usize, &String)| {
-            let (reason, message) = self.resolve(name, site, rules, earlier).err()?;
-            Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
+            let (cause, message) = self.resolve(name, site, rules, earlier).err()?;
+            Some(Objection { field: format!("spec.peers[{position}].name"), cause, message })
         };
         self.spec.peers.iter().map(|peer| &peer.name).enumerate().filter_map(of_peer).collect()
     }
 
     /// Returns a field that a site on an external store must not set, and the message that says so.
-    pub fn needs_bundled_store(&self) -> Option<(&'static str, String)> {
+    pub fn needs_bundled_store(&self) -> Option<(ProblemCause, String)> {
         let fields = [
             (self.spec.recovery_window.is_some(), "recoveryWindow", "set it at a peer, and --version-deletes here"),
             (self.spec.overrides.is_some(), "overrides", "set a bucket's windows at a peer"),
@@ -159,27 +159,29 @@ impl SiteGroup {
         self.spec.peers.iter().any(|listed| listed.direction != PeerDirection::Send) && self.selects(bucket)
     }
 
-    /// Returns a listed Peer, or the reason code and message that say why it is left out.
+    /// Returns a listed Peer, or the cause and message that say why it is left out.
     fn resolve<'a>(
         &self,
         name: &str,
         site: &SiteDoc,
         rules: &'a Resources,
         earlier: &[SiteGroup],
-    ) -> Result<&'a PeerDoc, (&'static str, String)> {
+    ) -> Result<&'a PeerDoc, (ProblemCause, String)> {
         if rules.foreign.contains_key(name) {
             let message = "site replication needs a replicator at both sites; replicate each bucket with a rule";
-            return Err(("InvalidSpec", message.into()));
+            return Err((ProblemCause::InvalidSpec, message.into()));
         }
         if let Some(other) = earlier.iter().find(|other| other.spec.site_ref == self.spec.site_ref && other.has(name)) {
             let message = format!("SiteReplication {} also lists Peer {name}; remove it from one of them", other.name);
-            return Err(("PeerInUse", message));
+            return Err((ProblemCause::PeerInUse, message));
         }
         match rules.peers.get(name) {
             Some(peer) if peer.site_id != site.site_id => Ok(peer),
-            Some(_) => Err(("TargetIsSource", format!("Peer {name} is this site itself; remove it from the list"))),
+            Some(_) => {
+                Err((ProblemCause::TargetIsSource, format!("Peer {name} is this site itself; remove it from the list")))
+            }
             None => Err((
-                ProblemCause::PeerNotFound.word(),
+                ProblemCause::PeerNotFound,
                 format!("Peer {name} does not exist or is invalid; connect that site, or remove it from the list"),
             )),
         }

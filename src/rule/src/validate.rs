@@ -36,13 +36,13 @@ pub fn validate(drafts: &[&Draft], previous: Option<&Resources>) -> Resources {
     let (set, mut mismatches) = validate_in(drafts, namespace, previous);
     // Groups come last, because their problems often follow from those of a Site or Peer.
     mismatches.sort_by_key(|&(draft, _)| (draft.value.group_site().is_some(), draft.value.id()));
-    let problem = |(draft, Objection { field, reason, message }): Mismatch<'_>| {
+    let problem = |(draft, Objection { field, cause, message }): Mismatch<'_>| {
         let (kind, name) = draft.value.id();
         let place = match draft.place.as_str() {
             "" => field,
             place => format!("{place} {field}"),
         };
-        Problem { document: format!("{kind}/{namespace}/{name}"), place, reason, message }
+        Problem { document: format!("{kind}/{namespace}/{name}"), place, cause, message }
     };
     let mut problems: Vec<Problem> = mismatches.into_iter().map(problem).collect();
     // A rule that falls back to its last form is checked twice, so the same problem may be there twice. Those of one
@@ -141,7 +141,7 @@ impl Rule {
         let is_external = set.sites.get(&self.site).is_some_and(|site| site.external.is_some());
         if is_external && self.recovery_window.is_some() {
             let message = "recoveryWindow needs the bundled store; set it at a peer, and remove the field here";
-            return Some(objection("spec.recoveryWindow", "InvalidSpec", message.into()));
+            return Some(objection("spec.recoveryWindow", ProblemCause::InvalidSpec, message.into()));
         }
 
         let peer =
@@ -149,7 +149,7 @@ impl Rule {
         let message = format!(
             "Peer {peer} is an isthmus site, which chooses its own key; set the default encryption of its bucket instead"
         );
-        Some(objection("spec.kmsKey", "InvalidSpec", message))
+        Some(objection("spec.kmsKey", ProblemCause::InvalidSpec, message))
     }
 }
 
@@ -160,7 +160,7 @@ impl<'a> Checker<'a, '_> {
 
     fn unknown_site(&self, name: &str) -> Objection {
         let message = format!("Site {name} does not exist or is invalid; {}", list_names(self.set.sites.keys()));
-        objection("spec.siteRef", ProblemCause::SiteNotFound.word(), message)
+        objection("spec.siteRef", ProblemCause::SiteNotFound, message)
     }
 
     /// Leaves out documents of another namespace, and all but the first of those with the same name.
@@ -169,7 +169,7 @@ impl<'a> Checker<'a, '_> {
         let mut candidates = Vec::new();
         for &draft in drafts {
             if let Some(message) = namespace_error(draft, self.namespace) {
-                self.report(draft, objection("metadata.namespace", "InvalidSpec", message));
+                self.report(draft, objection("metadata.namespace", ProblemCause::InvalidSpec, message));
                 continue;
             }
             if let Some(other) = first.get(&draft.value.id()) {
@@ -177,7 +177,7 @@ impl<'a> Checker<'a, '_> {
                     "duplicate name: already defined in {}, which takes precedence; rename this resource",
                     other.place
                 );
-                self.report(draft, objection("metadata.name", "DuplicateName", message));
+                self.report(draft, objection("metadata.name", ProblemCause::DuplicateName, message));
                 continue;
             }
             first.insert(draft.value.id(), draft);
@@ -193,7 +193,7 @@ impl<'a> Checker<'a, '_> {
         self.set.users.clear();
         for draft in candidates.iter().filter(|draft| matches!(draft.value, Doc::User(_))) {
             let message = "an external store manages its own users; create the user there, and remove this resource";
-            self.report(draft, objection("spec", "InvalidSpec", message.into()));
+            self.report(draft, objection("spec", ProblemCause::InvalidSpec, message.into()));
         }
     }
 
@@ -210,7 +210,7 @@ impl<'a> Checker<'a, '_> {
             if let Some(holder) = taken.get(&peer.site_id).filter(|_| !is_other_site) {
                 let message =
                     format!("siteID {} is already used by {holder}; every site needs a unique ID", peer.site_id);
-                self.report(draft, objection("spec.replicator.siteID", "SiteIDInUse", message));
+                self.report(draft, objection("spec.replicator.siteID", ProblemCause::SiteIdInUse, message));
                 continue;
             }
             taken.insert(peer.site_id.clone(), format!("Peer {}", peer.name));
@@ -242,7 +242,7 @@ impl<'a> Checker<'a, '_> {
                 let message = format!(
                     "the limit of {RULES_MAX} rules is reached; remove a rule, or merge the rules of a bucket into one with several destinations"
                 );
-                self.report(draft, objection("metadata.name", "TooManyRules", message));
+                self.report(draft, objection("metadata.name", ProblemCause::TooManyRules, message));
                 self.set.inactive_rules.insert(rule.name.clone(), rule.clone());
                 continue;
             }
@@ -292,7 +292,7 @@ impl<'a> Checker<'a, '_> {
             let mut of_site = self.set.migrations.values().filter(|other| other.site == migration.site);
             if let Some(other) = of_site.find(|other| other.from.endpoint == migration.from.endpoint) {
                 let message = format!("Migration {} has the same endpoint; add the buckets there", other.name);
-                self.report(draft, objection("spec.from.endpoint", "EndpointInUse", message));
+                self.report(draft, objection("spec.from.endpoint", ProblemCause::EndpointInUse, message));
             } else if self.set.sites.contains_key(&migration.site) {
                 self.set.migrations.insert(migration.name.clone(), migration.clone());
             } else {
@@ -316,7 +316,7 @@ impl<'a> Checker<'a, '_> {
         for draft in drafts {
             if let Some(site) = draft.value.group_site().filter(|site| !self.set.sites.contains_key(*site)) {
                 let message = format!("Site {site} does not exist or is invalid");
-                self.report(draft, objection("spec.siteRef", ProblemCause::SiteNotFound.word(), message));
+                self.report(draft, objection("spec.siteRef", ProblemCause::SiteNotFound, message));
             }
             let objections = match &draft.value {
                 Doc::SiteGroup(group) => {
@@ -351,8 +351,8 @@ impl<'a> Checker<'a, '_> {
         for (place, destination) in rule.destinations.iter().enumerate() {
             match self.check_peer(&destination.peer, &own_id) {
                 Ok(()) => resolved.destinations.push(destination.clone()),
-                Err((reason, message)) => {
-                    self.report(draft, objection(&format!("spec.destinations[{place}].peer"), reason, message));
+                Err((cause, message)) => {
+                    self.report(draft, objection(&format!("spec.destinations[{place}].peer"), cause, message));
                 }
             }
         }
@@ -360,7 +360,7 @@ impl<'a> Checker<'a, '_> {
         if resolved.destinations.is_empty() {
             return Err(objection(
                 "spec.destinations",
-                ProblemCause::ResolvedNothing.word(),
+                ProblemCause::ResolvedNothing,
                 "the rule has no valid destination".into(),
             ));
         }
@@ -373,7 +373,7 @@ impl<'a> Checker<'a, '_> {
         if let Some(d) = foreign.filter(|_| rule.active_active) {
             let message =
                 format!("Peer {} is an external S3 target, which cannot replicate back; use mode OneWay", d.peer);
-            return Err(objection("spec.mode", "ModeUnsupportedByPeer", message));
+            return Err(objection("spec.mode", ProblemCause::ModeUnsupportedByPeer, message));
         }
         let is_external = self.set.sites.get(&rule.site).is_some_and(|site| site.external.is_some());
         let for_bundled = [
@@ -382,32 +382,36 @@ impl<'a> Checker<'a, '_> {
             ("spec.source", rule.source().is_some()),
         ];
         if let Some((field, _)) = for_bundled.into_iter().find(|(_, is_set)| is_external && *is_set) {
-            return Err(objection(field, "InvalidSpec", "not supported on an external store; remove the field".into()));
+            return Err(objection(
+                field,
+                ProblemCause::InvalidSpec,
+                "not supported on an external store; remove the field".into(),
+            ));
         }
         if !rule.filter.tags.is_empty() && rule.replicate.delete_markers {
             let message =
                 "delete markers have no tags, so a rule with filter.tags must set replicate.deleteMarkers: Disabled";
-            return Err(objection("spec.filter.tags", "InvalidSpec", message.into()));
+            return Err(objection("spec.filter.tags", ProblemCause::InvalidSpec, message.into()));
         }
         if rule.replicate.version_deletes && !rule.replicate.delete_markers {
             let message = "versionDeletes requires replicate.deleteMarkers: Enabled";
-            return Err(objection("spec.replicate.versionDeletes", "InvalidSpec", message.into()));
+            return Err(objection("spec.replicate.versionDeletes", ProblemCause::InvalidSpec, message.into()));
         }
         Ok(())
     }
 
-    /// Checks that a link to this Peer is possible. The error is a reason code and a message.
-    fn check_peer(&self, peer: &str, own_id: &str) -> Result<(), (&'static str, String)> {
+    /// Checks that a link to this Peer is possible. The error is a cause and a message.
+    fn check_peer(&self, peer: &str, own_id: &str) -> Result<(), (ProblemCause, String)> {
         if self.set.foreign.contains_key(peer) {
             return Ok(());
         }
         match self.set.peers.get(peer) {
             None => {
                 let known = list_names(self.set.peer_names());
-                Err((ProblemCause::PeerNotFound.word(), format!("Peer {peer} does not exist or is invalid; {known}")))
+                Err((ProblemCause::PeerNotFound, format!("Peer {peer} does not exist or is invalid; {known}")))
             }
             Some(found) if found.site_id == own_id => Err((
-                "TargetIsSource",
+                ProblemCause::TargetIsSource,
                 format!("Peer {peer} has this site's own ID, {own_id}; choose another destination"),
             )),
             Some(_) => Ok(()),
@@ -427,7 +431,7 @@ impl<'a> Checker<'a, '_> {
                  different priority",
                 other.name, rule.priority, d.peer
             );
-            return Err(objection("spec.priority", "OverlapsRule", message));
+            return Err(objection("spec.priority", ProblemCause::OverlapsRule, message));
         }
         Ok(())
     }

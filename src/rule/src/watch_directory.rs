@@ -98,9 +98,7 @@ impl Watcher {
 
 /// Fails the current pass if the directory or a file could not be read. An invalid resource is not a failure of the watch.
 fn report_unreadable(snapshot: &Resources) {
-    if let Some(problem) =
-        snapshot.problems.iter().find(|problem| ProblemCause::of(problem).is_some_and(ProblemCause::is_unreadable))
-    {
+    if let Some(problem) = snapshot.problems.iter().find(|problem| problem.cause.is_unreadable()) {
         worker::fail("Cannot read the rules directory or a file in it; will retry.", problem);
     }
 }
@@ -162,13 +160,8 @@ fn snapshot_of_unreadable_dir(dir: &Path, e: &std::io::Error, previous: &Resourc
     let mut kept = previous.clone();
     let message = format!("cannot list the directory ({e}); the previously loaded rules stay active");
     let name = dir.display().to_string();
-    kept.problems.retain(|p| ProblemCause::of(p) != Some(ProblemCause::FolderUnreadable));
-    kept.problems.push(Problem {
-        document: name.clone(),
-        place: name,
-        reason: ProblemCause::FolderUnreadable.word(),
-        message,
-    });
+    kept.problems.retain(|p| p.cause != ProblemCause::FolderUnreadable);
+    kept.problems.push(Problem { document: name.clone(), place: name, cause: ProblemCause::FolderUnreadable, message });
     kept
 }
 

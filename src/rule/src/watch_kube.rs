@@ -200,7 +200,7 @@ impl Judge {
                     if last.is_some() { "; the last accepted version of the resource stays active" } else { "" };
                 let problem = |f: Finding| {
                     let message = format!("{}{stays}", f.message);
-                    Problem { document: document.clone(), place: f.field, reason: f.reason, message }
+                    Problem { document: document.clone(), place: f.field, cause: f.cause, message }
                 };
                 let problems = findings.into_iter().map(problem).collect();
                 Verdict { judged, in_force: last, problems, requested: Requested::of_invalid(&node) }

@@ -35,8 +35,8 @@ pub enum Stage {
 impl From<Obstacle> for Stage {
     fn from(obstacle: Obstacle) -> Self {
         match obstacle {
-            Obstacle::Waiting(reason, why) => Stage::Pending(reason, why),
-            Obstacle::Refused(reason, why) => Stage::Refused(reason, why),
+            Obstacle::Waiting(cause, why) => Stage::Pending(cause.word(), why),
+            Obstacle::Refused(cause, why) => Stage::Refused(cause.word(), why),
         }
     }
 }

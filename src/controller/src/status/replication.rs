@@ -10,7 +10,6 @@ use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, W
 use isthmus_report::link::is_standby;
 use isthmus_report::redundancy::site_safety;
 use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
-use isthmus_rule::cause::ProblemCause;
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
@@ -121,9 +120,9 @@ impl View<'_> {
     /// The conditions Accepted and ResolvedRefs.
     pub(super) fn documents(&self, object: &Object) -> Vec<ConditionDraft> {
         let problems = self.problems_of(object);
-        let is_ref = |p: &&&Problem| ProblemCause::of(p).is_some_and(ProblemCause::is_of_reference);
+        let is_ref = |p: &&&Problem| p.cause.is_of_reference();
         let of = |kind, good: &str, problem: Option<&&Problem>| match problem {
-            Some(p) => verdict(kind, "False", p.reason, format!("{}: {}", p.place, p.message)),
+            Some(p) => verdict(kind, "False", p.cause.word(), format!("{}: {}", p.place, p.message)),
             None => verdict(kind, "True", good, ""),
         };
         vec![

@@ -468,7 +468,7 @@ fn a_certificate_that_nobody_renews_is_told_before_it_expires() {
     let status = |expires_at| {
         let certificate = Some(Validity { issued_at: NOW - 1_000, expires_at });
         let report = SiteReport { certificate, ..SiteReport::default() };
-        serde_json::to_value(view(&Resources::default(), &[], &report).site(&object)).unwrap()
+        serde_json::to_value(view(&Resources::default(), &report).site(&object)).unwrap()
     };
     let condition = |status: &Json| {
         let all = status["conditions"].as_array().unwrap();
@@ -515,7 +515,7 @@ fn a_certificate_of_any_listener_is_told_by_name() {
         let other = |whose: &str, left| OtherCertificate { whose: whose.into(), holds: holds(left) };
         let other_certificates = vec![other("the S3 listener's", s3), other("the private API's", api)];
         let report = SiteReport { certificate: own.map(holds), other_certificates, ..SiteReport::default() };
-        let status = view(&Resources::default(), &[], &report).site(&object);
+        let status = view(&Resources::default(), &report).site(&object);
         let condition = status.conditions.into_iter().find(|c| c.type_ == "CertificateValid").unwrap();
         (format!("{} {}", condition.status, condition.reason), condition.message)
     };

@@ -92,7 +92,7 @@ impl Explainer {
         versions.extend(all.filter(|version| version.places.iter().any(is_open)).take(VERSIONS_MAX));
         let problems = self.status.rules.borrow().problems.clone().into_iter();
         let of_rules = problems.filter(|p| p.document.starts_with("ReplicationRule/"));
-        let not_in_force = of_rules.map(|p| format!("{}: {}: {}", p.document, p.reason, p.message)).collect();
+        let not_in_force = of_rules.map(|p| format!("{}: {}: {}", p.document, p.cause.word(), p.message)).collect();
         let (site, bucket, key) = (self.site_id.clone(), bucket.into(), key.into());
         Ok(Explained { site, bucket, key, versions, not_in_force })
     }

@@ -268,7 +268,9 @@ mod tests {
     use super::*;
     use crate::outbound::run::consumer_name;
     use isthmus_rule::Problem;
-    use isthmus_rule::Resources;
+    use isthmus_rule::cause::ProblemCause::{
+        FileUnreadable, FolderUnreadable, InvalidSpec, NotYaml, SecretNotFound, UnknownKind,
+    };
 
     #[test]
     fn a_consumer_names_its_link() {
@@ -281,14 +283,14 @@ mod tests {
 
     #[test]
     fn a_document_that_cannot_be_read_may_be_a_rule() {
-        let with = |reason| {
+        let with = |cause| {
             let mut snapshot = Resources::default();
-            snapshot.problems.push(Problem { document: "d".into(), place: "p".into(), reason, message: "m".into() });
+            snapshot.problems.push(Problem { document: "d".into(), place: "p".into(), cause, message: "m".into() });
             snapshot
         };
-        for reason in ["FolderUnreadable", "FileUnreadable", "NotYaml", "InvalidSpec", "UnknownKind"] {
-            assert!(!with(reason).is_complete(), "{reason}");
+        for cause in [FolderUnreadable, FileUnreadable, NotYaml, InvalidSpec, UnknownKind] {
+            assert!(!with(cause).is_complete(), "{cause:?}");
         }
-        assert!(Resources::default().is_complete() && with("SecretNotFound").is_complete());
+        assert!(Resources::default().is_complete() && with(SecretNotFound).is_complete());
     }
 }

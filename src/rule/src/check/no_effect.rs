@@ -13,9 +13,6 @@ use isthmus_support::document::Node;
 use std::net::IpAddr;
 use storage_core::access::user_policy_warnings;
 
-/// The reason code of warnings about fields that have no effect.
-pub const REASON: &str = "NoEffect";
-
 /// The path of a field, and a message that says why it has no effect and what to do.
 pub(super) type Warning = (&'static str, String);
 

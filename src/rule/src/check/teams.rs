@@ -2,6 +2,7 @@
 use super::{Checked, Source};
 use crate::Objection;
 use crate::accept::Doc;
+use crate::cause::ProblemCause;
 use crate::claims::{self, ClaimId, Spec};
 use crate::judge::{Finding, finding};
 use crate::resource::bucket::BucketSpec;
@@ -46,7 +47,7 @@ impl Candidates {
             }
             _ => {
                 let message = "expected Bucket or BucketAccess in a team's directory".into();
-                Err(finding(node, "kind", "UnknownKind", message))
+                Err(finding(node, "kind", ProblemCause::UnknownKind, message))
             }
         }
     }
@@ -54,7 +55,12 @@ impl Candidates {
     fn judge<S: Spec>(&mut self, node: &Node, id: &ClaimId) -> Result<S, Vec<Finding>> {
         let spec = teams::judge(node, &id.namespace)?;
         if !self.seen.insert((S::KIND.word(), id.clone())) {
-            return Err(finding(node, "metadata.name", "DuplicateName", "duplicate name; rename this resource".into()));
+            return Err(finding(
+                node,
+                "metadata.name",
+                ProblemCause::DuplicateName,
+                "duplicate name; rename this resource".into(),
+            ));
         }
         Ok(spec)
     }
@@ -71,11 +77,11 @@ impl Candidates {
                         if admitted.has_prefix { "" } else { ", which an administrator must assign to the team" };
                     checked.documents[at].says += &format!(", named {}{remark}", admitted.bucket);
                 }
-                Some(Err(Objection { field, reason, message })) => checked.report(at, field, reason, message),
+                Some(Err(Objection { field, cause, message })) => checked.report(at, field, cause, message),
                 None if source.is_api_server() => checked.documents[at].says += ", whose limits were not checked",
                 None => {
                     let message = format!("BucketClass {} does not exist or is invalid", spec.class_name);
-                    checked.report(at, "spec.className".into(), "ClassNotFound", message);
+                    checked.report(at, "spec.className".into(), ProblemCause::ClassNotFound, message);
                 }
             }
         }

@@ -85,7 +85,8 @@ fn instead(file: &str, from: &str, to: &str) -> Vec<Text> {
 }
 /// Each diagnostic as `file:line object field reason`.
 fn diagnostics(checked: &Checked) -> Vec<String> {
-    let one = |f: &Diagnostic| format!("{}:{} {} {} {}", f.file, f.line.unwrap_or(0), f.object, f.field, f.reason);
+    let one =
+        |f: &Diagnostic| format!("{}:{} {} {} {}", f.file, f.line.unwrap_or(0), f.object, f.field, f.cause.word());
     checked.problems.iter().map(one).collect()
 }
 
@@ -193,7 +194,7 @@ fn every_class_of_problem_is_found_at_its_line() {
             let of: BTreeSet<String> = checked
                 .problems
                 .iter()
-                .filter(|f| f.reason != "NotYaml")
+                .filter(|f| f.cause.word() != "NotYaml")
                 .map(|f| format!("{} {}", f.file, f.object))
                 .collect();
             assert_eq!(broken, of, "a document is in force exactly if nothing is wrong with it");
@@ -227,9 +228,9 @@ fn a_folder_is_judged_as_the_process_judges_it() {
         texts.sort_by(|a, b| a.file.cmp(&b.file));
         let checked = check(&texts, &Source::Folder);
         let by_process: BTreeSet<(&str, String)> =
-            process.problems.iter().map(|p| (p.reason, p.message.clone())).collect();
+            process.problems.iter().map(|p| (p.cause.word(), p.message.clone())).collect();
         let by_check: BTreeSet<(&str, String)> =
-            checked.problems.iter().map(|f| (f.reason.as_str(), f.message.clone())).collect();
+            checked.problems.iter().map(|f| (f.cause.word(), f.message.clone())).collect();
         assert_eq!(by_check, by_process);
         assert_eq!(
             checked.resources,

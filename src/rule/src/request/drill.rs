@@ -1,5 +1,6 @@
 //! Converts a FailoverDrill resource into a drill plan (`drill.rs`) and checks it against the active rules.
 use super::Obstacle;
+use crate::cause::ProblemCause;
 use crate::resource::drill::{Direction, DrillScope, DrillType, FailoverDrillSpec, Workload};
 use crate::resource::shared::Duration;
 use crate::watch_kube::Object;
@@ -28,13 +29,13 @@ pub fn id(object: &Object) -> String {
 /// # Errors
 /// [`Obstacle::Refused`] names the invalid or unsupported field.
 pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle> {
-    let refused = |reason, why: String| Err(Obstacle::Refused(reason, why));
+    let refused = |cause, why: String| Err(Obstacle::Refused(cause, why));
     let rules = match spec.scope {
         DrillScope::Canary => Vec::new(),
         DrillScope::Live => {
             let confirmed: Vec<_> = spec.confirm.iter().cloned().collect();
             if let Err(why) = drill::confirmed(std::slice::from_ref(&object.name), &confirmed) {
-                return refused("NotConfirmed", format!("spec.confirm: {why}"));
+                return refused(ProblemCause::NotConfirmed, format!("spec.confirm: {why}"));
             }
             spec.rule_refs.iter().map(|rule| rule.name.clone()).collect()
         }
@@ -42,7 +43,7 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
     let millis = |field: &str, duration: &Duration| {
         let wrong = || {
             Obstacle::Refused(
-                "InvalidSpec",
+                ProblemCause::InvalidSpec,
                 format!("{field}: {} is not a valid duration; use a value such as 30s", duration.0),
             )
         };
@@ -77,7 +78,7 @@ pub fn plan(object: &Object, spec: &FailoverDrillSpec) -> Result<Plan, Obstacle>
         },
         rules,
     };
-    plan.check().map(|()| plan).map_err(|why| Obstacle::Refused("InvalidSpec", why))
+    plan.check().map(|()| plan).map_err(|why| Obstacle::Refused(ProblemCause::InvalidSpec, why))
 }
 
 /// Reports the first of the drill's rules that is not active or does not replicate to the drill's peer.
@@ -86,24 +87,24 @@ pub fn find_obstacle(spec: &FailoverDrillSpec, rules: &Resources) -> Option<Obst
     if rules.foreign.contains_key(peer) {
         let why =
             format!("spec.peerRef: Peer {peer} is an external S3 target; a drill needs a Peer of type Replicator");
-        return Some(Obstacle::Refused("PreflightFailed", why));
+        return Some(Obstacle::Refused(ProblemCause::PreflightFailed, why));
     }
     for (place, rule) in spec.rule_refs.iter().enumerate() {
         let name = &rule.name;
         let Some(rule) = rules.rules.get(name) else {
             let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} does not exist or was not accepted");
-            return Some(Obstacle::Waiting("RuleNotFound", why));
+            return Some(Obstacle::Waiting(ProblemCause::RuleNotFound, why));
         };
         if !rule.destinations.iter().any(|d| d.peer == *peer) {
             let why = format!("spec.ruleRefs[{place}]: ReplicationRule {name} does not replicate to Peer {peer}");
-            return Some(Obstacle::Refused("PeerNotOfRule", why));
+            return Some(Obstacle::Refused(ProblemCause::PeerNotOfRule, why));
         }
     }
     None
 }
 
 fn load(workload: &Workload) -> Result<Load, Obstacle> {
-    let wrong = |why: String| Obstacle::Refused("InvalidSpec", format!("spec.workload.objectSize: {why}"));
+    let wrong = |why: String| Obstacle::Refused(ProblemCause::InvalidSpec, format!("spec.workload.objectSize: {why}"));
     let bytes = accept::parse_bytes(&workload.object_size).map_err(wrong)?;
     Ok(Load {
         writes_per_second: u32::try_from(workload.writes_per_second).unwrap_or(0),
@@ -142,18 +143,20 @@ mod tests {
         assert_eq!(inbound.direction, drill::Direction::Inbound);
         assert_eq!((plan.objectives.rpo_millis, plan.objectives.rto_millis), (Some(60_000), 120_000));
         let refused = |change: fn(&mut Json)| match planned(&object(change)) {
-            Err(Obstacle::Refused(reason, why)) => (reason, why),
+            Err(Obstacle::Refused(cause, why)) => (cause, why),
             other => panic!("{other:?}"),
         };
         for confirm in [json!(null), json!("monday")] {
             let live = object(|s| (s["scope"], s["confirm"]) = (json!("Live"), confirm));
-            assert!(matches!(planned(&live), Err(Obstacle::Refused("NotConfirmed", why)) if why.contains("friday")));
+            assert!(
+                matches!(planned(&live), Err(Obstacle::Refused(ProblemCause::NotConfirmed, why)) if why.contains("friday"))
+            );
         }
         let live = planned(&object(|s| (s["scope"], s["confirm"]) = (json!("Live"), json!("friday"))));
         assert_eq!(live.expect("it is confirmed").rules, ["orders"]);
         assert!(plan.rules.is_empty());
-        let (reason, why) = refused(|s| s["workload"]["objectSize"] = json!("2Gi"));
-        assert!(reason == "InvalidSpec" && why.contains("1 MiB"), "{why}");
+        let (cause, why) = refused(|s| s["workload"]["objectSize"] = json!("2Gi"));
+        assert!(cause == ProblemCause::InvalidSpec && why.contains("1 MiB"), "{why}");
         let switchover = object(|s| {
             s["type"] = json!("PlannedSwitchover");
             s["plannedSwitchover"] = json!({"drainTimeout": "90s"});

@@ -1,5 +1,6 @@
 //! Converts a ReplicationJob resource into a request for the site's replicators and checks it against the active rules.
 use super::Obstacle;
+use crate::cause::ProblemCause;
 use crate::resource::job::{Compare, JobType, ReplicationJobSpec};
 use crate::watch_kube::Object;
 use crate::{Resources, accept};
@@ -13,21 +14,21 @@ pub fn read_spec(object: &Object) -> Option<ReplicationJobSpec> {
 /// Returns the reason why a job cannot start under these rules, or `None` if it can.
 pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &Resources) -> Option<Obstacle> {
     if let Err(e) = accept::parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit) {
-        return Some(Obstacle::Waiting("BandwidthLimitUnusable", e.to_string()));
+        return Some(Obstacle::Waiting(ProblemCause::BandwidthLimitUnusable, e.to_string()));
     }
     let name = &spec.rule_ref.name;
     let Some(rule) = rules.rules.get(name) else {
         let message = format!("spec.ruleRef: ReplicationRule {name} does not exist or was not accepted");
-        return Some(Obstacle::Waiting("RuleNotFound", message));
+        return Some(Obstacle::Waiting(ProblemCause::RuleNotFound, message));
     };
     let is_selected = |peer: &&String| spec.peer.as_ref().is_none_or(|selected| selected == *peer);
     let peers: Vec<&String> = rule.destinations.iter().map(|d| &d.peer).filter(is_selected).collect();
     if let (Some(peer), []) = (&spec.peer, peers.as_slice()) {
         let why = format!("spec.peer: ReplicationRule {name} does not replicate to Peer {peer}");
-        return Some(Obstacle::Waiting("NothingToCompare", why));
+        return Some(Obstacle::Waiting(ProblemCause::NothingToCompare, why));
     }
     if let Err(why) = narrow_prefix(&rule.filter.prefix, spec.prefix.as_deref().unwrap_or_default()) {
-        return Some(Obstacle::Waiting("NothingToCompare", why));
+        return Some(Obstacle::Waiting(ProblemCause::NothingToCompare, why));
     }
     let s3: Vec<String> = peers.into_iter().filter(|peer| rules.foreign.contains_key(*peer)).cloned().collect();
 
@@ -37,7 +38,7 @@ pub fn find_obstacle(spec: &ReplicationJobSpec, rules: &Resources) -> Option<Obs
              downloaded; use Checksum, or select another peer in spec.peer",
             s3.join(", ")
         );
-        Obstacle::Refused("CompareUnsupported", message)
+        Obstacle::Refused(ProblemCause::CompareUnsupported, message)
     })
 }
 

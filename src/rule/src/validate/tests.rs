@@ -46,7 +46,7 @@ fn base() -> Vec<Draft> {
 /// Names of the rules in force, and (document, reason) of the problems.
 fn outcome(more: Vec<Draft>, previous: Option<&Resources>) -> (Vec<String>, Vec<(String, &'static str)>) {
     let (set, problems) = validate(&[base(), more].concat(), previous);
-    (set.rules.into_keys().collect(), problems.into_iter().map(|p| (p.document, p.reason)).collect())
+    (set.rules.into_keys().collect(), problems.into_iter().map(|p| (p.document, p.cause.word())).collect())
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_destination_that_cannot_be_used_is_left_out_alone() {
     let (set, problems) = validate(&[base(), vec![rule("r", &["ams", "gone", "cold"], json!({}))]].concat(), None);
     let peers: Vec<&str> = set.rules["r"].destinations.iter().map(|d| d.peer.as_str()).collect();
     assert_eq!(peers, ["ams", "cold"]);
-    assert_eq!(problems.iter().map(|p| p.reason).collect::<Vec<_>>(), ["PeerNotFound"]);
+    assert_eq!(problems.iter().map(|p| p.cause.word()).collect::<Vec<_>>(), ["PeerNotFound"]);
     assert_eq!(problems[0].place, "r.yaml:1 spec.destinations[1].peer");
     assert!(problems[0].message.ends_with("available: ams, nyc, cold"), "{problems:?}");
 }
@@ -117,7 +117,7 @@ fn names_and_site_ids_are_taken_once() {
     let (set, problems) = validate(&[base(), doubles].concat(), None);
     assert_eq!(set.peers.keys().collect::<Vec<_>>(), ["ams", "nyc"]);
     assert_eq!(set.peers["ams"].site_id, "ams", "the first holds");
-    let said: Vec<_> = problems.iter().map(|p| (p.document.as_str(), p.reason)).collect();
+    let said: Vec<_> = problems.iter().map(|p| (p.document.as_str(), p.cause.word())).collect();
     assert_eq!(
         said,
         [

@@ -44,10 +44,10 @@ impl<'a> Reader<'a> {
         }
         let kept = last.map(|last| last.documents.as_slice()).unwrap_or_default();
         let text = read_text(path);
-        let (line, reason, message) = match text.as_ref().map(|text| self.parse(path, text, kept)) {
+        let (line, cause, message) = match text.as_ref().map(|text| self.parse(path, text, kept)) {
             Ok(Ok(file)) => return file,
-            Ok(Err(malformed)) => (malformed.line, ProblemCause::NotYaml.word(), malformed.message),
-            Err(error) => (1, ProblemCause::FileUnreadable.word(), format!("cannot be read: {error}")),
+            Ok(Err(malformed)) => (malformed.line, ProblemCause::NotYaml, malformed.message),
+            Err(error) => (1, ProblemCause::FileUnreadable, format!("cannot be read: {error}")),
         };
         let stays = if kept.is_empty() { "" } else { "; the file's last valid resources stay active" };
         let (document, message) = (shown(path), format!("{message}{stays}"));
@@ -57,7 +57,7 @@ impl<'a> Reader<'a> {
                 Ok(text) => Requested::of_malformed(&path.file_name().unwrap_or_default().to_string_lossy(), text),
                 Err(_) => last.map(|last| last.requested.clone()).unwrap_or_default(),
             },
-            problems: vec![Problem { document, place: place(path, line), reason, message }],
+            problems: vec![Problem { document, place: place(path, line), cause, message }],
         }
     }
 
@@ -99,9 +99,9 @@ impl<'a> Reader<'a> {
             ("", _) | (_, None) => shown(path),
             (kind, Some(name)) => format!("{kind}/{}/{name}", meta("namespace").unwrap_or(NAMESPACE)),
         };
-        for Finding { line, field, reason, message } in findings {
+        for Finding { line, field, cause, message } in findings {
             let place = format!("{} {field}", place(path, line)).trim_end().to_string();
-            file.problems.push(Problem { document: document.clone(), place, reason, message });
+            file.problems.push(Problem { document: document.clone(), place, cause, message });
         }
     }
 

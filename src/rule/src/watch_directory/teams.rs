@@ -3,6 +3,7 @@
 //! The directory decides the namespace, so even a file that cannot be parsed affects only its own team.
 use super::stamps::Detector;
 use super::{is_manifest, list, read_text, shown};
+use crate::cause::ProblemCause;
 use crate::claims::{self, Claim, ClaimId, Claims, Invalid, Spec};
 use crate::judge::{Finding, finding};
 use isthmus_report::Kind;
@@ -26,7 +27,7 @@ pub(crate) fn namespace_of(file: &Path) -> Option<&str> {
 pub(crate) fn judge<S: Spec>(node: &Node, namespace: &str) -> Result<S, Vec<Finding>> {
     if let Some(other) = node.get("metadata").and_then(|it| it.text("namespace")).filter(|it| *it != namespace) {
         let message = format!("is {other}, but the file is in the directory of {namespace}; remove the field");
-        return Err(finding(node, "metadata.namespace", "InvalidSpec", message));
+        return Err(finding(node, "metadata.namespace", ProblemCause::InvalidSpec, message));
     }
     claims::judge(node)
 }

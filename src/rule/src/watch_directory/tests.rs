@@ -61,7 +61,7 @@ impl Folder {
 /// `(file:line and field, reason)` of every problem, without the folder.
 fn problems(loaded: &LoadedFolder) -> Vec<(String, &'static str)> {
     let short = |place: &str| place.rsplit_once('/').map_or(place, |(_, rest)| rest).to_string();
-    loaded.snapshot.problems.iter().map(|p| (short(&p.place), p.reason)).collect()
+    loaded.snapshot.problems.iter().map(|p| (short(&p.place), p.cause.word())).collect()
 }
 fn rules(loaded: &LoadedFolder) -> Vec<&str> {
     loaded.snapshot.rules.keys().map(String::as_str).collect()
@@ -188,7 +188,7 @@ fn a_file_that_no_longer_parses_keeps_its_last_good_documents() {
     folder.put("rule.yaml", "apiVersion: [\nkind: x\n");
     let second = folder.read(Some(&first));
     assert_eq!(active(&second.snapshot), active(&first.snapshot));
-    assert_eq!(second.snapshot.problems[0].reason, "NotYaml");
+    assert_eq!(second.snapshot.problems[0].cause.word(), "NotYaml");
     assert!(second.snapshot.problems[0].place.contains("rule.yaml:"), "{:?}", second.snapshot.problems);
     let third = folder.read(Some(&second));
     assert_eq!(third, second, "and goes on doing so");
@@ -228,7 +228,7 @@ fn an_unreadable_folder_changes_nothing_and_a_file_that_is_gone_is_a_deletion() 
     let first = folder.read(None);
     let gone = read(&folder.0.path().join("nowhere"), Some(&first));
     assert_eq!(active(&gone.snapshot), active(&first.snapshot));
-    assert_eq!(gone.snapshot.problems[0].reason, "FolderUnreadable");
+    assert_eq!(gone.snapshot.problems[0].cause.word(), "FolderUnreadable");
     fs::remove_file(folder.0.path().join("rule.yaml")).unwrap();
     let second = folder.read(Some(&gone));
     assert_eq!((rules(&second), second.snapshot.peers.len()), (vec![], 1));
@@ -260,7 +260,7 @@ async fn changes_of_the_folder_take_effect_live() {
         tokio::time::timeout(Duration::from_secs(20), fact).await.expect("it takes effect")
     }
     within(rx.wait_for(|s| s.rules.contains_key("logs"))).await.unwrap();
-    within(rx.wait_for(|s| s.problems.iter().any(|p| p.reason == "SecretNotFound"))).await.unwrap();
+    within(rx.wait_for(|s| s.problems.iter().any(|p| p.cause.word() == "SecretNotFound"))).await.unwrap();
     for (secret, keys) in [("isthmus-tls", vec!["tls.crt", "tls.key", "ca.crt"]), ("peer-ca", vec!["ca.crt"])] {
         fs::create_dir_all(refs.join("secrets").join(secret)).unwrap();
         keys.iter().for_each(|key| fs::write(refs.join("secrets").join(secret).join(key), "x").unwrap());
@@ -290,7 +290,7 @@ fn after_a_restart_an_edit_that_conflicts_with_other_resources_leaves_the_active
     for _ in 0..2 {
         loaded = folder.read(Some(&restarted(&loaded)));
         assert_eq!(active(&loaded.snapshot), active(&first.snapshot));
-        assert_eq!(loaded.snapshot.problems[0].reason, "DecidingSiteNotFound");
+        assert_eq!(loaded.snapshot.problems[0].cause.word(), "DecidingSiteNotFound");
     }
 }
 
@@ -327,7 +327,7 @@ fn after_a_restart_an_unreadable_folder_is_not_an_empty_one() {
         (active(&second.snapshot), second.snapshot.accepted),
         (active(&again.snapshot), again.snapshot.accepted)
     );
-    assert_eq!(second.snapshot.problems[0].reason, "FolderUnreadable");
+    assert_eq!(second.snapshot.problems[0].cause.word(), "FolderUnreadable");
 }
 
 #[test]

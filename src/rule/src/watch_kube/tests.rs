@@ -41,7 +41,7 @@ fn a_bad_object_keeps_its_last_form_and_harms_no_other() {
     objects.extend([object("ReplicationRule", "c", 1, specs::rule("more", "ams"))]);
     let second = judge.snapshot(&objects, "default");
     assert_eq!(rules(&second), [pair("a", "logs"), pair("b", "data"), pair("c", "more")]);
-    let problems: Vec<_> = second.problems.iter().map(|p| (p.document.as_str(), p.reason)).collect();
+    let problems: Vec<_> = second.problems.iter().map(|p| (p.document.as_str(), p.cause.word())).collect();
     assert!(problems.contains(&("ReplicationRule/default/a", "InvalidSpec")), "{problems:?}");
     assert!(problems.contains(&("ReplicationRule/default/b", "PeerNotFound")), "{problems:?}");
     assert_eq!(second.accepted["ReplicationRule/default/a"].generation, 1);

@@ -89,7 +89,7 @@ fn inputs_by_rule<'a>(view: &View<'a>, causes: &Causes) -> HashMap<&'a str, Inpu
     }
     for problem in view.problems {
         let inputs = by_rule.entry(problem.document.rsplit('/').next().unwrap_or_default()).or_default();
-        (&problem.document, &problem.place, problem.reason, &problem.message).hash(&mut inputs.hasher);
+        (&problem.document, &problem.place, problem.cause, &problem.message).hash(&mut inputs.hasher);
     }
     for guarantee in &report.guarantees {
         let inputs = by_rule.entry(guarantee.rule.as_str()).or_default();

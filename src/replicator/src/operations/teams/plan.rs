@@ -47,7 +47,9 @@ impl Input {
             || format!("BucketClass {name} does not exist at this site; have it applied in the site's own namespace");
         let class =
             self.classes.get(name).ok_or_else(|| Verdict::new(ClaimState::Pending, "ClassNotFound", missing()))?;
-        class.admit_namespace(namespace).map_err(|it| Verdict::new(ClaimState::Refused, it.reason, it.message))?;
+        class
+            .admit_namespace(namespace)
+            .map_err(|it| Verdict::new(ClaimState::Refused, it.cause.word(), it.message))?;
         Ok(class)
     }
 }
@@ -55,7 +57,7 @@ impl Input {
 /// Whether a class may exist although the snapshot lacks it. A problem with a resource of another kind does not hide one.
 pub(super) fn may_lack_classes(snapshot: &Resources) -> bool {
     snapshot.problems.iter().any(|problem| match problem.document.split('/').next().and_then(Kind::parse) {
-        Some(Kind::BucketClass) => ProblemCause::of(problem) != Some(ProblemCause::PeerNotFound),
+        Some(Kind::BucketClass) => problem.cause != ProblemCause::PeerNotFound,
         kind => kind.is_none(),
     })
 }
@@ -196,7 +198,7 @@ fn admit(input: &Input, id: &ClaimId, spec: &BucketSpec, bound: Option<&str>) ->
     let class = input.class_for(&spec.class_name, &id.namespace)?;
     let admitted = class
         .admit(id, spec, bound)
-        .map_err(|it| Verdict::new(ClaimState::Refused, it.reason, format!("{}: {}", it.field, it.message)))?;
+        .map_err(|it| Verdict::new(ClaimState::Refused, it.cause.word(), format!("{}: {}", it.field, it.message)))?;
     Ok(store::Claim {
         id: store_id(id),
         class: class.name.clone(),

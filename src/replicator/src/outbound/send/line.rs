@@ -73,7 +73,7 @@ async fn load<E: From<Failure<PeerCause>> + PartialEq>(line: &Line<E>) -> Identi
             Err(e) => {
                 let is_list = is_about_revocation_list(&line.files, &e);
                 let cause = if is_list { PeerCause::RevocationList } else { PeerCause::CertificateFile };
-                if publish(line, Failure::new(cause, format!("{}: {e}", unusable(&line.files, &e)))) {
+                if publish(line, Failure::new(cause, format!("{}: {e}", unusable(&line.files, &e).word()))) {
                     tracing::error!(peer = line.peer, error = %e, "Cannot load the certificates for a peer; fix the certificate files.");
                 }
                 tokio::time::sleep(PAUSE_MAX).await;
