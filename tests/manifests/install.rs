@@ -82,9 +82,9 @@ fn sorted(mut all: Vec<Json>) -> Vec<Json> {
 #[ignore = "needs kubectl"]
 fn it_prints_what_kustomize_makes_of_the_same_files() {
     for site in choices() {
-        let ours = sorted(site.rendered().expect("it is rendered"));
+        let ours = sorted(site.rendered(&[]).expect("it is rendered"));
         let dir = tempfile::tempdir().expect("make a directory");
-        for (path, text) in site.files() {
+        for (path, text) in site.files(&[]) {
             let path = dir.path().join(path);
             fs::create_dir_all(path.parent().expect("a folder")).expect("make a folder");
             fs::write(path, text).expect("write a manifest");

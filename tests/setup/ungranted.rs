@@ -3,7 +3,7 @@
 use crate::harness::pair::{Pair, create, is_versioned};
 use bytes::{Bytes, BytesMut};
 use isthmus_admin::setup::message::{Answer as Reply, Introduction, Proposal, Question};
-use isthmus_admin::setup::replication::terms::{Copyable, Terms};
+use isthmus_admin::setup::replication::terms::{Copyable, ReplicationTerms};
 use isthmus_drill::Cut;
 use isthmus_link::project::Projection;
 use isthmus_link::reconcile::{KeyRange, RangeQuestion};
@@ -207,7 +207,7 @@ fn frames(bucket: &str) -> Vec<Message> {
 
 /// Questions about a bucket, as earlier versions ask them and with everything that a command can ask for.
 fn bucket_questions(bucket: &str) -> Vec<Question> {
-    let terms = Terms { send: true, receive: true, version_deletes: true, copy: Copyable::ALL.into() };
+    let terms = ReplicationTerms { send: true, receive: true, version_deletes: true, copy: Copyable::ALL.into() };
     let (texts, digests) = ([(Copyable::Tags, "a=b".into())].into(), [("tags".into(), "x".into())].into());
     let proposal = Proposal { terms, settings: BucketSettings { texts, digests, ..BucketSettings::default() } };
     let mut all = vec![Question::Describe { bucket: bucket.into() }];

@@ -29,6 +29,7 @@ pub mod requests;
 mod resources;
 pub mod rules;
 pub mod site_replication;
+mod unprotected;
 pub mod users;
 
 use error::Error;
@@ -310,6 +311,10 @@ impl LocalSite {
 /// Whether a response says that the peer is too old to know the request. Released versions say so only with this text.
 fn is_unknown_question(answer: &[u8]) -> bool {
     matches!(serde_json::from_slice(answer), Ok(Answer::Refused(why)) if why == UNKNOWN_QUESTION)
+}
+
+fn unknown_request() -> Error {
+    Error::Unsupported(UNKNOWN_QUESTION.into())
 }
 
 /// Parses another site's response. A refusal becomes an error.

@@ -8,7 +8,7 @@ use isthmus_admin::setup::{is_endpoint, is_site};
 use isthmus_config as config;
 use isthmus_config::install::keys::{Keys, USER};
 use isthmus_config::install::layout::StoreLayout;
-use isthmus_config::install::{ClusterSite, Component, site_documents, site_tree, yaml};
+use isthmus_config::install::{ClusterSite, Component, yaml};
 use isthmus_support::{certificate, exit};
 use std::path::{Path, PathBuf};
 
@@ -134,7 +134,7 @@ fn documents(args: &Args) -> anyhow::Result<String> {
     let mut further = Vec::from_iter(args.teams.then_some("teams"));
     // The Deployment of `ha` always replaces such pods.
     further.extend((args.replace_unready && !args.with.contains(&Component::Ha)).then_some("replace-unready"));
-    let mut all = site_documents(&site, &keys, &further)?;
+    let mut all = site.documents(&keys, &further)?;
     if let Some(tree) = &args.write {
         write(tree, &site, &further)?;
         all.retain(|document| document["kind"] == "Namespace" || document["kind"] == "Secret");
@@ -147,7 +147,7 @@ fn documents(args: &Args) -> anyhow::Result<String> {
 fn write(tree: &Path, site: &ClusterSite, further: &[&str]) -> anyhow::Result<()> {
     let own = tree.join(site.folder());
     let is_there = own.exists();
-    for (path, text) in site_tree(site, further) {
+    for (path, text) in site.tree(further) {
         let path = tree.join(path);
         if !(is_there && path.starts_with(&own)) {
             certificate::write(&path, &text, 0o644)?;

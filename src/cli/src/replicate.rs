@@ -15,7 +15,7 @@ use crate::shared::{output, socket, target};
 use anyhow::anyhow;
 use clap::ArgGroup;
 use isthmus_admin::setup::replication::finish::{BucketReach, history_change, recovery_window_change};
-use isthmus_admin::setup::replication::terms::{Copyable, Terms, copyable};
+use isthmus_admin::setup::replication::terms::{Copyable, ReplicationTerms, copyable};
 use isthmus_admin::setup::replication::verdict::{ReadBack, Verdict, remedy_of};
 use isthmus_admin::setup::requests::Replicated;
 use isthmus_admin::setup::site_replication::SiteRequest;
@@ -135,13 +135,13 @@ impl Args {
         command.replace(implied, "") + &String::from_iter(options.chain(ordering))
     }
 
-    fn terms(&self, peer: &SitePeer) -> Terms {
+    fn terms(&self, peer: &SitePeer) -> ReplicationTerms {
         let copy = match self.copy_settings.as_deref() {
             None => &[],
             Some([]) => &Copyable::ALL[..],
             Some(named) => named,
         };
-        Terms {
+        ReplicationTerms {
             send: peer.direction != PeerDirection::Receive,
             receive: peer.direction != PeerDirection::Send,
             version_deletes: self.options.version_deletes || self.recovery_days().is_some(),
@@ -467,7 +467,7 @@ fn summary(args: &Args, target: &SitePeer, done: &Replicated, verdict: Verdict) 
 ///
 /// # Errors
 /// The local site does not answer.
-async fn follow(args: &Args, peer: &str, terms: &Terms, waits: bool) -> anyhow::Result<(Verdict, ReadBack)> {
+async fn follow(args: &Args, peer: &str, terms: &ReplicationTerms, waits: bool) -> anyhow::Result<(Verdict, ReadBack)> {
     let (mut since_here, mut since_there) = (None, None);
     let mut unblocked_at = Instant::now();
     loop {

@@ -75,31 +75,40 @@ pub struct ClusterSite {
 }
 
 impl ClusterSite {
-    /// Returns all objects of the installation, in an order in which they can be applied.
+    /// Returns all objects of the installation, in an order in which they can be applied. `further` names additional
+    /// directories of `manifests/components`.
     ///
     /// # Errors
     /// The manifests use a feature that [`kustomize`] does not support.
-    pub fn documents(&self, keys: &Keys) -> Result<Vec<Json>, String> {
-        site_documents(self, keys, &[]).map_err(|e| e.to_string())
+    pub fn documents(&self, keys: &Keys, further: &[&str]) -> anyhow::Result<Vec<Json>> {
+        let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
+        Ok(definitions.chain(self.rendered(further)?).chain(keys.secrets()).collect())
     }
 
-    /// Renders the site's overlay as `kubectl kustomize` would, with the Namespace first.
+    /// Renders the site's overlay with the `further` components as `kubectl kustomize` would, with the Namespace first.
     ///
     /// # Errors
     /// The manifests use a feature that [`kustomize`] does not support.
-    pub fn rendered(&self) -> Result<Vec<Json>, String> {
-        self.rendered_with(&[]).map_err(|e| e.to_string())
-    }
-
-    fn rendered_with(&self, further: &[&str]) -> anyhow::Result<Vec<Json>> {
-        let mut all = kustomize::render(&self.files_with(further), &self.folder())?;
+    pub fn rendered(&self, further: &[&str]) -> anyhow::Result<Vec<Json>> {
+        let mut all = kustomize::render(&self.files(further), &self.folder())?;
         all.sort_by_key(|document| document["kind"] != "Namespace");
         Ok(all)
     }
 
-    /// Returns the files for a GitOps repository: the embedded manifests, this site's overlay and the CRDs. Secrets are left out.
-    pub fn tree(&self) -> Files {
-        site_tree(self, &[])
+    /// Returns the files for a GitOps repository: the embedded manifests, this site's overlay with the `further` components,
+    /// and the CRDs. Secrets are left out.
+    pub fn tree(&self, further: &[&str]) -> Files {
+        let mut files = self.files(further);
+        let definitions = crd::crds();
+        let names: Vec<&String> = definitions.iter().map(|(file, _)| file).collect();
+        let all = json!({"apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization", "resources": names});
+        files.insert("crds/kustomization.yaml".into(), yaml(&all));
+        files.insert(
+            format!("{}/kustomization.yaml", self.folder()),
+            yaml(&self.kustomization(&["../../crds", "../../base"], further)),
+        );
+        files.extend(definitions.iter().map(|(file, definition)| (format!("crds/{file}"), crd::yaml(definition))));
+        files
     }
 
     /// Returns the number of store pods and of their drives.
@@ -116,12 +125,8 @@ impl ClusterSite {
         format!("overlays/{}", self.site)
     }
 
-    /// Returns the embedded manifest files together with this site's kustomize overlay.
-    pub fn files(&self) -> Files {
-        self.files_with(&[])
-    }
-
-    fn files_with(&self, further: &[&str]) -> Files {
+    /// Returns the embedded manifest files together with this site's kustomize overlay, which has the `further` components.
+    pub fn files(&self, further: &[&str]) -> Files {
         let mut files = manifests::files();
         let mut add = |name: &str, text: String| files.insert(format!("{}/{name}", self.folder()), text);
         add("kustomization.yaml", yaml(&self.kustomization(&["../../base"], further)));
@@ -259,27 +264,6 @@ spec:
             endpoint = json!(endpoint),
         )
     }
-}
-
-/// Returns all objects of an installation that also has these directories of `manifests/components`.
-pub fn site_documents(site: &ClusterSite, keys: &Keys, further: &[&str]) -> anyhow::Result<Vec<Json>> {
-    let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
-    Ok(definitions.chain(site.rendered_with(further)?).chain(keys.secrets()).collect())
-}
-
-/// Returns the files for a GitOps repository whose overlay also has these directories of `manifests/components`.
-pub fn site_tree(site: &ClusterSite, further: &[&str]) -> Files {
-    let mut files = site.files();
-    let definitions = crd::crds();
-    let names: Vec<&String> = definitions.iter().map(|(file, _)| file).collect();
-    let all = json!({"apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization", "resources": names});
-    files.insert("crds/kustomization.yaml".into(), yaml(&all));
-    files.insert(
-        format!("{}/kustomization.yaml", site.folder()),
-        yaml(&site.kustomization(&["../../crds", "../../base"], further)),
-    );
-    files.extend(definitions.iter().map(|(file, definition)| (format!("crds/{file}"), crd::yaml(definition))));
-    files
 }
 
 /// Formats a Kubernetes object as YAML.

@@ -118,14 +118,6 @@ pub fn store_again(path: &Path, role: Role) -> impl Fn() -> Result<storage_servi
     reloader(path, role, Arc::default())
 }
 
-/// Returns a function like that of [`store_again`] for a node that was started with the settings `running`.
-pub fn node_again(
-    path: &Path,
-    running: ClusterSettings,
-) -> impl Fn() -> Result<storage_services::config::Settings, String> + use<> {
-    NodeFile::new(path, running).reloader()
-}
-
 fn reloader(
     path: &Path,
     role: Role,
@@ -180,17 +172,17 @@ impl Role {
             Role::Replicator => file_schema::<replicator::File>(),
         }
     }
-}
 
-/// Guesses the role from a file's keys: only a store's file has `origin` and `api`, and only a replicator's lacks
-/// `store`.
-pub fn guess_role(text: &str) -> Role {
-    let nodes = document::parse(text).unwrap_or_default();
-    let has = |key: &str| nodes.first().is_some_and(|root| root.get(key).is_some());
-    match (has("origin") || has("api"), has("store")) {
-        (true, _) => Role::Store,
-        (false, true) => Role::Site,
-        (false, false) => Role::Replicator,
+    /// Guesses the role from a file's keys: only a store's file has `origin` and `api`, and only a replicator's lacks
+    /// `store`.
+    pub fn guess(text: &str) -> Role {
+        let nodes = document::parse(text).unwrap_or_default();
+        let has = |key: &str| nodes.first().is_some_and(|root| root.get(key).is_some());
+        match (has("origin") || has("api"), has("store")) {
+            (true, _) => Role::Store,
+            (false, true) => Role::Site,
+            (false, false) => Role::Replicator,
+        }
     }
 }
 
@@ -216,7 +208,7 @@ pub struct Inspection {
 /// The file cannot be read.
 pub fn inspect(path: &Path, role: Option<Role>, with_files: bool) -> Result<Inspection, Problem> {
     let text = read(path).map_err(|mut problems| problems.remove(0))?;
-    let role = role.unwrap_or_else(|| guess_role(&text));
+    let role = role.unwrap_or_else(|| Role::guess(&text));
     let mut inspection =
         Inspection { role, store: None, api: None, replicator: None, problems: Vec::new(), warnings: Vec::new() };
     match role {

@@ -86,13 +86,8 @@ pub struct NewSite {
 }
 
 impl NewSite {
-    /// The text of `site.yaml`.
-    pub fn configuration(&self) -> String {
-        self.configuration_with(None)
-    }
-
     /// The text of `site.yaml`, with a console at this address.
-    pub fn configuration_with(&self, console: Option<SocketAddr>) -> String {
+    pub fn configuration(&self, console: Option<SocketAddr>) -> String {
         let console = console.map(|listen| format!("  console: {{listen: \"{listen}\"}}\n")).unwrap_or_default();
         let buckets: String =
             self.buckets.iter().map(|b| format!("    - {{name: {}, versioning: true}}\n", json!(b))).collect();
@@ -119,26 +114,14 @@ admin_listen: \"{admin}\"   # status page, probes and metrics
         )
     }
 
-    /// Writes the site's directory. After an interruption, calling it again starts from scratch.
+    /// Writes the site's directory, with a console at this address. After an interruption, calling it again starts from scratch.
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn write(&self) -> anyhow::Result<()> {
-        self.write_with(None)
-    }
-
-    /// Writes the site's directory, with a console at this address.
-    ///
-    /// # Errors
-    /// A file cannot be written.
-    pub fn write_with(&self, console: Option<SocketAddr>) -> anyhow::Result<()> {
-        self.write_all(console, false)
-    }
-
-    pub fn write_all(&self, console: Option<SocketAddr>, has_master_key: bool) -> anyhow::Result<()> {
+    pub fn write(&self, console: Option<SocketAddr>, has_master_key: bool) -> anyhow::Result<()> {
         let at = |path: &str| self.dir.join(path);
         let keys = if has_master_key { format!("  encryption_keys_file: {KEYS_FILE}\n") } else { String::new() };
-        let text = self.configuration_with(console).replacen("\n  users:\n", &format!("\n{keys}  users:\n"), 1);
+        let text = self.configuration(console).replacen("\n  users:\n", &format!("\n{keys}  users:\n"), 1);
         write(&at(UNFINISHED), &text, 0o644)?;
         if has_master_key {
             write(&at(KEYS_FILE), &new_master_key(), 0o600)?;

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a Lease lasts and how often it is renewed. Source: the defaults of client-go.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms {
+pub struct LeaseTiming {
     /// The time after its last renewal at which the Lease expires.
     pub duration: Duration,
     /// The time after which a leader that cannot renew the Lease steps down. It is shorter than `duration`, so that
@@ -32,9 +32,9 @@ pub struct Terms {
     pub retry: Duration,
 }
 
-impl Default for Terms {
+impl Default for LeaseTiming {
     fn default() -> Self {
-        Terms {
+        LeaseTiming {
             duration: Duration::from_secs(15),
             renew_deadline: Duration::from_secs(10),
             retry: Duration::from_secs(2),
@@ -69,7 +69,7 @@ pub struct Election {
     name: String,
     /// The name of this process; no other process ever has the same.
     me: String,
-    terms: Terms,
+    timing: LeaseTiming,
     clock: Arc<dyn Clock>,
     leadership: watch::Sender<Leadership>,
     /// The resource version seen last, and since when.
@@ -86,12 +86,12 @@ impl Election {
         cluster: &Cluster,
         name: &str,
         me: String,
-        terms: Terms,
+        timing: LeaseTiming,
         clock: Arc<dyn Clock>,
         leadership: watch::Sender<Leadership>,
     ) -> Election {
         let api = Api::namespaced(cluster.client.clone(), &cluster.namespace);
-        Election { api, name: name.into(), me, terms, clock, leadership, seen: None, renewed: None, journal: None }
+        Election { api, name: name.into(), me, timing, clock, leadership, seen: None, renewed: None, journal: None }
     }
 
     /// Returns the Lease as this process writes it.
@@ -109,20 +109,20 @@ impl Election {
             // Neither an attempt nor the pause after it may outlast the leadership, because another process takes the Lease soon
             // after.
             let attempt = async {
-                match timeout(self.cap_to_leadership(self.terms.renew_deadline / 2), self.try_lease()).await {
+                match timeout(self.cap_to_leadership(self.timing.renew_deadline / 2), self.try_lease()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(e)) => self.renewal_failed(&chain(&e)),
                     Err(_) => self.renewal_failed("the request to the API server timed out"),
                 }
             };
             worker.pass(attempt).await;
-            let pause = tokio::time::sleep(self.cap_to_leadership(self.terms.retry));
+            let pause = tokio::time::sleep(self.cap_to_leadership(self.timing.retry));
             if stop.run_until_cancelled(pause).await.is_none() {
                 break;
             }
         }
         if self.leadership.borrow().is_ours {
-            let released = timeout(self.terms.retry, self.release()).await;
+            let released = timeout(self.timing.retry, self.release()).await;
             if !matches!(released, Ok(Ok(()))) {
                 tracing::warn!("Cannot release the leader Lease; it will expire on its own.");
             }
@@ -136,7 +136,7 @@ impl Election {
             return time;
         }
         let since = self.renewed.map_or(Duration::MAX, |at| at.elapsed());
-        time.min(self.terms.renew_deadline.saturating_sub(since))
+        time.min(self.timing.renew_deadline.saturating_sub(since))
     }
 
     fn renewal_failed(&mut self, why: &str) {
@@ -168,7 +168,7 @@ impl Election {
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.clone().unwrap_or_default();
         let lasts = spec.lease_duration_seconds.and_then(|s| u64::try_from(s).ok()).map(Duration::from_secs);
-        match decide(&holder, &self.me, lasts.unwrap_or(self.terms.duration), since.elapsed()) {
+        match decide(&holder, &self.me, lasts.unwrap_or(self.timing.duration), since.elapsed()) {
             Step::Wait => {
                 let transitions = i64::from(spec.lease_transitions.unwrap_or_default());
                 self.show(Leadership { is_ours: false, holder, transitions });
@@ -206,7 +206,7 @@ impl Election {
         let is_ours = before.holder_identity.as_ref() == Some(&self.me);
         LeaseSpec {
             holder_identity: Some(self.me.clone()),
-            lease_duration_seconds: i32::try_from(self.terms.duration.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(self.timing.duration.as_secs()).ok(),
             acquire_time: if is_ours { before.acquire_time.clone() } else { now.clone() },
             renew_time: now,
             lease_transitions: Some(before.lease_transitions.map_or(0, |n| n + i32::from(!is_ours))),

@@ -50,7 +50,7 @@ pub struct TeamController {
 
 /// The state that is kept between the passes of one term.
 #[derive(Default)]
-struct Term {
+struct TeamState {
     own_keys: OwnKeys,
     secrets: Secrets,
     writer: Writer,
@@ -99,7 +99,7 @@ impl TeamController {
         let serve = async {
             let site = format!("{}/{}", self.cluster.namespace, self.site.site_name());
             let mut outcomes = self.site.teams.outcome.subscribe();
-            let mut term = Term::default();
+            let mut state = TeamState::default();
             loop {
                 let watches = buckets.state().max(accesses.state()).max(classes.state());
                 self.watches.send_replace(watches.clone());
@@ -108,7 +108,7 @@ impl TeamController {
                     all.map(|((classes, buckets), accesses)| Assigned::to(&site, &classes, buckets, accesses));
                 if assigned.is_none() && !has_class() {
                     worker.wait("until there is a BucketClass");
-                } else if worker.pass(self.pass(&site, &watches, assigned, &mut term)).await {
+                } else if worker.pass(self.pass(&site, &watches, assigned, &mut state)).await {
                     changed.notify_one();
                 }
                 tokio::select! {
@@ -129,7 +129,7 @@ impl TeamController {
     }
 
     /// Publishes the claims, and writes what is known about them. Returns whether Secrets are left for the next pass.
-    async fn pass(&self, site: &str, watches: &Watches, assigned: Option<Assigned>, term: &mut Term) -> bool {
+    async fn pass(&self, site: &str, watches: &Watches, assigned: Option<Assigned>, state: &mut TeamState) -> bool {
         match watches {
             Watches::Running => {}
             Watches::Starting => worker::postpone("until the teams' resources are listed"),
@@ -139,7 +139,7 @@ impl TeamController {
         let claims = Claims {
             buckets: buckets.iter().map(|(_, it)| (it.id.clone(), it.value.clone())).collect(),
             accesses: accesses.iter().map(|(_, it)| (it.id.clone(), it.value.clone())).collect(),
-            own_keys: term.own_keys.read(&self.cluster, &accesses).await,
+            own_keys: state.own_keys.read(&self.cluster, &accesses).await,
             s3_authority: Some(format!("isthmus-s3.{}.svc:9000", self.cluster.namespace)),
             ..Claims::default()
         };
@@ -157,11 +157,11 @@ impl TeamController {
             secrets.extend(credentials.map(|credentials| (access.clone(), credentials.clone())));
             reported.push((*duty, access, report, credentials));
         }
-        let is_busy = term.secrets.write(&self.cluster.client, secrets).await;
+        let is_busy = state.secrets.write(&self.cluster.client, secrets).await;
 
-        let mut round = term.writer.round(site, self.site.now_millis(), refresh_interval(buckets.len()));
+        let mut round = state.writer.round(site, self.site.now_millis(), refresh_interval(buckets.len()));
         for (duty, access, report, credentials) in reported {
-            if let Some(written) = credentials.map_or(Some(Ok(())), |_| term.secrets.result(&access.object.uid)) {
+            if let Some(written) = credentials.map_or(Some(Ok(())), |_| state.secrets.result(&access.object.uid)) {
                 round.set(access, duty, status::access(report, written.err()));
             }
         }

@@ -480,7 +480,7 @@ pub(super) fn own_site(first: &Resources, settings: &config::Replicator) -> anyh
         let found = if problems.is_empty() { String::new() } else { format!("; {}", problems.join("; ")) };
         match &settings.kubernetes {
             Some(_) => anyhow!("{why}{found}"),
-            None => anyhow!("{}: {why}{found}", watch_directory::shown(&settings.rules_dir)),
+            None => anyhow!("{}: {why}{found}", isthmus_rule::paths::shown(&settings.rules_dir)),
         }
     })
 }

@@ -2,66 +2,21 @@
 //!
 //! `rule/kinds.rs` selects the function for a kind. The parsers for sizes, rates and durations are also used by jobs,
 //! drills and the CLI.
+mod changes;
 pub(super) mod migration;
 
-use super::bucket_class::Class;
-use super::failover_group::DeclaredGroup;
-use super::migration::MigrationDoc;
 use super::resource::peer::{Inbound, PeerSpec, ReplicatorPeer, S3Peer};
 use super::resource::replication_rule::{Forward, Mode, Ordering, ReplicationRuleSpec, TransferClass};
 use super::resource::shared::{Bytes, CaKind, Duration, Switch};
 use super::resource::site::{SiteSpec, StoreS3};
 use super::resource::store_user::StoreUserSpec;
 use super::resource::{Peer, ReplicationRule, Site, StoreUser};
-use super::site_replication::SiteGroup;
 use super::{
-    Brake, Destination, Direction, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc, StoreUserDoc,
+    Brake, Destination, Direction, FarDoc, FileRef, Filter, ForeignDoc, Grant, PeerDoc, Replicate, Rule, SiteDoc,
+    StoreUserDoc,
 };
 use std::net::IpAddr;
 use storage_core::access::{Owner, Policy};
-
-/// An individually valid resource, converted to a plain value.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Doc {
-    Site(SiteDoc),
-    /// A Peer of type Replicator.
-    Peer(PeerDoc),
-    Foreign(ForeignDoc),
-    /// A ReplicationRule. Its `uid` is empty if the resource has none, and `rule/validate.rs` then derives one.
-    Rule(Rule),
-    User(StoreUserDoc),
-    Migration(MigrationDoc),
-    SiteGroup(Box<SiteGroup>),
-    FailoverGroup(DeclaredGroup),
-    Class(Class),
-}
-
-impl Doc {
-    /// `(kind, name)` of the resource.
-    pub fn id(&self) -> (&'static str, &str) {
-        match self {
-            Doc::Site(site) => ("Site", &site.name),
-            Doc::Peer(peer) => ("Peer", &peer.name),
-            Doc::Foreign(target) => ("Peer", &target.name),
-            Doc::Rule(rule) => ("ReplicationRule", &rule.name),
-            Doc::User(user) => ("StoreUser", &user.name),
-            Doc::Migration(migration) => ("Migration", &migration.name),
-            Doc::SiteGroup(group) => ("SiteReplication", &group.name),
-            Doc::FailoverGroup(group) => ("FailoverGroup", &group.name),
-            Doc::Class(class) => ("BucketClass", &class.name),
-        }
-    }
-
-    /// Returns the name of the Site if this is a group: a resource that selects buckets and Peers.
-    pub(super) fn group_site(&self) -> Option<&str> {
-        match self {
-            Doc::SiteGroup(group) => Some(&group.spec.site_ref.name),
-            Doc::FailoverGroup(group) => Some(&group.spec.site_ref.name),
-            Doc::Class(class) => Some(&class.spec.site_ref.name),
-            _ => None,
-        }
-    }
-}
 
 /// An invalid field, with a message that says how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -116,7 +71,7 @@ fn accept_external_store(store: &StoreS3) -> Result<ForeignDoc, UnusableField> {
     accept_s3_target(String::new(), &s3, None, false).map_err(|error| UnusableField { field: "spec.store.s3", ..error })
 }
 
-pub(super) fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
+pub(super) fn accept_peer(peer: &Peer) -> Result<FarDoc, UnusableField> {
     let PeerSpec { type_: _, replicator, s3, bandwidth_limit, suspend, max_connections } = &peer.spec;
     let name = peer.metadata.name.clone().unwrap_or_default();
     let bandwidth = parse_rate("spec.bandwidthLimit", bandwidth_limit)?;
@@ -128,7 +83,7 @@ pub(super) fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
         }
         let missing = || UnusableField { field: "spec.s3", message: "a Peer of type S3 requires spec.s3".into() };
         let s3 = s3.as_ref().ok_or_else(missing)?;
-        return accept_s3_target(name, s3, bandwidth, *suspend).map(Doc::Foreign);
+        return accept_s3_target(name, s3, bandwidth, *suspend).map(FarDoc::S3);
     };
     let (endpoint, host) = parse_authority("spec.replicator.endpoint", endpoint)?;
     let value = PeerDoc {
@@ -149,7 +104,7 @@ pub(super) fn accept_peer(peer: &Peer) -> Result<Doc, UnusableField> {
         bandwidth,
         connections_max: max_connections.and_then(|max| usize::try_from(max).ok()),
     };
-    Ok(Doc::Peer(value))
+    Ok(FarDoc::Site(value))
 }
 
 fn file(kind: &CaKind, name: &str, key: &str) -> FileRef {
@@ -192,7 +147,7 @@ fn accept_s3_target(
         probe_interval_millis: parse_millis("spec.s3.probe.interval", &s3.probe.interval)?,
         probe_timeout_millis: parse_millis("spec.s3.probe.timeout", &s3.probe.timeout)?,
         probe_failures: u32::try_from(s3.probe.failure_threshold).unwrap_or(1).max(1),
-        changes: super::changes::ChangesDoc::accept("spec.s3.changes", s3.changes.as_ref())?,
+        changes: changes::accept("spec.s3.changes", s3.changes.as_ref())?,
         suspend,
         bandwidth,
     })

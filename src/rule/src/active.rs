@@ -1,6 +1,6 @@
 //! What the directory watcher and the Kubernetes watcher share: the form in which they remember a valid resource, and the
 //! building and publishing of snapshots.
-use super::accept::Doc;
+use super::doc::Doc;
 use super::judge::{Finding, Input, StoredDocument, ValidDocument, judge};
 use super::refs::{Refs, is_missing};
 use super::requested::Requested;

@@ -1,12 +1,11 @@
 //! BucketClass resources as plain values, and the admission of a Bucket to its class. Pure.
 use super::accept::{UnusableField, parse_bytes, parse_duration};
 use super::cause::ProblemCause;
-use super::claims::ClaimId;
+use super::days::window_days;
 use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
-use super::site_replication::recovery_window::days;
-use super::{Objection, Resources};
+use super::{ClaimId, Objection, Resources};
 use isthmus_drill as drill;
 use storage_core::bucket_pattern;
 use storage_core::shared_buckets::Window;
@@ -61,7 +60,7 @@ impl Class {
             name: resource.metadata.name.unwrap_or_default(),
             generation,
             peers: spec.peers.iter().map(|peer| peer.name.clone()).collect(),
-            history_days: days(&spec.history_window),
+            history_days: window_days(&spec.history_window),
             rpo_millis: spec.recovery_point_objective.as_ref().or(spec.rpo.as_ref()).and_then(parse_duration),
             namespace_bytes,
             default_bytes,
@@ -84,7 +83,7 @@ impl Class {
     pub fn terms(&self) -> ClassTerms {
         let Class { name, spec, peers, .. } = self;
         let window = Window { class: Some(name.clone()), history_days: self.history_days, ..Window::default() };
-        let window = days(&spec.recovery_window).map(|days| Window { days, ..window });
+        let window = window_days(&spec.recovery_window).map(|days| Window { days, ..window });
         ClassTerms {
             is_strict: spec.strict,
             has_peers: !peers.is_empty(),

@@ -8,14 +8,15 @@
 pub mod no_effect;
 mod teams;
 
-use super::accept::Doc;
 use super::cause::ProblemCause;
+use super::doc::Doc;
 use super::index::Index;
 use super::judge::{Finding, judge, judge_request};
 use super::refs::Refs;
 use super::request::{Obstacle, drill, job};
 use super::resource::{API_VERSION, FailoverDrill, REQUEST_KINDS, Request};
-use super::validate::{Draft, check_namespace, common_namespace, derive_uid, namespaces, position, validate_in};
+use super::uid::derive_uid;
+use super::validate::{Draft, check_namespace, common_namespace, namespaces, position, validate_in};
 use super::watch_kube::Object;
 use super::{Objection, Problem, Resources};
 use isthmus_drill::Plan;

@@ -1,46 +1,25 @@
 //! The Buckets and BucketAccesses of all teams, here called claims, as a source delivers them. Pure.
 //!
 //! They are not part of a snapshot, so a team's mistake is never a problem of the site.
+use super::ClaimId;
 use super::accept::UnusableField;
 use super::bucket_class::parse_quota;
 use super::cause::ProblemCause;
 use super::judge::{Finding, check_schema, finding, report_cel};
 use super::resource::bucket::{BucketSpec, LifecycleRule, Versioning};
 use super::resource::bucket_access::BucketAccessSpec;
-use super::resource::check_cel;
+use super::resource::{CLAIM_KINDS, check_cel};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
-use std::fmt;
 use storage_services::account::Secret;
 
-/// The kinds that teams write.
-pub(super) const KINDS: [&str; 2] = [Kind::Bucket.word(), Kind::BucketAccess.word()];
 /// The names under which a Secret holds a key.
 pub const KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 /// The most findings in the message about one resource.
 const FINDINGS_MAX: usize = 5;
-
-/// The namespace and name of a claim.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClaimId {
-    pub namespace: String,
-    pub name: String,
-}
-
-impl ClaimId {
-    pub fn new(namespace: &str, name: &str) -> ClaimId {
-        ClaimId { namespace: namespace.into(), name: name.into() }
-    }
-}
-
-impl fmt::Display for ClaimId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
 
 /// Why a claim or a key cannot be used, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,7 +111,7 @@ impl Spec for BucketAccessSpec {
 /// Validates a resource by itself, and returns its spec.
 pub(super) fn judge<S: Spec>(node: &Node) -> Result<S, Vec<Finding>> {
     let kind = S::KIND.word();
-    let mut json = check_schema(node, kind, &KINDS)?;
+    let mut json = check_schema(node, kind, &CLAIM_KINDS)?;
     report_cel(node, check_cel(kind, &json, None))?;
     let spec: S = serde_json::from_value(json["spec"].take())
         .map_err(|error| finding(node, "spec", ProblemCause::InvalidSpec, error.to_string()))?;

@@ -4,10 +4,11 @@
 //! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
 //! `rule/validate.rs` checks resources against each other.
 use super::cause::ProblemCause;
+use super::doc::Doc;
 use super::kinds::{self, declared_kinds};
-use super::resource::{API_VERSION, REQUEST_KINDS, Request, check_cel, spec_schema};
+use super::resource::{API_VERSION, CLAIM_KINDS, REQUEST_KINDS, Request, check_cel, spec_schema};
 use super::validate::Draft;
-use super::{accept, claims, forwarding};
+use super::{accept, forwarding};
 use isthmus_support::document::{Node, Value, schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -29,7 +30,7 @@ pub struct ValidDocument {
     /// The generation, which increases with each change of the spec.
     pub generation: u64,
     /// The resource converted to the plain value that the replicator uses.
-    pub value: accept::Doc,
+    pub value: Doc,
 }
 
 /// A validation error in a resource.
@@ -112,11 +113,11 @@ pub fn judge(
         let message = format!("{kind} is supported only on Kubernetes, not in a rules directory");
         return Err(finding(node, "kind", ProblemCause::KindUnsupported, message));
     }
-    if claims::KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
+    if CLAIM_KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
         let message = format!("a {kind} belongs to a team; move it to teams/NAMESPACE/ in the rules directory");
         return Err(finding(node, "kind", ProblemCause::KindUnsupported, message));
     }
-    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(claims::KINDS)))?;
+    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(CLAIM_KINDS)))?;
     let (complete, accept) = kinds::find(kind).expect("all other kinds were refused");
     let unusable = |error: accept::UnusableField| finding(node, error.field, ProblemCause::InvalidSpec, error.message);
     let mut json = complete(&json).map_err(unusable)?;
@@ -133,7 +134,7 @@ pub fn judge(
 }
 
 /// Validates a manifest by itself, for a command that is about to write it.
-pub fn judge_manifest(manifest: &Json) -> anyhow::Result<accept::Doc> {
+pub fn judge_manifest(manifest: &Json) -> anyhow::Result<Doc> {
     let describe = |finding: &Finding| format!("{}: {}", finding.field, finding.message);
     let judged = judge(&Node::from_json(manifest), String::new(), None, None);
     Ok(judged.map_err(|all| anyhow::Error::msg(Vec::from_iter(all.iter().map(describe)).join("; ")))?.value)
@@ -195,7 +196,7 @@ fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static J
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
     let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
     let schemas =
-        SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).chain(claims::KINDS).filter_map(schema).collect());
+        SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).chain(CLAIM_KINDS).filter_map(schema).collect());
     let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
     known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
 }

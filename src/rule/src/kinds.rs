@@ -3,15 +3,16 @@
 //! To add a kind, give it a variant of [`Doc`] and a row in `KINDS`, and list it in `resource/crd.rs` and among the optional
 //! kinds of `watch_kube/cluster.rs`. The watchers and `isthmus check` then validate it like any other. Services get it
 //! from a field of `Resources`, which `validate.rs` fills.
-use super::Rule;
-use super::accept::{self, Doc, UnusableField};
+use super::accept::{self, UnusableField};
 use super::bucket_class::Class;
+use super::doc::Doc;
 use super::failover_group::DeclaredGroup;
 use super::resource::bucket_class::BucketClass;
 use super::resource::failover_group::FailoverGroup;
 use super::resource::site_replication::SiteReplication;
 use super::resource::{Migration, Peer, ReplicationRule, Site, StoreUser};
 use super::site_replication::SiteGroup;
+use super::{FarDoc, Rule};
 use isthmus_report::Kind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,7 +25,7 @@ type Accept = fn(&Json, u64) -> Result<Doc, UnusableField>;
 
 const KINDS: &[(Kind, Complete, Accept)] = &[
     (Kind::Site, complete::<Site>, |it, _| accept::accept_site(&parse(it)?).map(Doc::Site)),
-    (Kind::Peer, complete::<Peer>, |it, _| accept::accept_peer(&parse(it)?)),
+    (Kind::Peer, complete::<Peer>, accept_peer),
     (Kind::Rule, complete_rule, accept_rule),
     (Kind::User, complete::<StoreUser>, |it, _| accept::accept_user(&parse(it)?).map(Doc::User)),
     (Kind::Migration, complete::<Migration>, |it, _| accept::migration::accept(&parse(it)?).map(Doc::Migration)),
@@ -55,6 +56,13 @@ fn parse<R: DeserializeOwned>(json: &Json) -> Result<R, UnusableField> {
 
 fn complete<R: Serialize + DeserializeOwned>(json: &Json) -> Result<Json, UnusableField> {
     Ok(serde_json::json!(parse::<R>(json)?))
+}
+
+fn accept_peer(json: &Json, _generation: u64) -> Result<Doc, UnusableField> {
+    Ok(match accept::accept_peer(&parse(json)?)? {
+        FarDoc::Site(peer) => Doc::Peer(peer),
+        FarDoc::S3(target) => Doc::Foreign(target),
+    })
 }
 
 fn complete_rule(json: &Json) -> Result<Json, UnusableField> {

@@ -1,6 +1,6 @@
 //! A Migration resource as a plain value, and the import rules that are derived from it.
 pub use super::resource::migration::DesiredPhase;
-use super::validate::derive_uid;
+use super::uid::derive_uid;
 use super::{FileRef, ForeignDoc, Rule};
 use isthmus_report::migration::{BucketMigration, Phase};
 use schemars::JsonSchema;

@@ -1,6 +1,6 @@
 //! Derives the import that fills a bucket from its copy at an external target. It exists only in memory. Pure.
 use super::changes::{ChangesDoc, EventsDoc};
-use super::validate::derive_uid;
+use super::uid::derive_uid;
 use super::{Destination, Direction, Filter, ForeignDoc, Replicate, Resources, Rule};
 
 /// The prefix of the names of the derived rules and Peers. No resource can have such a name.

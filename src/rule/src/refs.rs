@@ -147,7 +147,7 @@ impl Refs {
                         "{kind} {name} does not exist, cannot be read or lacks the key {key}; create it in this namespace"
                     )
                 }
-                Ok(path) => format!("file {} does not exist; create it", super::watch_directory::shown(&path)),
+                Ok(path) => format!("file {} does not exist; create it", super::paths::shown(&path)),
                 Err(bad) => bad.to_string(),
             };
             problems.push(Problem { document: document.into(), place: field.into(), cause, message });

@@ -46,6 +46,8 @@ use std::sync::OnceLock;
 /// Group and version of every kind.
 pub const API_VERSION: &str = "replication.isthmus.dev/v1alpha1";
 
+/// The kinds that teams write.
+pub(crate) const CLAIM_KINDS: [&str; 2] = ["Bucket", "BucketAccess"];
 /// The resource kinds that request a one-time operation, as opposed to declaring lasting configuration.
 pub const REQUEST_KINDS: [&str; 2] = ["ReplicationJob", "FailoverDrill"];
 

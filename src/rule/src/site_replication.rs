@@ -5,9 +5,10 @@ pub mod recovery_window;
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
 use super::bucket_class::Class;
 use super::cause::ProblemCause;
+use super::days::window_days;
 use super::resource::replication_rule::{Ordering, TransferClass};
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
-use super::validate::derive_uid;
+use super::uid::derive_uid;
 use super::{Destination, Direction, Filter, Grant, Objection, PeerDoc, Replicate, Resources, Rule, SiteDoc};
 use isthmus_drill as drill;
 use isthmus_report::Kind;
@@ -126,7 +127,7 @@ impl SiteGroup {
     }
 
     /// Returns a field that a site on an external store must not set, and the message that says so.
-    pub fn needs_bundled_store(&self) -> Option<(ProblemCause, String)> {
+    pub fn needs_bundled_store(&self) -> Option<(&'static str, String)> {
         let fields = [
             (self.spec.recovery_window.is_some(), "recoveryWindow", "set it at a peer, and --version-deletes here"),
             (self.spec.overrides.is_some(), "overrides", "set a bucket's windows at a peer"),
@@ -353,7 +354,7 @@ impl Member {
             accounts: is_on(&spec.accounts) && own.external.is_none(),
             is_external: own.external.is_some(),
             introductions: is_on(&spec.introductions) && direction == PeerDirection::Both,
-            history_days: recovery_window::days(&spec.history_window),
+            history_days: window_days(&spec.history_window),
             windows: windows.clone(),
             version_deletes: group.rule.replicate.version_deletes,
             is_suspended: spec.suspend || peer.suspend || own.suspend,

@@ -3,10 +3,10 @@
 //!
 //! If a change makes a rule invalid, its last accepted version stays active as long as that version is still
 //! consistent. If a destination's Peer is removed, the rule loses only that destination.
-use super::accept::Doc;
 use super::cause::ProblemCause;
+use super::doc::Doc;
+use super::uid::derive_uid;
 use super::{Objection, Problem, RULES_MAX, Resources, Rule, forwarding, guarantees, import, objection};
-use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A resource that is valid by itself and still has to be checked against the others.
@@ -435,14 +435,6 @@ impl<'a> Checker<'a, '_> {
         }
         Ok(())
     }
-}
-
-/// Derives a UID of 32 hexadecimal digits for a resource that has none. Every process that reads the resource derives the
-/// same UID.
-pub fn derive_uid(site_id: &str, kind: &str, namespace: &str, name: &str) -> String {
-    // None of the parts can contain a zero byte, so different resources never give the same text.
-    let digest = Sha256::digest([site_id, kind, namespace, name].join("\0"));
-    hex::encode(&digest[..16])
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ fn one_process(dir: &Path, name: &str, [s3, peer, admin]: [u16; 3]) -> Vec<Proce
         secret_key: SECRET_KEY.into(),
         buckets: Vec::new(),
     };
-    site.write().expect("write a site");
+    site.write(None, false).expect("write a site");
     fs::create_dir_all(dir.join("drives/0")).expect("create a drive");
     files::write(&dir.join("keys"), format!("first:{name}{}=\n", "A".repeat(40)));
     harness::rewrite(&dir.join("site.yaml"), "\nstore:\n", "\nstore:\n  encryption_keys_file: keys\n");

@@ -103,7 +103,7 @@ fn fields(objects: Vec<Json>) -> BTreeMap<String, Json> {
 fn the_chart_and_isthmus_install_render_the_same_objects() {
     for site in choices() {
         let definitions = crd::crds().into_iter().map(|(_, definition)| definition);
-        let install = fields(definitions.chain(site.rendered().expect("render the manifests")).collect());
+        let install = fields(definitions.chain(site.rendered(&[]).expect("render the manifests")).collect());
         let chart = fields(render("isthmus", &[&values(&site)]));
         let paths = install.keys().chain(chart.keys().filter(|path| !install.contains_key(*path)));
         let differences: Vec<String> = paths

@@ -37,6 +37,14 @@ fn no_file_exceeds_the_line_limit() {
 }
 
 #[test]
+fn the_crates_around_resources_have_no_import_cycle_except_a_parent_with_its_descendants() {
+    for directory in ["src/rule/src", "src/config/src", "src/admin/src"] {
+        let cycle = imports::in_forbidden_cycle(&imports::imports(&imports::sources(directory)));
+        assert!(cycle.is_empty(), "{directory}: {cycle:?}");
+    }
+}
+
+#[test]
 fn no_module_is_included_by_path() {
     let found: Vec<_> = read_all_sources()
         .into_iter()

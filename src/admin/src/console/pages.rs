@@ -13,6 +13,7 @@ mod keys;
 mod late_writes;
 mod lifecycle;
 mod listing;
+mod media;
 mod object;
 mod overview;
 mod pager;

@@ -1,7 +1,7 @@
 //! The requests and responses that two sites exchange to join, set up replication and leave, and the validation of the
 //! values in them.
 use super::replication::side::Side;
-use super::replication::terms::Terms;
+use super::replication::terms::ReplicationTerms;
 use super::replication::verdict::Difference;
 use isthmus_config::setup::documents;
 use rustls::pki_types::CertificateDer;
@@ -31,7 +31,7 @@ pub struct Introduction {
 #[serde(default)]
 pub struct Proposal {
     /// The requested replication, from the requesting site's point of view.
-    pub terms: Terms,
+    pub terms: ReplicationTerms,
     pub settings: BucketSettings,
 }
 
@@ -59,7 +59,7 @@ pub enum Question {
     /// A peer asks for the state of a bucket's replication at this site.
     Describe { bucket: String },
     /// A peer asks whether its `terms` would change a resource here that Git, Helm or another manager owns.
-    Manager { bucket: String, terms: Terms },
+    Manager { bucket: String, terms: ReplicationTerms },
     /// A peer wants to know which of its users, groups, policies and keys differ here.
     Compare { salt: String, fingerprints: Vec<Fingerprint> },
     /// A peer asks for the users that were created here with the CLI, including their secret keys.

@@ -5,7 +5,7 @@ use super::LocalSite;
 use super::error::Error;
 use super::resources::documents::free_name;
 use super::resources::stored::manifest;
-use isthmus_rule::accept::Doc;
+use isthmus_rule::doc::Doc;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use schemars::JsonSchema;

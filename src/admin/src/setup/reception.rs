@@ -3,13 +3,13 @@ use super::failover::{batch, endpoint};
 use super::message::{Answer, Question};
 use super::replication::{ordering, relay};
 use super::users::{self, leak};
-use super::{Error, LocalSite, UNKNOWN_QUESTION, audit, key_rotation};
+use super::{Error, LocalSite, audit, key_rotation, unknown_request};
 use async_trait::async_trait;
 use isthmus_peer::visit::{Reception, Visitor};
 use serde::Serialize;
 use serde_json::from_slice;
 
-/// A request from another site. New ones are added here, because the public [`Question`] cannot gain variants.
+/// A request from another site.
 enum Request {
     Users(users::Message),
     Buckets(batch::Request),
@@ -35,10 +35,6 @@ impl Request {
             .or_else(|_| from_slice(bytes).map(Request::LeakedKey))
             .or_else(|_| from_slice(bytes).map(Request::Question))
     }
-}
-
-pub(super) fn unknown_request() -> Error {
-    Error::Unsupported(UNKNOWN_QUESTION.into())
 }
 
 fn encode(answer: impl Serialize) -> Vec<u8> {

@@ -3,7 +3,7 @@
 use super::error::Error;
 use super::key_rotation::Rotation;
 use super::migration::Change;
-use super::replication::terms::{Terms, copyable};
+use super::replication::terms::{ReplicationTerms, copyable};
 use super::rules::settings::{PeerSettings, RuleSettings};
 use super::site_replication::{Introductions, SiteOutcome, SiteRequest};
 use super::{LocalSite, access};
@@ -214,7 +214,7 @@ async fn replicate(State(local): Site, Query(query): Params) -> Response {
     };
     let send = query.from.is_none();
     let receive = query.both || query.from.is_some();
-    let terms = Terms { send, receive, version_deletes: query.version_deletes, copy };
+    let terms = ReplicationTerms { send, receive, version_deletes: query.version_deletes, copy };
     let peer = query.from.unwrap_or(query.peer);
     let [history, recovery] = [query.history_days, query.recovery_days].map(|days| days.map(NonZeroU32::get));
     answer(local.replication().replicate(&query.bucket, &peer, &terms, history, recovery).await)

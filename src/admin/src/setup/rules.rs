@@ -9,7 +9,7 @@ use super::message::{Answer, Question};
 use super::replication::half::{Half, extended, needs_grant};
 use super::replication::replicate::Command;
 use super::replication::side::{Remote, Side};
-use super::replication::terms::Terms;
+use super::replication::terms::ReplicationTerms;
 use super::resources::documents::Mode;
 use super::resources::stored::{Inventory, RULE, StoredResource, add_grant};
 use super::site_replication::SiteRequest;
@@ -57,7 +57,7 @@ impl RuleEditor<'_> {
     async fn set_up_rule(self, request: &RuleRequest, recovery_days: Option<u32>) -> Result<RuleOutcome, Error> {
         let RuleRequest { bucket, peer, both, version_deletes, dry_run } = request.clone();
         let version_deletes = version_deletes || recovery_days.is_some();
-        let terms = Terms { send: true, receive: both, version_deletes, ..Terms::default() };
+        let terms = ReplicationTerms { send: true, receive: both, version_deletes, ..ReplicationTerms::default() };
         let half = self.local.replication().half(&peer, &bucket)?;
         half.check_active()?;
         half.check_not_reserved().await?;
@@ -120,7 +120,12 @@ impl RuleEditor<'_> {
     }
 
     /// Tells a peer who manages the resources that its terms would change. A peer that may change nothing learns nothing.
-    pub(super) async fn name_manager(self, peer: &str, bucket: &str, terms: &Terms) -> Result<Answer, Error> {
+    pub(super) async fn name_manager(
+        self,
+        peer: &str,
+        bucket: &str,
+        terms: &ReplicationTerms,
+    ) -> Result<Answer, Error> {
         let _turn = self.local.turn.lock().await;
         let half = self.local.replication().half(peer, bucket)?;
         let here = half.read().await?;
@@ -189,7 +194,10 @@ fn report_if_derived(rule: &Rule) -> Option<ResourceReport> {
 
 /// Returns the manager of a resource that would change at the peer, and the peer's name for this site. An earlier release
 /// cannot tell, and treats the request like one from `isthmus replicate`.
-pub(super) async fn manager_at_peer(half: &Half<'_>, terms: &Terms) -> Result<Option<(String, String)>, Error> {
+pub(super) async fn manager_at_peer(
+    half: &Half<'_>,
+    terms: &ReplicationTerms,
+) -> Result<Option<(String, String)>, Error> {
     let question = Question::Manager { bucket: half.bucket.into(), terms: terms.clone() };
     match half.local.ask_if_known(&half.peer, &question).await? {
         Some(Answer::Manager { managed_by, known_as }) => Ok(managed_by.map(|manager| (printable(&manager), known_as))),
@@ -200,7 +208,7 @@ pub(super) async fn manager_at_peer(half: &Half<'_>, terms: &Terms) -> Result<Op
 
 /// Returns the YAML of this site's resources as `terms` needs them, and the first manager among those that must change.
 /// `is_ordered` says that a rule gets commit order if it is new, or gets permanent deletes.
-async fn plan(half: &Half<'_>, here: &Side, terms: &Terms, is_ordered: bool) -> Result<RuleOutcome, Error> {
+async fn plan(half: &Half<'_>, here: &Side, terms: &ReplicationTerms, is_ordered: bool) -> Result<RuleOutcome, Error> {
     let inventory = half.local.rule_editor().inventory().await?;
     let find = |kind: &str, name: &str| {
         inventory.find(kind, name).filter(|resource| resource.fits_schema()).cloned().ok_or_else(|| {

@@ -26,7 +26,8 @@ use super::error::Error;
 use super::resources::stored::{Inventory, RULE, StoredResource, manifest};
 use isthmus_report::Kind;
 use isthmus_report::capability::Capability;
-use isthmus_rule::accept::Doc;
+use isthmus_rule::days::window_days;
+use isthmus_rule::doc::Doc;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::resource::site_replication::{Buckets, PeerDirection, SitePeer};
 use isthmus_rule::site_replication::recovery_window::{self, RuleWindow};
@@ -272,7 +273,7 @@ impl SiteReplication<'_> {
         let selects = |bucket: &str| selections.iter().any(|it| it.selects(bucket));
         let mut others = self.active_groups();
         others.retain(|it| it.spec.buckets == Buckets::default() && planned.iter().all(|new| new.name != it.name));
-        let site_days = others.iter().filter_map(|it| recovery_window::days(&it.spec.recovery_window)).max();
+        let site_days = others.iter().filter_map(|it| window_days(&it.spec.recovery_window)).max();
         for mut resource in planned {
             if own.external.is_some() && !request.spec.contains_key("accounts") {
                 resource.spec["accounts"] = "Disabled".into();
@@ -283,7 +284,7 @@ impl SiteReplication<'_> {
             // The notes and the commands for the peers name the window that is in effect.
             let days = match &request.bucket {
                 Some(bucket) => windows.recovery_days(bucket, None),
-                None => recovery_window::days(&group.spec.recovery_window).max(site_days),
+                None => window_days(&group.spec.recovery_window).max(site_days),
             };
             group.spec.recovery_window = days.map(|days| format!("{days}d"));
             let reports = (self.local.report)().peers;
@@ -406,7 +407,7 @@ impl SiteReplication<'_> {
         let mut files = Vec::new();
         for group in self.active_groups() {
             // A site that is not a member yet must not return through an introduction either.
-            if group.has(&peer.name) || edit::introduces(&group.spec) {
+            if group.has(&peer.name) || group.spec.introduces() {
                 let resource = self.stored_group(&group.name).await?;
                 if resource.managed_by.is_none() {
                     let file = self.remove_members(resource, std::slice::from_ref(&peer.name), false).await?;
@@ -429,7 +430,7 @@ impl SiteReplication<'_> {
         }
         let spec = validate(&resource)?.spec;
         // A group outlives its last peer, so that a replacement joins with the same options.
-        if is_dissolved || spec.peers.is_empty() && !edit::introduces(&spec) {
+        if is_dissolved || spec.peers.is_empty() && !spec.introduces() {
             // No peer may end this site's recovery window by leaving.
             if spec.recovery_window.is_some() {
                 return self.write_group(&window::without_peer_settings(resource)).await;

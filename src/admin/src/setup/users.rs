@@ -113,7 +113,7 @@ impl<'a> Users<'a> {
             Message::CompareUsers(asked) => Some(Message::UsersCompared(self.answer_comparison(peer, asked).await?)),
             Message::AccountUpdate(_) | Message::UsersCompared(_) => None,
         };
-        answer.ok_or_else(super::reception::unknown_request)
+        answer.ok_or_else(super::unknown_request)
     }
 
     fn peers_where(self, selects: impl Fn(&PeerDoc) -> bool) -> Vec<PeerDoc> {

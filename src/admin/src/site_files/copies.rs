@@ -4,7 +4,7 @@ use super::merge::{Action, Versions, decide};
 use super::tree::{Listing, RULES, SECRETS, Tree, in_file, is_of_team, mode_of};
 use super::{Change, File, Files, ID, digest_in};
 use crate::setup::managers::{self, LIST_PREFIX, Managers};
-use isthmus_rule::watch_directory::ACTIVE_DIR;
+use isthmus_rule::paths::ACTIVE_DIR;
 use isthmus_support::words::some_of;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use super::{Bucket, NONE, OneBucket};
 use crate::bucket::lifecycle;
 use crate::object;
 use crate::shared::socket::{Error, Method};
-use isthmus_rule::site_replication::recovery_window::parse_days;
+use isthmus_rule::days::parse_days;
 use quick_xml::escape::escape;
 use storage_core::lifecycle::TransitionMinimum;
 use storage_core::percent::encode_path;

@@ -7,7 +7,7 @@ use crate::shared::removal::{ONLY_PLANNED, all_steps, amount};
 use crate::shared::socket::Error;
 use isthmus_report::history::{exact_time, read_time};
 use isthmus_report::recoverable::RemovalStep;
-use isthmus_rule::site_replication::recovery_window::parse_days;
+use isthmus_rule::days::parse_days;
 use isthmus_support::exit;
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! The options that describe what a whole site shares. `replicate`, `peer invite` and `peer join` all take them.
 use isthmus_admin::setup::site_replication::{SiteRequest, window};
+use isthmus_rule::days::parse_days;
 use isthmus_rule::resource::site_replication::SitePeer;
-use isthmus_rule::site_replication::recovery_window::parse_days;
 use serde_json::{Map, Value as Json, json};
 
 /// The heading of these options in the help text.

@@ -80,7 +80,7 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["config", "convert", "store", "nodes", "token", "token_file"])]
     replace_secret_key: bool,
     /// Keep whatever is overwritten or deleted in any bucket recoverable for this many days, such as 30d.
-    #[arg(long, value_name = "DAYS", value_parser = isthmus_rule::site_replication::recovery_window::parse_days)]
+    #[arg(long, value_name = "DAYS", value_parser = isthmus_rule::days::parse_days)]
     #[arg(conflicts_with_all = ["config", "store", "token", "token_file"])]
     recovery_window: Option<u32>,
     #[command(flatten)]
@@ -247,11 +247,11 @@ fn create_site_directory(args: &Args, dir: &Path, config: &Path, typed: &Typed) 
     let dir = dir.to_path_buf();
     let new =
         NewSite { dir, name, drives, s3_listen, peer_listen, admin_listen, host, access_key, secret_key, buckets };
-    let problems = config::site_text(config, &new.configuration_with(console)).err().unwrap_or_default();
+    let problems = config::site_text(config, &new.configuration(console)).err().unwrap_or_default();
     if !problems.is_empty() {
         bail!(problems.iter().map(describe_with_option_name).collect::<Vec<_>>().join("; "));
     }
-    new.write_all(console, args.encryption)?;
+    new.write(console, args.encryption)?;
     Ok(listeners.into())
 }
 

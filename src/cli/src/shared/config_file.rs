@@ -4,7 +4,7 @@ use crate::shared::target::is_remote;
 use anyhow::{Context, anyhow};
 use isthmus_config::setup::CONFIGURATION;
 use isthmus_config::setup::node::STORE;
-use isthmus_config::{self as config, Problem, Role, guess_role};
+use isthmus_config::{self as config, Problem, Role};
 use std::fs;
 use std::path::{Path, PathBuf};
 use storage_services::config::Settings;
@@ -41,7 +41,7 @@ impl ConfigFile {
     }
 
     fn parse(path: PathBuf, text: String) -> Result<ConfigFile, Vec<Problem>> {
-        let (settings, socket, is_node) = if guess_role(&text) == Role::Store {
+        let (settings, socket, is_node) = if Role::guess(&text) == Role::Store {
             let store = config::store_text(&path, &text)?;
             (store.store, path.with_file_name(SOCKET), store.cluster.is_some())
         } else {

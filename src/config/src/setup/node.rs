@@ -74,20 +74,81 @@ pub struct NodeOptions<'a> {
 }
 
 impl NewNode<'_> {
-    /// Returns the text of `store.yaml`.
+    /// Returns the text of the node's `store.yaml`, which names `zone` if there is one.
     ///
     /// # Errors
     /// The settings cannot be written as YAML.
-    pub fn configuration(&self) -> anyhow::Result<String> {
-        node_configuration(self, None)
+    pub fn configuration(&self, zone: Option<&str>) -> anyhow::Result<String> {
+        let NodeToken { site, members, drives_per_node, pools, settings, .. } = self.token;
+        let own = &self.token.all_members()[self.position];
+        let mut cluster = json!({ "node": own.name, "listen": members::listen_address(own) });
+        if let Some(zone) = zone {
+            cluster["zone"] = json!(zone);
+        }
+        if !members.is_empty() {
+            cluster["members"] = json!(members);
+        }
+        if !members.is_empty() && !pools.is_empty() {
+            cluster["drives_per_node"] = json!(drives_per_node);
+        }
+        if !pools.is_empty() {
+            cluster["pools"] = pools_as_written(members, pools);
+        }
+        let mut store = settings.clone();
+        store.extend(self.drives_by_pool(own));
+        store.insert("s3_listen".into(), json!(self.s3_listen));
+        if let Some(Json::Object(console)) = store.get_mut("console") {
+            console.insert("listen".into(), json!(self.console_listen));
+        }
+        let file = json!({
+            "origin": site,
+            "store": store,
+            // Only a replicator in the same process uses the private API, and it presents the node's certificate.
+            "api": { "listen": "127.0.0.1:0", "tls_dir": TLS_DIR, "clients": [self.identity()] },
+            "cluster": cluster,
+            "admin_listen": self.admin_listen,
+        });
+        yaml(STORE, &file)
     }
 
-    /// Writes the node's directory and creates its drive directories. After an interruption, it can be called again.
+    /// Writes the node's directory. `store.yaml` gets its name last, once the other files are complete, so after an
+    /// interruption this can be called again.
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn write(&self, replicator: Option<NewReplicator>) -> anyhow::Result<()> {
-        write_node(self, NodeOptions { creates_site: replicator.is_some(), replicator, zone: None })
+    pub fn write(&self, options: NodeOptions<'_>) -> anyhow::Result<()> {
+        let NodeOptions { replicator, creates_site, zone } = options;
+        let at = |path: &str| self.dir.join(path);
+        let (site, ca) = (&self.token.site, self.authority()?);
+        write(&at(UNFINISHED), &self.configuration(zone)?, 0o600)?;
+        self.write_identity(&ca)?;
+        let domain = documents::trust_domain(site);
+        let all = self.token.all_members();
+        let hosts = super::certificate_names(&domain, &self.host, all.iter().map(members::host));
+        certificate::write_holder(&ca, &at("s3-tls"), site, &hosts, None)?;
+        let mut ignored = GITIGNORE.to_owned();
+        for (path, text) in &self.token.files {
+            write(&at(path), text, 0o600)?;
+            let line = format!("/{}\n", path.trim_start_matches("./"));
+            if !ignored.contains(&line) {
+                ignored.push_str(&line);
+            }
+        }
+        write(&at(".gitignore"), &ignored, 0o644)?;
+        if let Some(NewReplicator { peer_listen, .. }) = replicator.as_ref().filter(|_| creates_site) {
+            super::peer_key::generate(&at("refs/secrets").join(OWN_TLS), site, &hosts)?;
+            let endpoint = documents::endpoint(&self.host, peer_listen.port());
+            write(&at("rules/site.yaml"), &documents::site(site, &domain, &endpoint), 0o644)?;
+        }
+        if let Some(NewReplicator { peer_listen, admin_listen }) = replicator {
+            durable::create_dir_all(&at("rules")).context("cannot create directory rules")?;
+            let file = json!({ "peer_listen": peer_listen, "admin_listen": admin_listen });
+            write(&at(REPLICATOR), &yaml(REPLICATOR, &file)?, 0o644)?;
+        }
+        for drive in &self.drives {
+            durable::create_dir_all(&at(drive)).with_context(|| format!("cannot create directory {drive}"))?;
+        }
+        durable::rename(&at(UNFINISHED), &at(STORE)).context("cannot create store.yaml")
     }
 
     /// Turns the directory of a site on one machine into that of its first node. `replicator` is the content of `site.yaml`
@@ -105,7 +166,7 @@ impl NewNode<'_> {
         }
         self.write_identity(&self.authority()?)?;
         write(&at(REPLICATOR), &yaml(REPLICATOR, replicator)?, 0o644)?;
-        write(&at(STORE), &self.configuration()?, 0o600)?;
+        write(&at(STORE), &self.configuration(None)?, 0o600)?;
         durable::rename(&at(CONFIGURATION), &at(CONVERTED)).context("cannot rename site.yaml")
     }
 
@@ -144,76 +205,6 @@ impl NewNode<'_> {
         write(&dir.join(".gitignore"), "*.key\n", 0o644)?;
         certificate::write_holder(ca, &dir, &self.token.site, &["localhost"], Some(&self.identity()))
     }
-}
-
-/// Returns the text of the node's `store.yaml`, which names `zone` if there is one.
-pub fn node_configuration(node: &NewNode<'_>, zone: Option<&str>) -> anyhow::Result<String> {
-    let NodeToken { site, members, drives_per_node, pools, settings, .. } = node.token;
-    let own = &node.token.all_members()[node.position];
-    let mut cluster = json!({ "node": own.name, "listen": members::listen_address(own) });
-    if let Some(zone) = zone {
-        cluster["zone"] = json!(zone);
-    }
-    if !members.is_empty() {
-        cluster["members"] = json!(members);
-    }
-    if !members.is_empty() && !pools.is_empty() {
-        cluster["drives_per_node"] = json!(drives_per_node);
-    }
-    if !pools.is_empty() {
-        cluster["pools"] = pools_as_written(members, pools);
-    }
-    let mut store = settings.clone();
-    store.extend(node.drives_by_pool(own));
-    store.insert("s3_listen".into(), json!(node.s3_listen));
-    if let Some(Json::Object(console)) = store.get_mut("console") {
-        console.insert("listen".into(), json!(node.console_listen));
-    }
-    let file = json!({
-        "origin": site,
-        "store": store,
-        // Only a replicator in the same process uses the private API, and it presents the node's certificate.
-        "api": { "listen": "127.0.0.1:0", "tls_dir": TLS_DIR, "clients": [node.identity()] },
-        "cluster": cluster,
-        "admin_listen": node.admin_listen,
-    });
-    yaml(STORE, &file)
-}
-
-/// Writes the node's directory. `store.yaml` gets its name last, once the other files are complete.
-pub fn write_node(node: &NewNode<'_>, options: NodeOptions<'_>) -> anyhow::Result<()> {
-    let NodeOptions { replicator, creates_site, zone } = options;
-    let at = |path: &str| node.dir.join(path);
-    let (site, ca) = (&node.token.site, node.authority()?);
-    write(&at(UNFINISHED), &node_configuration(node, zone)?, 0o600)?;
-    node.write_identity(&ca)?;
-    let domain = documents::trust_domain(site);
-    let all = node.token.all_members();
-    let hosts = super::certificate_names(&domain, &node.host, all.iter().map(members::host));
-    certificate::write_holder(&ca, &at("s3-tls"), site, &hosts, None)?;
-    let mut ignored = GITIGNORE.to_owned();
-    for (path, text) in &node.token.files {
-        write(&at(path), text, 0o600)?;
-        let line = format!("/{}\n", path.trim_start_matches("./"));
-        if !ignored.contains(&line) {
-            ignored.push_str(&line);
-        }
-    }
-    write(&at(".gitignore"), &ignored, 0o644)?;
-    if let Some(NewReplicator { peer_listen, .. }) = replicator.as_ref().filter(|_| creates_site) {
-        super::peer_key::generate(&at("refs/secrets").join(OWN_TLS), site, &hosts)?;
-        let endpoint = documents::endpoint(&node.host, peer_listen.port());
-        write(&at("rules/site.yaml"), &documents::site(site, &domain, &endpoint), 0o644)?;
-    }
-    if let Some(NewReplicator { peer_listen, admin_listen }) = replicator {
-        durable::create_dir_all(&at("rules")).context("cannot create directory rules")?;
-        let file = json!({ "peer_listen": peer_listen, "admin_listen": admin_listen });
-        write(&at(REPLICATOR), &yaml(REPLICATOR, &file)?, 0o644)?;
-    }
-    for drive in &node.drives {
-        durable::create_dir_all(&at(drive)).with_context(|| format!("cannot create directory {drive}"))?;
-    }
-    durable::rename(&at(UNFINISHED), &at(STORE)).context("cannot create store.yaml")
 }
 
 fn yaml(name: &str, file: &Json) -> anyhow::Result<String> {

@@ -1,6 +1,6 @@
 //! Keeps replicators on SQLite and on PostgreSQL from serving one site together. Link leases live in the journal, so both
 //! would own every link. The leader names its kind of journal on the Lease, and a replicator with the other kind waits.
-use super::Terms;
+use super::LeaseTiming;
 use crate::status::recorder;
 use isthmus_rule::watch_kube::cluster::{Cluster, chain};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -30,7 +30,7 @@ fn conflict(lease: &Lease, own: &str) -> Option<String> {
 }
 
 /// Waits until no running replicator with another kind of journal than `own` holds the Lease called `name`.
-pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, terms: Terms) {
+pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, timing: LeaseTiming) {
     let leases: Api<Lease> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
     // The resource version of the conflicting Lease, and when it was first seen.
     let mut seen: Option<(Option<String>, Instant)> = None;
@@ -44,7 +44,7 @@ pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, terms
                 }
                 seen.take_if(|(version, _)| *version != lease.metadata.resource_version);
                 let (_, since) = seen.get_or_insert_with(|| (lease.metadata.resource_version, Instant::now()));
-                if since.elapsed() >= terms.duration {
+                if since.elapsed() >= timing.duration {
                     return;
                 }
             }
@@ -52,7 +52,7 @@ pub async fn wait_for_other_kind(cluster: &Cluster, name: &str, own: &str, terms
                 tracing::warn!(error = chain(&error), "Cannot read the leader Lease; will retry.")
             }
         }
-        sleep(terms.retry).await;
+        sleep(timing.retry).await;
     }
 }
 

@@ -26,7 +26,7 @@ struct Candidate {
     task: tokio::task::JoinHandle<()>,
 }
 
-const TERMS: Terms = Terms {
+const TIMING: LeaseTiming = LeaseTiming {
     duration: Duration::from_secs(1),
     renew_deadline: Duration::from_millis(700),
     retry: Duration::from_millis(50),
@@ -39,7 +39,7 @@ fn candidate(mock: &Mock, me: &str) -> Candidate {
         &Cluster::new(mock.client(), "default"),
         "isthmus-controller",
         me.into(),
-        TERMS,
+        TIMING,
         Arc::new(SystemClock),
         tell,
     );
@@ -93,7 +93,7 @@ async fn a_lead_that_cannot_be_renewed_ends_before_others_may_take_it() {
     for silent in [false, true] {
         let mock = Mock::default();
         let (tell, mut leads) = watch::channel(Leadership::default());
-        let (me, terms) = ("a".to_string(), Terms::default());
+        let (me, terms) = ("a".to_string(), LeaseTiming::default());
         let election = Election::new(
             &Cluster::new(mock.client(), "default"),
             "isthmus-controller",
@@ -121,8 +121,8 @@ async fn a_replicator_waits_until_the_leader_with_another_journal_has_stopped_or
         let mock = Mock::default();
         let may_start = async |own| {
             let cluster = Cluster::new(mock.client(), "default");
-            let waiting = journal_kind::wait_for_other_kind(&cluster, "isthmus-controller", own, TERMS);
-            timeout(TERMS.duration * 3, waiting).await.is_ok()
+            let waiting = journal_kind::wait_for_other_kind(&cluster, "isthmus-controller", own, TIMING);
+            timeout(TIMING.duration * 3, waiting).await.is_ok()
         };
         assert!(may_start("PostgreSQL").await, "there is no Lease");
         let mut old = candidate(&mock, "isthmus-replicator-0_fra-1");

@@ -4,8 +4,9 @@
 //! A Bucket goes to the site with the oldest class of its `className` that allows its namespace, and then stays with the
 //! site that its status names. A class that no site has accepted does not count.
 //! A BucketAccess follows the first of its Buckets that has a site.
-use super::listing::{Resource, Resources};
-use isthmus_rule::claims::{Claim, ClaimId};
+use super::listing::{Resource, ResourceList};
+use isthmus_rule::ClaimId;
+use isthmus_rule::claims::Claim;
 use isthmus_rule::resource::bucket::BucketSpec;
 use isthmus_rule::resource::bucket_access::BucketAccessSpec;
 use serde_json::Value as Json;
@@ -60,7 +61,7 @@ pub(super) struct Assigned {
 }
 
 impl Assigned {
-    pub fn to(site: &str, classes: &Resources<Offer>, buckets: Vec<Bucket>, accesses: Vec<Access>) -> Assigned {
+    pub fn to(site: &str, classes: &ResourceList<Offer>, buckets: Vec<Bucket>, accesses: Vec<Access>) -> Assigned {
         let mut offers =
             Vec::from_iter(classes.iter().filter(|it| has_site(&it.object.status.json())).map(|it| &it.value));
         offers.sort();

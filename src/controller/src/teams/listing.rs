@@ -3,7 +3,7 @@
 use crate::status::team::Watches;
 use futures::{StreamExt, TryStreamExt};
 use isthmus_report::Kind;
-use isthmus_rule::claims::ClaimId;
+use isthmus_rule::ClaimId;
 use isthmus_rule::resource::API_VERSION;
 use isthmus_rule::watch_kube::cluster::api_resource;
 use isthmus_rule::watch_kube::{Object, watcher_config};
@@ -37,7 +37,7 @@ impl<T> Resource<T> {
     }
 }
 
-pub(super) type Resources<T> = Vec<Arc<Resource<T>>>;
+pub(super) type ResourceList<T> = Vec<Arc<Resource<T>>>;
 
 /// All resources of one kind.
 pub(super) struct Listing<T> {
@@ -53,7 +53,7 @@ impl<T: Clone + Send + Sync + 'static> Listing<T> {
     }
 
     /// Returns the resources, or `None` until they have been listed.
-    pub fn all(&self) -> Option<Resources<T>> {
+    pub fn all(&self) -> Option<ResourceList<T>> {
         self.all.lock().as_ref().map(|all| all.values().cloned().collect())
     }
 

@@ -6,7 +6,7 @@ use super::requests::{Failure, send};
 use crate::status::team::Draft;
 use crate::status::{MANAGER, WRITES_AT_ONCE, WantedStatus, events, in_time, verdicts, write_event};
 use futures::StreamExt;
-use isthmus_rule::claims::ClaimId;
+use isthmus_rule::ClaimId;
 use isthmus_rule::resource::API_VERSION;
 use isthmus_rule::watch_kube::cluster::Cluster;
 use kube::api::{Patch, PatchParams};

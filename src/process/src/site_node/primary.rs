@@ -8,7 +8,7 @@ use isthmus_admin::site_files::active::{self, ActiveFiles};
 use isthmus_admin::site_files::{Change, Files};
 use isthmus_journal::sqlite::SqliteJournal;
 use isthmus_journal::stored::{StoredJournal, temporary_beside};
-use isthmus_rule::watch_directory::ACTIVE_DIR;
+use isthmus_rule::paths::ACTIVE_DIR;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

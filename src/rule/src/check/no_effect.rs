@@ -2,7 +2,8 @@
 //!
 //! `isthmus check` prints them as warnings; the resources are still accepted. A field that has its default value is never
 //! reported, because `kubectl get -o yaml` writes out every default.
-use crate::accept::{Doc, has_ip_host};
+use crate::accept::has_ip_host;
+use crate::doc::Doc;
 use crate::index::Index;
 use crate::resource::drill::{DrillScope, FailoverDrillSpec};
 use crate::resource::job::{Compare, JobType, ReplicationJobSpec};

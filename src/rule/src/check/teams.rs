@@ -1,14 +1,15 @@
 //! Validates Buckets and BucketAccesses offline: each by itself, and against its class if the input has that.
 use super::{Checked, Source};
-use crate::Objection;
-use crate::accept::Doc;
 use crate::cause::ProblemCause;
-use crate::claims::{self, ClaimId, Spec};
+use crate::claims::Spec;
+use crate::doc::Doc;
 use crate::judge::{Finding, finding};
+use crate::resource::CLAIM_KINDS;
 use crate::resource::bucket::BucketSpec;
 use crate::resource::bucket_access::BucketAccessSpec;
 use crate::validate::Draft;
 use crate::watch_directory::teams;
+use crate::{ClaimId, Objection};
 use isthmus_report::Kind;
 use isthmus_support::document::Node;
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ pub(super) struct Candidates {
 
 /// Whether a document is read as a claim.
 pub(super) fn is_claim(file: &str, kind: &str, source: &Source) -> bool {
-    if source.is_api_server() { claims::KINDS.contains(&kind) } else { teams::namespace_of(Path::new(file)).is_some() }
+    if source.is_api_server() { CLAIM_KINDS.contains(&kind) } else { teams::namespace_of(Path::new(file)).is_some() }
 }
 
 impl Candidates {
@@ -91,6 +92,6 @@ impl Candidates {
 impl Checked {
     /// Whether the input is a team's manifest, which needs no Site.
     pub fn has_only_claims(&self) -> bool {
-        !self.documents.is_empty() && self.documents.iter().all(|it| claims::KINDS.contains(&it.kind.as_str()))
+        !self.documents.is_empty() && self.documents.iter().all(|it| CLAIM_KINDS.contains(&it.kind.as_str()))
     }
 }

@@ -1,6 +1,6 @@
 //! Tests which links start, update and stop, and which of several overlapping rules replicates an object.
 use super::*;
-use crate::validate::derive_uid;
+use crate::uid::derive_uid;
 use crate::{Brake, PeerDoc, Replicate};
 use isthmus_link::includes;
 use isthmus_link::memory::MemoryStore;

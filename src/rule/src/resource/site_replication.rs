@@ -214,6 +214,13 @@ pub struct SiteReplicationSpec {
     pub suspend: bool,
 }
 
+impl SiteReplicationSpec {
+    /// Whether the peers may introduce further sites.
+    pub fn introduces(&self) -> bool {
+        self.introductions == Switch::Enabled
+    }
+}
+
 /// Observed state of a SiteReplication.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Default, JsonSchema)]
 #[serde(rename_all = "camelCase")]

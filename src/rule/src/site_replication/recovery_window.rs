@@ -1,5 +1,6 @@
 //! The recovery windows of a site, from its SiteReplications, BucketClasses and rules. Pure.
 use super::SiteGroup;
+use crate::days::window_days;
 use crate::resource::replication_rule::Brake;
 use crate::resource::site_replication::{BucketOverrides, Buckets};
 use crate::{Resources, Rule, accept};
@@ -11,17 +12,6 @@ use storage_core::shared_buckets::{NamedWindow, Overrides, Window, Windows};
 
 /// The `recoveryWindow` of a rule that uses the window which its bucket already has.
 pub const INHERIT: &str = "inherit";
-
-/// Parses a number of days such as `30d`.
-pub fn parse_days(text: &str) -> Result<u32, &'static str> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse().ok());
-    days.filter(|days| (1..=99_999).contains(days)).ok_or("expected a number of days such as 30d")
-}
-
-/// Parses the field of a window.
-pub fn days(window: &Option<String>) -> Option<u32> {
-    parse_days(window.as_ref()?).ok()
-}
 
 /// The recovery window that a ReplicationRule gives its bucket.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +25,7 @@ pub struct RuleWindow {
 impl RuleWindow {
     /// Returns the window that a rule gives its bucket. A rule that inherits its window gives none.
     pub fn of(rule: &Rule) -> Option<RuleWindow> {
-        let days = days(&rule.recovery_window)?;
+        let days = window_days(&rule.recovery_window)?;
         Some(RuleWindow { site: rule.site.clone(), bucket: rule.bucket.clone(), days })
     }
 }
@@ -53,7 +43,7 @@ pub fn windows_with(snapshot: &Resources, site: &str, groups: &[SiteGroup]) -> W
     }
 
     let of_groups = groups.iter().filter_map(|SiteGroup { spec, .. }| {
-        let (days, history_days) = (days(&spec.recovery_window)?, days(&spec.history_window));
+        let (days, history_days) = (window_days(&spec.recovery_window)?, window_days(&spec.history_window));
         let Buckets { include, exclude } = spec.buckets.clone();
         Some(Window { include, exclude, class: None, days, history_days })
     });
@@ -78,7 +68,7 @@ fn overrides(groups: &[SiteGroup]) -> BTreeMap<String, Overrides> {
     for SiteGroup { name, spec, .. } in groups {
         let Some(chosen) = spec.overrides.as_ref().filter(|it| **it != BucketOverrides::default()) else { continue };
         let resource = describe(Kind::SiteReplication, name);
-        let days = days(&chosen.recovery_window);
+        let days = window_days(&chosen.recovery_window);
         let Buckets { include, exclude } = &spec.buckets;
         for bucket in include.iter().filter(|bucket| !bucket_pattern::any_matches(exclude, bucket)) {
             let own = named.entry(bucket.clone()).or_default();

@@ -1,9 +1,10 @@
 //! Reads one file of a rules directory. Only the documents whose text has changed are parsed and validated.
-use super::{read_text, shown};
+use super::read_text;
 use crate::Problem;
 use crate::active::Active;
 use crate::cause::ProblemCause;
 use crate::judge::{Finding, Input};
+use crate::paths::shown;
 use crate::requested::Requested;
 use crate::validate::NAMESPACE;
 use isthmus_support::document::{Malformed, Node, section};

@@ -2,10 +2,12 @@
 //!
 //! The directory decides the namespace, so even a file that cannot be parsed affects only its own team.
 use super::stamps::Detector;
-use super::{is_manifest, list, read_text, shown};
+use super::{is_manifest, list, read_text};
+use crate::ClaimId;
 use crate::cause::ProblemCause;
-use crate::claims::{self, Claim, ClaimId, Claims, Invalid, Spec};
+use crate::claims::{self, Claim, Claims, Invalid, Spec};
 use crate::judge::{Finding, finding};
+use crate::paths::shown;
 use isthmus_report::Kind;
 use isthmus_support::document::{self, Node};
 use std::collections::BTreeMap;

@@ -5,7 +5,6 @@
 //! kept, because running links need them and the Secret may be about to be replaced.
 use super::cluster::Cluster;
 use super::watch_backoff;
-use super::written::PEER_CAS;
 use crate::Resources;
 use crate::refs::{self, Refs};
 use futures::stream::{BoxStream, SelectAll};
@@ -25,6 +24,9 @@ use storage_drive::mounts::is_mounted;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The ConfigMap that holds the CA of each joined peer. The manifests create it empty.
+pub const PEER_CAS: &str = "isthmus-peers";
 
 /// A Secret (true) or ConfigMap, by name.
 type RefId = (bool, String);

@@ -7,8 +7,6 @@ use kube::Api;
 use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams};
 use serde_json::{Value as Json, json};
 
-/// The ConfigMap that holds the CA of each joined peer. The manifests create it empty.
-pub const PEER_CAS: &str = "isthmus-peers";
 const GROUP: &str = "replication.isthmus.dev";
 /// The maximum number of attempts to write a list while other parts of its resource keep changing.
 const CONFLICTS_MAX: usize = 8;
@@ -20,7 +18,7 @@ impl Cluster {
     /// Fails if an RBAC permission is missing or the API server is unreachable.
     pub async fn check_writing(&self) -> Result<(), String> {
         let of = |resource, verb| Right { group: GROUP, resource, verb, name: None };
-        let cas = Right { group: "", resource: "configmaps", verb: "patch", name: Some(PEER_CAS.into()) };
+        let cas = Right { group: "", resource: "configmaps", verb: "patch", name: Some(secrets::PEER_CAS.into()) };
         let rights = [of("peers", "create"), of("peers", "patch"), of("replicationrules", "create"), cas];
         for right in rights {
             if let Some(missing) = self.lacks(&right).await.map_err(|e| e.to_string())? {
@@ -118,9 +116,9 @@ impl Cluster {
     pub async fn keep_ca(&self, refs: &Refs, key: &str, ca: Option<&str>) -> Result<(), String> {
         let maps: Api<ConfigMap> = Api::namespaced(self.client.clone(), &self.namespace);
         let patch = Patch::Merge(json!({"data": {key: ca}}));
-        let map = maps.patch(PEER_CAS, &PatchParams::default(), &patch).await.map_err(error_message)?;
+        let map = maps.patch(secrets::PEER_CAS, &PatchParams::default(), &patch).await.map_err(error_message)?;
         let data = map.data.unwrap_or_default().into_iter().map(|(key, ca)| (key, ca.into_bytes())).collect();
-        let directory = refs.folder(false, PEER_CAS).map_err(|e| e.to_string())?;
+        let directory = refs.folder(false, secrets::PEER_CAS).map_err(|e| e.to_string())?;
         secrets::write(&directory, &data).map(drop).map_err(|e| format!("cannot write {}: {e}", directory.display()))
     }
 

@@ -1,7 +1,7 @@
 //! The page of one object: its preview, its versions and the sites that have them, its tags and its retention.
 use super::listing::{self, folder_of};
 use super::tags::{self, Tagging};
-use super::{Reply, Visit, section, transfer};
+use super::{Reply, Visit, media, section};
 use crate::api::operations as api;
 use crate::console::browser::header;
 use crate::console::client::{self, element, object_path};
@@ -63,7 +63,7 @@ async fn preview(visit: &Visit<'_>, headers: &HeaderMap) -> Result<Json> {
     if size == 0 {
         return Ok(json!({ "kind": "empty" }));
     }
-    if let Some(media) = transfer::media_type(header(headers, "content-type"), visit.params.text("key")) {
+    if let Some(media) = media::media_type(header(headers, "content-type"), visit.params.text("key")) {
         return Ok(json!({ "kind": media.split('/').next() }));
     }
     let range = format!("bytes=0-{}", PREVIEW_BYTES - 1);

@@ -8,7 +8,7 @@ use isthmus_backend::external::PolicyFence;
 use isthmus_report::Kind;
 use isthmus_report::failover::DEFAULT_GROUP;
 use isthmus_routes::error::RouteGroup;
-use isthmus_rule::accept::Doc;
+use isthmus_rule::doc::Doc;
 use isthmus_rule::judge::judge_manifest;
 use isthmus_rule::resource::failover_group::{Fence, peer_names};
 use serde::Deserialize;

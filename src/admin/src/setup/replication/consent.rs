@@ -2,7 +2,7 @@
 //! command at the peer.
 //!
 //! Consents are kept in one file in the invitations directory. The caller serializes changes.
-use super::terms::Terms;
+use super::terms::ReplicationTerms;
 use crate::setup::error::Error;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ pub struct Consent {
     pub bucket: String,
     /// The bucket's unique ID, so that the consent does not apply to a recreated bucket of the same name.
     pub bucket_id: String,
-    pub terms: Terms,
+    pub terms: ReplicationTerms,
     /// When the consent expires, in Unix milliseconds.
     pub until_millis: u64,
 }
@@ -91,7 +91,9 @@ mod tests {
         let consents = Consents::in_directory(&dir.path().join("invitations"));
         for (peer, bucket, until_millis) in [("ams", "a", 5), ("ams", "a", 20), ("ams", "b", 10), ("waw", "a", 20)] {
             let (peer, bucket, bucket_id) = (peer.into(), bucket.into(), String::new());
-            consents.record(Consent { peer, bucket, bucket_id, terms: Terms::default(), until_millis }, 0).unwrap();
+            consents
+                .record(Consent { peer, bucket, bucket_id, terms: ReplicationTerms::default(), until_millis }, 0)
+                .unwrap();
         }
         let count = |now| consents.pending(now).unwrap().len();
         assert_eq!((count(0), count(10), count(20)), (3, 2, 0));

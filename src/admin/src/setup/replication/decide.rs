@@ -1,7 +1,7 @@
 //! Decides whether this site accepts a peer's `isthmus replicate` request, and whether two buckets are compatible for
 //! replication. It performs no I/O.
 use super::side::Side;
-use super::terms::{Copyable, Terms};
+use super::terms::{Copyable, ReplicationTerms};
 use crate::setup::error::Error;
 use std::collections::BTreeSet;
 use storage_s3::provision::settings::BucketSettings;
@@ -21,7 +21,7 @@ pub enum Decision {
 
 /// Decides whether to accept a peer's replication request. `wanted` is the request from this site's point of view, and
 /// `theirs` holds the settings of the peer's bucket.
-pub fn decide(wanted: &Terms, here: &Side, theirs: Option<&BucketSettings>, may_create: bool) -> Decision {
+pub fn decide(wanted: &ReplicationTerms, here: &Side, theirs: Option<&BucketSettings>, may_create: bool) -> Decision {
     let Some(own) = &here.bucket else {
         return if may_create && wanted.receive { Decision::Create } else { Decision::NeedsConsent };
     };
@@ -32,13 +32,13 @@ pub fn decide(wanted: &Terms, here: &Side, theirs: Option<&BucketSettings>, may_
         Some(theirs) => to_copy(&wanted.copy, own, theirs),
         None => BTreeSet::new(),
     };
-    let missing = Terms {
+    let missing = ReplicationTerms {
         send: send || !copy.is_empty() && !wanted.receive,
         receive: receive || !copy.is_empty() && wanted.receive,
         version_deletes: wanted.version_deletes && (send || receive),
         copy,
     };
-    let has_everything = missing == Terms::default();
+    let has_everything = missing == ReplicationTerms::default();
     match &here.consent {
         // A repeated command that needs nothing must not use up a consent that waits for a wider one.
         Some(consent) if consent.covers(&missing) && (!has_everything || wanted.covers(consent)) => Decision::Consented,
@@ -65,7 +65,11 @@ pub fn with_texts(settings: &BucketSettings, kept: &BTreeSet<Copyable>) -> Bucke
 ///
 /// # Errors
 /// The buckets have different owners, or one with Object Lock would be sent to one without it.
-pub fn check_compatible(bucket: &str, terms: &Terms, sites: [(&str, &BucketSettings); 2]) -> Result<(), Error> {
+pub fn check_compatible(
+    bucket: &str,
+    terms: &ReplicationTerms,
+    sites: [(&str, &BucketSettings); 2],
+) -> Result<(), Error> {
     let [(first_site, first), (second_site, second)] = sites;
     if let (Some(a), Some(b)) = (&first.owner, &second.owner)
         && !a.is_same(b)
@@ -92,11 +96,16 @@ mod tests {
     use crate::setup::replication::verdict::{Difference, differences};
     use storage_s3::provision::settings::BucketOwner;
 
-    fn terms(flags: u8) -> Terms {
-        Terms { send: flags & 1 > 0, receive: flags & 2 > 0, version_deletes: flags & 4 > 0, copy: BTreeSet::new() }
+    fn terms(flags: u8) -> ReplicationTerms {
+        ReplicationTerms {
+            send: flags & 1 > 0,
+            receive: flags & 2 > 0,
+            version_deletes: flags & 4 > 0,
+            copy: BTreeSet::new(),
+        }
     }
 
-    fn side(has: &Terms, consent: Option<Terms>) -> Side {
+    fn side(has: &ReplicationTerms, consent: Option<ReplicationTerms>) -> Side {
         let version_deletes = has.version_deletes;
         Side {
             bucket: Some(BucketSettings { versioned: true, ..BucketSettings::default() }),
@@ -116,7 +125,7 @@ mod tests {
                 assert_eq!(alone, expected, "{wanted:?} of {has:?}");
                 for consent in (0..8).map(terms) {
                     let allowed = |send, receive| {
-                        let part = Terms { send, receive, ..wanted.clone() };
+                        let part = ReplicationTerms { send, receive, ..wanted.clone() };
                         !send && !receive || has.covers(&part) || consent.covers(&part)
                     };
                     let decision = decide(&wanted, &side(&has, Some(consent.clone())), None, true);
@@ -138,7 +147,7 @@ mod tests {
     #[test]
     fn a_grant_does_not_let_a_peer_set_the_policy() {
         let theirs = BucketSettings { digests: [("policy".into(), "x".into())].into(), ..BucketSettings::default() };
-        let wanted = Terms { copy: [Copyable::Policy].into(), ..terms(2) };
+        let wanted = ReplicationTerms { copy: [Copyable::Policy].into(), ..terms(2) };
         let decided = |consent| decide(&wanted, &side(&terms(2), consent), Some(&theirs), true);
         assert_eq!(decided(None), Decision::NeedsConsent);
         assert_eq!(decided(Some(terms(2))), Decision::NeedsConsent);

@@ -3,6 +3,7 @@ use super::Replication;
 use super::relay::Relays;
 use crate::setup::error::Error;
 use crate::setup::site_replication::SiteRequest;
+use crate::setup::unprotected::Unprotected;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -30,26 +31,6 @@ pub struct BucketReach {
     /// What the bucket lacks without a window, in a sentence; absent if it has one, or if the store cannot have any.
     #[serde(default)]
     pub unprotected: Option<String>,
-}
-
-/// What replication lacks without a recovery window, apart from the undoing of mistakes.
-pub(in crate::setup) struct Unprotected {
-    pub is_unordered: bool,
-    pub withholds_deletes: bool,
-    pub has_unbounded_history: bool,
-}
-
-impl Unprotected {
-    pub fn sentence(&self, subject: &str) -> String {
-        let lacks = [
-            (true, "mistakes cannot be undone"),
-            (self.is_unordered, "replicas are unordered"),
-            (self.withholds_deletes, "permanent deletes stay at one site"),
-            (self.has_unbounded_history, "overwrites and deletes free no space"),
-        ];
-        let lacks = Vec::from_iter(lacks.into_iter().filter_map(|(applies, what)| applies.then_some(what)));
-        format!("{subject} has no recovery window: {}.", lacks.join(", "))
-    }
 }
 
 /// Returns how a list of changes names a new bucket. Peers compare these names, so they are part of the protocol.

@@ -5,7 +5,7 @@ use super::Replication;
 use super::consent::{Consent, Consents};
 use super::finish::{creation_change, versioning_change};
 use super::side::{self, Side};
-use super::terms::Terms;
+use super::terms::ReplicationTerms;
 use crate::setup::LocalSite;
 use crate::setup::error::Error;
 use crate::setup::resources::documents::{Mode, RuleChange};
@@ -130,7 +130,7 @@ impl Half<'_> {
     }
 
     /// Records a consent that lets the peer finish setting up replication with these options within `valid_millis`.
-    pub fn record_consent(&self, here: &Side, terms: &Terms, valid_millis: u64) -> Result<(), Error> {
+    pub fn record_consent(&self, here: &Side, terms: &ReplicationTerms, valid_millis: u64) -> Result<(), Error> {
         let Some(settings) = &here.bucket else { return Ok(()) };
         let now = self.local.clock.now_millis();
         let consent = Consent {
@@ -148,7 +148,7 @@ impl Half<'_> {
     }
 
     /// Checks that the bucket, the peer's write permission and the rule can be changed as `terms` requires. Nothing is changed.
-    pub async fn check(&self, here: &Side, terms: &Terms, source: &BucketSettings) -> Result<(), Error> {
+    pub async fn check(&self, here: &Side, terms: &ReplicationTerms, source: &BucketSettings) -> Result<(), Error> {
         self.change_bucket(here, source, Mode::DryRun).await?;
         if !here.fulfils(terms) {
             self.local.documents.check().await.map_err(Error::Resources)?;
@@ -185,7 +185,7 @@ impl Half<'_> {
 
     /// Gives the peer permission to write to the bucket, or extends that permission, if `terms` requires it. Waits
     /// until the change is active, and returns the names of the files or objects written.
-    pub async fn change_grant(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, Error> {
+    pub async fn change_grant(&self, here: &Side, terms: &ReplicationTerms, mode: Mode) -> Result<Vec<String>, Error> {
         let is_enough = |grant: &side::GrantState| grant.version_deletes || !terms.version_deletes;
         if !needs_grant(here, terms) {
             return Ok(Vec::new());
@@ -226,7 +226,7 @@ impl Half<'_> {
 
     /// Adds or extends the replication rule if `terms` requires it, and waits until it is active. Returns the names of
     /// the files or objects written.
-    pub async fn change_rules(&self, here: &Side, terms: &Terms, mode: Mode) -> Result<Vec<String>, Error> {
+    pub async fn change_rules(&self, here: &Side, terms: &ReplicationTerms, mode: Mode) -> Result<Vec<String>, Error> {
         let wanted = self.wanted_rule(here, terms);
         let mut written = Vec::new();
         if terms.send && here.rules.is_empty() {
@@ -248,7 +248,7 @@ impl Half<'_> {
     }
 
     /// Returns the rule that `terms` asks for at a site that has none.
-    pub fn wanted_rule(&self, here: &Side, terms: &Terms) -> RuleChange<'_> {
+    pub fn wanted_rule(&self, here: &Side, terms: &ReplicationTerms) -> RuleChange<'_> {
         let site = &self.local.site;
         let active_active = terms.receive || here.grant.is_some();
         let version_deletes = terms.send && terms.version_deletes;
@@ -284,7 +284,7 @@ impl Half<'_> {
 }
 
 /// Whether `terms` requires a new or wider grant.
-pub(in crate::setup) fn needs_grant(here: &Side, terms: &Terms) -> bool {
+pub(in crate::setup) fn needs_grant(here: &Side, terms: &ReplicationTerms) -> bool {
     terms.receive && here.grant.as_ref().is_none_or(|grant| terms.version_deletes && !grant.version_deletes)
 }
 

@@ -9,7 +9,7 @@ use super::consent::AFTER_CREATION_MILLIS;
 use super::decide::{Decision, check_compatible, decide, to_copy, with_texts};
 use super::half::Half;
 use super::side::Side;
-use super::terms::Terms;
+use super::terms::ReplicationTerms;
 use crate::setup::error::Error;
 use crate::setup::message::{Answer, Proposal};
 use crate::setup::resources::documents::Mode;
@@ -39,8 +39,9 @@ impl Replication<'_> {
         let half = self.half(peer, bucket)?;
         let is_older = proposal.is_none();
         let settings = BucketSettings { object_lock, ..BucketSettings::default() };
-        let Proposal { terms, settings: theirs } = proposal.unwrap_or(Proposal { terms: Terms::default(), settings });
-        let wanted = Terms { receive: true, ..terms.mirrored() };
+        let Proposal { terms, settings: theirs } =
+            proposal.unwrap_or(Proposal { terms: ReplicationTerms::default(), settings });
+        let wanted = ReplicationTerms { receive: true, ..terms.mirrored() };
         let (decision, here) = decide_request(&half, &wanted, Some(&theirs), half.peer.offers).await?;
         match decision {
             Decision::NeedsConsent => return needs_consent(&half, &wanted, is_older),
@@ -53,12 +54,12 @@ impl Replication<'_> {
         let mut files = half.change_bucket(&here, &source, Mode::Apply).await?;
         if decision == Decision::Create {
             // An earlier version does not say in its Offer whether a SendBack follows.
-            let allowed = Terms { send: wanted.send || is_older, ..wanted.clone() };
+            let allowed = ReplicationTerms { send: wanted.send || is_older, ..wanted.clone() };
             half.record_consent(&half.read().await?, &allowed, AFTER_CREATION_MILLIS)?;
         }
         files.extend(half.change_grant(&here, &wanted, Mode::Apply).await?);
         // This only switches the mode of an existing rule. A new rule must wait for the SendBack.
-        files.extend(half.change_rules(&here, &Terms { send: false, ..wanted.clone() }, Mode::Apply).await?);
+        files.extend(half.change_rules(&here, &ReplicationTerms { send: false, ..wanted.clone() }, Mode::Apply).await?);
         let needs_send_back = match is_older {
             true => here.consent.as_ref().is_none_or(|consent| consent.send),
             false => wanted.send && !here.sends(wanted.version_deletes),
@@ -80,15 +81,17 @@ impl Replication<'_> {
         let _turn = self.local.turn.lock().await;
         let half = self.half(peer, bucket)?;
         // An earlier version asks for this only as the second half of `--with`.
-        let asked = proposal.as_ref().map_or(Terms { send: true, ..Terms::default() }, |it| it.terms.clone());
-        let wanted = Terms { send: true, ..asked.mirrored() };
+        let asked = proposal
+            .as_ref()
+            .map_or(ReplicationTerms { send: true, ..ReplicationTerms::default() }, |it| it.terms.clone());
+        let wanted = ReplicationTerms { send: true, ..asked.mirrored() };
         let (decision, here) = decide_request(&half, &wanted, proposal.as_ref().map(|it| &it.settings), false).await?;
         match decision {
             Decision::NeedsConsent | Decision::Create => return needs_consent(&half, &wanted, proposal.is_none()),
             Decision::AlreadyAgreed => return Ok(Answer::Done { files: Vec::new() }),
             Decision::Consented => {}
         }
-        let sending = Terms { receive: false, ..wanted };
+        let sending = ReplicationTerms { receive: false, ..wanted };
         let nothing = BucketSettings::default();
         half.check(&here, &sending, &nothing).await?;
         let mut files = half.change_bucket(&here, &nothing, Mode::Apply).await?;
@@ -101,7 +104,7 @@ impl Replication<'_> {
 /// Decides about a request. A peer without consent learns nothing about an existing bucket, not even its owner.
 async fn decide_request(
     half: &Half<'_>,
-    wanted: &Terms,
+    wanted: &ReplicationTerms,
     theirs: Option<&BucketSettings>,
     may_create: bool,
 ) -> Result<(Decision, Side), Error> {
@@ -122,7 +125,7 @@ async fn decide_request(
 }
 
 /// The refusal that names the command to run at this site. An earlier version can only print a text.
-fn needs_consent(half: &Half<'_>, wanted: &Terms, is_older: bool) -> Result<Answer, Error> {
+fn needs_consent(half: &Half<'_>, wanted: &ReplicationTerms, is_older: bool) -> Result<Answer, Error> {
     let Half { local, peer, bucket } = half;
     if !is_older {
         return Ok(Answer::NeedsConsent { known_as: peer.name.clone() });

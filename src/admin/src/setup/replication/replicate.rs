@@ -13,7 +13,7 @@ use super::decide::{check_compatible, to_copy, with_texts};
 use super::finish::{HISTORY_FIELD, RECOVERY_WINDOW_FIELD, creation_change, versioning_change};
 use super::half::Half;
 use super::side::{Remote, Side};
-use super::terms::{Copyable, Terms};
+use super::terms::{Copyable, ReplicationTerms};
 use super::verdict::ReadBack;
 use crate::setup::error::Error;
 use crate::setup::message::{Answer, Proposal, Question, is_resource_name};
@@ -53,7 +53,7 @@ impl Replication<'_> {
         self,
         bucket: &str,
         peer: &str,
-        terms: &Terms,
+        terms: &ReplicationTerms,
         history_days: Option<u32>,
         recovery_days: Option<u32>,
     ) -> Result<Replicated, Error> {
@@ -91,7 +91,7 @@ impl Replication<'_> {
 /// One run of the command.
 pub(in crate::setup) struct Command<'a> {
     pub half: Half<'a>,
-    terms: &'a Terms,
+    terms: &'a ReplicationTerms,
     /// Both sides before the command.
     here: &'a Side,
     there: &'a Remote,
@@ -106,7 +106,7 @@ pub(in crate::setup) struct Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    pub fn new(half: Half<'a>, terms: &'a Terms, state: &'a ReadBack) -> Result<Self, Error> {
+    pub fn new(half: Half<'a>, terms: &'a ReplicationTerms, state: &'a ReadBack) -> Result<Self, Error> {
         let ReadBack { bucket, peer, here, there } = state;
         let peer_sends = |side: &&Side| side.sends(false) || side.consent.as_ref().is_some_and(|it| it.send);
         let source = there.side().filter(|_| terms.receive).filter(peer_sends).and_then(|side| side.bucket.as_ref());
@@ -328,7 +328,7 @@ impl<'a> Command<'a> {
         let mut terms = self.terms.mirrored();
         if *self.there == Remote::Older {
             // An earlier version has neither flag.
-            terms = Terms { version_deletes: false, copy: Default::default(), ..terms };
+            terms = ReplicationTerms { version_deletes: false, copy: Default::default(), ..terms };
         }
         Ok(terms.command(self.half.bucket, &name))
     }

@@ -1,5 +1,5 @@
 //! The state of one bucket's replication with one peer, at one site: the bucket, the grant, the rules and their links. Pure.
-use super::terms::Terms;
+use super::terms::ReplicationTerms;
 use isthmus_report::LinkReport;
 use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
 use isthmus_report::cause::ConditionCause;
@@ -22,7 +22,7 @@ pub struct Side {
     /// The rules that send the bucket to the peer.
     pub rules: Vec<RuleState>,
     /// The options of an `isthmus replicate` command that ran at this site and is waiting for the matching command at the peer.
-    pub consent: Option<Terms>,
+    pub consent: Option<ReplicationTerms>,
     /// Whether the Site or the Peer is suspended.
     pub is_suspended: bool,
     /// The time at which this state was read, in Unix milliseconds by that site's clock.
@@ -115,13 +115,13 @@ impl Side {
     }
 
     /// Whether this site is set up to send and receive the bucket as `terms` requires.
-    pub fn fulfils(&self, terms: &Terms) -> bool {
+    pub fn fulfils(&self, terms: &ReplicationTerms) -> bool {
         (!terms.send || self.sends(terms.version_deletes)) && (!terms.receive || self.receives(terms.version_deletes))
     }
 
     /// Describes the restrictions, such as a prefix filter, that limit replication to part of the bucket. Only the
     /// directions that `terms` requests are considered.
-    pub fn limits(&self, terms: &Terms) -> Vec<String> {
+    pub fn limits(&self, terms: &ReplicationTerms) -> Vec<String> {
         let of_rules = self.rules.iter().filter(|_| terms.send).flat_map(|rule| &rule.limits);
         let of_grant = self.grant.iter().filter(|_| terms.receive).flat_map(|grant| &grant.limits);
         of_rules.chain(of_grant).cloned().collect()

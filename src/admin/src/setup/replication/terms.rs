@@ -7,7 +7,8 @@ pub use storage_s3::provision::settings::Copyable;
 /// The options with which a site replicates a bucket with a peer: directions, permanent deletes and settings to copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Terms {
+#[schemars(rename = "Terms")]
+pub struct ReplicationTerms {
     /// Whether this site replicates the bucket to the peer, which requires a rule.
     pub send: bool,
     /// Whether this site receives the bucket from the peer, which requires an `inbound` entry in the Peer resource.
@@ -18,14 +19,14 @@ pub struct Terms {
     pub copy: BTreeSet<Copyable>,
 }
 
-impl Terms {
+impl ReplicationTerms {
     /// Returns these options from the peer's point of view, with sending and receiving swapped.
-    pub fn mirrored(&self) -> Terms {
-        Terms { send: self.receive, receive: self.send, ..self.clone() }
+    pub fn mirrored(&self) -> ReplicationTerms {
+        ReplicationTerms { send: self.receive, receive: self.send, ..self.clone() }
     }
 
     /// Whether these options allow everything that `other` requests.
-    pub fn covers(&self, other: &Terms) -> bool {
+    pub fn covers(&self, other: &ReplicationTerms) -> bool {
         (self.send || !other.send)
             && (self.receive || !other.receive)
             && (self.version_deletes || !other.version_deletes)

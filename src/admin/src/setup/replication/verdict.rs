@@ -1,6 +1,6 @@
 //! Decides the result that `isthmus replicate` reports, from the replication state of both sites. It performs no I/O.
 use super::side::{LinkState, Remote, Side};
-use super::terms::{Copyable, Terms};
+use super::terms::{Copyable, ReplicationTerms};
 use isthmus_report::verdict::{Remedy, at_site};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ impl ReadBack {
     }
 
     /// Describes the restrictions in either site's rules and write permissions that limit replication to part of the bucket.
-    pub fn limits(&self, terms: &Terms) -> Vec<String> {
+    pub fn limits(&self, terms: &ReplicationTerms) -> Vec<String> {
         let there = self.there.side().map(|side| side.limits(&terms.mirrored())).unwrap_or_default();
         let there = there.into_iter().map(|limit| format!("at {}, {limit}", self.peer));
         self.here.limits(terms).into_iter().chain(there).collect()
@@ -76,7 +76,7 @@ impl ReadBack {
 
     /// Returns the result to report. A link's backlog counts as empty only if it was measured after `since`, an earlier
     /// [`ReadBack::read_millis`].
-    pub fn verdict(&self, terms: &Terms, since: (u64, Option<u64>)) -> Verdict {
+    pub fn verdict(&self, terms: &ReplicationTerms, since: (u64, Option<u64>)) -> Verdict {
         let peer = &self.peer;
         let mut limits = self.limits(terms);
         for (from, to, direction) in self.directions(terms).into_iter().filter(|_| !terms.version_deletes) {
@@ -152,7 +152,7 @@ impl ReadBack {
     }
 
     /// The sending and receiving side of each direction in the terms; empty if the peer's side is unknown.
-    fn directions(&self, terms: &Terms) -> Vec<(&Side, &Side, String)> {
+    fn directions(&self, terms: &ReplicationTerms) -> Vec<(&Side, &Side, String)> {
         let Some(there) = self.there.side() else { return Vec::new() };
         let outbound = terms.send.then(|| (&self.here, there, format!("to {}", self.peer)));
         let inbound = terms.receive.then(|| (there, &self.here, format!("from {}", self.peer)));
@@ -161,7 +161,7 @@ impl ReadBack {
 
     /// Returns notes to print after the result: which deletes are replicated, whether the reverse direction is active,
     /// and which bucket settings differ.
-    pub fn notes(&self, terms: &Terms) -> Vec<String> {
+    pub fn notes(&self, terms: &ReplicationTerms) -> Vec<String> {
         let ReadBack { bucket, peer, here, .. } = self;
         let mut notes = vec![self.note_on_deletes(terms)];
         let there = self.there.side();
@@ -181,8 +181,10 @@ impl ReadBack {
         notes
     }
 
-    fn note_on_deletes(&self, terms: &Terms) -> String {
-        if self.there == Remote::Older && !self.here.fulfils(&Terms { version_deletes: true, ..terms.clone() }) {
+    fn note_on_deletes(&self, terms: &ReplicationTerms) -> String {
+        if self.there == Remote::Older
+            && !self.here.fulfils(&ReplicationTerms { version_deletes: true, ..terms.clone() })
+        {
             let peer = &self.peer;
             return format!(
                 "Delete markers are replicated. Their removal and permanent deletes of versions are not; upgrade {peer} first."
@@ -192,7 +194,9 @@ impl ReadBack {
         let with_deletes = directions.iter().filter(|(from, to, _)| from.sends(true) && to.receives(true));
         let with_deletes: Vec<&str> = with_deletes.map(|(_, _, direction)| direction.as_str()).collect();
         let permanent = match with_deletes[..] {
-            [] if directions.is_empty() && self.here.fulfils(&Terms { version_deletes: true, ..terms.clone() }) => {
+            [] if directions.is_empty()
+                && self.here.fulfils(&ReplicationTerms { version_deletes: true, ..terms.clone() }) =>
+            {
                 format!("are enabled at this site; whether {} has enabled them is unknown", self.peer)
             }
             [] if terms.version_deletes => format!("are not replicated until {} has agreed to them", self.peer),
@@ -261,8 +265,8 @@ mod tests {
 
     const SINCE: (u64, Option<u64>) = (10, Some(10));
 
-    fn both_ways() -> Terms {
-        Terms { send: true, receive: true, ..Terms::default() }
+    fn both_ways() -> ReplicationTerms {
+        ReplicationTerms { send: true, receive: true, ..ReplicationTerms::default() }
     }
 
     fn complete() -> Side {
@@ -312,7 +316,10 @@ mod tests {
         assert!(matches!(verdict(Remote::Unshared), Verdict::Blocked(_)));
         assert!(matches!(verdict(Remote::Unreachable("down".into())), Verdict::Blocked(_)));
         let state = read(complete(), Remote::Shared(Box::new(complete())));
-        assert!(matches!(state.verdict(&Terms { version_deletes: true, ..both_ways() }, SINCE), Verdict::Blocked(_)));
+        assert!(matches!(
+            state.verdict(&ReplicationTerms { version_deletes: true, ..both_ways() }, SINCE),
+            Verdict::Blocked(_)
+        ));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use isthmus_rule::kinds::is_declared;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::watch_kube::cluster::Cluster;
 use isthmus_rule::watch_kube::managers;
-use isthmus_rule::watch_kube::written::PEER_CAS;
+use isthmus_rule::watch_kube::secrets::PEER_CAS;
 use isthmus_support::document;
 use serde_json::{Value as Json, json};
 

@@ -7,7 +7,7 @@ use crate::setup::LocalSite;
 use crate::setup::error::Error;
 use crate::setup::message::{Answer, Proposal, Question};
 use crate::setup::replication::half::Half;
-use crate::setup::replication::terms::Terms;
+use crate::setup::replication::terms::ReplicationTerms;
 use crate::setup::resources::documents::{RuleChange, free_name};
 use crate::setup::resources::stored::{RULE, StoredResource, merge};
 use axum::extract::State;
@@ -302,7 +302,7 @@ async fn offer(source: &Half<'_>, destination: &str) -> Result<(), Error> {
         local.settings(bucket).await?.ok_or_else(|| Error::NotFound(format!("bucket {bucket} not found")))?;
     settings.texts.clear();
     let there = local.replication().half(&peer.name, destination)?;
-    let terms = Terms { send: true, ..Terms::default() };
+    let terms = ReplicationTerms { send: true, ..ReplicationTerms::default() };
     if let Some((manager, _)) = manager_at_peer(&there, &terms).await? {
         return Err(Error::Denied(format!(
             "the grants of {} are managed by {manager}; its administrator must add one for bucket {destination}",

@@ -4,13 +4,13 @@
 use super::{KIND, SiteRequest, exclusion, window};
 use crate::setup::error::Error;
 use crate::setup::message::is_site;
-use crate::setup::replication::finish::Unprotected;
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::stored::{Inventory, StoredResource, merge};
+use crate::setup::unprotected::Unprotected;
+use isthmus_rule::days::window_days;
 use isthmus_rule::resource::replication_rule::Ordering;
 use isthmus_rule::resource::shared::Switch;
 use isthmus_rule::resource::site_replication::{PEERS_MAX, PeerDirection, REMOVED_MAX, SitePeer, SiteReplicationSpec};
-use isthmus_rule::site_replication::recovery_window;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
@@ -45,10 +45,6 @@ fn parse(spec: &Json) -> Option<SiteReplicationSpec> {
 /// Whether two specs differ at most in whether they spell out defaults.
 pub(super) fn is_same(one: &Json, other: &Json) -> bool {
     parse(one) == parse(other)
-}
-
-pub(super) fn introduces(spec: &SiteReplicationSpec) -> bool {
-    spec.introductions == Switch::Enabled
 }
 
 fn peers_of(resource: &StoredResource) -> Vec<SitePeer> {
@@ -168,8 +164,8 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     let exclude = spec.buckets.exclude.join(", ");
     let matching = if include == "*" { String::new() } else { format!(" that match {include}") };
     let except = if exclude.is_empty() { exclude } else { format!(", except {exclude},") };
-    let recovery = recovery_window::days(&spec.recovery_window).map(|days| {
-        let expiry = match recovery_window::days(&spec.history_window) {
+    let recovery = window_days(&spec.recovery_window).map(|days| {
+        let expiry = match window_days(&spec.history_window) {
             Some(history) => format!("Old versions expire after {}d.", history.max(days)),
             None => format!("What is overwritten or deleted under this window expires {days}d later."),
         };
@@ -210,7 +206,7 @@ pub(super) fn describe(spec: &SiteReplicationSpec, is_external: bool, has_extern
     };
     note(&spec.template.replicate.version_deletes, "Permanent deletes of versions are replicated.", deletes);
     notes.extend(ordering);
-    if introduces(spec) {
+    if spec.introduces() {
         notes.push("These peers may introduce further sites, which get the same access.".into());
     }
     if let Some(recovery) = recovery {

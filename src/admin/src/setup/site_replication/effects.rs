@@ -4,6 +4,7 @@ use super::{SiteRequest, edit};
 use crate::setup::error::Error;
 use isthmus_backend::ProvisionRequest;
 use isthmus_rule::Resources;
+use isthmus_rule::days::window_days;
 use isthmus_rule::site_replication::{SiteGroup, recovery_window};
 use isthmus_support::words::{bytes, count, some_of};
 use schemars::JsonSchema;
@@ -128,8 +129,8 @@ pub(super) fn remaining_rules(set: &Resources, site: &str, excluded: &[String]) 
 
 /// Returns the windows of a resource, if it has any.
 fn proposed(SiteGroup { spec, .. }: &SiteGroup) -> Option<ProposedWindows> {
-    let recovery_days = recovery_window::days(&spec.recovery_window);
-    let history_days = recovery_window::days(&spec.history_window);
+    let recovery_days = window_days(&spec.recovery_window);
+    let history_days = window_days(&spec.history_window);
     recovery_days.or(history_days)?;
     let buckets = spec.buckets.clone();
     Some(ProposedWindows { include: buckets.include, exclude: buckets.exclude, recovery_days, history_days })

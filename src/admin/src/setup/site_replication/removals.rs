@@ -10,7 +10,7 @@ use crate::setup::error::Error;
 use isthmus_report::{Code, Condition};
 use isthmus_rule::FileRef;
 use isthmus_rule::site_replication::{Member, members_and_class_peers};
-use isthmus_rule::watch_kube::written::PEER_CAS;
+use isthmus_rule::watch_kube::secrets::PEER_CAS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The rosters of the members that answer, by the name of the Peer.

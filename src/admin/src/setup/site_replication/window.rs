@@ -1,12 +1,12 @@
 //! Chooses the SiteReplication resources for a window or an ordering that is set without naming a peer. Pure.
-use super::{KIND, SiteRequest, edit};
+use super::{KIND, SiteRequest};
 use crate::setup::error::Error;
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::folder::PATCHED;
 use crate::setup::resources::stored::{Inventory, RULE, StoredResource, manifest, merge, to_yaml};
 use isthmus_rule::Resources;
+use isthmus_rule::days::parse_days;
 use isthmus_rule::resource::site_replication::SiteReplicationSpec;
-use isthmus_rule::site_replication::recovery_window::parse_days;
 use serde_json::{Value as Json, json};
 use storage_core::shared_buckets::Windows;
 
@@ -28,7 +28,7 @@ pub fn file(site: &str, days: u32) -> String {
 /// Whether a resource has no purpose but its window and its ordering.
 pub(super) fn is_alone(name: &str, spec: &SiteReplicationSpec) -> bool {
     let has_setting = spec.recovery_window.is_some() || spec.overrides.is_some() || spec.template.ordering.is_some();
-    (name == NAME || has_setting) && spec.peers.is_empty() && !edit::introduces(spec)
+    (name == NAME || has_setting) && spec.peers.is_empty() && !spec.introduces()
 }
 
 /// Whether a request has only the settings that need no peer.

@@ -2,8 +2,9 @@
 use super::plan::{self, Answers, Bound, Input, Verdict};
 use isthmus_report::endpoints::{ClientEndpoint, bundle};
 use isthmus_report::teams::{ClaimState, TeamAccess};
+use isthmus_rule::ClaimId;
 use isthmus_rule::bucket_class::Class;
-use isthmus_rule::claims::{ClaimId, KEY_VARIABLES};
+use isthmus_rule::claims::KEY_VARIABLES;
 use isthmus_rule::resource::bucket_access::BucketAccessSpec;
 use std::collections::BTreeMap;
 use storage_services::account::grants::Granted;

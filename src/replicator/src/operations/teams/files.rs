@@ -1,9 +1,11 @@
 //! The source of claims without Kubernetes, and the files that stand for Secrets: `teams/NAMESPACE/NAME.env` in `refs_dir`.
 use super::credentials::{CA, Credentials};
 use isthmus_report::teams::{ClaimState, TeamAccess};
-use isthmus_rule::claims::{ClaimId, Claims, Invalid, KEY_VARIABLES, OwnKey};
+use isthmus_rule::ClaimId;
+use isthmus_rule::claims::{Claims, Invalid, KEY_VARIABLES, OwnKey};
+use isthmus_rule::paths::shown;
 use isthmus_rule::watch_directory::teams::{DIRECTORY, TeamFiles};
-use isthmus_rule::watch_directory::{POLL, read_text, shown};
+use isthmus_rule::watch_directory::{POLL, read_text};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

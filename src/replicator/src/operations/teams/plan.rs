@@ -2,13 +2,13 @@
 use super::settings;
 use isthmus_report::Kind;
 use isthmus_report::teams::{ClaimReport, ClaimState, TeamAccess};
-use isthmus_rule::Resources;
 use isthmus_rule::accept::parse_duration;
 use isthmus_rule::bucket_class::Class;
 use isthmus_rule::cause::ProblemCause;
-use isthmus_rule::claims::{Claim, ClaimId, Claims};
+use isthmus_rule::claims::{Claim, Claims};
 use isthmus_rule::resource::bucket::{BucketSpec, DeletionPolicy};
 use isthmus_rule::resource::bucket_access::{AccessMode, BucketAccessSpec};
+use isthmus_rule::{ClaimId, Resources};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::team_buckets::{self as store, Limits, Reason, Request, TeamBucket};

@@ -4,7 +4,8 @@ use super::{Folder, Place, name_of};
 use crate::setup::resources::documents::RuleChange;
 use crate::setup::resources::stored::{Inventory, RULE, StoredResource};
 use isthmus_rule::kinds::is_declared;
-use isthmus_rule::watch_directory::{read_text, shown};
+use isthmus_rule::paths::shown;
+use isthmus_rule::watch_directory::read_text;
 use isthmus_support::document::Node;
 
 /// Reads all resources, or `only` those of one kind.

@@ -3,7 +3,7 @@ use super::{Folder, PATCHED, Place, write};
 use crate::setup::resources::documents::free_name;
 use crate::setup::resources::stored::{manifest, to_yaml};
 use anyhow::{Context, bail};
-use isthmus_rule::watch_directory::shown;
+use isthmus_rule::paths::shown;
 use serde_json::Value as Json;
 use storage_core::durable;
 

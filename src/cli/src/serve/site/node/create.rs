@@ -5,9 +5,7 @@ use crate::serve::site::{self, ACCESS_KEY_VARIABLE, Args, PORTS_TRIED, SECRET_KE
 use anyhow::{Context, anyhow, bail, ensure};
 use isthmus_config as config;
 use isthmus_config::setup::node::token::NodeToken;
-use isthmus_config::setup::node::{
-    NewNode, NewReplicator, NodeOptions, STORE, members, node_configuration, write_node,
-};
+use isthmus_config::setup::node::{NewNode, NewReplicator, NodeOptions, STORE, members};
 use isthmus_config::setup::{self, CONFIGURATION, KEYS_FILE};
 use isthmus_rule::watch_directory;
 use isthmus_support::certificate;
@@ -165,13 +163,13 @@ fn create<'a>(
     let creates_site = if is_shared { !args.cluster.nodes.is_empty() } else { token.members.first() == Some(member) };
     let replicator = (is_shared || creates_site).then_some(replicator);
     let mut reserved = if replicator.is_some() { vec![s3, probes, peer, admin] } else { vec![s3, probes] };
-    write_node(&node, NodeOptions { replicator, creates_site, zone })?;
+    node.write(NodeOptions { replicator, creates_site, zone })?;
     reserved.extend(console);
     Ok((node, reserved))
 }
 
 fn validate(node: &NewNode<'_>, zone: Option<&str>) -> anyhow::Result<()> {
-    let Err(problems) = config::store_text(&node.dir.join(STORE), &node_configuration(node, zone)?) else {
+    let Err(problems) = config::store_text(&node.dir.join(STORE), &node.configuration(zone)?) else {
         return Ok(());
     };
     bail!("{}", problems.iter().map(site::describe_with_option_name).collect::<Vec<_>>().join("; "))
