@@ -109,7 +109,7 @@ impl Controller {
         let (leader, leader_epoch) = (&leader.holder, leader.transitions);
         let view =
             View { site, rules: &rules, problems: &rules.problems, report: &state.report, leader, leader_epoch, now };
-        self.writer.retain(objects);
+        self.writer.observe(objects);
         let snapshots = &self.rules;
         let writer = &mut self.writer;
         let mut pass = Pass { view, state: &state, snapshots, objects, writer, due: Vec::new(), is_busy: has_changed };

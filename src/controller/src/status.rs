@@ -3,6 +3,8 @@
 //! Pure functions in `replication`, `job` and `drill` compute each status, and this file decides when to write it:
 //! immediately if a condition changed, and at most every ten seconds if only numbers changed. Writes use forced
 //! server-side apply, so omitted fields are removed and manual edits cause no conflict. The spec is never modified.
+//!
+//! A status that somebody else has changed, such as an operator or a former leader, is written again.
 pub mod drill;
 pub mod events;
 pub(super) mod failover_group;
@@ -33,32 +35,74 @@ use storage_core::worker;
 use tokio::time::Instant;
 
 /// The minimum interval between status writes that change only numbers.
-pub const NUMBERS_EVERY: Duration = Duration::from_secs(10);
+const NUMBERS_EVERY: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent status writes: enough for a thousand rules within seconds, without flooding the API
 /// server.
-pub const WRITES_AT_ONCE: usize = 8;
+pub(super) const WRITES_AT_ONCE: usize = 8;
 /// The time limit for starting status writes in one pass. Remaining writes are made in the next pass, after any more urgent ones.
-pub const ROUND: Duration = Duration::from_secs(1);
+const ROUND: Duration = Duration::from_secs(1);
+/// How long a write may take to come back through the watch. Until then, a watched status that differs from the written one
+/// is assumed to be older. This also bounds the rate at which two writers can overwrite each other.
+const WATCH_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The field manager that owns the fields written here.
 pub(super) const MANAGER: &str = "isthmus-controller";
 /// The finalizer that keeps a deleted object until its work has ended.
-pub const FINALIZER: &str = "replication.isthmus.dev/cleanup";
+pub(super) const FINALIZER: &str = "replication.isthmus.dev/cleanup";
 /// The status fields that only record a measurement time. A change to them alone causes no write.
 const TIMES: [&str; 2] = ["measuredTime", "lastSeenTime"];
 
 /// The status an object should have.
 #[derive(Clone, Debug, PartialEq)]
-pub struct WantedStatus {
+pub(super) struct WantedStatus {
     pub id: ObjectId,
     pub uid: String,
     pub status: Json,
 }
 
-#[derive(Clone, Debug)]
-struct WrittenStatus {
+/// What the writer knows about the status of one object.
+#[derive(Debug)]
+struct KnownStatus {
     uid: String,
+    /// The status that a wanted one is compared with: the last one written, unless another has replaced it since.
     status: Packed,
-    at: Option<Instant>,
+    /// That status as the API server stores it. The server drops fields that an older CRD lacks, and keeps those of other
+    /// managers. No write changes that, so comparing the watched status with `status` would write for ever.
+    stored: Packed,
+    /// The watched status that was last found to have replaced ours, until the watch shows ours again.
+    replaced_by: Option<Packed>,
+    written_at: Option<Instant>,
+}
+
+impl KnownStatus {
+    fn of(object: &Object) -> KnownStatus {
+        let status = object.status.clone();
+        KnownStatus { uid: object.uid.clone(), stored: status.clone(), status, replaced_by: None, written_at: None }
+    }
+
+    /// Takes the status that the watch shows, and returns whether somebody else has written it.
+    fn observe(&mut self, watched: &Packed, now: Instant) -> bool {
+        // Once the write has come back through the watch, one copy of the text is enough.
+        if self.stored == *watched {
+            self.stored = watched.clone();
+            if self.status == *watched {
+                self.status = watched.clone();
+            }
+            self.replaced_by.take_if(|other| other != watched);
+            return false;
+        }
+
+        // A watch that has stalled keeps showing the same status, which must not cause a write each time.
+        let may_be_older = self.written_at.is_some_and(|at| now.duration_since(at) < WATCH_DELAY_MAX);
+        let is_overwritten_already = self.replaced_by.as_ref() == Some(watched);
+        if may_be_older || is_overwritten_already {
+            return false;
+        }
+
+        self.status = watched.clone();
+        self.stored = watched.clone();
+        self.replaced_by = Some(watched.clone());
+        true
+    }
 }
 
 /// Why a status is due, the most urgent reason first.
@@ -84,81 +128,77 @@ pub struct Writer {
     cluster: Cluster,
     /// The name of this process in Events.
     process: String,
-    written: BTreeMap<ObjectId, WrittenStatus>,
-    /// The objects whose last wanted status differs from the written one.
+    known: BTreeMap<ObjectId, KnownStatus>,
+    /// The objects whose status at the API server may differ from the wanted one.
     outdated: BTreeSet<ObjectId>,
 }
 
 impl Writer {
     /// Creates a status writer. `process` identifies this process in Events.
     pub fn new(cluster: Cluster, process: &str) -> Writer {
-        Writer { process: process.into(), cluster, written: BTreeMap::new(), outdated: BTreeSet::new() }
+        Writer { process: process.into(), cluster, known: BTreeMap::new(), outdated: BTreeSet::new() }
     }
 
-    /// Writes the statuses that are due and publishes Events, for about [`ROUND`]. Failed and remaining writes are
-    /// retried on the next call.
-    pub async fn write(&mut self, objects: &Objects, wanted: impl IntoIterator<Item = WantedStatus>) {
-        self.retain(objects);
-        let due = wanted.into_iter().filter_map(|wanted| self.if_due(objects.get(&wanted.id)?, wanted)).collect();
-        self.write_due(due).await;
-    }
-
-    /// Forgets the objects that were deleted or replaced. Each pass begins with this.
-    pub(super) fn retain(&mut self, objects: &Objects) {
-        self.written.retain(|id, written| {
-            let Some(object) = objects.get(id).filter(|object| object.uid == written.uid) else { return false };
-            // Once the write has come back through the watch, one copy of the text is enough.
-            if written.status == object.status {
-                written.status = object.status.clone();
+    /// Notices the statuses that somebody else has changed, and forgets the objects that were deleted or replaced. Each pass
+    /// begins with this.
+    pub(super) fn observe(&mut self, objects: &Objects) {
+        let now = Instant::now();
+        self.known.retain(|id, known| {
+            let Some(object) = objects.get(id).filter(|object| object.uid == known.uid) else { return false };
+            if known.observe(&object.status, now) {
+                self.outdated.insert(id.clone());
             }
             true
         });
+
         self.outdated.retain(|id| objects.get(id).is_some_and(|object| !object.is_deleting));
     }
 
-    /// Compares a wanted status with the written one, and returns it if it is due to be written.
+    /// Compares a wanted status with the one at the API server, and returns it if it is due to be written.
     pub(super) fn if_due(&mut self, object: &Object, wanted: WantedStatus) -> Option<DueStatus> {
-        let last = self.written.entry(wanted.id.clone()).or_insert_with(|| WrittenStatus {
-            uid: object.uid.clone(),
-            status: object.status.clone(),
-            at: None,
-        });
-        let written = last.status.json();
-        if without_times(&wanted.status) == without_times(&written) {
+        let known = self.known.entry(wanted.id.clone()).or_insert_with(|| KnownStatus::of(object));
+        debug_assert_eq!(known.uid, wanted.uid, "`observe` has forgotten every replaced object");
+
+        let current = known.status.json();
+        if without_times(&wanted.status) == without_times(&current) {
             self.outdated.remove(&wanted.id);
             return None;
         }
+
         self.outdated.insert(wanted.id.clone());
-        let urgency = due(&wanted.status, &written, last.at, Instant::now())?;
-        Some(DueStatus { order: (urgency, last.at), wanted, before: last.status.clone() })
+        let urgency = due(&wanted.status, &current, known.written_at, Instant::now())?;
+        Some(DueStatus { order: (urgency, known.written_at), wanted, before: known.status.clone() })
     }
 
-    /// Writes statuses and publishes their Events, for about [`ROUND`].
+    /// Writes statuses and publishes their Events, for about [`ROUND`]. Those that fail or are left stay due.
     pub(super) async fn write_due(&mut self, mut due: Vec<DueStatus>) {
         // Of the same urgency, the one that has waited longest goes first.
         due.sort_by_key(|status| status.order);
-        let (cluster, process) = (&self.cluster, &self.process);
+
         // The round is timed from here, because finding out what is due among thousands may itself take as long as a
         // round.
-        let now = Instant::now();
-        let writes = in_time(now, due).map(|DueStatus { wanted, before, .. }| async move {
-            let applied = apply_status(cluster, &wanted).await;
-            if applied {
-                for event in events::between(wanted.id.0, &before.json(), &wanted.status) {
-                    write_event(cluster, process, &wanted, event).await;
-                }
+        let began = Instant::now();
+        let (cluster, process) = (&self.cluster, &self.process);
+        let writes = in_time(began, due).map(|DueStatus { wanted, before, .. }| async move {
+            let stored = apply_status(cluster, &wanted).await?;
+            for event in events::between(wanted.id.0, &before.json(), &wanted.status) {
+                write_event(cluster, process, &wanted, event).await;
             }
-            applied.then_some(wanted)
+            Some((wanted, stored))
         });
         let written: Vec<_> =
             writes.buffer_unordered(WRITES_AT_ONCE).filter_map(futures::future::ready).collect().await;
-        for WantedStatus { id, uid, status } in written {
+
+        for (WantedStatus { id, status, .. }, stored) in written {
+            let known = self.known.get_mut(&id).expect("only `if_due` makes a status due, and it records the object");
+            known.status = Packed::of(&status);
+            known.stored = stored;
+            known.written_at = Some(began);
             self.outdated.remove(&id);
-            self.written.insert(id, WrittenStatus { uid, status: Packed::of(&status), at: Some(now) });
         }
     }
 
-    /// Whether the last status that was passed to [`Writer::write`] for an object is at the API server.
+    /// Whether the last status that was passed to [`Writer::if_due`] for an object is at the API server.
     pub(super) fn is_written(&self, id: &ObjectId) -> bool {
         !self.outdated.contains(id)
     }
@@ -169,28 +209,28 @@ impl Writer {
     }
 
     /// Clears the cache of written statuses, because another leader may overwrite them.
-    pub fn forget(&mut self) {
-        self.written.clear();
+    pub(super) fn forget(&mut self) {
+        self.known.clear();
         self.outdated.clear();
     }
 
     /// Adds or removes the isthmus finalizer. Returns false if the caller should retry.
-    pub async fn set_finalizer(&self, object: &Object, holds: bool) -> bool {
+    pub(super) async fn set_finalizer(&self, object: &Object, holds: bool) -> bool {
         let finalizers = if holds { vec![FINALIZER] } else { vec![] };
         // With the UID, the patch cannot recreate an object that was deleted in the meantime.
         let body = json!({"apiVersion": API_VERSION, "kind": object.kind,
             "metadata": {"name": object.name, "uid": object.uid, "finalizers": finalizers}});
         let how = PatchParams::apply("isthmus-finalizer").force();
         let patched = self.cluster.api(object.kind).patch(&object.name, &how, &Patch::Apply(&body)).await;
-        is_done(patched.map(drop), object.kind, &object.name, "set the finalizer of")
+        response(patched, object.kind, &object.name, "set the finalizer of").is_some()
     }
 
     /// Deletes an object whose `ttlAfterFinished` has passed. Returns false if the caller should retry.
-    pub async fn delete(&self, object: &Object) -> bool {
+    pub(super) async fn delete(&self, object: &Object) -> bool {
         let only = Preconditions { uid: Some(object.uid.clone()), ..Preconditions::default() };
         let how = DeleteParams::default().preconditions(only);
         let deleted = self.cluster.api(object.kind).delete(&object.name, &how).await;
-        is_done(deleted.map(drop), object.kind, &object.name, "delete")
+        response(deleted, object.kind, &object.name, "delete").is_some()
     }
 }
 
@@ -201,21 +241,27 @@ pub(super) fn recorder(cluster: &Cluster, process: Option<&str>) -> Recorder {
 }
 
 /// Yields items until [`ROUND`] has elapsed since `began`.
-pub fn in_time<T>(began: Instant, all: Vec<T>) -> impl Stream<Item = T> {
+pub(super) fn in_time<T>(began: Instant, all: Vec<T>) -> impl Stream<Item = T> {
     futures::stream::iter(all).take_while(move |_| futures::future::ready(began.elapsed() < ROUND))
 }
 
 /// Whether a status is due to be written, and why.
 fn due(wanted: &Json, written: &Json, at: Option<Instant>, now: Instant) -> Option<Urgency> {
     let generation_of = |status: &Json| status["observedGeneration"].as_u64();
-    if generation_of(written).is_some_and(|last| generation_of(wanted) != Some(last)) {
+    let is_spec_edited = generation_of(written).is_some_and(|last| generation_of(wanted) != Some(last));
+    if is_spec_edited {
         return Some(Urgency::Asked);
     }
-    if verdicts(wanted) != verdicts(written) || wanted["phase"] != written["phase"] {
+
+    let has_new_verdict = verdicts(wanted) != verdicts(written) || wanted["phase"] != written["phase"];
+    if has_new_verdict {
         return Some(Urgency::Verdict);
     }
-    let is_time = at.is_none_or(|at| now.duration_since(at) >= NUMBERS_EVERY);
-    (is_time && without_times(wanted) != without_times(written)).then_some(Urgency::Numbers)
+
+    // Numbers change all the time on a busy link, and every write reaches every watcher of the cluster.
+    let has_waited = at.is_none_or(|at| now.duration_since(at) >= NUMBERS_EVERY);
+    let has_new_numbers = without_times(wanted) != without_times(written);
+    (has_waited && has_new_numbers).then_some(Urgency::Numbers)
 }
 
 /// Returns the fields of the conditions whose change is urgent. Their times and messages, which may contain numbers, are left
@@ -233,24 +279,25 @@ fn without_times(status: &Json) -> Json {
     status
 }
 
-async fn apply_status(cluster: &Cluster, wanted: &WantedStatus) -> bool {
+/// Writes a status. Returns it as the API server has stored it, or `None` if the write failed.
+async fn apply_status(cluster: &Cluster, wanted: &WantedStatus) -> Option<Packed> {
     let (kind, name) = (wanted.id.0, &wanted.id.1);
     let body = json!({"apiVersion": API_VERSION, "kind": kind,
         "metadata": {"name": name, "uid": wanted.uid}, "status": wanted.status});
     let how = PatchParams::apply(MANAGER).force();
     let patched = cluster.api(kind).patch_status(name, &how, &Patch::Apply(&body)).await;
-    is_done(patched.map(drop), kind, name, "write the status of")
+    response(patched, kind, name, "write the status of").map(|object| Packed::of(&object.data["status"]))
 }
 
-/// Whether the request succeeded. An object that is gone or has changed is no failure, so that is not logged.
-fn is_done(result: kube::Result<()>, kind: &str, name: &str, what: &str) -> bool {
+/// Returns the response if the request succeeded. An object that is gone or has changed is no failure, so that is not logged.
+fn response<T>(result: kube::Result<T>, kind: &str, name: &str, what: &str) -> Option<T> {
     match result {
-        Ok(()) => true,
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => false,
+        Ok(response) => Some(response),
+        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => None,
         Err(e) => {
             tracing::warn!(kind, name, error = chain(&e), "Cannot {what} a Kubernetes resource; will retry.");
             worker::fail_quietly(format_args!("cannot {what} {kind} {name}: {}", chain(&e)));
-            false
+            None
         }
     }
 }
@@ -265,11 +312,13 @@ pub(super) async fn write_event(cluster: &Cluster, process: &str, wanted: &Wante
         uid: Some(wanted.uid.clone()),
         ..ObjectReference::default()
     };
+
     // The API accepts notes of up to 1 kB.
     let note: String = event.note[..event.note.floor_char_boundary(1_000)].into();
     let type_ = if event.is_warning { EventType::Warning } else { EventType::Normal };
     let note = (!note.is_empty()).then_some(note);
     let published = Event { type_, reason: event.reason.into(), note, action: "Replicate".into(), secondary: None };
+
     // A recorder that is kept would count a later Event of the same reason as a repetition, and drop its message.
     if let Err(e) = recorder(cluster, Some(process)).publish(&published, &about).await {
         worker::fail("Cannot publish a Kubernetes Event.", format_args!("{}: {}", event.reason, chain(&e)));

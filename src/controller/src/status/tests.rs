@@ -11,6 +11,15 @@ use test_servers::api_server::{Mock, specs};
 
 const NOW: u64 = 1_800_000_000_000;
 
+impl Writer {
+    /// Does what a pass of the controller does with these wanted statuses.
+    async fn write(&mut self, objects: &Objects, wanted: impl IntoIterator<Item = WantedStatus>) {
+        self.observe(objects);
+        let due = wanted.into_iter().filter_map(|wanted| self.if_due(objects.get(&wanted.id)?, wanted)).collect();
+        self.write_due(due).await;
+    }
+}
+
 fn objects(rules: &[(&str, Json)]) -> Objects {
     let one = |kind: &'static str, name: &str, spec: &Json| {
         let object = Object {
@@ -402,6 +411,11 @@ fn at_the_server(mock: &Mock) -> Objects {
     mock.put("Site", "fra", specs::site());
     mock.put("Peer", "ams", specs::peer("ams"));
     mock.put("ReplicationRule", "a", specs::rule("logs", "ams"));
+    watched(mock)
+}
+
+/// The objects of [`at_the_server`] as a watch would show them now.
+fn watched(mock: &Mock) -> Objects {
     let held = |kind: &'static str, name: &str| {
         let object = Object::of(kind, serde_json::from_value(mock.get(kind, name)).unwrap());
         ((kind, name.to_string()), Arc::new(object))
@@ -429,6 +443,58 @@ async fn status_and_events_are_written_once_and_again_when_something_changes() {
     let mut later = reasons(&mock).split_off(first.len());
     later.sort();
     assert_eq!(later, ["PeerLost", "SiteDegraded"]);
+}
+
+/// Overwrites the status of rule `a`, as an operator or a former leader would.
+async fn overwrite_status(mock: &Mock) {
+    let id = ("ReplicationRule", "a".to_string());
+    let uid = watched(mock)[&id].uid.clone();
+    let edit = WantedStatus { id, uid, status: json!({"peersReady": "0/9"}) };
+    apply_status(&Cluster::new(mock.client(), "default"), &edit).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_that_somebody_else_has_changed_is_repaired() {
+    let mock = Mock::default();
+    let objects = at_the_server(&mock);
+    let mut writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
+    writer.write(&objects, wanted(&objects, true)).await;
+    let right = mock.get("ReplicationRule", "a")["status"].take();
+
+    // The second edit is the same as the first, and must not be taken for a stalled watch.
+    for _ in 0..2 {
+        writer.observe(&watched(&mock));
+        overwrite_status(&mock).await;
+        tokio::time::sleep(WATCH_DELAY_MAX).await;
+
+        let edited = watched(&mock);
+        writer.observe(&edited);
+        assert!(!writer.is_written(&("ReplicationRule", "a".to_string())), "an idle rule's status is computed again");
+        writer.write(&edited, wanted(&edited, true)).await;
+        assert_eq!(mock.get("ReplicationRule", "a")["status"], right);
+    }
+    assert_eq!(mock.writes("/status").len(), 3 + 2 * 2, "nothing else is written again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_watch_causes_one_more_write_and_no_loop() {
+    let mock = Mock::default();
+    let stale = at_the_server(&mock);
+    let mut writer = Writer::new(Cluster::new(mock.client(), "default"), "me");
+    for _ in 0..5 {
+        writer.write(&stale, wanted(&stale, true)).await;
+        tokio::time::sleep(WATCH_DELAY_MAX).await;
+    }
+    assert_eq!(mock.writes("/status").len(), 2 * stale.len());
+}
+
+#[test]
+fn what_the_server_drops_from_a_status_is_no_change_by_somebody_else() {
+    let pruned = Packed::of(&json!({"old": 1}));
+    let mut known = KnownStatus::of(&Object { status: pruned.clone(), ..Object::default() });
+    known.status = Packed::of(&json!({"old": 1, "new": 2}));
+    assert!(!known.observe(&pruned, Instant::now()));
+    assert_eq!(known.status.json()["new"], 2);
 }
 
 #[tokio::test]
