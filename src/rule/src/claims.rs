@@ -14,7 +14,7 @@ use isthmus_support::document::Node;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
-use storage_services::account::Secret;
+use storage_protocol::Secret;
 
 /// The names under which a Secret holds a key.
 pub const KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
