@@ -14,7 +14,7 @@ use isthmus_peer::{Ack, Outgoing};
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
 use isthmus_report::SiteReport;
-use isthmus_rule::compat::snapshot::Snapshot;
+use isthmus_rule::Resources;
 use isthmus_rule::refs::Refs;
 use isthmus_support::certificate;
 use isthmus_telemetry::metrics::Metrics;
@@ -53,7 +53,7 @@ struct World {
     target: Target,
     tasks: TaskTracker,
     next: AtomicU64,
-    _rules: watch::Sender<Snapshot>,
+    _rules: watch::Sender<Resources>,
 }
 
 impl World {
@@ -73,9 +73,9 @@ impl World {
         shared.metrics = metrics.clone();
         let own = IdentityFiles::in_folder(&secrets.join("ams"));
         let identity = Arc::new(Identity::load(own.clone()).await.unwrap());
-        let site = rules.borrow().rules.sites["ams"].clone();
+        let site = rules.borrow().sites["ams"].clone();
         let replicator =
-            Replicator::new(&site, shared, Refs::new(dir.path()), identity.clone(), rules.subscribe().into(), None);
+            Replicator::new(&site, shared, Refs::new(dir.path()), identity.clone(), rules.subscribe(), None);
         let known = KnownPeer { site: "fra".into(), peer: "fra".into(), authority: own.authorities[0].clone() };
         let counters = Arc::new(Counters::default());
         let server = Server {
@@ -149,7 +149,7 @@ fn outgoing(version: Version) -> Outgoing {
     }
 }
 
-fn rules(dir: &Path) -> watch::Sender<Snapshot> {
+fn rules(dir: &Path) -> watch::Sender<Resources> {
     std::fs::create_dir_all(dir).unwrap();
     let document = |kind: &str, name: &str, spec: &str| {
         let text = format!(
@@ -175,7 +175,7 @@ fn rules(dir: &Path) -> watch::Sender<Snapshot> {
              - {{bucket: logs, prefix: allowed/, deletes: Disabled, documents: Enabled}}"
         ),
     );
-    let snapshot = isthmus_rule::compat::snapshot::read(dir, None).snapshot;
+    let snapshot = isthmus_rule::watch_directory::read(dir, None).snapshot;
     assert!(snapshot.problems.is_empty(), "{:?}", snapshot.problems);
     watch::Sender::new(snapshot)
 }

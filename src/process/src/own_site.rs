@@ -1,21 +1,20 @@
 //! Finds the Site resource that a process serves, and loads its certificate.
 use anyhow::anyhow;
 use isthmus_config as config;
+use isthmus_rule::Resources;
 use isthmus_rule::SiteDoc;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::Snapshot;
-use isthmus_rule::watch_directory;
 use std::sync::Arc;
 use storage_core::identity::Identity;
 
-pub(super) fn own_site(first: &Snapshot, settings: &config::Replicator) -> anyhow::Result<SiteDoc> {
+pub(super) fn own_site(first: &Resources, settings: &config::Replicator) -> anyhow::Result<SiteDoc> {
     let problems: Vec<_> = first.problems.iter().map(ToString::to_string).collect();
-    let site = first.rules.own_site(settings.site_name.as_deref());
+    let site = first.own_site(settings.site_name.as_deref());
     site.cloned().map_err(|why| {
         let found = if problems.is_empty() { String::new() } else { format!("; {}", problems.join("; ")) };
         match &settings.kubernetes {
             Some(_) => anyhow!("{why}{found}"),
-            None => anyhow!("{}: {why}{found}", watch_directory::shown(&settings.rules_dir)),
+            None => anyhow!("{}: {why}{found}", isthmus_rule::paths::shown(&settings.rules_dir)),
         }
     })
 }

@@ -39,11 +39,9 @@ use isthmus_replicator::state::store_users::UserStates;
 use isthmus_replicator::state::{accepted_documents, store_users};
 use isthmus_replicator::{Replicator, admin};
 use isthmus_report::OtherCertificates;
-use isthmus_rule::channel::Snapshots;
 use isthmus_rule::refs::Refs;
-use isthmus_rule::snapshot::Snapshot;
 use isthmus_rule::watch_directory::{self, LoadedFolder};
-use isthmus_rule::{SiteDoc, site_replication};
+use isthmus_rule::{Resources, SiteDoc, site_replication};
 use isthmus_telemetry::exported_spans::SpanMetrics;
 use isthmus_telemetry::metrics::Metrics;
 use isthmus_telemetry::trace;
@@ -126,7 +124,7 @@ impl Replication {
     }
 
     /// Returns the current resources.
-    pub(super) fn snapshot(&self) -> Snapshot {
+    pub(super) fn snapshot(&self) -> Resources {
         match &self.source {
             Source::Folder(loaded) => watch_directory::read(&self.config.rules_dir, Some(loaded)).snapshot,
             Source::Kubernetes(watching) => watching.tell.borrow().clone(),
@@ -311,7 +309,7 @@ impl Bound {
             Source::Kubernetes(watching) => (watching.tell.clone(), watching.rules()),
         };
         let with_derived = watch::Sender::new(as_written.borrow_and_update().clone());
-        let rules = Snapshots::Own(with_derived.subscribe());
+        let rules = with_derived.subscribe();
         if let Some(applied) = site.external.clone() {
             let journal = shared.journal.clone();
             let external =
@@ -468,10 +466,10 @@ impl Bound {
 }
 
 /// Finds the Peer that a certificate belongs to, under the present documents.
-fn resolver(rules: Snapshots, refs: Refs) -> isthmus_peer::server::Resolver {
+fn resolver(rules: watch::Receiver<Resources>, refs: Refs) -> isthmus_peer::server::Resolver {
     Arc::new(move |uri| {
         let snapshot = rules.borrow();
-        let peer = snapshot.rules.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
+        let peer = snapshot.peers.values().find(|p| p.identities.iter().any(|i| i == uri))?;
         let authority = refs.bundle(peer).ok()?;
         Some(KnownPeer { site: peer.site_id.clone(), peer: peer.name.clone(), authority })
     })

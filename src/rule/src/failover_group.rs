@@ -2,7 +2,7 @@
 use super::accept::{UnusableField, is_on, parse_duration};
 use super::cause::ProblemCause;
 use super::resource::failover_group::{FailoverGroup, FailoverGroupSpec};
-use super::{Objection, RuleSet};
+use super::{Objection, Resources};
 use isthmus_drill as drill;
 use isthmus_report::failover::{DEFAULT_TIMEOUT_MILLIS, SwitchRequest};
 use storage_protocol::site_roles::{Consent, Patterns};
@@ -37,13 +37,13 @@ impl DeclaredGroup {
     }
 
     /// Returns the conflicts with the rule set.
-    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
+    pub fn objections(&self, rules: &Resources) -> Vec<Objection> {
         self.objections_except(rules, &[])
     }
 
     /// Like [`Self::objections`], but a site that an operator has `removed` may stay listed, so that its replacement is a
     /// member again.
-    pub(crate) fn objections_except(&self, rules: &RuleSet, removed: &[String]) -> Vec<Objection> {
+    pub(crate) fn objections_except(&self, rules: &Resources, removed: &[String]) -> Vec<Objection> {
         let is_external = rules.sites.get(&self.spec.site_ref.name).is_some_and(|site| site.external.is_some());
         if is_external != self.spec.fence.is_some() {
             let message = if is_external {
@@ -52,25 +52,29 @@ impl DeclaredGroup {
             } else {
                 "the bundled store refuses writes at a standby by itself; leave out the fence"
             };
-            return vec![Objection { field: "spec.fence".into(), reason: "InvalidSpec", message: message.into() }];
+            return vec![Objection {
+                field: "spec.fence".into(),
+                cause: ProblemCause::InvalidSpec,
+                message: message.into(),
+            }];
         }
         let of_peer = |(position, name): (usize, &String)| {
-            let (reason, message) = if rules.foreign.contains_key(name) {
-                ("InvalidSpec", "an S3 target cannot be a member, because it has no replicator".to_owned())
+            let (cause, message) = if rules.foreign.contains_key(name) {
+                (ProblemCause::InvalidSpec, "an S3 target cannot be a member, because it has no replicator".to_owned())
             } else if !rules.peers.contains_key(name) && !removed.contains(name) {
                 let remedy =
                     "list the others with `isthmus failover allow PEER`, or end the group with `isthmus failover deny`";
-                (ProblemCause::PeerNotFound.word(), format!("Peer {name} does not exist; {remedy}"))
+                (ProblemCause::PeerNotFound, format!("Peer {name} does not exist; {remedy}"))
             } else {
                 return None;
             };
-            Some(Objection { field: format!("spec.peers[{position}]"), reason, message })
+            Some(Objection { field: format!("spec.peers[{position}]"), cause, message })
         };
         self.spec.peers.iter().enumerate().filter_map(of_peer).collect()
     }
 
     /// Returns what the resource agrees to, for the peers that exist.
-    pub fn consent(&self, rules: &RuleSet) -> Consent {
+    pub fn consent(&self, rules: &Resources) -> Consent {
         let FailoverGroupSpec { peers, buckets, .. } = self.spec.clone();
         Consent {
             peers: peers.iter().filter_map(|name| Some(rules.peers.get(name)?.site_id.clone())).collect(),

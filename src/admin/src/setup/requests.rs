@@ -3,7 +3,7 @@
 use super::error::Error;
 use super::key_rotation::Rotation;
 use super::migration::Change;
-use super::replication::terms::{Terms, copyable};
+use super::replication::terms::{ReplicationTerms, copyable};
 use super::rules::settings::{PeerSettings, RuleSettings};
 use super::site_replication::{Introductions, SiteOutcome, SiteRequest};
 use super::{LocalSite, access};
@@ -107,10 +107,6 @@ pub struct LeaveReport {
     pub trouble: Option<String>,
 }
 
-/// The former name of [`LeaveReport`].
-#[deprecated(note = "use `LeaveReport`")]
-pub type Left = LeaveReport;
-
 /// The query parameters of all routes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -139,11 +135,11 @@ struct RuleQuery {
     name: String,
 }
 
-type Site = State<Arc<LocalSite<'static>>>;
+type Site = State<Arc<LocalSite>>;
 type Params = Query<JoiningQuery>;
 
 /// Returns the admin socket's routes for joining, leaving and setting up replication.
-pub fn routes(local: Arc<LocalSite<'static>>) -> Router {
+pub fn routes(local: Arc<LocalSite>) -> Router {
     Router::new()
         .serve(setup::INVITE_SITE, async |site: Site, query: Params| {
             answer(site.joining().invite(&query.site, query.address.as_deref()).await)
@@ -218,7 +214,7 @@ async fn replicate(State(local): Site, Query(query): Params) -> Response {
     };
     let send = query.from.is_none();
     let receive = query.both || query.from.is_some();
-    let terms = Terms { send, receive, version_deletes: query.version_deletes, copy };
+    let terms = ReplicationTerms { send, receive, version_deletes: query.version_deletes, copy };
     let peer = query.from.unwrap_or(query.peer);
     let [history, recovery] = [query.history_days, query.recovery_days].map(|days| days.map(NonZeroU32::get));
     answer(local.replication().replicate(&query.bucket, &peer, &terms, history, recovery).await)

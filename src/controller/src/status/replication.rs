@@ -10,13 +10,12 @@ use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, W
 use isthmus_report::link::is_standby;
 use isthmus_report::redundancy::site_safety;
 use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
-use isthmus_rule::cause::ProblemCause;
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
 use isthmus_rule::resource::site::SiteStatus;
-use isthmus_rule::watch_kube::{Object, site_ref};
-use isthmus_rule::{Problem, Rule, RuleSet, SiteDoc};
+use isthmus_rule::watch_kube::Object;
+use isthmus_rule::{Problem, Resources, Rule, SiteDoc};
 use isthmus_support::words::utc;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
@@ -26,7 +25,7 @@ use serde_json::Value as Json;
 pub struct View<'a> {
     /// Name of the Site resource this process serves.
     pub site: &'a str,
-    pub rules: &'a RuleSet,
+    pub rules: &'a Resources,
     pub problems: &'a [Problem],
     pub report: &'a SiteReport,
     /// The name of the leader process, which writes the status.
@@ -121,9 +120,9 @@ impl View<'_> {
     /// The conditions Accepted and ResolvedRefs.
     pub(super) fn documents(&self, object: &Object) -> Vec<ConditionDraft> {
         let problems = self.problems_of(object);
-        let is_ref = |p: &&&Problem| ProblemCause::of(p).is_some_and(ProblemCause::is_of_reference);
+        let is_ref = |p: &&&Problem| p.cause.is_of_reference();
         let of = |kind, good: &str, problem: Option<&&Problem>| match problem {
-            Some(p) => verdict(kind, "False", p.reason, format!("{}: {}", p.place, p.message)),
+            Some(p) => verdict(kind, "False", p.cause.word(), format!("{}: {}", p.place, p.message)),
             None => verdict(kind, "True", good, ""),
         };
         vec![
@@ -268,7 +267,7 @@ impl View<'_> {
     /// Whether this process is responsible for a rule's status. It is if it serves the rule's Site, or if that Site
     /// does not exist.
     pub fn is_ours(&self, rule: &Object) -> bool {
-        let site = site_ref(rule);
+        let site = rule.site_ref();
         site == self.site || !self.rules.sites.contains_key(site)
     }
 

@@ -42,8 +42,8 @@ use isthmus_peer::ordered::Slot;
 use isthmus_peer::{Ack, Incoming, Receiver};
 use isthmus_report::capability::Capability;
 use isthmus_report::cause::DestinationCause;
+use isthmus_rule::Resources;
 use isthmus_rule::allow::Refusal;
-use isthmus_rule::channel::Snapshots;
 use isthmus_telemetry::metrics::{Metrics, RefusedLabels};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,6 +51,7 @@ use storage_core::clock::Clock;
 use storage_model::wire::Fields;
 use storage_object::coordination::WritePreconditions;
 use storage_object::site_roles::Group;
+use tokio::sync::watch;
 
 /// How long a sender should wait before it retries a version that this site cannot accept at the moment.
 const RETRY_MS: u64 = 500;
@@ -62,7 +63,7 @@ const NOT_THE_OWNER: &str = "the sender is no longer the owner of the link";
 pub(crate) struct SiteReceiver {
     /// This site's siteID.
     pub site_id: String,
-    pub rules: Snapshots,
+    pub rules: watch::Receiver<Resources>,
     pub store: Arc<dyn Store>,
     pub journal: Arc<dyn Journal>,
     pub clock: Arc<dyn Clock>,

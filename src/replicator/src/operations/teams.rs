@@ -26,7 +26,8 @@ use isthmus_backend::recovery_window::RecoverableData;
 use isthmus_report::LinkReport;
 use isthmus_report::link::complete_all;
 use isthmus_report::teams::{ClaimState, TeamsReport};
-use isthmus_rule::claims::{ClaimId, Claims};
+use isthmus_rule::ClaimId;
+use isthmus_rule::claims::Claims;
 use isthmus_rule::watch_directory::teams::TeamFiles;
 use plan::{Answers, Input, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,7 +176,7 @@ impl Teams {
             claims: claims.unwrap_or_default(),
             classes: classes.into_iter().map(|class| (class.name.clone(), class)).collect(),
             may_lack_classes: plan::may_lack_classes(&snapshot),
-            store_host: snapshot.rules.sites.get(site).map(crate::sharing::endpoints::store_host).unwrap_or_default(),
+            store_host: snapshot.sites.get(site).map(crate::sharing::endpoints::store_host).unwrap_or_default(),
         }
     }
 

@@ -1,12 +1,12 @@
 //! The checks of the names in a command, which several services share.
 use isthmus_routes::error::AdminError;
-use isthmus_rule::RuleSet;
+use isthmus_rule::Resources;
 
 /// Checks that a command names a configured Peer.
 ///
 /// # Errors
 /// Returns an error that lists the configured Peers.
-pub(crate) fn check_peer(set: &RuleSet, peer: &str) -> Result<(), AdminError> {
+pub(crate) fn check_peer(set: &Resources, peer: &str) -> Result<(), AdminError> {
     match set.far(peer) {
         Some(_) => Ok(()),
         None => Err(AdminError::NotFound(format!("peer {peer} not found; {}", existing(set.peer_names().collect())))),

@@ -9,18 +9,18 @@ use isthmus_peer::Ack;
 use isthmus_peer::frame::reconcile::Question;
 use isthmus_rule::allow::{Permission, may_apply};
 use isthmus_rule::index::Index;
-use isthmus_rule::{Grant, PeerDoc, RuleSet};
+use isthmus_rule::{Grant, PeerDoc, Resources};
 use storage_model::version::Version;
 
 impl SiteReceiver {
     /// Calls `read` with the current resources and their index.
-    pub(super) fn read<T>(&self, read: impl FnOnce(&RuleSet, &Index) -> T) -> T {
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Resources, &Index) -> T) -> T {
         self.grants.read(&self.rules, read)
     }
 
     /// Whether a Peer is suspended, or has been deleted since it connected.
     pub(super) fn is_suspended(&self, peer: &str) -> bool {
-        self.rules.borrow().rules.peers.get(peer).is_none_or(|doc| doc.suspend)
+        self.rules.borrow().peers.get(peer).is_none_or(|doc| doc.suspend)
     }
 
     /// Returns a Peer with only its grant for `bucket`, which may come from a pattern or a drill. After an error, the peer
@@ -105,7 +105,7 @@ impl SiteReceiver {
                 buckets.extend_from_slice(index.renamed_to(bucket));
             }
             let rules = buckets.iter().flat_map(|bucket| index.subset(set, bucket).rules).collect();
-            (RuleSet { sites: set.sites.clone(), rules, ..RuleSet::default() }, buckets)
+            (Resources { sites: set.sites.clone(), rules, ..Resources::default() }, buckets)
         });
 
         // A grant by pattern can depend on the store's answer, so it is resolved after the borrow of the resources has ended.
