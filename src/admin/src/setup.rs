@@ -65,6 +65,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_core::identity::{Identity, IdentityFiles};
+use storage_core::text_file;
 use storage_object::audit::AuditEntry;
 use storage_object::cluster::{NodeReport, NodeRole};
 use storage_s3::provision::settings::BucketSettings;
@@ -179,7 +180,7 @@ impl LocalSite<'_> {
     async fn own_introduction(&self) -> Result<Introduction, Error> {
         let own = self.own()?;
         let ca = self.refs.tls(&own.tls_secret).map_err(Error::unavailable)?.ca;
-        let ca = tokio::fs::read_to_string(&ca)
+        let ca = text_file::read_async(&ca)
             .await
             .map_err(|e| Error::Unavailable(format!("cannot read {}: {e}", ca.display())))?;
         // A certificate from `isthmus serve` is valid for the trust domain, whatever the site's address is.
@@ -195,7 +196,7 @@ impl LocalSite<'_> {
     /// Returns how this site reaches and recognizes a peer.
     async fn introduction_of(&self, name: &str) -> Option<Introduction> {
         let peer = self.rules.borrow().rules.peers.get(name)?.without_grants();
-        let bundle = tokio::fs::read_to_string(self.refs.file(&peer.ca).ok()?).await.ok()?;
+        let bundle = text_file::read_async(&self.refs.file(&peer.ca).ok()?).await.ok()?;
         Some(Introduction {
             site: peer.site_id,
             endpoint: peer.endpoint,

@@ -12,6 +12,7 @@ mod view_key;
 use super::RequestArgs;
 use crate::shared::client::{api, call};
 use crate::shared::gaps::SHARED_KEY;
+use crate::shared::input;
 use crate::shared::output::{self, Format};
 use crate::shared::socket::Error;
 use anyhow::anyhow;
@@ -22,8 +23,7 @@ use isthmus_rule::site_replication::recovery_window::parse_days;
 use isthmus_support::exit;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::path::PathBuf;
 use storage_core::clock::{Clock, SystemClock};
 use storage_services::account::AccountRequest::{
     AddGroup, AddKey, AddPolicy, AddUser, Attach, Detach, DisableKey, DisableUser, Export, Inherit, List, RemoveGroup,
@@ -211,7 +211,7 @@ pub struct KeyArgs {
 
 impl KeyArgs {
     fn given(&self) -> anyhow::Result<GivenKey> {
-        let secret = self.secret_key_file.as_deref().map(read).transpose()?;
+        let secret = self.secret_key_file.as_deref().map(input::read).transpose()?;
         let ends_millis = self.expires.as_ref().map(|text| {
             let date = text.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
             let date = date.or_else(|| SystemClock.now_millis().checked_add(duration_millis(text)?));
@@ -228,11 +228,6 @@ impl KeyArgs {
 /// Parses a duration such as `90d` or `1h30m`.
 pub(super) fn duration_millis(text: &str) -> Option<u64> {
     parse_days(text).ok().map(|days| u64::from(days) * 86_400_000).or_else(|| parse_duration(&Duration(text.into())))
-}
-
-pub(super) fn read(file: &Path) -> anyhow::Result<String> {
-    let text = if file.as_os_str() == "-" { io::read_to_string(io::stdin()) } else { fs::read_to_string(file) };
-    text.map_err(|e| anyhow!("cannot read {}: {e}", file.display()))
 }
 
 /// Runs an `isthmus user` subcommand. Exit code: 0 on success, 2 if the result is unknown, 64 if the request was refused.
@@ -264,7 +259,7 @@ pub async fn user(verb: &UserVerb) -> u8 {
             exit::OK
         }
         UserVerb::Import { file, from, request } => {
-            let accounts = read(file).and_then(|text| {
+            let accounts = input::read(file).and_then(|text| {
                 parse_export(&text).map_err(|e| anyhow!("{}: invalid user export: {e}", file.display()))
             });
             let change = accounts.map(|accounts| Replace { from: format!("site {from}"), accounts, kept: None });
@@ -310,7 +305,7 @@ pub async fn policy(verb: &PolicyVerb) -> u8 {
         PolicyVerb::List(request) => list(request, print::policies).await,
         PolicyVerb::Show(of) => show(of, print::policy).await,
         PolicyVerb::Add { name, file, replace, request } => {
-            let document = read(file).and_then(|text| {
+            let document = input::read(file).and_then(|text| {
                 storage_core::json::parse(&text).map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))
             });
             let (policy, replace) = (name.clone(), *replace);

@@ -10,13 +10,12 @@ use isthmus_rule::check::{Checked, Diagnostic, Source, Text, check, has_only_cla
 use isthmus_rule::refs::{Refs, unusable};
 use isthmus_rule::watch_directory::{list, read_text};
 use isthmus_rule::watch_kube::cluster::chain;
-use isthmus_support::document::{TEXT_BYTES_MAX, text};
 use isthmus_support::exit;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use storage_core::identity::{Identity, IdentityFiles};
+use storage_core::text_file;
 use storage_node as node;
 
 /// Arguments of `isthmus check`.
@@ -177,7 +176,7 @@ fn read_files<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<D
             if !seen.insert(std::fs::canonicalize(&file).unwrap_or_else(|_| file.clone())) {
                 continue;
             }
-            let read = if file == Path::new("-") { read_stdin() } else { read_text(&file) };
+            let read = if file == Path::new("-") { text_file::read_from(std::io::stdin()) } else { read_text(&file) };
             match read {
                 Ok(text) => texts.push(Text { file: file.display().to_string(), text }),
                 Err(e) => problems.push(whole_file(
@@ -189,12 +188,6 @@ fn read_files<'a>(paths: impl Iterator<Item = &'a PathBuf>, problems: &mut Vec<D
         }
     }
     texts
-}
-
-fn read_stdin() -> std::io::Result<String> {
-    let mut bytes = Vec::new();
-    std::io::stdin().take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    text::decode(bytes).map_err(std::io::Error::other)
 }
 
 /// A problem with an entire file or directory.

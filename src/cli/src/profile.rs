@@ -1,12 +1,13 @@
 //! `isthmus profile`: saves the endpoints and keys of sites under names, for `--site`.
 
+use crate::shared::input;
 use crate::shared::output::{self, Format};
 use crate::shared::profiles::{self, Profile};
 use crate::shared::remote::Remote;
 use crate::shared::socket::Error;
 use anyhow::{anyhow, ensure};
+use isthmus_support::exit;
 use isthmus_support::https::signing::Keys;
-use isthmus_support::{document, exit};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use storage_services::account::is_valid_name;
@@ -91,11 +92,7 @@ fn add(args: &AddArgs) -> anyhow::Result<()> {
 }
 
 fn read_secret(file: &Path) -> anyhow::Result<String> {
-    let text = if file == Path::new("-") {
-        std::io::read_to_string(std::io::stdin()).map_err(|error| anyhow!("cannot read standard input: {error}"))?
-    } else {
-        document::file::read(file).map_err(anyhow::Error::msg)?
-    };
+    let text = input::read(file)?;
     let secret = text.trim_end();
     ensure!(secret.lines().count() == 1, "--secret-key-file must hold only the secret key, on one line");
     Ok(secret.into())

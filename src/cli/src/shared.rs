@@ -5,6 +5,7 @@ pub(crate) mod config_file;
 pub(crate) mod fetching;
 pub(crate) mod gaps;
 pub(crate) mod hints;
+pub(crate) mod input;
 mod local_login;
 pub(crate) mod long_list;
 pub mod output;

@@ -5,10 +5,11 @@
 use anyhow::ensure;
 use isthmus_support::document::{self, Node};
 use serde_json::{Value, json};
-use std::fs::{self, File};
+use std::fs::File;
 use std::ops::Range;
 use std::path::Path;
 use storage_core::durable;
+use storage_core::text_file;
 use storage_object::pools::{PoolId, SetId};
 use storage_services::config::PoolSettings;
 
@@ -74,7 +75,7 @@ pub fn replace(path: &Path, old: &str, new: &str) -> anyhow::Result<()> {
     let path = path.canonicalize()?;
     let file = File::options().write(true).open(&path)?;
     // Of two commands that run at once, the second must not undo the edit of the first.
-    ensure!(file.try_lock().is_ok() && fs::read_to_string(&path)? == old, "another program is changing it");
+    ensure!(file.try_lock().is_ok() && text_file::read(&path)? == old, "another program is changing it");
     let metadata = file.metadata()?;
     ensure!(!metadata.permissions().readonly(), "it is read-only");
     Ok(durable::write_keeping_owner(&path, new, &metadata)?)

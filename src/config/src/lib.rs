@@ -38,6 +38,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::ClusterSettings;
+use storage_core::text_file;
 
 /// The configuration file of one role, as deserialized. The doc comments of its fields become the configuration
 /// reference.
@@ -293,8 +294,13 @@ fn load<F: File>(path: &Path) -> Result<F::Settings, Vec<Problem>> {
 }
 
 fn read(path: &Path) -> Result<String, Vec<Problem>> {
-    let text = std::fs::read(path).map_err(|e| format!("cannot be read ({e}); expected the path of a YAML file"));
-    text.and_then(document::text::decode).map_err(|message| vec![Problem::new(path, None, "", message)])
+    text_file::read(path).map_err(|error| {
+        let message = match error.kind() {
+            std::io::ErrorKind::InvalidData => error.to_string(),
+            _ => format!("cannot be read ({error}); expected the path of a YAML file"),
+        };
+        vec![Problem::new(path, None, "", message)]
+    })
 }
 
 /// Returns the settings if every file and directory that they name exists.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage_cluster::admin::PoolCommand;
 use storage_cluster::{ClusterSettings, Member, PoolSettings, Topology};
+use storage_core::text_file;
 use storage_object::pools::{PoolId, SetId};
 use storage_services::config::{self, Settings};
 
@@ -37,7 +38,7 @@ impl NodeFile {
             anyhow::Ok((parsed.cluster.context("the file has no `cluster` section")?, parsed.store))
         };
         let cannot_edit = || format!("cannot edit {}", self.path.display());
-        let old = std::fs::read_to_string(&self.path).with_context(cannot_edit)?;
+        let old = text_file::read(&self.path).with_context(cannot_edit)?;
         let (before, store) = parse(&old)?;
         let mut new = old.clone();
         for (section, key, value) in changes(command, &before, &store)? {

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use storage_core::text_file;
 
 /// Settings of a replicator. Every path is absolute, or relative to the working directory.
 #[derive(Clone, Debug)]
@@ -155,7 +156,7 @@ const TOKEN_CHARS_MIN: usize = 16;
 
 /// Returns an error message if the file does not contain a usable token.
 fn token_file_error(file: &Path) -> Option<String> {
-    let message = match std::fs::read_to_string(file) {
+    let message = match text_file::read(file) {
         Ok(token) if token.trim().chars().count() >= TOKEN_CHARS_MIN => return None,
         Ok(_) => format!("contains fewer than {TOKEN_CHARS_MIN} characters"),
         Err(e) => format!("cannot be read ({e})"),

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use storage_api::serve as api;
 use storage_core::access::Ownership;
 use storage_core::identity::{IdentityFiles, ServerCertificate};
+use storage_core::text_file;
 use storage_services::config as engine;
 
 /// Names the node's zone if its file does not, as in pods that share one file.
@@ -477,7 +478,7 @@ impl StoreFile {
 
 /// Reads the `iss` claim of the JWT in a file.
 fn issuer_of(file: &Path) -> Option<String> {
-    let claims = BASE64_URL_SAFE_NO_PAD.decode(std::fs::read_to_string(file).ok()?.split('.').nth(1)?).ok()?;
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(text_file::read(file).ok()?.split('.').nth(1)?).ok()?;
     serde_json::from_slice::<serde_json::Value>(&claims).ok()?["iss"].as_str().map(str::to_owned)
 }
 

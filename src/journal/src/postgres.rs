@@ -33,6 +33,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::text_file;
 use storage_model::version::VersionId;
 use tokio::time::Instant;
 
@@ -276,7 +277,7 @@ fn pauses() -> ExponentialBuilder {
 
 async fn read_options(settings: &Settings) -> Result<PgConnectOptions, Error> {
     let file = settings.url_file.display();
-    let text = tokio::fs::read_to_string(&settings.url_file)
+    let text = text_file::read_async(&settings.url_file)
         .await
         .map_err(|e| Error::Unusable(format!("cannot read {file}: {e}; this file must contain the PostgreSQL URL")))?;
     // The scheme is checked here because the parser takes any. Its error is dropped because it may quote the URL, and
@@ -308,7 +309,7 @@ fn is_socket(options: &PgConnectOptions) -> bool {
 
 /// Whether the PostgreSQL URL in `url_file` refers to a Unix socket.
 pub fn names_unix_socket(url_file: &std::path::Path) -> bool {
-    let options = std::fs::read_to_string(url_file).ok().and_then(|url| PgConnectOptions::from_str(url.trim()).ok());
+    let options = text_file::read(url_file).ok().and_then(|url| PgConnectOptions::from_str(url.trim()).ok());
     options.is_some_and(|options| is_socket(&options))
 }
 

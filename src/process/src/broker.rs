@@ -5,13 +5,13 @@ pub mod amqp;
 pub mod kafka;
 pub mod nats;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use async_trait::async_trait;
-use isthmus_support::document::file::read_secret;
 use isthmus_support::https;
 use rustls::ClientConfig;
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::text_file;
 use storage_services::config::Broker;
 use storage_services::event::{EventMessage, EventReceiver};
 use tokio::sync::Mutex;
@@ -30,13 +30,11 @@ pub struct Login<'a> {
 }
 
 impl Login<'_> {
-    async fn read(broker: &Broker) -> anyhow::Result<Login<'_>> {
-        let ca = match &broker.ca_file {
-            Some(file) => Some(tokio::fs::read(file).await.with_context(|| format!("read {}", file.display()))?),
-            None => None,
-        };
-        let tls = broker.tls.then(|| https::tls(ca.as_deref())).transpose()?;
-        let password = broker.password_file.as_deref().map(read_secret).transpose()?;
+    fn read(broker: &Broker) -> anyhow::Result<Login<'_>> {
+        let ca = broker.ca_file.as_deref().map(text_file::load).transpose()?;
+        let tls = broker.tls.then(|| https::tls(ca.as_deref().map(str::as_bytes))).transpose()?;
+        let password = broker.password_file.as_deref().map(text_file::load).transpose()?;
+        let password = password.map(|text| text.trim_end().to_owned());
         Ok(Login { servers: &broker.servers, tls, user: broker.user.as_deref(), password })
     }
 }
@@ -68,7 +66,7 @@ impl<D: Destination> Publisher<D> {
         if let Some(connection) = &*held {
             return Ok(connection.clone());
         }
-        let connection = self.destination.connect(Login::read(&self.broker).await?).await?;
+        let connection = self.destination.connect(Login::read(&self.broker)?).await?;
         Ok(held.insert(Arc::new(connection)).clone())
     }
 

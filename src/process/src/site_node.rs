@@ -29,6 +29,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::replicator::ReplicatorNode;
+use storage_core::text_file;
 use storage_node::OpenOptions;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -61,8 +62,7 @@ pub async fn run(
 /// Whether a manifest may have a resource of this kind. Validating thousands of rules would delay the node's start.
 fn mentions(rules_dir: &Path, kind: Kind) -> bool {
     let files = std::fs::read_dir(rules_dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut texts =
-        files.filter(|path| isthmus_rule::watch_directory::is_manifest(path)).flat_map(std::fs::read_to_string);
+    let mut texts = files.filter(|path| isthmus_rule::watch_directory::is_manifest(path)).flat_map(text_file::read);
     texts.any(|text| text.contains(kind.word()))
 }
 

@@ -2,9 +2,9 @@
 use anyhow::Context;
 use isthmus_backend::s3::tier::S3Tier;
 use isthmus_backend::s3::{Endpoint, Keys};
-use isthmus_support::document::file::read_secret;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_core::text_file;
 use storage_node::StoreNode;
 use storage_object::Tier;
 use storage_services::config::{Settings, TierSettings, redact_url, split_user};
@@ -23,7 +23,8 @@ pub async fn attach(node: &StoreNode, settings: &Settings) -> anyhow::Result<()>
 }
 
 async fn connect(tier: &TierSettings) -> anyhow::Result<Arc<dyn Tier>> {
-    let secret = tier.secret_key_file.as_deref().map(read_secret).transpose()?;
+    let secret = tier.secret_key_file.as_deref().map(text_file::load).transpose()?;
+    let secret = secret.map(|text| text.trim_end().to_owned());
     let keys = |(access_key_id, secret_access_key)| Keys { access_key_id, secret_access_key, session_token: None };
     // S3 requests are signed, so the user information has no use. The SDK quotes an unusable endpoint in its errors.
     let (mut url, user) = split_user(&tier.endpoint);

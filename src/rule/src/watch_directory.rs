@@ -19,6 +19,7 @@ use stamps::Detector;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::text_file;
 use storage_core::worker::{self, Worker};
 use tokio::sync::Notify;
 use tokio::sync::watch::Sender;
@@ -184,7 +185,7 @@ pub fn read_text(path: &Path) -> std::io::Result<String> {
         let limit = document::TEXT_BYTES_MAX;
         return Err(std::io::Error::other(format!("not a regular file, or larger than {limit} bytes")));
     }
-    document::text::decode(std::fs::read(path)?).map_err(std::io::Error::other)
+    text_file::read(path)
 }
 
 impl LoadedFolder {

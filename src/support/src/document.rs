@@ -2,14 +2,13 @@
 //!
 //! It is used for configuration files and resource manifests. `document/schema.rs` validates the parsed tree against a
 //! JSON schema.
-pub mod file;
 pub mod schema;
 pub mod section;
-pub mod text;
+mod syntax;
 
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::Spanned;
+use serde_saphyr::{Spanned, TagPolicy};
 use std::fmt;
 
 /// The maximum size of a YAML file. Rules for ten thousand buckets take about 3 MiB.
@@ -55,7 +54,7 @@ pub struct Malformed {
 /// Parses every YAML document in a text, skipping empty ones.
 ///
 /// # Errors
-/// [`Malformed`] if a document is invalid YAML, has a duplicate key or exceeds the parser's limits.
+/// [`Malformed`] if a document is invalid YAML, has a duplicate key or an unknown tag, or exceeds the parser's limits.
 pub fn parse(text: &str) -> Result<Vec<Node>, Malformed> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(Malformed {
@@ -63,14 +62,17 @@ pub fn parse(text: &str) -> Result<Vec<Node>, Malformed> {
             message: format!("the file is longer than the limit of {TEXT_BYTES_MAX} bytes"),
         });
     }
-    let text = text::normalize_pasted_text(text);
-    let text = text::with_standard_tags(&text);
+    if let Some(line) = syntax::line_of_misplaced_space(text) {
+        return Err(Malformed { line, message: syntax::HAS_NON_BREAKING_SPACE.into() });
+    }
+
     let nodes_max = ALIASED_NODES_MAX + text.len() / 4;
     let budget = serde_saphyr::budget! { max_documents: nodes_max, max_nodes: nodes_max, max_events: 4 * nodes_max };
-    let options = serde_saphyr::options! { budget: budget };
-    let nodes: Vec<Node> = serde_saphyr::from_multiple_with_options(&text, options).map_err(|e| {
+    // A tag that is ignored, such as Ruby's `!binary`, would leave its value with another meaning.
+    let options = serde_saphyr::options! { budget: budget, tag_policy: TagPolicy::RejectUnsupported };
+    let nodes: Vec<Node> = serde_saphyr::from_multiple_with_options(text, options).map_err(|e| {
         let line = e.location().map_or(1, |l| l.line().max(1));
-        let (line, message) = text::explain(&text, line, &e.without_snippet().to_string());
+        let (line, message) = syntax::explain(text, line, &e.without_snippet().to_string());
         Malformed { line, message }
     })?;
     Ok(nodes.into_iter().filter(|n| n.value != Value::Null).collect())

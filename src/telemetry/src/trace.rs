@@ -20,6 +20,7 @@ use sampler::Sampler;
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use storage_core::text_file;
 use tracing_opentelemetry::OpenTelemetryLayer;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{FilterFn, LevelFilter};
@@ -121,7 +122,7 @@ pub async fn flush() {
 impl Traces {
     fn of(settings: &ExportSettings) -> Result<Traces, Error> {
         let ca = settings.ca.as_ref().map(|path| {
-            std::fs::read(path).map_err(|e| Error {
+            text_file::read(path).map(String::into_bytes).map_err(|e| Error {
                 variable: "OTEL_EXPORTER_OTLP_CERTIFICATE",
                 value: path.display().to_string(),
                 why: format!("cannot read the file ({e})"),

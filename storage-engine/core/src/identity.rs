@@ -9,6 +9,7 @@ mod server;
 
 pub use server::ServerCertificate;
 
+use crate::text_file;
 use crate::worker::Worker;
 use parking_lot::RwLock;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -288,7 +289,10 @@ fn parse_root_store(path: &Path, pem: &[u8]) -> Result<RootCertStore, Error> {
 }
 
 async fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    tokio::fs::read(path).await.map_err(|source| Error::Read { path: path.into(), source })
+    text_file::read_async(path)
+        .await
+        .map(String::into_bytes)
+        .map_err(|source| Error::Read { path: path.into(), source })
 }
 
 fn configs(files: &IdentityFiles, bytes: &FileBytes) -> Result<Configs, Error> {

@@ -18,6 +18,7 @@ pub mod release;
 pub mod seal;
 pub mod shared_buckets;
 pub mod team_buckets;
+pub mod text_file;
 pub mod trace;
 mod words;
 pub mod worker;

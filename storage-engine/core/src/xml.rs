@@ -36,41 +36,27 @@ pub fn without_cdata(xml: &str) -> Cow<'_, str> {
     if !xml.contains(CDATA.0) {
         return xml.into();
     }
-    let rewritten = rewrite(xml.as_bytes());
-    String::from_utf8_lossy(&rewritten).into_owned().into()
-}
 
-/// Like [`without_cdata`], and also repairs comments that an editor has saved in another encoding. Returns `None` if the
-/// document needs neither.
-pub fn readable(xml: &[u8]) -> Option<Vec<u8>> {
-    let is_readable = str::from_utf8(xml).is_ok_and(|text| !text.contains(CDATA.0));
-    (!is_readable).then(|| rewrite(xml))
-}
-
-fn rewrite(mut rest: &[u8]) -> Vec<u8> {
-    let mut rewritten = Vec::with_capacity(rest.len());
-    while let Some((&byte, after_byte)) = rest.split_first() {
-        let begun = OPAQUE.into_iter().chain([CDATA]).find(|(open, _)| rest.starts_with(open.as_bytes()));
-        let Some((open, close)) = begun else {
-            rewritten.push(byte);
-            rest = after_byte;
+    let mut rewritten = String::with_capacity(xml.len());
+    let mut rest = xml;
+    while let Some(start) = rest.find('<') {
+        rewritten.push_str(&rest[..start]);
+        rest = &rest[start..];
+        let Some((open, close)) = OPAQUE.into_iter().chain([CDATA]).find(|(open, _)| rest.starts_with(open)) else {
+            rewritten.push('<');
+            rest = &rest[1..];
             continue;
         };
 
-        let inside = &rest[open.len()..];
-        let Some(end) = inside.windows(close.len()).position(|bytes| bytes == close.as_bytes()) else { break };
-        let content = &inside[..end];
-        let replacement = match str::from_utf8(content) {
-            Ok(text) if open == CDATA.0 => partial_escape(text).into_owned(),
-            // Text is never guessed. The parser refuses it.
-            Err(_) if open == CDATA.0 => break,
-            _ => [open, &String::from_utf8_lossy(content), close].concat(),
-        };
-        rewritten.extend(replacement.as_bytes());
-        rest = &inside[end + close.len()..];
+        let Some((content, after)) = rest[open.len()..].split_once(close) else { break };
+        if open == CDATA.0 {
+            rewritten.push_str(&partial_escape(content));
+        } else {
+            rewritten.extend([open, content, close]);
+        }
+        rest = after;
     }
-    rewritten.extend(rest);
-    rewritten
+    (rewritten + rest).into()
 }
 
 /// Checks that the parser would not skip text or an attribute that limits a setting. Errors of syntax are left to the parser.
@@ -174,12 +160,8 @@ mod tests {
     }
 
     #[test]
-    fn another_encoding_is_tolerated_only_in_comments() {
-        let read = |xml: &[u8]| text_of(&readable(xml).unwrap());
-        assert_eq!(read(b"<a><!-- f\xfcr -->x</a>").unwrap(), "x");
-        for refused in [&b"<a>f\xfcr</a>"[..], b"<a><![CDATA[f\xfcr]]></a>", b"<a>x<![CDATA[y</a>"] {
-            assert_eq!(read(refused), None, "{}", refused.escape_ascii());
-        }
+    fn a_section_without_an_end_is_left_to_the_parser() {
+        assert_eq!(text_of(without_cdata("<a>x<![CDATA[y</a>").as_bytes()), None);
     }
 
     #[test]
@@ -221,7 +203,10 @@ mod tests {
         storage_test_support::fuzz(
             "xml-guards",
             &[SAMPLE, "<Filter><And>&#32;a</And></Filter>", "<Days>1&#48;</Days>", "<a><b xmlns='' c='d'/></a>"],
-            |bytes| (readable(bytes).is_some_and(|xml| text_of(&xml).is_some()), check_text(bytes).is_ok()),
+            |bytes| {
+                let xml = String::from_utf8_lossy(bytes);
+                (text_of(without_cdata(&xml).as_bytes()).is_some(), check_text(bytes).is_ok())
+            },
         );
     }
 

@@ -27,6 +27,7 @@ use storage_core::identity::{self, Identity, ServerCertificate};
 use storage_core::listen::bind;
 use storage_core::metrics::Metrics;
 use storage_core::seal::{KeyService, key_file, service};
+use storage_core::text_file;
 use storage_core::worker::{self, Worker};
 use storage_drive::{self as drive, Drive};
 use storage_model::version::Origin;
@@ -521,7 +522,7 @@ type SecretFiles = (Declaration, Option<Arc<ServerCertificate>>);
 
 async fn read_files(settings: &Settings) -> Result<SecretFiles, StartError> {
     if let Some(file) = &settings.encryption_keys_file {
-        let text = tokio::fs::read_to_string(file).await.map_err(|e| e.to_string());
+        let text = text_file::read_async(file).await.map_err(|e| e.to_string());
         let failed = |why| StartError::MasterKeys { file: file.clone(), why };
         let lines = text.and_then(|text| key_file::parse(&text)).map_err(failed)?;
         match (&settings.encryption_vault, lines.last()) {

@@ -79,6 +79,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use storage_core::text_file;
 use storage_drive::entropy;
 use storage_model::version::Hlc;
 use storage_object::{Error, ObjectServices, Objects};
@@ -303,7 +304,7 @@ impl Declaration {
         let mut secrets = BTreeMap::new();
         for config::AccessKey { access_key, secret_key_file: file, .. } in settings.keys() {
             let failed = |source| SecretError { file: file.clone(), source };
-            let secret = tokio::fs::read_to_string(file).await.map_err(failed)?;
+            let secret = text_file::read_async(file).await.map_err(failed)?;
             let secret = secret.trim_end();
             if secret.len() < SECRET_BYTES_MIN {
                 let why = format!("a secret key must have at least {SECRET_BYTES_MIN} bytes");

@@ -235,9 +235,14 @@ async fn a_key_in_a_cdata_section_deletes_only_that_object() {
     for path in ["/box/dir/", "/box/dir/a&b"] {
         store.put(path, b"").await;
     }
-    let keys = b"<Delete><!-- f\xfcr Ann --><Object><Key>dir/<![CDATA[a&b]]></Key></Object></Delete>";
-    let delete = Call::new("POST", "/box").query("delete", "").header("content-md5", &md5(keys));
-    store.call(delete.body(keys)).await.expect(200);
+    let delete = |comment: &[u8]| {
+        let keys = [b"<Delete>", comment, b"<Object><Key>dir/<![CDATA[a&b]]></Key></Object></Delete>"].concat();
+        Call::new("POST", "/box").query("delete", "").header("content-md5", &md5(&keys)).body(&keys)
+    };
+    store.call(delete(b"<!-- f\xfcr Ann -->")).await.error(400, "MalformedXML");
+    assert_eq!(store.get("/box").await.all("Key"), ["dir/", "dir/a&b"]);
+
+    store.call(delete("<!-- für Ann -->".as_bytes())).await.expect(200);
     assert_eq!(store.get("/box").await.all("Key"), ["dir/"]);
 }
 

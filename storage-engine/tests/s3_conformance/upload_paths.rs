@@ -414,7 +414,7 @@ async fn policies_test_the_value_that_the_operation_applies_and_not_a_header_tha
     store.call(set("retention", &retain(LOCK[1].1))).await.error(403, "AccessDenied");
     store.call(set("retention", &retain("9999-12-31T00:00:00Z"))).await.error(403, "AccessDenied");
     let latin_1 = [&b"<Retention><!-- \xe9 -->"[..], &retain(LOCK[1].1).as_bytes()[11..]].concat();
-    store.call(set("retention", "").body(&latin_1).with_md5()).await.error(403, "AccessDenied");
+    store.call(set("retention", "").body(&latin_1).with_md5()).await.error(400, "MalformedXML");
     let tomorrow = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24)).strftime("%FT%TZ").to_string();
     store.call(set("retention", &retain(&tomorrow))).await.expect(200);
 

@@ -21,6 +21,7 @@ use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 use storage_core::percent::encode_component;
+use storage_core::text_file;
 use storage_services::config::ConsoleOidc;
 
 /// The path of the redirect URI.
@@ -132,9 +133,8 @@ async fn redeem(oidc: &ConsoleOidc, code: &str, attempt: &Attempt, origin: &str)
     ];
     let mut authorization = None;
     if let Some(file) = &oidc.client_secret_file {
-        let secret =
-            tokio::fs::read_to_string(file).await.with_context(|| format!("cannot read {}", file.display()))?;
-        let secret = secret.trim_start_matches('\u{feff}').trim();
+        let secret = text_file::read_async(file).await.with_context(|| format!("cannot read {}", file.display()))?;
+        let secret = secret.trim();
         let methods = &provider.token_endpoint_auth_methods_supported;
         if methods.as_ref().is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic")) {
             let pair = format!("{}:{}", encode_component(&oidc.client_id), encode_component(secret));

@@ -4,6 +4,7 @@
 use super::error::{Error, Result};
 use hyper::StatusCode;
 use storage_core::percent::encode_component;
+use storage_core::text_file;
 use storage_s3::admin::JsonLimit;
 
 /// Names and values, in the order in which they were sent.
@@ -57,7 +58,8 @@ impl Params {
 
     /// Returns a field that contains a JSON document.
     pub fn json(&self, name: &str) -> Result<serde_json::Value> {
-        let text = self.required(name)?.trim_start_matches('\u{feff}');
+        let text = text_file::decode(self.required(name)?.as_bytes())
+            .map_err(|error| Error::invalid(format!("The document cannot be read: {error}.")))?;
         let too_large =
             |error| Error::new(StatusCode::PAYLOAD_TOO_LARGE, format!("The document is too large: {error}."));
         JsonLimit::Document.check(text.as_bytes()).map_err(too_large)?;

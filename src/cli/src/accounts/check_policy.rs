@@ -17,6 +17,7 @@ use storage_core::access::{
     AccessRequest, Acl, BUCKET_ARN, CONDITION_KEYS, Lists, Owner, Permission, Policy, Terms, USER_ARN, User, action,
     decide, is_condition_key,
 };
+use storage_core::text_file;
 use storage_s3::admin::Decision;
 use storage_services::account::AccountRequest;
 
@@ -160,7 +161,7 @@ async fn running_store_user(target: &TargetArgs, name: &str) -> Result<Known, Er
 
 fn policy(file: &Path, bucket: &str) -> anyhow::Result<Policy> {
     let said = |why: String| anyhow!("{}: {why}", file.display());
-    let text = std::fs::read_to_string(file).map_err(|e| said(e.to_string()))?;
+    let text = text_file::read(file).map_err(|e| said(e.to_string()))?;
     let document = storage_core::json::parse(&text).map_err(|e| said(format!("invalid JSON: {e}")))?;
     let policy = Policy::parse(&document, Owner::Bucket(bucket)).map_err(said)?;
     print_warnings(&policy.warnings());
@@ -201,7 +202,7 @@ fn acl(given: &str) -> anyhow::Result<Acl> {
     let said = |why: String| {
         anyhow!("invalid ACL {given:?}: expected a canned ACL such as public-read, or a file with an ACL: {why}")
     };
-    let text = std::fs::read_to_string(given).map_err(|e| said(e.to_string()))?;
+    let text = text_file::read(given).map_err(|e| said(e.to_string()))?;
     let printed: Printed = serde_json::from_str(&text).map_err(|e| said(e.to_string()))?;
     let grant = |PrintedGrant { grantee, permission }| {
         let to = match (grantee.id, grantee.uri) {

@@ -1,8 +1,9 @@
 //! `isthmus key`. Names, policies and one's own keys go through the admin API, because the socket has no user.
-use super::{KeyArgs, KeyVerb, Named, bucket_key, print, print_answer, print_key, read, revoke, view_key};
+use super::{KeyArgs, KeyVerb, Named, bucket_key, print, print_answer, print_key, revoke, view_key};
 use crate::RequestArgs;
 use crate::accounts::check_policy::print_warnings;
 use crate::shared::client::{api, call};
+use crate::shared::input;
 use crate::shared::remote::Remote;
 use crate::shared::socket::Error;
 use anyhow::anyhow;
@@ -119,7 +120,7 @@ impl Details {
         let mut policy = None;
         if let Some(file) = &self.policy_file {
             // The API would take a file that contains `null` for no policy.
-            let fields = storage_core::json::parse(read(file)?);
+            let fields = storage_core::json::parse(input::read(file)?);
             let document =
                 serde_json::Value::Object(fields.map_err(|e| anyhow!("{}: invalid JSON: {e}", file.display()))?);
             print_warnings(&user_policy_warnings(&document));

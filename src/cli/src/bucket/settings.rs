@@ -1,7 +1,7 @@
 //! `isthmus bucket show` and `set`: read and write a bucket's S3 configuration.
 use super::{Bucket, NONE, limits, tag_pairs};
-use crate::accounts;
 use crate::shared::client::{TIMEOUT, api, call};
+use crate::shared::input;
 use crate::shared::output;
 use crate::shared::resource::Switch;
 use crate::shared::socket::{Error, Method};
@@ -83,7 +83,7 @@ fn tags(text: &str) -> anyhow::Result<Document> {
 impl Settings {
     /// Writes the settings one after the other, and stops at the first that fails.
     pub(super) async fn apply(self, bucket: &Bucket) -> Result<u8, Error> {
-        let policy = self.policy.map(|file| (file != NONE).then(|| accounts::read(Path::new(&file))).transpose());
+        let policy = self.policy.map(|file| (file != NONE).then(|| input::read(Path::new(&file))).transpose());
         let lock = |rule: Document| {
             Some(wrap("ObjectLockConfiguration", &(wrap("ObjectLockEnabled", "Enabled") + &rule.unwrap_or_default())))
         };

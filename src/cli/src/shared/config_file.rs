@@ -5,8 +5,8 @@ use anyhow::{Context, anyhow};
 use isthmus_config::setup::CONFIGURATION;
 use isthmus_config::setup::node::STORE;
 use isthmus_config::{self as config, Problem, Role, guess_role};
-use std::fs;
 use std::path::{Path, PathBuf};
+use storage_core::text_file;
 use storage_services::config::Settings;
 
 /// The valid configuration of a site or a standalone store.
@@ -29,7 +29,7 @@ impl ConfigFile {
     pub fn read(given: &Path) -> Result<ConfigFile, Error> {
         let unreadable = |error| Error::Refused(format!("cannot read the configuration {}: {error}", given.display()));
         let path = std::path::absolute(in_directory(given).as_deref().unwrap_or(given)).map_err(unreadable)?;
-        let text = fs::read_to_string(&path).map_err(unreadable)?;
+        let text = text_file::read(&path).map_err(unreadable)?;
         ConfigFile::parse(path, text).map_err(|problems| Error::Refused(config::listed(&problems)))
     }
 

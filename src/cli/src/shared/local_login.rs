@@ -2,9 +2,9 @@
 use super::config_file::ConfigFile;
 use super::profiles::{self, Profile};
 use super::socket::Error;
-use isthmus_support::document::file;
 use isthmus_support::https::signing::Keys;
 use std::path::{Path, PathBuf};
+use storage_core::text_file;
 use storage_services::config::Settings;
 
 /// The directory beside the socket of a replicator that lacks the store's configuration, as in a pod. It has the files
@@ -41,7 +41,7 @@ fn of_directory(dir: &Path) -> Option<Profile> {
 }
 
 fn read_value(path: &Path) -> Option<String> {
-    Some(file::read(path).ok()?.trim().into())
+    Some(text_file::read(path).ok()?.trim().into())
 }
 
 /// Returns the directory's CA file. cert-manager leaves it empty for some issuers.

@@ -11,6 +11,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use storage_core::durable;
+use storage_core::text_file;
 
 const FIELDS: [&str; 5] = ["endpoint", "access_key", "secret_key", "session_token", "ca_file"];
 
@@ -95,7 +96,7 @@ pub fn load() -> anyhow::Result<Profiles> {
         _ => {}
     }
     let at = |line: u64, why: &str| anyhow!("{}:{line}: {why}", path.display());
-    let documents = document::parse(&document::file::read(&path).map_err(anyhow::Error::msg)?);
+    let documents = document::parse(&text_file::load(&path)?);
     let mut profiles = Profiles::new();
     for document in
         documents.map_err(|error| at(error.line, "invalid YAML; check the indentation, quotes and repeated names"))?
@@ -141,7 +142,7 @@ fn default_path() -> anyhow::Result<PathBuf> {
 
 /// Returns the name of the default profile.
 pub fn default() -> Option<String> {
-    let text = std::fs::read_to_string(default_path().ok()?).ok()?;
+    let text = text_file::read(default_path().ok()?).ok()?;
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
 }
 

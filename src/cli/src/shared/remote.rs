@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
+use storage_core::text_file;
 use storage_s3::admin::relay::REPLY_BYTES_MAX;
 
 /// A client for one site. Clones share their connections.
@@ -62,7 +63,7 @@ impl Remote {
     pub fn new(profile: Profile) -> anyhow::Result<Remote> {
         let transport = match &profile.ca_file {
             Some(file) => {
-                let ca = isthmus_support::document::file::read(file).map_err(anyhow::Error::msg)?;
+                let ca = text_file::load(file)?;
                 Transport::new(Some(ca.as_bytes())).map_err(|why| anyhow!("{}: {why}", file.display()))?
             }
             None => Transport::new(None)?,

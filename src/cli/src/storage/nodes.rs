@@ -15,6 +15,7 @@ use serde::Serialize;
 use std::fs;
 use std::path::PathBuf;
 use storage_cluster::admin::{self, Command, CommandError};
+use storage_core::text_file;
 use storage_object::cluster::{ClusterReport, NodeRole};
 
 /// Arguments of all commands for nodes.
@@ -105,7 +106,7 @@ async fn send(args: &Args, command: Command) -> Result<ClusterReport, u8> {
     let given = if given.ends_with(socket::SOCKET) { given.with_file_name(STORE) } else { given };
     let file = if given.is_dir() { given.join(STORE) } else { given.clone() };
     let site_file = if !file.exists() && file.ends_with(STORE) { &file.with_file_name(CONFIGURATION) } else { &file };
-    if fs::read_to_string(site_file).is_ok_and(|text| config::site_text(site_file, &text).is_ok()) {
+    if text_file::read(site_file).is_ok_and(|text| config::site_text(site_file, &text).is_ok()) {
         eprintln!("isthmus: {} configures a site on one machine, which has no nodes", site_file.display());
         return Err(exit::USAGE);
     }

@@ -13,6 +13,7 @@ use serde_json::{Map, Value as Json, json};
 use std::path::{Path, PathBuf};
 use storage_core::durable;
 use storage_core::identity::subject_of;
+use storage_core::text_file;
 
 /// The name and access key of the first user.
 pub const USER: &str = "admin";
@@ -126,8 +127,8 @@ fn make_certificates(dir: &Path, site: &str, host: Option<&str>) -> anyhow::Resu
 fn read(dir: &Path, files: &[&str]) -> anyhow::Result<Map<String, Json>> {
     let read = |file: &&str| {
         let path = dir.join(file);
-        let bytes = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        Ok((file.to_string(), json!(BASE64.encode(bytes.trim_ascii_end()))))
+        let text = text_file::load(&path)?;
+        Ok((file.to_string(), json!(BASE64.encode(text.trim_ascii_end()))))
     };
     files.iter().map(read).collect()
 }
@@ -135,7 +136,8 @@ fn read(dir: &Path, files: &[&str]) -> anyhow::Result<Map<String, Json>> {
 /// The trust domain in the certificate of a site's replicator.
 fn domain_of(file: &Path, site: &str) -> anyhow::Result<String> {
     let wrong = |why: String| anyhow!("{}: {why}", file.display());
-    let certificate = CertificateDer::from_pem_file(file).map_err(|e| wrong(e.to_string()))?;
+    let pem = text_file::read(file).map_err(|e| wrong(e.to_string()))?;
+    let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|e| wrong(e.to_string()))?;
     let uri = subject_of(Some(&[certificate])).map_err(|e| wrong(e.to_string()))?.uri;
     let domain = uri.strip_prefix("spiffe://").and_then(|rest| rest.split('/').next()).unwrap_or_default();
     if uri != spiffe_id(domain, site) {

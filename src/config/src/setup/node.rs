@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use storage_cluster::Member;
 use storage_core::durable;
+use storage_core::text_file;
 use token::NodeToken;
 
 /// The node's configuration file. It is written last, so its presence means that the directory is complete.
@@ -38,9 +39,7 @@ pub fn exists(dir: &Path) -> bool {
 pub fn ca_key(dir: &Path) -> anyhow::Result<Vec<u8>> {
     let path = dir.join(CA_KEY);
     let context = || format!("cannot read {}", path.display());
-    Ok(rcgen::KeyPair::from_pem(&std::fs::read_to_string(&path).with_context(context)?)
-        .with_context(context)?
-        .serialize_der())
+    Ok(rcgen::KeyPair::from_pem(&text_file::read(&path).with_context(context)?).with_context(context)?.serialize_der())
 }
 
 /// The parameters of a node to create.

@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use isthmus_support::certificate;
 use std::path::{Path, PathBuf};
 use storage_core::durable;
+use storage_core::text_file;
 
 /// The file name of the private key. It is written last and removed first, so a directory that has it is complete.
 const KEY: &str = "tls.key";
@@ -56,7 +57,7 @@ fn all_former(directory: &Path) -> Vec<PathBuf> {
 fn copy(from: &Path, to: &Path) -> Result<()> {
     for (name, mode) in [("ca.crt", 0o644), ("tls.crt", 0o644), (KEY, 0o600)] {
         let file = from.join(name);
-        let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
+        let text = text_file::load(&file)?;
         certificate::write(&to.join(name), &text, mode)?;
     }
     Ok(())

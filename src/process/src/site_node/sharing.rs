@@ -7,13 +7,13 @@ use isthmus_admin::site_files::copies::Copies;
 use isthmus_admin::site_files::{Change, File, Files, SETTINGS};
 use isthmus_config as config;
 use isthmus_journal::stored;
-use isthmus_support::document;
 use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_cluster::replicator::ReplicatorNode;
+use storage_core::text_file;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep};
 
@@ -130,8 +130,7 @@ impl Sharing<'_> {
     /// first records that they have arrived, so that the next ones are not taken for conflicts.
     async fn compare(&mut self, has_sent: bool) -> anyhow::Result<Vec<Change>> {
         if self.host.settings.borrow().is_none() {
-            let text = document::text::decode(self.site.get(SETTINGS).map_or(Ok("{}".into()), File::content)?)
-                .map_err(anyhow::Error::msg)?;
+            let text = text_file::decode(&self.site.get(SETTINGS).map_or(Ok("{}".into()), File::content)?)?;
             self.host.settings.send_replace(Some(config::inherited_replicator(&self.host.file, &text)?));
         }
         let now = Instant::now();

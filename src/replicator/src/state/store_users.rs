@@ -11,6 +11,7 @@ use isthmus_rule::{FileRef, StoreUserDoc};
 pub use state::{UserState, UserStates};
 use std::sync::Arc;
 use std::time::Duration;
+use storage_core::text_file;
 use storage_core::worker::{self, Worker};
 use storage_services::account::{AccountList, ManagedAccounts, ManagedKey, ManagedPolicy, ManagedUser, Secret};
 use tokio::sync::watch;
@@ -115,7 +116,7 @@ fn read(users: &[StoreUserDoc], refs: &Refs) -> AccountRequest {
 fn keys(doc: &StoreUserDoc, refs: &Refs) -> Option<Vec<ManagedKey>> {
     let text = |secret: &str, key: &str| {
         let file = refs.file(&FileRef { is_secret: true, name: secret.into(), key: key.into() }).ok()?;
-        Some(std::fs::read_to_string(file).ok()?.trim_end().to_owned())
+        Some(text_file::read(file).ok()?.trim_end().to_owned())
     };
     let key = |(secret, ends_millis): &(String, Option<u64>)| {
         let [access_key, secret_key] = CREDENTIALS.map(|key| text(secret, key));

@@ -7,6 +7,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use storage_core::text_file;
 use tokio::sync::watch;
 
 /// Owner of the fields that come from the file.
@@ -32,7 +33,7 @@ pub async fn apply(cluster: &Cluster, file: &Path) -> Result<(), Error> {
 /// Those of [`apply`].
 pub async fn apply_noting(cluster: &Cluster, file: &Path, new_windows: &NewWindows) -> Result<(), Error> {
     let wrong = |why: String| Error::Unusable(format!("{}: {why}", file.display()));
-    let text = match std::fs::read_to_string(file) {
+    let text = match text_file::read(file) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         text => text.map_err(|e| wrong(e.to_string()))?,
     };

@@ -14,9 +14,8 @@ pub fn split(text: &str) -> Vec<Section<'_>> {
     let mut sections = Vec::new();
     let (mut start, mut end, mut lines_before) = (0, 0, 0);
     for (line, number) in text.split_inclusive('\n').zip(1..) {
-        // A directive belongs to the document after it, and Markdown fences enclose all documents.
-        let content = line.trim_start_matches('\u{feff}');
-        if content.starts_with('%') || content.trim_start().starts_with("```") {
+        // A directive belongs to the document after it.
+        if line.starts_with('%') {
             return vec![Section { text, lines_before: 0 }];
         }
         let is_marker = line.strip_prefix("---").is_some_and(|rest| rest.starts_with([' ', '\t', '\r', '\n']));

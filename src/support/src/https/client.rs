@@ -14,6 +14,7 @@ use percent_encoding::percent_decode_str;
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use storage_core::text_file;
 use storage_services::config::{REDACTED, redact_url, split_user};
 
 /// Maximum bytes quoted from an error response.
@@ -38,8 +39,8 @@ pub struct AddressClient {
     timeout: Duration,
 }
 
-async fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
-    tokio::fs::read(file).await.with_context(|| format!("read {}", file.display()))
+async fn read(file: &Path) -> anyhow::Result<String> {
+    text_file::read_async(file).await.with_context(|| format!("read {}", file.display()))
 }
 
 impl AddressClient {
@@ -57,7 +58,7 @@ impl AddressClient {
             Some(file) => Some(read(file).await?),
             None => None,
         };
-        let transport = Transport::new(ca.as_deref()).map_err(|why| match ca_file {
+        let transport = Transport::new(ca.as_deref().map(str::as_bytes)).map_err(|why| match ca_file {
             Some(file) => anyhow!("{}: {why}", file.display()),
             None => why,
         })?;
@@ -162,8 +163,7 @@ impl AddressClient {
 
     async fn token(&self) -> anyhow::Result<Option<String>> {
         let Some(file) = &self.token_file else { return Ok(None) };
-        let token = String::from_utf8(read(file).await?);
-        Ok(Some(token.with_context(|| format!("{} is not UTF-8 text", file.display()))?.trim().to_owned()))
+        Ok(Some(read(file).await?.trim().to_owned()))
     }
 
     async fn authorization(&self) -> anyhow::Result<Option<HeaderValue>> {

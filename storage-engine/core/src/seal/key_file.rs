@@ -44,8 +44,6 @@ pub enum KeyLine {
 /// A message that names the line and the problem. It never contains a key.
 pub fn parse(text: &str) -> Result<Vec<KeyLine>, String> {
     let (mut keys, mut names) = (Vec::new(), BTreeSet::new());
-    // Editors on Windows begin a file with a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
     let lines = text.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     for (index, line) in lines {
         let wrong = |what: &str| format!("line {} {what}; {ADVICE}", index + 1);
@@ -79,7 +77,7 @@ mod tests {
     #[test]
     fn the_last_line_is_the_newest_key_and_mistakes_name_their_line() {
         let (a, b) = (BASE64.encode([1; 32]), BASE64.encode([2; 32]));
-        let keys = parse(&format!("\u{feff}# keys of ams\n\n2026: {a}\r\n 2027:{b} \n2028: vault:v1:abc")).unwrap();
+        let keys = parse(&format!("# keys of ams\n\n2026: {a}\r\n 2027:{b} \n2028: vault:v1:abc")).unwrap();
         let [KeyLine::Plain(first), KeyLine::Plain(second), KeyLine::Encrypted { name, text }] = &keys[..] else {
             panic!("two plain keys and an encrypted one");
         };

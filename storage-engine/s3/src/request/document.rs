@@ -13,6 +13,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Uri, header};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, HttpRequest, S3Error, S3Request, S3Result, s3_error};
+use std::borrow::Cow;
 use storage_core::listen::{ReadError, read_limited};
 use storage_core::xml;
 
@@ -131,7 +132,7 @@ pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
 
     // An application may add `policy=VALUE` to any request, so the content decides too.
     let is_json = has_parameter(&uri, "policy") && document.trim_ascii_end().ends_with(b"}");
-    let document = if is_json { document } else { xml::readable(&document).map_or(document, Bytes::from) };
+    let document = if is_json { document } else { readable_xml(document)? };
     if document.len() > DOCUMENT_BYTES_MAX {
         return Err(too_large());
     }
@@ -143,6 +144,16 @@ pub async fn in_one_piece(request: S3Request<Body>) -> S3Result<HttpRequest> {
     (*whole.method_mut(), *whole.uri_mut(), *whole.headers_mut()) = (method, uri, headers);
     *whole.extensions_mut() = extensions;
     Ok(whole)
+}
+
+/// Returns a body of which the parser and the guards in [`xml`] read all.
+fn readable_xml(body: Bytes) -> S3Result<Bytes> {
+    // A guard stops at the first byte that is not UTF-8, even in a comment, and would not check the rest.
+    let text = str::from_utf8(&body).map_err(|_| s3_error!(MalformedXML, "The request body is not valid UTF-8."))?;
+    Ok(match xml::without_cdata(text) {
+        Cow::Borrowed(_) => body.clone(),
+        Cow::Owned(rewritten) => rewritten.into(),
+    })
 }
 
 fn stated_length(headers: &HeaderMap) -> Option<u64> {

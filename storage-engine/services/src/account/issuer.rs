@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_core::text_file;
 
 /// The shortest time between two fetches of one issuer's signing keys.
 const PAUSE_MILLIS: u64 = 30_000;
@@ -161,7 +162,7 @@ impl KnownKeys {
 async fn read_keys(place: &KeyPlace, read_url: Option<&ReadUrl>) -> anyhow::Result<Vec<PublicKey>> {
     let bytes = match (place, read_url) {
         (KeyPlace::File(file), _) => {
-            tokio::fs::read(file).await.map_err(|error| anyhow!("{}: {error}", file.display()))?
+            text_file::read_async(file).await.map_err(|error| anyhow!("{}: {error}", file.display()))?.into_bytes()
         }
         (KeyPlace::Url { .. }, Some(read)) => read(place.clone()).await.map_err(anyhow::Error::msg)?,
         (KeyPlace::Url { url, .. }, None) => {

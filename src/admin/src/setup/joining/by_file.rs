@@ -4,6 +4,7 @@ use super::token::Token;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
+use storage_core::text_file;
 use storage_core::worker::{self, Worker};
 
 /// The interval between attempts. The file may appear, or the other site may start, later.
@@ -54,7 +55,7 @@ impl Joining<'_> {
     }
 
     async fn attempt(self, file: &Path) -> Attempt {
-        let text = match tokio::fs::read_to_string(file).await {
+        let text = match text_file::read_async(file).await {
             Ok(text) => text,
             Err(e) if e.kind() == ErrorKind::NotFound => return Attempt::NoFile,
             Err(e) => return Attempt::Failed(format!("cannot read the token file: {e}")),

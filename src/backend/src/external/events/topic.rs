@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::time::Duration;
 use storage_core::percent::encode_component;
+use storage_core::text_file;
 use storage_core::worker::Worker;
 
 /// The time between checks that the token is unchanged and the notification still exists.
@@ -20,7 +21,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Reads the token that notifications must carry.
 pub(super) async fn read_token(file: &Path) -> Result<String> {
-    let token = tokio::fs::read_to_string(file).await.unwrap_or_default();
+    let token = text_file::read_async(file).await.unwrap_or_default();
     ensure!(
         !token.trim().is_empty(),
         "cannot read a token from {}; check changes.webhook.tokenSecretRef",

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
+use storage_core::text_file;
 use storage_services::account::Secret;
 
 /// The largest archive, and the largest file in it. That is ten times what a store can hold.
@@ -184,8 +185,8 @@ impl Archive<'_> {
             .read_to_end(&mut bytes)
             .with_context(|| format!("cannot read {name}"))?;
         ensure!(bytes.len() <= EXPORT_BYTES_MAX, "{name} is larger than {} MiB", EXPORT_BYTES_MAX >> 20);
-        let text = str::from_utf8(&bytes).map_err(|_| anyhow!("{name} is not encoded in UTF-8"))?;
-        serde_json::from_str(text.trim_start_matches('\u{feff}')).map(Some).map_err(|error| {
+        let text = text_file::decode(&bytes).map_err(|error| anyhow!("cannot read {name}: {error}"))?;
+        serde_json::from_str(&text).map(Some).map_err(|error| {
             let problem = if error.is_data() { "has a missing or unexpected value" } else { "is not valid JSON" };
             anyhow!("{name} {problem} at line {}, column {}", error.line(), error.column())
         })

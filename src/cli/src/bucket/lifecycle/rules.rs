@@ -3,6 +3,7 @@ use anyhow::{anyhow, bail};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 use storage_core::lifecycle::Lifecycle;
+use storage_core::text_file;
 use storage_object::DocumentKind;
 use storage_s3::{check_document, unsupported_lifecycle_element};
 
@@ -12,7 +13,7 @@ const LIMITS: [&str; 7] =
 
 /// Returns the rules in the file as XML, validated as the S3 API would validate them.
 pub fn read_rules(file: &Path) -> anyhow::Result<String> {
-    let text = isthmus_support::document::file::read(file).map_err(anyhow::Error::msg)?;
+    let text = text_file::load(file)?;
     let document = match text.trim_start().chars().next() {
         Some('{') => from_json(&text),
         Some('<') => Ok(text),

@@ -9,6 +9,7 @@ use isthmus_config as config;
 use isthmus_rule::site_replication::recovery_window;
 use isthmus_rule::{SiteDoc, watch_directory};
 use std::path::{Path, PathBuf};
+use storage_core::text_file;
 use storage_services::config::Settings;
 
 /// Compares the options with the site's configuration. An invalid configuration is reported later, at startup.
@@ -128,7 +129,7 @@ pub(super) fn check_store(args: &Args, store: &Settings, file: &Path, typed: &Ty
         );
     }
     let is_saved = |secret: &str| {
-        store.keys().any(|key| std::fs::read_to_string(&key.secret_key_file).is_ok_and(|saved| saved.trim() == secret))
+        store.keys().any(|key| text_file::read(&key.secret_key_file).is_ok_and(|saved| saved.trim() == secret))
     };
     if !args.replace_secret_key && std::env::var(SECRET_KEY_VARIABLE).is_ok_and(|secret| !is_saved(secret.trim())) {
         bail!(

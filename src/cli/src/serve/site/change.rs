@@ -12,6 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use std::path::Path;
+use storage_core::text_file;
 use storage_services::config::Settings;
 
 /// Changes a site on one machine. An invalid configuration is reported later, at startup.
@@ -70,7 +71,7 @@ fn replace_secret_key(store: &Settings) -> anyhow::Result<()> {
     let key = store.keys().find(|key| named.as_ref().is_none_or(|name| *name == key.access_key));
     let key = key.context("the site's configuration has no user")?;
     let file = &key.secret_key_file;
-    if std::fs::read_to_string(file).is_ok_and(|saved| saved.trim() == secret_key) {
+    if text_file::read(file).is_ok_and(|saved| saved.trim() == secret_key) {
         return Ok(());
     }
 
@@ -92,7 +93,7 @@ fn add_master_key(file: &Path) -> anyhow::Result<()> {
 
 /// Sets `store.s3_tls_dir` in a site's configuration, unless it is set.
 pub(super) fn ensure_tls(file: &Path) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(file)?;
+    let text = text_file::read(file)?;
     let settings = config::site_text(file, &text).map_err(|problems| anyhow!(config::listed(&problems)))?;
     if settings.store.s3_tls_dir.is_some() {
         return Ok(());
@@ -102,14 +103,15 @@ pub(super) fn ensure_tls(file: &Path) -> anyhow::Result<()> {
 }
 
 fn set_store_key(file: &Path, key: &str, value: &str) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(file)?;
+    let text = text_file::read(file)?;
     let edited = config::edit::with_key(&text, "store", key, value.into());
     config::edit::replace(file, &text, &edited.context("it is not written with one key per line")?)
 }
 
 /// Whether the certificate in a directory is valid for a host name or an IP address.
 pub(super) fn is_valid_for(dir: &Path, host: &str) -> bool {
-    let Ok(certificate) = CertificateDer::from_pem_file(dir.join("tls.crt")) else { return false };
+    let pem = text_file::read(dir.join("tls.crt")).unwrap_or_default();
+    let Ok(certificate) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return false };
     let (Ok(parsed), Ok(name)) = (ParsedCertificate::try_from(&certificate), ServerName::try_from(host)) else {
         return false;
     };

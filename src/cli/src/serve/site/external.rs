@@ -13,6 +13,7 @@ use isthmus_rule::check::{Source, Text, check};
 use serde_json::Value as Json;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use storage_core::text_file;
 
 /// The options of `isthmus serve` for a site on an external store.
 #[derive(clap::Args, Debug)]
@@ -95,7 +96,7 @@ fn create(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<Vec<TcpListe
     let admin_port = if listen.is_some_and(|address| address.port() == 0) { 0 } else { ADMIN_PORT };
     let (admin, admin_listen) = bind_free(admin_ip, admin_port, PORTS_TRIED)?;
     let endpoint = store.clone().unwrap_or_default();
-    let read_ca = |file: String| std::fs::read_to_string(&file).map_err(|e| anyhow!("AWS_CA_BUNDLE: {file}: {e}"));
+    let read_ca = |file: String| text_file::read(&file).map_err(|e| anyhow!("AWS_CA_BUNDLE: {file}: {e}"));
     let new = NewExternalSite {
         dir: dir.into(),
         name: name(args, &absolute_dir(dir)?, typed)?,
@@ -128,7 +129,7 @@ fn check_existing(args: &Args, dir: &Path, typed: &Typed) -> anyhow::Result<()> 
     let events = &store.changes.events;
     let known = settings.peer_listen;
     let is_other_address = |asked: SocketAddr| asked.ip() != known.ip() || ![0, known.port()].contains(&asked.port());
-    let saved_key = std::fs::read_to_string(dir.join(KEYS_DIR).join("secretAccessKey")).ok();
+    let saved_key = text_file::read(dir.join(KEYS_DIR).join("secretAccessKey")).ok();
     let is_other_key = permanent_keys().zip(saved_key).is_some_and(|((_, given), saved)| given != saved.trim());
     let site = "rules/site.yaml";
     let differences = [

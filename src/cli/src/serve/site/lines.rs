@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::path::Path;
+use storage_core::text_file;
 
 /// The command-line arguments, kept to suggest a corrected command.
 pub struct Typed(Vec<String>);
@@ -122,7 +123,7 @@ pub(super) fn print_access(dir: &Path, file: &Path, addresses: &Json, shown: Sec
     let far = far.map(|far| format!("   from other machines {scheme}://{far}")).unwrap_or_default();
     say!("  S3           {endpoint}{far}");
     let key = store.keys().next();
-    let secret = key.and_then(|key| Some((&key.access_key, std::fs::read_to_string(&key.secret_key_file).ok()?)));
+    let secret = key.and_then(|key| Some((&key.access_key, text_file::read(&key.secret_key_file).ok()?)));
     if let Some((access_key, secret_key)) = &secret {
         say!("  access key   {access_key}");
         if shown == Secret::Shown {

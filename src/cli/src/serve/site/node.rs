@@ -14,15 +14,14 @@ use isthmus_config::setup::{self, Found};
 use isthmus_config::{self as config, Problem};
 use isthmus_support::{document, words::some_of};
 use serde_json::Value as Json;
-use std::io::{self, Read};
+use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use storage_cluster::ClusterSettings;
+use storage_core::text_file;
 use storage_drive::folder;
 
 pub(crate) const TOKEN_VARIABLE: &str = "ISTHMUS_NODE_TOKEN";
-/// How much is read of a token file or a configuration.
-const FILE_BYTES_MAX: u64 = document::TEXT_BYTES_MAX as u64;
 
 /// The options of `isthmus serve` for a site on several nodes.
 #[derive(clap::Args, Debug)]
@@ -71,7 +70,7 @@ impl NodeArgs {
             (None, Some(file), _) if file.to_string_lossy().starts_with(PREFIX) && !file.exists() => {
                 bail!("--token-file expects the name of a file; pass the token itself in {TOKEN_VARIABLE}")
             }
-            (None, Some(file), _) => ("--token-file", read_text(file)?),
+            (None, Some(file), _) => ("--token-file", text_file::load(file)?),
             (None, None, Some(text)) => (TOKEN_VARIABLE, text.to_string_lossy().into_owned()),
             (None, None, None) => return Ok(None),
         };
@@ -228,16 +227,8 @@ fn invalid(problems: Vec<Problem>) -> Error {
     Error::msg(config::listed(&problems))
 }
 
-fn read_text(file: &Path) -> anyhow::Result<String> {
-    let context = || format!("cannot read {}", file.display());
-    let mut bytes = Vec::new();
-    std::fs::File::open(file)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-        .with_context(context)?;
-    document::text::decode(bytes).map_err(Error::msg).with_context(context)
-}
-
 pub(crate) fn read_yaml(file: &Path) -> anyhow::Result<Json> {
-    let nodes = document::parse(&read_text(file)?).map_err(|error| anyhow!("{}: {}", file.display(), error.message))?;
+    let nodes =
+        document::parse(&text_file::load(file)?).map_err(|error| anyhow!("{}: {}", file.display(), error.message))?;
     Ok(nodes.first().map(document::Node::to_json).unwrap_or_default())
 }

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 use storage_cluster::{LayoutError, Member, PoolSettings, Topology};
+use storage_core::text_file;
 
 /// The prefix of every node token.
 pub const PREFIX: &str = "isthmus-node1-";
@@ -77,7 +78,7 @@ impl NodeToken {
         paths.extend(ca.filter(|ca| dir.join(ca).exists()));
         for path in paths.into_iter().filter(|path| is_inside(path)) {
             let file = dir.join(&path);
-            let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
+            let text = text_file::load(&file)?;
             self.files.insert(path, text);
         }
         Ok(self)

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
 use std::sync::Arc;
+use storage_core::text_file;
 
 /// How a listener authenticates readers of the status page.
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ impl Door {
             Door::Local => return Ok(Reader::Trusted),
             Door::Token(file) => file,
         };
-        let expected = tokio::fs::read_to_string(&**file).await.map_err(|e| {
+        let expected = text_file::read_async(file).await.map_err(|e| {
             tracing::warn!(file = %file.display(), error = %e, "Cannot read the status page token file.");
             (StatusCode::SERVICE_UNAVAILABLE, "cannot read page_token_file; see the log for details\n").into_response()
         })?;

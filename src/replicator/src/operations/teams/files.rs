@@ -162,7 +162,7 @@ fn read_key(path: &Path) -> Result<OwnKey, Invalid> {
 
 /// Reads a line of an environment file, which may have `export`, quotes and a comment.
 fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    let (left, right) = line.trim_start_matches('\u{feff}').split_once('=')?;
+    let (left, right) = line.split_once('=')?;
     let right = right.trim();
     let quoted = ['"', '\''].into_iter().find_map(|quote| right.strip_prefix(quote)?.split_once(quote));
     let value = quoted.map_or_else(|| right.split(" #").next().unwrap_or(right).trim_end(), |(value, _)| value);

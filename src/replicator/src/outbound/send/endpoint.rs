@@ -2,6 +2,7 @@
 use isthmus_backend::s3::{Dialect, Endpoint, Keys};
 use isthmus_rule::refs::{CREDENTIALS, Refs};
 use isthmus_rule::{Dialect as DialectSetting, FileRef, ForeignDoc};
+use storage_core::text_file;
 
 /// Returns the configured dialect, or `None` if it must be detected.
 pub(crate) fn dialect(doc: &ForeignDoc) -> Option<Dialect> {
@@ -39,9 +40,9 @@ pub async fn endpoint(refs: &Refs, doc: &ForeignDoc) -> Result<Endpoint, String>
 
 async fn read(refs: &Refs, reference: &FileRef) -> anyhow::Result<String> {
     let path = refs.file(reference)?;
-    let text = tokio::fs::read_to_string(&path).await;
+    let text = text_file::read_async(&path).await;
     let text = text.map_err(|error| anyhow::anyhow!("cannot read {}: {error}; create the file", path.display()))?;
-    let value = text.trim_start_matches('\u{feff}').trim();
+    let value = text.trim();
     anyhow::ensure!(!value.is_empty(), "{} is empty; write the value into it", path.display());
     Ok(value.into())
 }

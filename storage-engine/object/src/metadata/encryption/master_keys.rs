@@ -10,6 +10,7 @@ use storage_core::seal::KeyError;
 use storage_core::seal::key_file::{self, MasterKey};
 use storage_core::seal::keyring::{HeldKeys, hold_loaded};
 use storage_core::seal::service::{self, Unopened};
+use storage_core::text_file;
 
 const PREFIX: &str = "master-key/";
 /// The field of the system object that holds a master key's fingerprint.
@@ -21,7 +22,7 @@ impl Encryptor {
     pub async fn read_master_keys(&self) -> Result<(), Error> {
         let Some(file) = self.keys.file() else { return Ok(()) };
         let before = self.keys.held().clone();
-        let text = tokio::fs::read_to_string(file).await.map_err(|e| e.to_string());
+        let text = text_file::read_async(file).await.map_err(|e| e.to_string());
         let lines = match text.and_then(|text| key_file::parse(&text)) {
             Ok(lines) => lines,
             Err(why) => {

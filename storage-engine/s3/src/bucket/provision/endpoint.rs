@@ -8,6 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use storage_core::identity::{ServerCertificate, dns_names};
+use storage_core::text_file;
 use storage_object::Error;
 use storage_services::config::WebIdentity;
 
@@ -68,7 +69,7 @@ pub async fn endpoint_settings(provisioner: &Provisioner) -> Result<EndpointSett
 /// Reads a CA bundle that is fit to be given to clients.
 async fn read_ca(file: &Path) -> Result<Option<String>, Error> {
     use io::ErrorKind::{InvalidData, NotFound, PermissionDenied};
-    match tokio::fs::read_to_string(file).await {
+    match text_file::read_async(file).await {
         Ok(pem) => Ok(Some(pem).filter(|pem| (1..=CA_BYTES_MAX).contains(&pem.len()) && !pem.contains("PRIVATE KEY"))),
         Err(error) if matches!(error.kind(), NotFound | PermissionDenied | InvalidData) => Ok(None),
         Err(error) => Err(Error::Unavailable(format!("cannot read {}: {error}", file.display()))),

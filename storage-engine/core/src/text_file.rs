@@ -1,0 +1,111 @@
+//! Reads the text files that users give: configuration, resources, policies, keys, tokens and certificates.
+//!
+//! A file is UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. The mark is removed, and line endings are kept.
+//! Errors never quote the contents, which may be secret.
+use anyhow::anyhow;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+
+/// The maximum size of a file. The largest that a user gives is an export of accounts, of which a store holds 32 MiB.
+const BYTES_MAX: u64 = 64 << 20;
+
+/// Reads a file, which may be a pipe.
+///
+/// # Errors
+/// Those of [`read_from`], or the file cannot be opened.
+pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
+    read_from(File::open(path)?)
+}
+
+/// Reads a file, and names it in the error.
+///
+/// # Errors
+/// Those of [`read`].
+pub fn load(path: &Path) -> anyhow::Result<String> {
+    read(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
+}
+
+/// Reads a file without blocking the runtime.
+///
+/// # Errors
+/// Those of [`read`].
+pub async fn read_async(path: &Path) -> io::Result<String> {
+    let path = path.to_owned();
+    tokio::task::spawn_blocking(move || read(path)).await?
+}
+
+/// Reads a stream such as standard input to its end.
+///
+/// # Errors
+/// Those of the stream and of [`decode`], or [`ErrorKind::InvalidData`] if the stream is too long.
+pub fn read_from(stream: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    stream.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(io::Error::new(ErrorKind::InvalidData, format!("it is larger than {} MiB", BYTES_MAX >> 20)));
+    }
+    decode(&bytes)
+}
+
+/// Decodes the contents of a file.
+///
+/// # Errors
+/// [`ErrorKind::InvalidData`] with the first line that is not text.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+
+    // No text has a NUL. UTF-16 without a byte order mark has many, and would otherwise pass as UTF-8.
+    let mark = if is_malformed { char::REPLACEMENT_CHARACTER } else { '\0' };
+    let Some((before, _)) = text.split_once(mark) else { return Ok(text.into_owned()) };
+
+    let line = before.matches('\n').count() + 1;
+    let why = format!("line {line} is not valid {} text; save the file as UTF-8", encoding.name());
+    Err(io::Error::new(ErrorKind::InvalidData, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
+    }
+
+    #[tokio::test]
+    async fn a_file_is_read_in_the_encoding_it_was_saved_in() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        let text = "a: Zürich\r\nb: 東京 \u{fffd}\r\n";
+        let marked = format!("\u{feff}{text}");
+        for bytes in [text.into(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes), marked.into()] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read_async(&file).await.unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn other_bytes_are_refused_with_their_line() {
+        for (bytes, expected) in [
+            (b"a: 1\nb: Z\xfcrich\n".to_vec(), "line 2 is not valid UTF-8"),
+            (utf16("secret", u16::to_le_bytes), "line 1 is not valid UTF-8"),
+            (b"\xff\xfea\0\n\0b".to_vec(), "line 2 is not valid UTF-16LE"),
+        ] {
+            let error = decode(&bytes).unwrap_err();
+            assert!(error.kind() == ErrorKind::InvalidData && error.to_string().starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_endless_stream_is_refused() {
+        assert_eq!(read_from(io::repeat(b'a')).unwrap_err().to_string(), "it is larger than 64 MiB");
+    }
+
+    proptest! {
+        #[test]
+        fn no_byte_is_replaced(bytes in prop::collection::vec(0..0xef_u8, 0..8)) {
+            prop_assert!(decode(&bytes).ok().is_none_or(|text| text.as_bytes() == bytes));
+        }
+    }
+}
