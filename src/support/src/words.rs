@@ -3,6 +3,8 @@
 #[macro_use]
 pub mod terminal;
 
+use std::time::Duration;
+
 /// Formats a duration, such as `0.4s` or `4m12s`.
 pub fn seconds(value: f64) -> String {
     if value < 60.0 {
@@ -25,27 +27,11 @@ pub fn bytes(value: u64) -> String {
     if unit == 0 { format!("{value}B") } else { format!("{size:.1}{}", UNITS[unit]) }
 }
 
-/// Formats Unix milliseconds as UTC, such as `2026-11-21 09:14:02Z`.
+/// Formats Unix milliseconds as UTC, such as `2026-11-21 09:14:02Z`. A time after the year 9999 is shown as its end.
 pub fn utc(millis: u64) -> String {
-    let (days, seconds) = (millis / 86_400_000, millis / 1000 % 86_400);
-    let (year, month, day) = civil_date(days);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}Z")
-}
-
-/// Year, month and day of the day number since 1970-01-01.
-///
-/// # Source
-/// H. Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`; eras of 146,097 days begin in March.
-fn civil_date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+    // A `Timestamp` ends before 9999-12-31, the date on which clients let a permanent retention end.
+    let epoch = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0);
+    epoch.saturating_add(Duration::from_millis(millis)).strftime("%F %TZ").to_string()
 }
 
 /// Formats `bucket/key`, with control characters in the key escaped.
@@ -102,6 +88,8 @@ mod tests {
             (951_782_400_000, "2000-02-29 00:00:00Z"),
             (1_735_689_599_999, "2024-12-31 23:59:59Z"),
             (4_107_542_400_000, "2100-03-01 00:00:00Z"),
+            (253_402_214_400_000, "9999-12-31 00:00:00Z"),
+            (u64::MAX, "9999-12-31 23:59:59Z"),
         ] {
             assert_eq!(utc(millis), date);
         }

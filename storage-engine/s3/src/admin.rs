@@ -30,6 +30,7 @@ use hyper::body::Frame;
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Response, Uri};
+use quick_xml::escape::unescape;
 use relay::Relay;
 use s3s::route::S3Route;
 use s3s::service::S3Service;
@@ -238,8 +239,7 @@ pub fn finish(response: &mut HttpResponse) -> String {
     let document = String::from_utf8_lossy(&body);
     let element = |name: &str| {
         let text = document.split_once(&format!("<{name}>")).and_then(|(_, rest)| rest.split('<').next());
-        let entities = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&amp;", "&")];
-        entities.iter().fold(text.unwrap_or_default().to_owned(), |text, (entity, plain)| text.replace(entity, plain))
+        unescape(text.unwrap_or_default()).unwrap_or_default().into_owned()
     };
     let code = element("Code");
     // MinIO's clients read the names of these fields in any case.

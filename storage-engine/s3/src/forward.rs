@@ -29,6 +29,7 @@ use super::server::host;
 use super::server::rates::throttled;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
+use quick_xml::escape::partial_escape;
 use response::{ask, invalid, send_bytes};
 use s3s::dto::{
     CompleteMultipartUploadInput, PutObjectAclInput, PutObjectLegalHoldInput, PutObjectRetentionInput,
@@ -177,8 +178,8 @@ async fn write(handler: &S3Handler, upstream: &Upstream, call: &mut Call<'_>) ->
         "CompleteMultipartUpload" | "AbortMultipartUpload" => {
             // If the record of the upload cannot be removed now, it is removed when the uploads are listed.
             _ = upstream.forget_upload(&route.key, upload_id).await;
-            let location = xml::escape(&host::url(call.extensions.get(), call.headers, call.uri.path()));
-            reply.document = xml::replace(&reply.document, "Location", &|_| Some(location.clone()));
+            let location = partial_escape(host::url(call.extensions.get(), call.headers, call.uri.path()));
+            reply.document = xml::replace(&reply.document, "Location", &|_| Some(location.to_string()));
             return Ok(reply);
         }
         _ => return Ok(reply),

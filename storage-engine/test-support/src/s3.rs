@@ -348,15 +348,7 @@ fn encode(text: &str, path: bool) -> String {
     utf8_percent_encode(text, if path { PATH } else { QUERY }).to_string()
 }
 
-/// `YYYYMMDDTHHMMSSZ` of Unix seconds. Source: Hinnant, "chrono-Compatible Low-Level Date Algorithms".
+/// Formats Unix seconds as `YYYYMMDDTHHMMSSZ`.
 fn amz_date(seconds: u64) -> String {
-    let (days, rest) = (seconds / 86_400 + 719_468, seconds % 86_400);
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year + era * 400 + u64::from(month <= 2);
-    format!("{year:04}{month:02}{day:02}T{:02}{:02}{:02}Z", rest / 3600, rest / 60 % 60, rest % 60)
+    jiff::Timestamp::from_second(seconds.try_into().unwrap()).unwrap().strftime("%Y%m%dT%H%M%SZ").to_string()
 }

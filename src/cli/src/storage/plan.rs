@@ -185,6 +185,25 @@ fn drive_bytes(text: &str) -> Result<u64, &'static str> {
 pub(crate) fn parse_size(text: &str) -> Option<f64> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let unit = unit.to_ascii_uppercase().replace('I', "i");
-    let factor = parse_bytes(&Bytes(format!("1{}", unit.strip_suffix('B').unwrap_or(&unit)))).ok();
+
+    // Resources write only this unit in lower case.
+    let unit = match unit.strip_suffix('B').unwrap_or(&unit) {
+        "K" => "k",
+        other => other,
+    };
+    let factor = parse_bytes(&Bytes(format!("1{unit}"))).ok();
     Some(number.trim().parse::<f64>().ok()? * factor? as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_has_the_units_of_resources_in_any_case() {
+        for (text, bytes) in [("7", 7.0), ("2k", 2e3), ("2 KB", 2e3), ("2kib", 2048.0), ("1.5TB", 1.5e12)] {
+            assert_eq!(parse_size(text), Some(bytes), "{text}");
+        }
+        assert_eq!(parse_size("2 parsecs"), None);
+    }
 }

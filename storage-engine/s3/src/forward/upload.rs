@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use hyper::Method;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderValue};
+use quick_xml::escape::partial_escape;
 use s3s::dto::{PutObjectInput, UploadPartInput};
 use s3s::{S3Result, s3_error};
 use storage_object::migration::{OldRequest, Payload, Reply, Upstream, xml};
@@ -118,7 +119,7 @@ async fn send_in_parts(
             let number = (parts.len() + 1).to_string();
             let put_part = request(Method::PUT, [CUSTOMER_KEY, &[]]).query("partNumber", &number);
             let reply = send_bytes(upstream, put_part, std::mem::take(&mut part)).await?;
-            let etag = xml::escape(reply.header("etag").unwrap_or_default());
+            let etag = partial_escape(reply.header("etag").unwrap_or_default());
             parts.push(format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"));
             part = next_part(&mut rest, outcome).await?;
         }

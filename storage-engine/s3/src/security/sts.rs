@@ -11,11 +11,11 @@ use crate::request::text::{date, has_parameter, query_pairs};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, StatusCode, Uri};
+use quick_xml::escape::partial_escape;
 use s3s::route::S3Route;
 use s3s::{Body, HttpResponse, S3Request, S3Response, S3Result};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 use storage_core::access::USER_ARN;
 use storage_core::listen::read_limited;
@@ -271,20 +271,9 @@ fn error_document(code: &str, why: &str) -> String {
     )
 }
 
-/// Escapes text for XML.
+/// Escapes text for XML, which cannot represent most control characters.
 fn escape_xml(plain: &str) -> String {
-    let mut out = String::with_capacity(plain.len());
-    for c in plain.chars() {
-        match c {
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '&' => out.push_str("&amp;"),
-            '"' => out.push_str("&quot;"),
-            c if c < ' ' => _ = write!(out, "&#xfffd;"),
-            c => out.push(c),
-        }
-    }
-    out
+    partial_escape(plain.replace(|c| c < ' ', "\u{fffd}")).into_owned()
 }
 
 /// Converts an S3 error response to the STS error format. Used for errors that occur before the STS call is parsed,

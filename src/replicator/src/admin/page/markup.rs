@@ -1,5 +1,7 @@
 //! HTML helpers for the status page: sections, tables with row and byte limits, and escaping.
 use isthmus_report::state::Tone;
+use isthmus_support::words::terminal;
+use quick_xml::escape::partial_escape;
 use std::fmt::Write;
 
 /// The maximum number of rows in a table on the status page.
@@ -54,17 +56,7 @@ pub(super) fn section(out: &mut String, title: &str, body: &str) {
 
 /// Escapes text for HTML. Control and bidirectional formatting characters are shown as escapes, as in terminals.
 pub(super) fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in isthmus_support::words::terminal::escape(text).chars() {
-        match c {
-            '&' => out += "&amp;",
-            '<' => out += "&lt;",
-            '>' => out += "&gt;",
-            '"' => out += "&quot;",
-            c => out.push(c),
-        }
-    }
-    out
+    partial_escape(terminal::escape(text)).replace('"', "&quot;")
 }
 
 /// Escapes text for HTML and cuts it after `chars_max` characters.

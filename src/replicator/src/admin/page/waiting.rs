@@ -139,16 +139,11 @@ fn conflict_row(pair: &Conflict, reader: Reader) -> Vec<String> {
     // A key that is cut, or that no shell command can contain, must not be copied from here.
     let is_whole = object_name.chars().count() <= CHARS_MAX && !object_name.chars().any(words::terminal::needs_escape);
     let command = match reader == Reader::Trusted && is_whole {
-        true => format!("isthmus object locate {}", quoted(&object_name)),
+        true => format!("isthmus object locate {}", words::shell_word(&object_name)),
         false => "isthmus rule conflicts".into(),
     };
     let object = object(&pair.bucket, &pair.key, reader);
     vec![object, escaped(&pair.later), escaped(&pair.earlier), words::utc(pair.seen_millis), code(&command)]
-}
-
-/// Quotes text as one word of a shell command.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Names the links whose parked versions only another process knows.

@@ -41,11 +41,6 @@ pub fn root(document: &str) -> &str {
     name.split(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or_default()
 }
 
-/// Escapes text for use as the content of an element.
-pub fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('\r', "&#13;")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
