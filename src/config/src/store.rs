@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use storage_api::serve as api;
 use storage_core::access::Ownership;
 use storage_core::identity::{IdentityFiles, ServerCertificate};
+use storage_core::redact::redact_url;
 use storage_core::text_file;
 use storage_services::config as engine;
 
@@ -489,7 +490,7 @@ impl WebIdentityFile {
         if !is_url && (self.keys.contains("://") || self.ca_file.is_some() || self.token_file.is_some()) {
             let message = format!(
                 "`{}` must be an https URL or a file path; ca_file and token_file are allowed only with a URL",
-                engine::redact_url(&self.keys)
+                redact_url(&self.keys)
             );
             problems.add(&format!("store.web_identities[{index}].keys"), message);
         }

@@ -331,7 +331,7 @@ fn address(options: &PgConnectOptions) -> String {
         "postgres {host}:{}/{}",
         options.get_port(),
         // An unescaped `/` in a password moves the rest of it into the database name.
-        storage_services::config::redact_url(options.get_database().unwrap_or_else(|| options.get_username()))
+        storage_core::redact::redact_url(options.get_database().unwrap_or_else(|| options.get_username()))
     )
 }
 

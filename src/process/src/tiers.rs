@@ -4,10 +4,11 @@ use isthmus_backend::s3::tier::S3Tier;
 use isthmus_backend::s3::{Endpoint, Keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_core::redact::{redact_url, split_user};
 use storage_core::text_file;
 use storage_node::StoreNode;
 use storage_object::Tier;
-use storage_services::config::{Settings, TierSettings, redact_url, split_user};
+use storage_services::config::{Settings, TierSettings};
 
 /// Creates an S3 client for each configured tier and passes it to the store.
 ///

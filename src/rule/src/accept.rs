@@ -170,7 +170,7 @@ fn s3_endpoint(url: &str, region: &str) -> Result<String, UnusableField> {
         return Ok(url.into());
     }
 
-    let url = storage_services::config::redact_url(url);
+    let url = storage_core::redact::redact_url(url);
     let hint = if has_valid_path || !may_name_account { "" } else { "; for Azurite, set region: azure-blob" };
     let message = format!("invalid endpoint `{url}`: use http://host:port or https://host:port, without a path{hint}");
     Err(UnusableField { field: "spec.s3.endpoint", message })
@@ -292,7 +292,7 @@ pub(super) fn is_on(switch: &Switch) -> bool {
 
 /// Splits an https URL into `host:port` and host. The default port is 443.
 fn parse_authority(field: &'static str, url: &str) -> Result<(String, String), UnusableField> {
-    let shown = storage_services::config::redact_url(url);
+    let shown = storage_core::redact::redact_url(url);
     let wrong =
         || UnusableField { field, message: format!("invalid URL `{shown}`: use https://host:port, without a path") };
     let rest = url.strip_prefix("https://").ok_or_else(wrong)?;

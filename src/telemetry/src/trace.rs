@@ -134,7 +134,7 @@ impl Traces {
         let processor = export::processor(&settings.endpoint, ca.as_deref(), counts.clone());
         let processor = processor.map_err(|why| Error {
             variable: "OTEL_EXPORTER_OTLP_ENDPOINT",
-            value: storage_services::config::redact_url(&settings.endpoint),
+            value: storage_core::redact::redact_url(&settings.endpoint),
             why: why.to_string(),
             remedy: "check it and the other OTEL_EXPORTER_OTLP variables",
         })?;

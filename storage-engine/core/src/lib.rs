@@ -14,6 +14,7 @@ pub mod listen;
 pub mod metrics;
 pub mod percent;
 mod recovery_window;
+pub mod redact;
 pub mod release;
 pub mod seal;
 pub mod shared_buckets;

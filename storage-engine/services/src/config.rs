@@ -3,7 +3,6 @@ mod console;
 mod pools;
 mod problem;
 mod rates;
-mod redact;
 mod services;
 mod url;
 
@@ -11,9 +10,7 @@ pub use console::{ConsoleOidc, ConsoleSettings};
 pub use pools::{POOL_DRIVES_MAX, PoolSettings, drives_per_set};
 pub use problem::Problem;
 pub use rates::{RateLimit, RateLimits, ReadRateLimits};
-pub use redact::{REDACTED, redact_url};
 pub use services::{Broker, EventReceiverSettings, ReceiverKind, SaslMechanism, TierSettings, Webhook};
-pub use url::split_user;
 
 use problem::Problems;
 use serde::{Deserialize, Serialize};
@@ -21,6 +18,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use storage_core::access::{Declared, DeclaredUser, Ownership, Users, resolve_users};
 use storage_core::bucket_pattern;
+use storage_core::redact::redact_url;
 use url::is_usable;
 
 /// The settings of a store node.

@@ -16,10 +16,10 @@ use isthmus_rule::migration::{DesiredPhase, IAM_EXPORT};
 use sha2::{Digest, Sha256};
 use storage_api::PoolRequest;
 use storage_core::access::action::ADMIN;
+use storage_core::redact::redact_url;
 use storage_object::LifecycleQuestion;
 use storage_s3::admin::AccessQuestion;
 use storage_services::account::AccountRequest;
-use storage_services::config::redact_url;
 
 /// The operations that concern only the bucket in their query. Others that name one also affect peers, teams or the site.
 const SINGLE_BUCKET_OPERATIONS: [&str; 9] = [

@@ -43,7 +43,7 @@ pub fn rates() -> Vec<RequestRate> {
         let age_seconds = meter.started.elapsed().as_secs();
         let first = (age_seconds / 60).saturating_sub(WINDOW_MINUTES);
         let requests = meter.minutes.lock().iter().filter(|(minute, _)| *minute >= first).map(|(_, count)| count).sum();
-        let endpoint = storage_services::config::redact_url(url);
+        let endpoint = storage_core::redact::redact_url(url);
         RequestRate { endpoint, requests, seconds: (age_seconds - first * 60).max(1) }
     };
     METERS.lock().iter().map(rate).filter(|rate| rate.requests > 0).collect()

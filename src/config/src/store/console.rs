@@ -3,7 +3,8 @@ use crate::{Problems, absent, address};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
-use storage_services::config::{ConsoleOidc, ConsoleSettings, WebIdentity, redact_url};
+use storage_core::redact::redact_url;
+use storage_services::config::{ConsoleOidc, ConsoleSettings, WebIdentity};
 
 /// The web console.
 #[derive(Deserialize, JsonSchema)]

@@ -14,8 +14,8 @@ use percent_encoding::percent_decode_str;
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use storage_core::redact::{REDACTED, redact_url, split_user};
 use storage_core::text_file;
-use storage_services::config::{REDACTED, redact_url, split_user};
 
 /// Maximum bytes quoted from an error response.
 const QUOTE_BYTES_MAX: usize = 4 << 10;

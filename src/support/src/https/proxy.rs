@@ -9,7 +9,7 @@ use hyper_util::client::proxy::matcher::Matcher;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::LazyLock;
-use storage_services::config::{redact_url, split_user};
+use storage_core::redact::{redact_url, split_user};
 
 /// Top-level names that the public DNS does not resolve. `local` covers `cluster.local`.
 const INTERNAL_DOMAINS: [&str; 4] = ["localhost", "svc", "local", "internal"];

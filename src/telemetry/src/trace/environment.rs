@@ -71,7 +71,7 @@ fn endpoint(get: &impl Fn(&str) -> Option<String>) -> Result<Option<String>, Err
     let of_all = || get("OTEL_EXPORTER_OTLP_ENDPOINT").map(|url| ("OTEL_EXPORTER_OTLP_ENDPOINT", url));
     let Some((variable, value)) = of_traces.or_else(of_all) else { return Ok(None) };
     let remedy = "set the collector's URL, such as http://HOST:4318 or https://HOST:4318";
-    let refused = |why: String| Error { variable, value: storage_services::config::redact_url(&value), why, remedy };
+    let refused = |why: String| Error { variable, value: storage_core::redact::redact_url(&value), why, remedy };
     let url: Uri = value.parse().map_err(|e| refused(format!("invalid URL ({e})")))?;
     match url.scheme_str() {
         Some("http" | "https") => {}

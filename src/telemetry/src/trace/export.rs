@@ -55,8 +55,8 @@ pub fn processor(endpoint: &str, ca: Option<&[u8]>, counts: Arc<SpanCounts>) -> 
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(https::IDLE_MAX)
         .build(https::connector(ca)?);
-    let (url, user) = storage_services::config::split_user(endpoint);
-    let endpoint = storage_services::config::redact_url(endpoint);
+    let (url, user) = storage_core::redact::split_user(endpoint);
+    let endpoint = storage_core::redact::redact_url(endpoint);
     let client = Poster { client, basic: user.map(https::credentials::basic), runtime: Handle::current() };
     let exporter = Otlp::builder().with_http().with_http_client(client).with_endpoint(url).build()?;
     let exporter = Counted { exporter, endpoint, counts: counts.clone(), fails: AtomicBool::new(false) };

@@ -6,12 +6,13 @@
 //!
 //! Source: RFC 7519; OpenID Connect Core 1.0, section 3.1.3.7.
 use super::jwt::{KeySet, PublicKey, Token};
-use crate::config::{KeyPlace, WebIdentity, redact_url};
+use crate::config::{KeyPlace, WebIdentity};
 use anyhow::anyhow;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage_core::redact::redact_url;
 use storage_core::text_file;
 
 /// The shortest time between two fetches of one issuer's signing keys.

@@ -1,8 +1,8 @@
 //! Settings for the outside services that a store uses: webhooks, message brokers and tiers.
-use super::redact_url;
 use super::url::{has_http_scheme, is_usable};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
+use storage_core::redact::redact_url;
 
 /// The settings of a notification target for bucket events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

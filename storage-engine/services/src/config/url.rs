@@ -2,16 +2,7 @@
 use hyper::Uri;
 use rustls::pki_types::ServerName;
 use std::net::Ipv6Addr;
-
-/// Splits the credentials off a URL. Returns the URL without `user:password@`, and the credentials if there were any.
-pub fn split_user(url: &str) -> (String, Option<&str>) {
-    let Some((scheme, rest)) = url.split_once("://") else { return (url.into(), None) };
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    match authority.rfind('@') {
-        Some(at) => (format!("{scheme}://{}", &rest[at + 1..]), Some(&rest[..at]).filter(|user| !user.is_empty())),
-        None => (url.into(), None),
-    }
-}
+use storage_core::redact::split_user;
 
 pub(super) fn has_http_scheme(url: &str) -> bool {
     ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme))
@@ -53,13 +44,6 @@ fn is_host(host: &str, is_tls: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_authority_holds_user_information() {
-        assert_eq!(split_user("http://ann:p@w@host/a@b"), ("http://host/a@b".into(), Some("ann:p@w")));
-        assert_eq!(split_user("http://host?a@b"), ("http://host?a@b".into(), None));
-        assert_eq!(split_user("http://@host"), ("http://host".into(), None));
-    }
 
     #[test]
     fn typing_mistakes_are_refused() {

@@ -3,7 +3,7 @@ use isthmus_report::resources::ResourceReport;
 use isthmus_rule::resource::{API_VERSION, spec_schema};
 use isthmus_support::document::{Node, schema};
 use serde_json::{Value as Json, json};
-use storage_services::config::redact_url;
+use storage_core::redact::redact_url;
 
 pub(in crate::setup) const RULE: &str = "ReplicationRule";
 

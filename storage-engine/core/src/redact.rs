@@ -1,4 +1,4 @@
-//! Removes secrets from URLs before they appear in a message.
+//! Removes secrets from URLs, before they appear in a message or are sent to a server.
 
 /// The placeholder that replaces a secret in messages.
 pub const REDACTED: &str = "***";
@@ -20,9 +20,26 @@ pub fn redact_url(url: &str) -> String {
     format!("{scheme}{address}{query}")
 }
 
+/// Splits the credentials off a URL. Returns the URL without `user:password@`, and the credentials if there were any.
+pub fn split_user(url: &str) -> (String, Option<&str>) {
+    let Some((scheme, rest)) = url.split_once("://") else { return (url.into(), None) };
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    match authority.rfind('@') {
+        Some(at) => (format!("{scheme}://{}", &rest[at + 1..]), Some(&rest[..at]).filter(|user| !user.is_empty())),
+        None => (url.into(), None),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_authority_holds_user_information() {
+        assert_eq!(split_user("http://ann:p@w@host/a@b"), ("http://host/a@b".into(), Some("ann:p@w")));
+        assert_eq!(split_user("http://host?a@b"), ("http://host?a@b".into(), None));
+        assert_eq!(split_user("http://@host"), ("http://host".into(), None));
+    }
 
     #[test]
     fn secrets_are_removed_from_valid_and_invalid_urls() {
