@@ -1,12 +1,11 @@
 //! BucketClass resources as plain values, and the admission of a Bucket to its class. Pure.
 use super::accept::{UnusableField, parse_bytes, parse_duration};
 use super::cause::ProblemCause;
-use super::claims::ClaimId;
+use super::days::window_days;
 use super::resource::bucket::{BucketSpec, DeletionPolicy, RetentionMode, Versioning};
 use super::resource::bucket_class::{BucketClass, BucketClassSpec};
 use super::resource::shared::Bytes;
-use super::site_replication::recovery_window::days;
-use super::{Objection, RuleSet};
+use super::{ClaimId, Objection, Resources};
 use isthmus_drill as drill;
 use storage_core::bucket_pattern;
 use storage_core::shared_buckets::Window;
@@ -61,7 +60,7 @@ impl Class {
             name: resource.metadata.name.unwrap_or_default(),
             generation,
             peers: spec.peers.iter().map(|peer| peer.name.clone()).collect(),
-            history_days: days(&spec.history_window),
+            history_days: window_days(&spec.history_window),
             rpo_millis: spec.recovery_point_objective.as_ref().or(spec.rpo.as_ref()).and_then(parse_duration),
             namespace_bytes,
             default_bytes,
@@ -84,7 +83,7 @@ impl Class {
     pub fn terms(&self) -> ClassTerms {
         let Class { name, spec, peers, .. } = self;
         let window = Window { class: Some(name.clone()), history_days: self.history_days, ..Window::default() };
-        let window = days(&spec.recovery_window).map(|days| Window { days, ..window });
+        let window = window_days(&spec.recovery_window).map(|days| Window { days, ..window });
         ClassTerms {
             is_strict: spec.strict,
             has_peers: !peers.is_empty(),
@@ -113,22 +112,22 @@ impl Class {
     }
 
     /// Returns the conflicts with the rule set.
-    pub fn objections(&self, rules: &RuleSet) -> Vec<Objection> {
+    pub fn objections(&self, rules: &Resources) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
         if site.external.is_some() {
             let message =
                 "a BucketClass needs the bundled store; create buckets with the external store's tools".into();
-            return vec![Objection { field: "spec.siteRef".into(), reason: "InvalidSpec", message }];
+            return vec![Objection { field: "spec.siteRef".into(), cause: ProblemCause::InvalidSpec, message }];
         }
         let of_peer = |(position, name): (usize, &String)| {
-            let (reason, problem) = match rules.peers.get(name) {
+            let (cause, problem) = match rules.peers.get(name) {
                 Some(peer) if peer.site_id != site.site_id => return None,
-                Some(_) => ("TargetIsSource", "is this site itself;"),
-                None if rules.foreign.contains_key(name) => ("InvalidSpec", "is an external S3 target;"),
-                None => (ProblemCause::PeerNotFound.word(), "does not exist or is invalid; connect that site, or"),
+                Some(_) => (ProblemCause::TargetIsSource, "is this site itself;"),
+                None if rules.foreign.contains_key(name) => (ProblemCause::InvalidSpec, "is an external S3 target;"),
+                None => (ProblemCause::PeerNotFound, "does not exist or is invalid; connect that site, or"),
             };
             let message = format!("Peer {name} {problem} remove it from the list");
-            Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
+            Some(Objection { field: format!("spec.peers[{position}].name"), cause, message })
         };
         self.peers.iter().enumerate().filter_map(of_peer).collect()
     }
@@ -156,7 +155,7 @@ impl Class {
             return Ok(());
         }
         let problem = format!("does not allow the namespace {namespace}; ask the site's administrator");
-        Err(Objection { reason: "NamespaceNotAllowed", ..self.objection("spec.className", &problem) })
+        Err(Objection { cause: ProblemCause::NamespaceNotAllowed, ..self.objection("spec.className", &problem) })
     }
 
     /// Checks one Bucket. The store checks the namespace's totals, and who owns the name.
@@ -204,6 +203,6 @@ impl Class {
 
     fn objection(&self, field: &str, problem: &str) -> Objection {
         let message = format!("BucketClass {} {problem}", self.name);
-        Objection { field: field.into(), reason: "NotAllowedByClass", message }
+        Objection { field: field.into(), cause: ProblemCause::NotAllowedByClass, message }
     }
 }

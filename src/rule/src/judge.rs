@@ -3,10 +3,12 @@
 //! The directory watcher, the Kubernetes watcher and `isthmus check` all use this module, so they accept the same
 //! resources. Objects from an API server are validated again because its CRDs may be older than this binary.
 //! `rule/validate.rs` checks resources against each other.
+use super::cause::ProblemCause;
+use super::doc::Doc;
 use super::kinds::{self, declared_kinds};
-use super::resource::{API_VERSION, REQUEST_KINDS, RULE_SET_KINDS, Request, check_cel, spec_schema};
+use super::resource::{API_VERSION, CLAIM_KINDS, REQUEST_KINDS, Request, check_cel, spec_schema};
 use super::validate::Draft;
-use super::{accept, claims, forwarding};
+use super::{accept, forwarding};
 use isthmus_support::document::{Node, Value, schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -14,6 +16,9 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+
+/// The kinds whose generation in a rules directory also increases with a change of their metadata.
+const KINDS_COUNTING_METADATA: [&str; 5] = ["Site", "Peer", "ReplicationRule", "StoreUser", "Migration"];
 
 /// A resource that passed individual validation.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,7 +30,7 @@ pub struct ValidDocument {
     /// The generation, which increases with each change of the spec.
     pub generation: u64,
     /// The resource converted to the plain value that the replicator uses.
-    pub value: accept::Doc,
+    pub value: Doc,
 }
 
 /// A validation error in a resource.
@@ -34,13 +39,13 @@ pub struct Finding {
     pub line: u64,
     /// The field path, such as `spec.destinations[0].peer`.
     pub field: String,
-    pub reason: &'static str,
+    pub cause: ProblemCause,
     pub message: String,
 }
 
 /// A valid resource in the form in which the journal stores it.
 #[derive(Serialize, Deserialize)]
-pub struct StoredDocument {
+pub(super) struct StoredDocument {
     /// The resource's file, which is empty for an object of an API server.
     pub(super) file: PathBuf,
     pub(super) place: String,
@@ -68,7 +73,7 @@ impl Input {
 
 impl StoredDocument {
     /// Writes a resource that came from `file` as JSON.
-    pub(super) fn encode_with(file: PathBuf, document: &ValidDocument, input: Option<Input>) -> String {
+    pub(super) fn encode(file: PathBuf, document: &ValidDocument, input: Option<Input>) -> String {
         let (place, kind) = (document.place.clone(), document.value.id().0.into());
         let stored = StoredDocument { file, place, kind, document: document.json.clone(), input };
         serde_json::to_string(&stored).expect("the value serializes to JSON")
@@ -76,7 +81,7 @@ impl StoredDocument {
 
     /// Parses a resource that the journal has stored. Returns `None` if this release cannot read the JSON, in which case the
     /// resource is treated as never accepted.
-    pub(super) fn decode_with(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
+    pub(super) fn decode(generation: u64, json: &str) -> Option<(PathBuf, ValidDocument, Option<Input>)> {
         let StoredDocument { file, place, kind, document, input } = serde_json::from_str(json).ok()?;
         let (_, accept) = kinds::find(&kind)?;
         let value = accept(&document, generation).ok()?;
@@ -106,15 +111,15 @@ pub fn judge(
     let kind = node.text("kind").unwrap_or_default();
     if REQUEST_KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
         let message = format!("{kind} is supported only on Kubernetes, not in a rules directory");
-        return Err(finding(node, "kind", "KindUnsupported", message));
+        return Err(finding(node, "kind", ProblemCause::KindUnsupported, message));
     }
-    if claims::KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
+    if CLAIM_KINDS.contains(&kind) && node.text("apiVersion") == Some(API_VERSION) {
         let message = format!("a {kind} belongs to a team; move it to teams/NAMESPACE/ in the rules directory");
-        return Err(finding(node, "kind", "KindUnsupported", message));
+        return Err(finding(node, "kind", ProblemCause::KindUnsupported, message));
     }
-    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(claims::KINDS)))?;
+    let json = check_schema(node, kind, &Vec::from_iter(declared_kinds().chain(CLAIM_KINDS)))?;
     let (complete, accept) = kinds::find(kind).expect("all other kinds were refused");
-    let unusable = |error: accept::UnusableField| finding(node, error.field, "InvalidSpec", error.message);
+    let unusable = |error: accept::UnusableField| finding(node, error.field, ProblemCause::InvalidSpec, error.message);
     let mut json = complete(&json).map_err(unusable)?;
     // An earlier release may have saved it with fewer defaults.
     let old = last.as_ref().filter(|(_, old)| old["kind"] == kind).and_then(|(_, old)| complete(old).ok());
@@ -122,14 +127,14 @@ pub fn judge(
         forwarding::inherit(&mut json, old);
     }
     report_cel(node, check_cel(kind, &json, old.as_ref()))?;
-    let counted = if RULE_SET_KINDS.contains(&kind) { "" } else { "/spec" };
+    let counted = if KINDS_COUNTING_METADATA.contains(&kind) { "" } else { "/spec" };
     let has_changed = old.is_none_or(|old| old.pointer(counted) != json.pointer(counted));
     let generation = generation.unwrap_or_else(|| last.map_or(1, |(last, _)| last + u64::from(has_changed)));
     Ok(ValidDocument { place, generation, value: accept(&json, generation).map_err(unusable)?, json })
 }
 
 /// Validates a manifest by itself, for a command that is about to write it.
-pub fn judge_manifest(manifest: &Json) -> anyhow::Result<accept::Doc> {
+pub fn judge_manifest(manifest: &Json) -> anyhow::Result<Doc> {
     let describe = |finding: &Finding| format!("{}: {}", finding.field, finding.message);
     let judged = judge(&Node::from_json(manifest), String::new(), None, None);
     Ok(judged.map_err(|all| anyhow::Error::msg(Vec::from_iter(all.iter().map(describe)).join("; ")))?.value)
@@ -142,23 +147,27 @@ pub fn judge_manifest(manifest: &Json) -> anyhow::Result<accept::Doc> {
 pub fn judge_request(node: &Node) -> Result<Request, Vec<Finding>> {
     let kind = node.text("kind").unwrap_or_default();
     let json = check_schema(node, kind, &REQUEST_KINDS)?;
-    let request = Request::from_json(kind, json).map_err(|e| finding(node, "spec", "InvalidSpec", e))?;
+    let request = Request::from_json(kind, json).map_err(|e| finding(node, "spec", ProblemCause::InvalidSpec, e))?;
     report_cel(node, request.check_cel())?;
     Ok(request)
 }
 
-pub(super) fn finding(node: &Node, field: &str, reason: &'static str, message: String) -> Vec<Finding> {
-    vec![Finding { line: node.line_of(field), field: field.into(), reason, message }]
+pub(super) fn finding(node: &Node, field: &str, cause: ProblemCause, message: String) -> Vec<Finding> {
+    vec![Finding { line: node.line_of(field), field: field.into(), cause, message }]
 }
 
 /// Checks a document against its schema and returns it as JSON, without its status.
 pub(super) fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Json, Vec<Finding>> {
-    let schema =
-        document_schema(node, kind, kinds).map_err(|(field, message)| finding(node, field, "UnknownKind", message))?;
+    let schema = document_schema(node, kind, kinds)
+        .map_err(|(field, message)| finding(node, field, ProblemCause::UnknownKind, message))?;
     let findings = schema::check(schema, node, "");
     if !findings.is_empty() {
-        let of_schema =
-            |f: schema::Finding| Finding { line: f.line, field: f.path, reason: "InvalidSpec", message: f.message };
+        let of_schema = |f: schema::Finding| Finding {
+            line: f.line,
+            field: f.path,
+            cause: ProblemCause::InvalidSpec,
+            message: f.message,
+        };
         return Err(findings.into_iter().map(of_schema).collect());
     }
     let mut json = node.to_json();
@@ -168,7 +177,7 @@ pub(super) fn check_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<Js
 
 /// Turns broken CEL rules, as (field, message), into findings.
 pub(super) fn report_cel(node: &Node, broken: Vec<(String, String)>) -> Result<(), Vec<Finding>> {
-    let to_findings = |(field, message): (String, String)| finding(node, &field, "InvalidSpec", message);
+    let to_findings = |(field, message): (String, String)| finding(node, &field, ProblemCause::InvalidSpec, message);
     let findings: Vec<Finding> = broken.into_iter().flat_map(to_findings).collect();
     if findings.is_empty() { Ok(()) } else { Err(findings) }
 }
@@ -187,7 +196,7 @@ fn document_schema(node: &Node, kind: &str, kinds: &[&str]) -> Result<&'static J
     static SCHEMAS: OnceLock<BTreeMap<&'static str, Json>> = OnceLock::new();
     let schema = |kind| Some((kind, wrap_spec(spec_schema(kind)?)));
     let schemas =
-        SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).chain(claims::KINDS).filter_map(schema).collect());
+        SCHEMAS.get_or_init(|| declared_kinds().chain(REQUEST_KINDS).chain(CLAIM_KINDS).filter_map(schema).collect());
     let known = schemas.get(kind).filter(|_| kinds.contains(&kind));
     known.ok_or_else(|| ("kind", format!("unknown kind `{kind}`; expected one of {}", kinds.join(", "))))
 }

@@ -5,11 +5,11 @@ pub mod recovery_window;
 use super::accept::{UnusableField, brake, is_on, parse_duration, parse_rate};
 use super::bucket_class::Class;
 use super::cause::ProblemCause;
+use super::days::window_days;
 use super::resource::replication_rule::{Ordering, TransferClass};
 use super::resource::site_replication::{Buckets, PeerDirection, SiteReplication, SiteReplicationSpec};
-use super::snapshot::Snapshot;
-use super::validate::derive_uid;
-use super::{Destination, Direction, Filter, Grant, Objection, PeerDoc, Replicate, Rule, RuleSet, SiteDoc};
+use super::uid::derive_uid;
+use super::{Destination, Direction, Filter, Grant, Objection, PeerDoc, Replicate, Resources, Rule, SiteDoc};
 use isthmus_drill as drill;
 use isthmus_report::Kind;
 use ordering::Choices;
@@ -97,6 +97,11 @@ impl SiteGroup {
             rpo_millis: template.recovery_point_objective.as_ref().and_then(parse_duration),
             deciding_site: None,
             synchronous: None,
+            kms_key: None,
+            hold_recoverable_deletes: None,
+            recovery_window: None,
+            order_with_window: None,
+            awaits_default_forward: false,
             suspend: spec.suspend,
             generation,
         };
@@ -109,14 +114,14 @@ impl SiteGroup {
     }
 
     /// Returns the conflicts with the rule set, and with the groups whose names sort before this one.
-    pub(super) fn objections(&self, rules: &RuleSet, earlier: &[Self]) -> Vec<Objection> {
+    pub(super) fn objections(&self, rules: &Resources, earlier: &[Self]) -> Vec<Objection> {
         let Some(site) = rules.sites.get(&self.spec.site_ref.name) else { return Vec::new() };
         if let Some((field, message)) = self.needs_bundled_store().filter(|_| site.external.is_some()) {
-            return vec![Objection { field: format!("spec.{field}"), reason: "InvalidSpec", message }];
+            return vec![Objection { field: format!("spec.{field}"), cause: ProblemCause::InvalidSpec, message }];
         }
         let of_peer = |(position, name): (usize, &String)| {
-            let (reason, message) = self.resolve(name, site, rules, earlier).err()?;
-            Some(Objection { field: format!("spec.peers[{position}].name"), reason, message })
+            let (cause, message) = self.resolve(name, site, rules, earlier).err()?;
+            Some(Objection { field: format!("spec.peers[{position}].name"), cause, message })
         };
         self.spec.peers.iter().map(|peer| &peer.name).enumerate().filter_map(of_peer).collect()
     }
@@ -155,27 +160,29 @@ impl SiteGroup {
         self.spec.peers.iter().any(|listed| listed.direction != PeerDirection::Send) && self.selects(bucket)
     }
 
-    /// Returns a listed Peer, or the reason code and message that say why it is left out.
+    /// Returns a listed Peer, or the cause and message that say why it is left out.
     fn resolve<'a>(
         &self,
         name: &str,
         site: &SiteDoc,
-        rules: &'a RuleSet,
+        rules: &'a Resources,
         earlier: &[SiteGroup],
-    ) -> Result<&'a PeerDoc, (&'static str, String)> {
+    ) -> Result<&'a PeerDoc, (ProblemCause, String)> {
         if rules.foreign.contains_key(name) {
             let message = "site replication needs a replicator at both sites; replicate each bucket with a rule";
-            return Err(("InvalidSpec", message.into()));
+            return Err((ProblemCause::InvalidSpec, message.into()));
         }
         if let Some(other) = earlier.iter().find(|other| other.spec.site_ref == self.spec.site_ref && other.has(name)) {
             let message = format!("SiteReplication {} also lists Peer {name}; remove it from one of them", other.name);
-            return Err(("PeerInUse", message));
+            return Err((ProblemCause::PeerInUse, message));
         }
         match rules.peers.get(name) {
             Some(peer) if peer.site_id != site.site_id => Ok(peer),
-            Some(_) => Err(("TargetIsSource", format!("Peer {name} is this site itself; remove it from the list"))),
+            Some(_) => {
+                Err((ProblemCause::TargetIsSource, format!("Peer {name} is this site itself; remove it from the list")))
+            }
             None => Err((
-                ProblemCause::PeerNotFound.word(),
+                ProblemCause::PeerNotFound,
                 format!("Peer {name} does not exist or is invalid; connect that site, or remove it from the list"),
             )),
         }
@@ -281,16 +288,15 @@ pub struct Member {
 }
 
 /// Returns the peers that the Site named `site` replicates with as a whole.
-pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
-    let rules = &snapshot.rules;
-    let Some(own) = rules.sites.get(site) else { return Vec::new() };
+pub fn members(snapshot: &Resources, site: &str) -> Vec<Member> {
+    let Some(own) = snapshot.sites.get(site) else { return Vec::new() };
     let groups = snapshot.site_groups(site);
     let windows = recovery_window::windows(snapshot, site).into();
     let mut members = Vec::new();
     for (position, group) in groups.iter().enumerate() {
         let shared = Arc::new(group.clone());
         for listed in &group.spec.peers {
-            let peer = group.resolve(&listed.name, own, rules, &groups[..position]).ok();
+            let peer = group.resolve(&listed.name, own, snapshot, &groups[..position]).ok();
             members.extend(peer.map(|peer| Member::new(&shared, listed.direction, own, peer, &windows, &groups)));
         }
     }
@@ -298,13 +304,15 @@ pub fn members(snapshot: &Snapshot, site: &str) -> Vec<Member> {
 }
 
 /// Returns [`members`] with their classes, and the peers that only a BucketClass lists.
-pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
-    let (rules, mut all) = (&snapshot.rules, members(snapshot, site));
-    let Some((own, defaults)) = rules.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else { return all };
+pub fn members_and_class_peers(snapshot: &Resources, site: &str) -> Vec<Member> {
+    let mut all = members(snapshot, site);
+    let Some((own, defaults)) = snapshot.sites.get(site).zip(SiteGroup::defaults(site).map(Arc::new)) else {
+        return all;
+    };
     let windows = recovery_window::windows(snapshot, site).into();
     let groups = snapshot.site_groups(site);
     for class in snapshot.classes(site).into_iter().filter(|_| own.external.is_none()).map(Arc::new) {
-        for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, rules, &[]).ok()) {
+        for peer in class.peers.iter().filter_map(|name| defaults.resolve(name, own, snapshot, &[]).ok()) {
             if all.iter().all(|member| member.peer != peer.name) {
                 let member = Member::new(&defaults, PeerDirection::Both, own, peer, &windows, &groups);
                 all.push(Member { sends: false, receives: false, buckets: Selection::default(), ..member });
@@ -319,9 +327,9 @@ pub fn members_and_class_peers(snapshot: &Snapshot, site: &str) -> Vec<Member> {
 }
 
 /// Returns the Peers with which only a BucketClass replicates a bucket. The snapshot must have the derived rules.
-pub fn class_peers_of(snapshot: &Snapshot, site: &str, bucket: &str) -> Vec<String> {
+pub fn class_peers_of(snapshot: &Resources, site: &str, bucket: &str) -> Vec<String> {
     let others = members_and_class_peers(snapshot, site).into_iter().filter(|it| it.rule(bucket, None).is_none());
-    others.map(|it| it.peer).filter(|peer| snapshot.rules.rules.contains_key(&rule_name(bucket, peer))).collect()
+    others.map(|it| it.peer).filter(|peer| snapshot.rules.contains_key(&rule_name(bucket, peer))).collect()
 }
 
 impl Member {
@@ -346,7 +354,7 @@ impl Member {
             accounts: is_on(&spec.accounts) && own.external.is_none(),
             is_external: own.external.is_some(),
             introductions: is_on(&spec.introductions) && direction == PeerDirection::Both,
-            history_days: recovery_window::days(&spec.history_window),
+            history_days: window_days(&spec.history_window),
             windows: windows.clone(),
             version_deletes: group.rule.replicate.version_deletes,
             is_suspended: spec.suspend || peer.suspend || own.suspend,

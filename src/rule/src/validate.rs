@@ -1,13 +1,12 @@
-//! Checks resources against each other, after `rule/judge.rs` has validated each one alone. Consistent resources form a
-//! `RuleSet`, and the others are reported and excluded.
+//! Checks resources against each other, after `rule/judge.rs` has validated each one alone. Consistent resources
+//! become active, and the others are reported and excluded.
 //!
 //! If a change makes a rule invalid, its last accepted version stays active as long as that version is still
 //! consistent. If a destination's Peer is removed, the rule loses only that destination.
-use super::accept::Doc;
 use super::cause::ProblemCause;
-use super::resource::rule_options::RuleOptions;
-use super::{Objection, Problem, RULES_MAX, Rule, RuleSet, guarantees, import, objection};
-use sha2::{Digest, Sha256};
+use super::doc::Doc;
+use super::uid::derive_uid;
+use super::{Objection, Problem, RULES_MAX, Resources, Rule, forwarding, guarantees, import, objection};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A resource that is valid by itself and still has to be checked against the others.
@@ -31,27 +30,26 @@ pub(super) fn position(drafts: &[Draft], draft: &Draft) -> usize {
     drafts.partition_point(|other| std::ptr::from_ref(other) < std::ptr::from_ref(draft))
 }
 
-/// Returns the rule set of mutually consistent resources, and the problems of the rest. `previous` is the currently
-/// active set.
-pub fn validate(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<Problem>) {
+/// Returns the mutually consistent resources, with the problems of the rest. `previous` has the currently active ones.
+pub fn validate(drafts: &[&Draft], previous: Option<&Resources>) -> Resources {
     let namespace = common_namespace(namespaces(drafts));
     let (set, mut mismatches) = validate_in(drafts, namespace, previous);
     // Groups come last, because their problems often follow from those of a Site or Peer.
     mismatches.sort_by_key(|&(draft, _)| (draft.value.group_site().is_some(), draft.value.id()));
-    let problem = |(draft, Objection { field, reason, message }): Mismatch<'_>| {
+    let problem = |(draft, Objection { field, cause, message }): Mismatch<'_>| {
         let (kind, name) = draft.value.id();
         let place = match draft.place.as_str() {
             "" => field,
             place => format!("{place} {field}"),
         };
-        Problem { document: format!("{kind}/{namespace}/{name}"), place, reason, message }
+        Problem { document: format!("{kind}/{namespace}/{name}"), place, cause, message }
     };
     let mut problems: Vec<Problem> = mismatches.into_iter().map(problem).collect();
     // A rule that falls back to its last form is checked twice, so the same problem may be there twice. Those of one
     // document stay in the order in which they were found, because its condition shows the first.
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert(problem.clone()));
-    (set, problems)
+    Resources { problems, ..set }
 }
 
 /// Checks the resources of `namespace` against each other, like [`validate`]. Returns the consistent rule set, and each
@@ -59,24 +57,31 @@ pub fn validate(drafts: &[&Draft], previous: Option<&RuleSet>) -> (RuleSet, Vec<
 pub fn validate_in<'a>(
     drafts: &[&'a Draft],
     namespace: &str,
-    previous: Option<&RuleSet>,
-) -> (RuleSet, Vec<Mismatch<'a>>) {
+    previous: Option<&Resources>,
+) -> (Resources, Vec<Mismatch<'a>>) {
     let mut checker =
-        Checker { namespace, set: RuleSet::default(), by_bucket: BTreeMap::new(), mismatches: Vec::new() };
+        Checker { namespace, set: Resources::default(), by_bucket: BTreeMap::new(), mismatches: Vec::new() };
     let candidates = checker.select_candidates(drafts);
     for draft in &candidates {
         match &draft.value {
             Doc::Site(site) => _ = checker.set.sites.insert(site.name.clone(), site.clone()),
             Doc::Foreign(target) => _ = checker.set.foreign.insert(target.name.clone(), target.clone()),
             Doc::User(user) => _ = checker.set.users.insert(user.name.clone(), user.clone()),
-            _ => {}
+            Doc::SiteGroup(group) => _ = checker.set.site_groups.insert(group.name.clone(), (**group).clone()),
+            Doc::FailoverGroup(group) => _ = checker.set.failover_groups.insert(group.name.clone(), group.clone()),
+            Doc::Class(class) => _ = checker.set.classes.insert(class.name.clone(), class.clone()),
+            // These depend on other resources, so they are added below.
+            Doc::Peer(_) | Doc::Rule(_) | Doc::Migration(_) => {}
         }
     }
+
     checker.refuse_users_of_external_store(&candidates);
     checker.add_peers(&candidates);
     checker.add_rules(&candidates, previous);
     checker.add_migrations(&candidates, previous);
     checker.check_groups(candidates);
+
+    forwarding::apply_default(&mut checker.set);
     (checker.set, checker.mismatches)
 }
 
@@ -116,7 +121,7 @@ fn list_names<'a>(names: impl Iterator<Item = &'a String>) -> String {
 /// Builds a rule set by checking each resource against those that were already accepted.
 struct Checker<'a, 'n> {
     namespace: &'n str,
-    set: RuleSet,
+    set: Resources,
     /// The names of the rules in `set`, by each bucket that they use.
     by_bucket: BTreeMap<(Usage, String), Vec<String>>,
     mismatches: Vec<Mismatch<'a>>,
@@ -130,21 +135,21 @@ enum Usage {
     ExternalTarget,
 }
 
-impl RuleOptions {
+impl Rule {
     /// Returns the option that would have no effect at the rule's site, or at one of its destinations.
-    pub(super) fn objection(&self, rule: &Rule, set: &RuleSet) -> Option<Objection> {
-        let is_external = set.sites.get(&rule.site).is_some_and(|site| site.external.is_some());
+    pub(super) fn ineffective_option(&self, set: &Resources) -> Option<Objection> {
+        let is_external = set.sites.get(&self.site).is_some_and(|site| site.external.is_some());
         if is_external && self.recovery_window.is_some() {
             let message = "recoveryWindow needs the bundled store; set it at a peer, and remove the field here";
-            return Some(objection("spec.recoveryWindow", "InvalidSpec", message.into()));
+            return Some(objection("spec.recoveryWindow", ProblemCause::InvalidSpec, message.into()));
         }
 
         let peer =
-            &rule.destinations.iter().find(|to| self.kms_key.is_some() && set.peers.contains_key(&to.peer))?.peer;
+            &self.destinations.iter().find(|to| self.kms_key.is_some() && set.peers.contains_key(&to.peer))?.peer;
         let message = format!(
             "Peer {peer} is an isthmus site, which chooses its own key; set the default encryption of its bucket instead"
         );
-        Some(objection("spec.kmsKey", "InvalidSpec", message))
+        Some(objection("spec.kmsKey", ProblemCause::InvalidSpec, message))
     }
 }
 
@@ -155,7 +160,7 @@ impl<'a> Checker<'a, '_> {
 
     fn unknown_site(&self, name: &str) -> Objection {
         let message = format!("Site {name} does not exist or is invalid; {}", list_names(self.set.sites.keys()));
-        objection("spec.siteRef", ProblemCause::SiteNotFound.word(), message)
+        objection("spec.siteRef", ProblemCause::SiteNotFound, message)
     }
 
     /// Leaves out documents of another namespace, and all but the first of those with the same name.
@@ -164,7 +169,7 @@ impl<'a> Checker<'a, '_> {
         let mut candidates = Vec::new();
         for &draft in drafts {
             if let Some(message) = namespace_error(draft, self.namespace) {
-                self.report(draft, objection("metadata.namespace", "InvalidSpec", message));
+                self.report(draft, objection("metadata.namespace", ProblemCause::InvalidSpec, message));
                 continue;
             }
             if let Some(other) = first.get(&draft.value.id()) {
@@ -172,7 +177,7 @@ impl<'a> Checker<'a, '_> {
                     "duplicate name: already defined in {}, which takes precedence; rename this resource",
                     other.place
                 );
-                self.report(draft, objection("metadata.name", "DuplicateName", message));
+                self.report(draft, objection("metadata.name", ProblemCause::DuplicateName, message));
                 continue;
             }
             first.insert(draft.value.id(), draft);
@@ -188,7 +193,7 @@ impl<'a> Checker<'a, '_> {
         self.set.users.clear();
         for draft in candidates.iter().filter(|draft| matches!(draft.value, Doc::User(_))) {
             let message = "an external store manages its own users; create the user there, and remove this resource";
-            self.report(draft, objection("spec", "InvalidSpec", message.into()));
+            self.report(draft, objection("spec", ProblemCause::InvalidSpec, message.into()));
         }
     }
 
@@ -199,13 +204,13 @@ impl<'a> Checker<'a, '_> {
             taken.insert(site.site_id.clone(), format!("Site {}", site.name));
         }
         for draft in candidates {
-            let Doc::Peer(peer, _) = &draft.value else { continue };
+            let Doc::Peer(peer) = &draft.value else { continue };
             // In a namespace with several Sites these may be each other's peers. A single Site cannot be its own peer.
             let is_other_site = self.set.sites.len() > 1 && self.set.sites.values().any(|s| s.site_id == peer.site_id);
             if let Some(holder) = taken.get(&peer.site_id).filter(|_| !is_other_site) {
                 let message =
                     format!("siteID {} is already used by {holder}; every site needs a unique ID", peer.site_id);
-                self.report(draft, objection("spec.replicator.siteID", "SiteIDInUse", message));
+                self.report(draft, objection("spec.replicator.siteID", ProblemCause::SiteIdInUse, message));
                 continue;
             }
             taken.insert(peer.site_id.clone(), format!("Peer {}", peer.name));
@@ -213,8 +218,8 @@ impl<'a> Checker<'a, '_> {
         }
     }
 
-    fn add_rules(&mut self, candidates: &[&'a Draft], previous: Option<&RuleSet>) {
-        let rule_of = |it: &'a Draft| if let Doc::Rule(rule, _) = &it.value { Some((rule, it)) } else { None };
+    fn add_rules(&mut self, candidates: &[&'a Draft], previous: Option<&Resources>) {
+        let rule_of = |it: &'a Draft| if let Doc::Rule(rule) = &it.value { Some((rule, it)) } else { None };
         let mut drafts: Vec<(&Rule, &'a Draft)> = candidates.iter().copied().filter_map(rule_of).collect();
         // If two rules exclude each other, the one in force wins, then the first by name. The order of files does not
         // matter.
@@ -237,7 +242,8 @@ impl<'a> Checker<'a, '_> {
                 let message = format!(
                     "the limit of {RULES_MAX} rules is reached; remove a rule, or merge the rules of a bucket into one with several destinations"
                 );
-                self.report(draft, objection("metadata.name", "TooManyRules", message));
+                self.report(draft, objection("metadata.name", ProblemCause::TooManyRules, message));
+                self.set.inactive_rules.insert(rule.name.clone(), rule.clone());
                 continue;
             }
             let resolved = match self.resolve(rule, draft) {
@@ -254,6 +260,8 @@ impl<'a> Checker<'a, '_> {
                     self.by_bucket.entry(bucket).or_default().push(rule.name.clone());
                 }
                 self.set.rules.insert(rule.name.clone(), rule);
+            } else {
+                self.set.inactive_rules.insert(rule.name.clone(), rule.clone());
             }
         }
     }
@@ -275,7 +283,7 @@ impl<'a> Checker<'a, '_> {
     }
 
     /// Adds the Migrations. Accounts are imported per old store, so of two with the same one, only the active one is kept.
-    fn add_migrations(&mut self, candidates: &[&'a Draft], previous: Option<&RuleSet>) {
+    fn add_migrations(&mut self, candidates: &[&'a Draft], previous: Option<&Resources>) {
         let mut drafts = candidates.to_vec();
         drafts.retain(|draft| matches!(draft.value, Doc::Migration(_)));
         drafts.sort_by_key(|draft| previous.is_none_or(|set| !set.migrations.contains_key(draft.value.id().1)));
@@ -284,7 +292,7 @@ impl<'a> Checker<'a, '_> {
             let mut of_site = self.set.migrations.values().filter(|other| other.site == migration.site);
             if let Some(other) = of_site.find(|other| other.from.endpoint == migration.from.endpoint) {
                 let message = format!("Migration {} has the same endpoint; add the buckets there", other.name);
-                self.report(draft, objection("spec.from.endpoint", "EndpointInUse", message));
+                self.report(draft, objection("spec.from.endpoint", ProblemCause::EndpointInUse, message));
             } else if self.set.sites.contains_key(&migration.site) {
                 self.set.migrations.insert(migration.name.clone(), migration.clone());
             } else {
@@ -308,7 +316,7 @@ impl<'a> Checker<'a, '_> {
         for draft in drafts {
             if let Some(site) = draft.value.group_site().filter(|site| !self.set.sites.contains_key(*site)) {
                 let message = format!("Site {site} does not exist or is invalid");
-                self.report(draft, objection("spec.siteRef", ProblemCause::SiteNotFound.word(), message));
+                self.report(draft, objection("spec.siteRef", ProblemCause::SiteNotFound, message));
             }
             let objections = match &draft.value {
                 Doc::SiteGroup(group) => {
@@ -343,8 +351,8 @@ impl<'a> Checker<'a, '_> {
         for (place, destination) in rule.destinations.iter().enumerate() {
             match self.check_peer(&destination.peer, &own_id) {
                 Ok(()) => resolved.destinations.push(destination.clone()),
-                Err((reason, message)) => {
-                    self.report(draft, objection(&format!("spec.destinations[{place}].peer"), reason, message));
+                Err((cause, message)) => {
+                    self.report(draft, objection(&format!("spec.destinations[{place}].peer"), cause, message));
                 }
             }
         }
@@ -352,7 +360,7 @@ impl<'a> Checker<'a, '_> {
         if resolved.destinations.is_empty() {
             return Err(objection(
                 "spec.destinations",
-                ProblemCause::ResolvedNothing.word(),
+                ProblemCause::ResolvedNothing,
                 "the rule has no valid destination".into(),
             ));
         }
@@ -365,7 +373,7 @@ impl<'a> Checker<'a, '_> {
         if let Some(d) = foreign.filter(|_| rule.active_active) {
             let message =
                 format!("Peer {} is an external S3 target, which cannot replicate back; use mode OneWay", d.peer);
-            return Err(objection("spec.mode", "ModeUnsupportedByPeer", message));
+            return Err(objection("spec.mode", ProblemCause::ModeUnsupportedByPeer, message));
         }
         let is_external = self.set.sites.get(&rule.site).is_some_and(|site| site.external.is_some());
         let for_bundled = [
@@ -374,32 +382,36 @@ impl<'a> Checker<'a, '_> {
             ("spec.source", rule.source().is_some()),
         ];
         if let Some((field, _)) = for_bundled.into_iter().find(|(_, is_set)| is_external && *is_set) {
-            return Err(objection(field, "InvalidSpec", "not supported on an external store; remove the field".into()));
+            return Err(objection(
+                field,
+                ProblemCause::InvalidSpec,
+                "not supported on an external store; remove the field".into(),
+            ));
         }
         if !rule.filter.tags.is_empty() && rule.replicate.delete_markers {
             let message =
                 "delete markers have no tags, so a rule with filter.tags must set replicate.deleteMarkers: Disabled";
-            return Err(objection("spec.filter.tags", "InvalidSpec", message.into()));
+            return Err(objection("spec.filter.tags", ProblemCause::InvalidSpec, message.into()));
         }
         if rule.replicate.version_deletes && !rule.replicate.delete_markers {
             let message = "versionDeletes requires replicate.deleteMarkers: Enabled";
-            return Err(objection("spec.replicate.versionDeletes", "InvalidSpec", message.into()));
+            return Err(objection("spec.replicate.versionDeletes", ProblemCause::InvalidSpec, message.into()));
         }
         Ok(())
     }
 
-    /// Checks that a link to this Peer is possible. The error is a reason code and a message.
-    fn check_peer(&self, peer: &str, own_id: &str) -> Result<(), (&'static str, String)> {
+    /// Checks that a link to this Peer is possible. The error is a cause and a message.
+    fn check_peer(&self, peer: &str, own_id: &str) -> Result<(), (ProblemCause, String)> {
         if self.set.foreign.contains_key(peer) {
             return Ok(());
         }
         match self.set.peers.get(peer) {
             None => {
                 let known = list_names(self.set.peer_names());
-                Err((ProblemCause::PeerNotFound.word(), format!("Peer {peer} does not exist or is invalid; {known}")))
+                Err((ProblemCause::PeerNotFound, format!("Peer {peer} does not exist or is invalid; {known}")))
             }
             Some(found) if found.site_id == own_id => Err((
-                "TargetIsSource",
+                ProblemCause::TargetIsSource,
                 format!("Peer {peer} has this site's own ID, {own_id}; choose another destination"),
             )),
             Some(_) => Ok(()),
@@ -419,18 +431,10 @@ impl<'a> Checker<'a, '_> {
                  different priority",
                 other.name, rule.priority, d.peer
             );
-            return Err(objection("spec.priority", "OverlapsRule", message));
+            return Err(objection("spec.priority", ProblemCause::OverlapsRule, message));
         }
         Ok(())
     }
-}
-
-/// Derives a UID of 32 hexadecimal digits for a resource that has none. Every process that reads the resource derives the
-/// same UID.
-pub fn derive_uid(site_id: &str, kind: &str, namespace: &str, name: &str) -> String {
-    // None of the parts can contain a zero byte, so different resources never give the same text.
-    let digest = Sha256::digest([site_id, kind, namespace, name].join("\0"));
-    hex::encode(&digest[..16])
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Loads resources from a directory of YAML files, with the same types and validation as on Kubernetes. [`watch`] sends
-//! a new [`Snapshot`] to the replicator after each change.
+//! a new [`Resources`] to the replicator after each change.
 //!
 //! If a resource becomes invalid, its last valid version stays active. If the directory cannot be listed, nothing
 //! changes. A file's resources are removed when a successful listing no longer contains the file.
@@ -7,13 +7,11 @@ mod file;
 mod stamps;
 pub mod teams;
 
-use super::Problem;
 use super::active::{self, Active};
 use super::cause::ProblemCause;
 use super::refs::Refs;
-use super::snapshot::Snapshot;
-pub(crate) use file::Files;
-use file::Reader;
+use super::{Problem, Resources};
+use file::{Files, Reader};
 use isthmus_support::document;
 use stamps::Detector;
 use std::path::{Path, PathBuf};
@@ -32,8 +30,8 @@ pub const POLL: Duration = Duration::from_millis(500);
 /// The result of the last read of a rules directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LoadedFolder {
-    pub(crate) files: Files,
-    pub snapshot: Snapshot,
+    files: Files,
+    pub snapshot: Resources,
 }
 
 /// Sends a snapshot of a directory at once and after each change. A change applies once two consecutive reads agree,
@@ -42,7 +40,7 @@ pub async fn watch(
     dir: PathBuf,
     refs: Option<PathBuf>,
     first: LoadedFolder,
-    tx: Sender<Snapshot>,
+    tx: Sender<Resources>,
     written: Arc<Notify>,
     token: CancellationToken,
 ) {
@@ -76,9 +74,9 @@ struct Watcher {
     refs: Option<Refs>,
     files: Files,
     /// The snapshot that the first read starts from. Later reads start from the published one.
-    first: Option<Snapshot>,
+    first: Option<Resources>,
     detector: Detector,
-    tx: Sender<Snapshot>,
+    tx: Sender<Resources>,
 }
 
 impl Watcher {
@@ -100,21 +98,10 @@ impl Watcher {
 }
 
 /// Fails the current pass if the directory or a file could not be read. An invalid resource is not a failure of the watch.
-fn report_unreadable(snapshot: &Snapshot) {
-    if let Some(problem) =
-        snapshot.problems.iter().find(|problem| ProblemCause::of(problem).is_some_and(ProblemCause::is_unreadable))
-    {
+fn report_unreadable(snapshot: &Resources) {
+    if let Some(problem) = snapshot.problems.iter().find(|problem| problem.cause.is_unreadable()) {
         worker::fail("Cannot read the rules directory or a file in it; will retry.", problem);
     }
-}
-
-/// The directory in which a primary node has the site's active files.
-pub const ACTIVE_DIR: &str = ".active";
-
-/// Formats a path for messages. An active file is shown by the name that it has in the directory of every node.
-pub fn shown(path: &Path) -> String {
-    let active = path.ancestors().find(|directory| directory.ends_with(ACTIVE_DIR));
-    active.and_then(|active| path.strip_prefix(active).ok()).unwrap_or(path).display().to_string()
 }
 
 /// Lists the non-hidden YAML files in a directory, without descending into subdirectories.
@@ -146,7 +133,7 @@ pub fn read(dir: &Path, previous: Option<&LoadedFolder>) -> LoadedFolder {
 }
 
 /// Loads a directory without opening the files that are known to be the same as in `before`.
-fn load(dir: &Path, before: &Files, previous: &Snapshot, is_unchanged: impl Fn(&Path) -> bool) -> LoadedFolder {
+fn load(dir: &Path, before: &Files, previous: &Resources, is_unchanged: impl Fn(&Path) -> bool) -> LoadedFolder {
     let paths = match list(dir) {
         Ok(paths) => paths,
         Err(error) => {
@@ -161,17 +148,12 @@ fn load(dir: &Path, before: &Files, previous: &Snapshot, is_unchanged: impl Fn(&
     LoadedFolder::of(paths.into_iter().map(read).collect(), previous)
 }
 
-fn snapshot_of_unreadable_dir(dir: &Path, e: &std::io::Error, previous: &Snapshot) -> Snapshot {
+fn snapshot_of_unreadable_dir(dir: &Path, e: &std::io::Error, previous: &Resources) -> Resources {
     let mut kept = previous.clone();
     let message = format!("cannot list the directory ({e}); the previously loaded rules stay active");
     let name = dir.display().to_string();
-    kept.problems.retain(|p| ProblemCause::of(p) != Some(ProblemCause::FolderUnreadable));
-    kept.problems.push(Problem {
-        document: name.clone(),
-        place: name,
-        reason: ProblemCause::FolderUnreadable.word(),
-        message,
-    });
+    kept.problems.retain(|p| p.cause != ProblemCause::FolderUnreadable);
+    kept.problems.push(Problem { document: name.clone(), place: name, cause: ProblemCause::FolderUnreadable, message });
     kept
 }
 
@@ -196,7 +178,7 @@ impl LoadedFolder {
         for (file, document) in rows.into_iter().filter_map(Active::of_row) {
             files.entry(file.into_os_string()).or_default().documents.push(Arc::new(document));
         }
-        LoadedFolder::of(files, &Snapshot::default())
+        LoadedFolder::of(files, &Resources::default())
     }
 
     /// Returns the same resources as if their files had been in `dir`. The journal may come from another directory or node.
@@ -209,7 +191,7 @@ impl LoadedFolder {
         LoadedFolder { files, ..self }
     }
 
-    fn of(files: Files, previous: &Snapshot) -> LoadedFolder {
+    fn of(files: Files, previous: &Resources) -> LoadedFolder {
         let documents: Vec<&Active> = files.values().flat_map(|file| &file.documents).map(Arc::as_ref).collect();
         let problems = files.values().flat_map(|file| file.problems.clone()).collect();
         let requested = files.values().flat_map(|file| file.requested.clone()).collect();

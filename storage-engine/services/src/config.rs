@@ -16,7 +16,7 @@ use problem::Problems;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use storage_core::access::{Declared, DeclaredUser, Ownership, Users, resolve_users};
+use storage_core::access::{Declared, DeclaredUser, Ownership, Users};
 use storage_core::bucket_pattern;
 use storage_core::redact::redact_url;
 use url::is_usable;
@@ -443,7 +443,7 @@ impl Settings {
         problems.repeated("users", "the access key", self.keys().map(|key| &key.access_key));
         problems.repeated("users", "the user", self.users.iter().map(|user| &user.name));
         problems.repeated("groups", "the group", self.groups.iter().map(|group| &group.name));
-        match resolve_users(&declared(&self.users, &self.groups, &self.policies)) {
+        match Users::resolve(&declared(&self.users, &self.groups, &self.policies)) {
             Ok(users) => problems.extend("web_identities", self.lacking_policies(&users)),
             Err(more) => problems.0.extend(more.into_iter().map(Problem::in_definition)),
         }

@@ -37,6 +37,14 @@ fn no_file_exceeds_the_line_limit() {
 }
 
 #[test]
+fn the_crates_around_resources_have_no_import_cycle_except_a_parent_with_its_descendants() {
+    for directory in ["src/rule/src", "src/config/src", "src/admin/src"] {
+        let cycle = imports::in_forbidden_cycle(&imports::imports(&imports::sources(directory)));
+        assert!(cycle.is_empty(), "{directory}: {cycle:?}");
+    }
+}
+
+#[test]
 fn no_module_is_included_by_path() {
     let found: Vec<_> = read_all_sources()
         .into_iter()
@@ -118,6 +126,8 @@ fn drive_files_are_opened_by_the_drive_alone() {
 fn only_tests_and_simulations_turn_on_injected_bugs_and_fixtures() {
     for package in sources::packages().iter().filter(|package| *package != "tests/simulation/") {
         let manifest = sources::read(&format!("{package}Cargo.toml"));
+        // A crate's own feature `fixtures` may turn on that of another crate.
+        let manifest = Vec::from_iter(manifest.lines().filter(|line| !line.starts_with("fixtures = "))).join("\n");
         let enables =
             |table: &str, feature: &str| ['"', '/'].iter().any(|c| table.contains(&format!("{c}{feature}\"")));
         for table in manifest.split("\n[").filter(|table| !table.starts_with("dev-dependencies]")) {

@@ -54,7 +54,7 @@ impl Explainer {
             return Err(AdminError::NotFound(format!("no version of {bucket}/{key} exists at this site")));
         }
         let mut places: Vec<Vec<Place>> = versions.iter().map(|_| Vec::new()).collect();
-        let set = self.status.rules.borrow().rules.clone();
+        let set = self.status.rules.borrow().clone();
         let links = plan::links(&set, &self.status.site)
             .into_iter()
             .filter(|(_, view)| view.rule.bucket == bucket && !view.rule.is_import());
@@ -92,7 +92,7 @@ impl Explainer {
         versions.extend(all.filter(|version| version.places.iter().any(is_open)).take(VERSIONS_MAX));
         let problems = self.status.rules.borrow().problems.clone().into_iter();
         let of_rules = problems.filter(|p| p.document.starts_with("ReplicationRule/"));
-        let not_in_force = of_rules.map(|p| format!("{}: {}: {}", p.document, p.reason, p.message)).collect();
+        let not_in_force = of_rules.map(|p| format!("{}: {}: {}", p.document, p.cause.word(), p.message)).collect();
         let (site, bucket, key) = (self.site_id.clone(), bucket.into(), key.into());
         Ok(Explained { site, bucket, key, versions, not_in_force })
     }
@@ -114,7 +114,7 @@ impl Explainer {
                 && version.purged().is_some_and(|it| it.origin.as_str() == self.site_id && !it.removes_marker())
         });
         let mut versions = Vec::from_iter(deleted.iter().map(|version| version_places(version, Vec::new())));
-        let set = self.status.rules.borrow().rules.clone();
+        let set = self.status.rules.borrow().clone();
         for (name, view) in plan::links(&set, &self.status.site) {
             if deleted.is_empty() || view.rule.bucket != bucket || view.rule.is_import() {
                 continue;

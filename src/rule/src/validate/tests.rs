@@ -1,12 +1,18 @@
 //! Tests the checks between resources, such as references, duplicate names and overlapping rules.
 use super::*;
-use crate::compat::{Draft, Resource, accept, validate};
+use crate::kinds;
 use serde_json::{Value as Json, json};
 
 fn draft(kind: &str, name: &str, spec: Json) -> Draft {
     let document = json!({"apiVersion": "replication.isthmus.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
-    let value = accept(&Resource::from_json(kind, document).unwrap(), 1).unwrap();
+    let (_, accept) = kinds::find(kind).unwrap();
+    let value = accept(&document, 1).unwrap();
     Draft { place: format!("{name}.yaml:1"), namespace: None, value }
+}
+fn validate(drafts: &[Draft], previous: Option<&Resources>) -> (Resources, Vec<Problem>) {
+    let mut resources = super::validate(&Vec::from_iter(drafts), previous);
+    let problems = std::mem::take(&mut resources.problems);
+    (resources, problems)
 }
 fn site(name: &str) -> Draft {
     let tls = json!({"name": "tls"});
@@ -38,9 +44,9 @@ fn base() -> Vec<Draft> {
     vec![site("fra"), peer("ams", "ams"), peer("nyc", "nyc"), cold()]
 }
 /// Names of the rules in force, and (document, reason) of the problems.
-fn outcome(more: Vec<Draft>, previous: Option<&RuleSet>) -> (Vec<String>, Vec<(String, &'static str)>) {
+fn outcome(more: Vec<Draft>, previous: Option<&Resources>) -> (Vec<String>, Vec<(String, &'static str)>) {
     let (set, problems) = validate(&[base(), more].concat(), previous);
-    (set.rules.into_keys().collect(), problems.into_iter().map(|p| (p.document, p.reason)).collect())
+    (set.rules.into_keys().collect(), problems.into_iter().map(|p| (p.document, p.cause.word())).collect())
 }
 
 #[test]
@@ -67,7 +73,7 @@ fn a_destination_that_cannot_be_used_is_left_out_alone() {
     let (set, problems) = validate(&[base(), vec![rule("r", &["ams", "gone", "cold"], json!({}))]].concat(), None);
     let peers: Vec<&str> = set.rules["r"].destinations.iter().map(|d| d.peer.as_str()).collect();
     assert_eq!(peers, ["ams", "cold"]);
-    assert_eq!(problems.iter().map(|p| p.reason).collect::<Vec<_>>(), ["PeerNotFound"]);
+    assert_eq!(problems.iter().map(|p| p.cause.word()).collect::<Vec<_>>(), ["PeerNotFound"]);
     assert_eq!(problems[0].place, "r.yaml:1 spec.destinations[1].peer");
     assert!(problems[0].message.ends_with("available: ams, nyc, cold"), "{problems:?}");
 }
@@ -111,7 +117,7 @@ fn names_and_site_ids_are_taken_once() {
     let (set, problems) = validate(&[base(), doubles].concat(), None);
     assert_eq!(set.peers.keys().collect::<Vec<_>>(), ["ams", "nyc"]);
     assert_eq!(set.peers["ams"].site_id, "ams", "the first holds");
-    let said: Vec<_> = problems.iter().map(|p| (p.document.as_str(), p.reason)).collect();
+    let said: Vec<_> = problems.iter().map(|p| (p.document.as_str(), p.cause.word())).collect();
     assert_eq!(
         said,
         [

@@ -1,9 +1,10 @@
 //! Reads one file of a rules directory. Only the documents whose text has changed are parsed and validated.
-use super::{read_text, shown};
+use super::read_text;
 use crate::Problem;
 use crate::active::Active;
 use crate::cause::ProblemCause;
 use crate::judge::{Finding, Input};
+use crate::paths::shown;
 use crate::requested::Requested;
 use crate::validate::NAMESPACE;
 use isthmus_support::document::{Malformed, Node, section};
@@ -14,10 +15,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The files of a directory by path. A `PathBuf` would be compared by its components, which is much slower.
-pub(crate) type Files = BTreeMap<OsString, File>;
+pub(super) type Files = BTreeMap<OsString, File>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct File {
+pub(super) struct File {
     pub documents: Vec<Arc<Active>>,
     pub problems: Vec<Problem>,
     /// The write guarantees that the file's invalid rules ask for.
@@ -44,10 +45,10 @@ impl<'a> Reader<'a> {
         }
         let kept = last.map(|last| last.documents.as_slice()).unwrap_or_default();
         let text = read_text(path);
-        let (line, reason, message) = match text.as_ref().map(|text| self.parse(path, text, kept)) {
+        let (line, cause, message) = match text.as_ref().map(|text| self.parse(path, text, kept)) {
             Ok(Ok(file)) => return file,
-            Ok(Err(malformed)) => (malformed.line, ProblemCause::NotYaml.word(), malformed.message),
-            Err(error) => (1, ProblemCause::FileUnreadable.word(), format!("cannot be read: {error}")),
+            Ok(Err(malformed)) => (malformed.line, ProblemCause::NotYaml, malformed.message),
+            Err(error) => (1, ProblemCause::FileUnreadable, format!("cannot be read: {error}")),
         };
         let stays = if kept.is_empty() { "" } else { "; the file's last valid resources stay active" };
         let (document, message) = (shown(path), format!("{message}{stays}"));
@@ -57,7 +58,7 @@ impl<'a> Reader<'a> {
                 Ok(text) => Requested::of_malformed(&path.file_name().unwrap_or_default().to_string_lossy(), text),
                 Err(_) => last.map(|last| last.requested.clone()).unwrap_or_default(),
             },
-            problems: vec![Problem { document, place: place(path, line), reason, message }],
+            problems: vec![Problem { document, place: place(path, line), cause, message }],
         }
     }
 
@@ -99,9 +100,9 @@ impl<'a> Reader<'a> {
             ("", _) | (_, None) => shown(path),
             (kind, Some(name)) => format!("{kind}/{}/{name}", meta("namespace").unwrap_or(NAMESPACE)),
         };
-        for Finding { line, field, reason, message } in findings {
+        for Finding { line, field, cause, message } in findings {
             let place = format!("{} {field}", place(path, line)).trim_end().to_string();
-            file.problems.push(Problem { document: document.clone(), place, reason, message });
+            file.problems.push(Problem { document: document.clone(), place, cause, message });
         }
     }
 

@@ -17,7 +17,7 @@ use isthmus_support::words::some_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use storage_object::site_roles::{Group, Patterns, Request, Role, Term};
+use storage_object::site_roles::{FailoverTerm, Group, Patterns, Request, Role};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -40,7 +40,7 @@ pub(crate) struct Votes {
 }
 
 /// A term, and the ID of the switch that runs in it.
-type Subject = (Term, Option<u64>);
+type Subject = (FailoverTerm, Option<u64>);
 
 /// How far the links must have got.
 #[derive(Clone, Copy)]
@@ -182,7 +182,7 @@ impl Votes {
             peers.iter().find_map(|peer| {
                 let sharing =
                     |bucket: &str| if is_loaded { self.members.sharing(peer, bucket) } else { Sharing::Selected };
-                obstacles::unreplicated(&snapshot.rules, &self.groups.site, peer, &selected, sharing)
+                obstacles::unreplicated(&snapshot, &self.groups.site, peer, &selected, sharing)
             })
         };
         if is_canary(name) || gap(self.bucket_names(false).await?).is_none() {

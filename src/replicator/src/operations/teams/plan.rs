@@ -5,10 +5,10 @@ use isthmus_report::teams::{ClaimReport, ClaimState, TeamAccess};
 use isthmus_rule::accept::parse_duration;
 use isthmus_rule::bucket_class::Class;
 use isthmus_rule::cause::ProblemCause;
-use isthmus_rule::claims::{Claim, ClaimId, Claims};
+use isthmus_rule::claims::{Claim, Claims};
 use isthmus_rule::resource::bucket::{BucketSpec, DeletionPolicy};
 use isthmus_rule::resource::bucket_access::{AccessMode, BucketAccessSpec};
-use isthmus_rule::snapshot::Snapshot;
+use isthmus_rule::{ClaimId, Resources};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage_core::team_buckets::{self as store, Limits, Reason, Request, TeamBucket};
@@ -47,15 +47,17 @@ impl Input {
             || format!("BucketClass {name} does not exist at this site; have it applied in the site's own namespace");
         let class =
             self.classes.get(name).ok_or_else(|| Verdict::new(ClaimState::Pending, "ClassNotFound", missing()))?;
-        class.admit_namespace(namespace).map_err(|it| Verdict::new(ClaimState::Refused, it.reason, it.message))?;
+        class
+            .admit_namespace(namespace)
+            .map_err(|it| Verdict::new(ClaimState::Refused, it.cause.word(), it.message))?;
         Ok(class)
     }
 }
 
 /// Whether a class may exist although the snapshot lacks it. A problem with a resource of another kind does not hide one.
-pub(super) fn may_lack_classes(snapshot: &Snapshot) -> bool {
+pub(super) fn may_lack_classes(snapshot: &Resources) -> bool {
     snapshot.problems.iter().any(|problem| match problem.document.split('/').next().and_then(Kind::parse) {
-        Some(Kind::BucketClass) => ProblemCause::of(problem) != Some(ProblemCause::PeerNotFound),
+        Some(Kind::BucketClass) => problem.cause != ProblemCause::PeerNotFound,
         kind => kind.is_none(),
     })
 }
@@ -196,7 +198,7 @@ fn admit(input: &Input, id: &ClaimId, spec: &BucketSpec, bound: Option<&str>) ->
     let class = input.class_for(&spec.class_name, &id.namespace)?;
     let admitted = class
         .admit(id, spec, bound)
-        .map_err(|it| Verdict::new(ClaimState::Refused, it.reason, format!("{}: {}", it.field, it.message)))?;
+        .map_err(|it| Verdict::new(ClaimState::Refused, it.cause.word(), format!("{}: {}", it.field, it.message)))?;
     Ok(store::Claim {
         id: store_id(id),
         class: class.name.clone(),

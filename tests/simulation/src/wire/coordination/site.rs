@@ -9,13 +9,15 @@ use crate::wire::rng::Rng;
 use crate::wire::store::BUCKET;
 use crate::wire::storm::Host;
 use isthmus_backend::bundled::BundledStore;
-use isthmus_rule::compat::snapshot::{LoadedFolder, Snapshot};
+use isthmus_rule::Resources;
+use isthmus_rule::watch_directory::LoadedFolder;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use storage_core::clock::Clock;
 use storage_drive::Drive;
+use storage_drive::interface::DriveRequests;
 use storage_drive::memory::MemoryDrive;
 use storage_model::record::BucketId;
 use storage_model::version::{Origin, Version, VersionId, merge};
@@ -63,7 +65,7 @@ pub struct Site {
     timeout_seconds: u64,
     folder: tempfile::TempDir,
     resources: Mutex<Option<(RuleOptions, LoadedFolder)>>,
-    rules: watch::Sender<Snapshot>,
+    rules: watch::Sender<Resources>,
     /// The store has one drive, so a record on it is committed.
     drive: Mutex<Arc<MemoryDrive>>,
     bucket: OnceLock<BucketId>,
@@ -118,7 +120,7 @@ impl Site {
             .map_err(|error| format!("cannot write the resources: {error}"))?;
         let mut resources = locked(&self.resources);
         let loaded =
-            isthmus_rule::compat::snapshot::read(self.folder.path(), resources.as_ref().map(|(_, loaded)| loaded));
+            isthmus_rule::watch_directory::read(self.folder.path(), resources.as_ref().map(|(_, loaded)| loaded));
         if !loaded.snapshot.problems.is_empty() {
             return Err(format!("the resources of {} are invalid: {:?}", self.name, loaded.snapshot.problems));
         }
@@ -139,7 +141,7 @@ impl Site {
         let drives: Vec<Arc<dyn Drive>> = vec![Arc::new(PacedDrive::new(drive, self.fork_rng()))];
         let objects = Objects::new(drives, 0, self.clock.clone(), Origin::new(self.name));
         if self.bucket.get().is_none() {
-            let bucket = objects.create_bucket(BUCKET, Versioning::Enabled).await?;
+            let bucket = objects.buckets.create_bucket(BUCKET, Versioning::Enabled).await?;
             self.bucket.get_or_init(|| bucket.id);
         }
         Ok(objects)
@@ -160,14 +162,14 @@ impl Site {
             let command = *locked(&self.command);
             if let Some(Command { to, is_forced }) = command {
                 let request = Request::Move { bucket: BUCKET.into(), prefix: String::new(), to: to.into(), is_forced };
-                if let Ok((Reply::Moved(term), _)) = objects.coordinate(request, None).await {
+                if let Ok((Reply::Moved(term), _)) = objects.coordinator.coordinate(request, None).await {
                     tracing::info!(?term, "The store accepted the command.");
                     locked(&self.command).take();
                     locked(history).note_command(term);
                 }
             }
             let request = Request::View { bucket: BUCKET.into(), prefix: String::new() };
-            if let Ok((Reply::View(Some(view)), _)) = objects.coordinate(request, None).await {
+            if let Ok((Reply::View(Some(view)), _)) = objects.coordinator.coordinate(request, None).await {
                 locked(history).started.extend(view.term.clone().filter(|_| view.is_deciding));
                 *locked(&self.view) = Some(view);
             }
