@@ -13,10 +13,9 @@ pub(super) fn line_of_misplaced_space(text: &str) -> Option<u64> {
         return None;
     }
 
-    let expects_space = |before: &str| matches!(before, "" | "-") || before.ends_with([' ', ':']);
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         if let Event::Scalar { value, style: ScalarStyle::Plain { .. }, .. } = event
-            && value.match_indices(NON_BREAKING_SPACES).any(|(at, _)| expects_space(&value[..at]))
+            && has_misplaced_space(&value)
         {
             // A value may continue on further lines.
             let first = span.start.line() as u64;
@@ -27,6 +26,12 @@ pub(super) fn line_of_misplaced_space(text: &str) -> Option<u64> {
     None
 }
 
+/// Whether a text has a non-breaking space where YAML gives a plain one a meaning.
+fn has_misplaced_space(text: &str) -> bool {
+    let expects_space = |before: &str| matches!(before.trim_start(), "" | "-") || before.ends_with([' ', ':']);
+    text.match_indices(NON_BREAKING_SPACES).any(|(at, _)| expects_space(&text[..at]))
+}
+
 /// Rewords an error of the YAML library, which is known only by its text, and returns it with the line that caused it.
 pub(super) fn explain(text: &str, line: u64, message: &str) -> (u64, String) {
     for (near, number) in text.lines().zip(1..).filter(|(_, number)| line.abs_diff(*number) <= 1) {
@@ -34,7 +39,7 @@ pub(super) fn explain(text: &str, line: u64, message: &str) -> (u64, String) {
         if indentation.contains('\t') {
             return (number, "the line is indented with a tab; YAML requires spaces".into());
         }
-        if indentation.contains(NON_BREAKING_SPACES) {
+        if has_misplaced_space(near) {
             return (number, HAS_NON_BREAKING_SPACE.into());
         }
     }
