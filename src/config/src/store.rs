@@ -17,6 +17,8 @@ use std::path::{Path, PathBuf};
 use storage_api::serve as api;
 use storage_core::access::Ownership;
 use storage_core::identity::{IdentityFiles, ServerCertificate};
+use storage_core::redact::redact_url;
+use storage_core::text_file;
 use storage_services::config as engine;
 
 /// Names the node's zone if its file does not, as in pods that share one file.
@@ -477,7 +479,7 @@ impl StoreFile {
 
 /// Reads the `iss` claim of the JWT in a file.
 fn issuer_of(file: &Path) -> Option<String> {
-    let claims = BASE64_URL_SAFE_NO_PAD.decode(std::fs::read_to_string(file).ok()?.split('.').nth(1)?).ok()?;
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(text_file::read(file).ok()?.split('.').nth(1)?).ok()?;
     serde_json::from_slice::<serde_json::Value>(&claims).ok()?["iss"].as_str().map(str::to_owned)
 }
 
@@ -488,7 +490,7 @@ impl WebIdentityFile {
         if !is_url && (self.keys.contains("://") || self.ca_file.is_some() || self.token_file.is_some()) {
             let message = format!(
                 "`{}` must be an https URL or a file path; ca_file and token_file are allowed only with a URL",
-                engine::redact_url(&self.keys)
+                redact_url(&self.keys)
             );
             problems.add(&format!("store.web_identities[{index}].keys"), message);
         }
