@@ -79,7 +79,7 @@ fn a_link_holds_only_its_own_grant_and_ignores_changes_to_the_others() {
     let old = set(json!([{"bucket": "team-*"}]));
     let new = set(json!([{"bucket": "team-*"}, {"bucket": "other"}, {"bucket": "team-2", "prefix": "a/"}]));
     let link = plan::LinkName { rule: new.rules["team-2"].uid.clone(), peer: "ams".into() };
-    assert_eq!(plan::plan(&old, &new, "fra"), [Change::Alter(link)]);
+    assert_eq!(plan::changes(&old, &new, "fra").0, [Change::Alter(link)]);
     for view in plan::links(&new, "fra").values().filter(|view| view.peer.name() == "ams") {
         let FarDoc::Site(peer) = &view.peer else { panic!("ams is a site") };
         assert_eq!(Vec::from_iter(peer.inbound.iter().map(|grant| &grant.bucket)), [&view.rule.bucket]);
@@ -101,7 +101,7 @@ async fn one_file_with(count: usize) {
     let second = load(dir.path(), &[rule(0), text.clone(), rule(1)].concat(), Some(&first));
     let changed = second.snapshot.accepted.iter().filter(|(name, it)| first.snapshot.accepted.get(*name) != Some(*it));
     assert_eq!(changed.count(), 1, "resources that only moved are not saved again");
-    assert_eq!(plan::plan(&first.snapshot, &second.snapshot, "fra").len(), 2);
+    assert_eq!(plan::changes(&first.snapshot, &second.snapshot, "fra").0.len(), 2);
     let duplicate = &second.snapshot.problems[0];
     assert!(duplicate.message.contains("all.yaml:22,"), "{duplicate}");
     assert!(duplicate.place.contains(&format!("all.yaml:{} ", 5 * count + 22)), "{duplicate}");

@@ -372,25 +372,13 @@ impl From<&Problem> for ProblemReport {
     }
 }
 
-/// Computes [`Resources::higher`] from `others`, which must include all rules of the bucket.
-fn higher_among<'a>(others: impl Iterator<Item = &'a Rule>, rule: &Rule, peer: &str) -> Vec<Filter> {
-    let is_higher = |other: &&Rule| {
-        (&other.site, &other.bucket) == (&rule.site, &rule.bucket)
-            && other.direction == rule.direction
-            && other.priority > rule.priority
-            && other.destinations.iter().any(|d| d.peer == peer)
-            && other.filter.meets(&rule.filter)
-    };
-    others.filter(is_higher).map(|other| other.filter.clone()).collect()
-}
-
 /// Returns the settings of the link from `rule` to `destination`.
 ///
 /// Limits that several links share (those of the rule, the peer and the site) are not included: `replicator/outbound/send/limits.rs`
 /// enforces them. A link of a bulk rule may have only a quarter as much in flight (to a site, half the bytes), which leaves bandwidth for interactive
 /// links to the same peer.
 ///
-/// `yields_to` is left empty: it depends on other rules ([`Resources::higher`]).
+/// `yields_to` is left empty: it depends on other rules (`plan.rs`).
 pub fn link_settings(rule: &Rule, destination: &Destination, site: &SiteDoc, far: &FarDoc) -> link::Settings {
     let share = if rule.is_bulk { 4 } else { 1 };
     let (versions_max, window_bytes) = if rule.is_import() { import::WINDOW } else { (WINDOW_VERSIONS, WINDOW_BYTES) };

@@ -4,7 +4,7 @@
 //! An updated link keeps its cursor, and a stopped link drains. Each link works out its own backfill
 //! (`link/existing.rs`), because rules can also change while no process is running.
 use super::index::Index;
-use super::{Destination, FarDoc, Filter, Resources, Rule, SiteDoc, higher_among, link_settings};
+use super::{Destination, FarDoc, Filter, Resources, Rule, SiteDoc, link_settings};
 use isthmus_link as link;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,12 +96,24 @@ fn views(
     set.links_of(site).filter(|(rule, _)| selects(&rule.bucket)).filter_map(view).collect()
 }
 
-/// Computes the links of a Site to start, update and stop when the rule set changes from `old` to `new`.
-pub fn plan(old: &Resources, new: &Resources, site: &str) -> Vec<Change> {
-    changes(old, new, site).0
+/// Returns the filters of the rules with a higher priority that send the same bucket to the same peer. `others` must include
+/// all rules of the bucket.
+///
+/// If several rules cover an object, only the one with the highest priority applies, even where it replicates less.
+/// Overlapping rules never have the same priority (`validate.rs`).
+fn higher_among<'a>(others: impl Iterator<Item = &'a Rule>, rule: &Rule, peer: &str) -> Vec<Filter> {
+    let is_higher = |other: &&Rule| {
+        (&other.site, &other.bucket) == (&rule.site, &rule.bucket)
+            && other.direction == rule.direction
+            && other.priority > rule.priority
+            && other.destinations.iter().any(|d| d.peer == peer)
+            && other.filter.meets(&rule.filter)
+    };
+    others.filter(is_higher).map(|other| other.filter.clone()).collect()
 }
 
-/// Computes the same as [`plan`], and also returns the new views of at least the links that start or are updated.
+/// Computes the links of a Site to start, update and stop when the resources change from `old` to `new`. Also returns the new
+/// views of at least the links that start or are updated.
 pub fn changes(old: &Resources, new: &Resources, site: &str) -> (Vec<Change>, BTreeMap<LinkName, LinkView>) {
     let [before, after] = affected(old, new, site);
     let mut changes = Vec::new();

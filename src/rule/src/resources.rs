@@ -4,9 +4,7 @@ use crate::failover_group::DeclaredGroup;
 use crate::migration::MigrationDoc;
 use crate::requested::Requested;
 use crate::site_replication::SiteGroup;
-use crate::{
-    Destination, FarDoc, Filter, ForeignDoc, PeerDoc, Problem, Rule, SiteDoc, StoreUserDoc, higher_among, refs,
-};
+use crate::{Destination, FarDoc, ForeignDoc, PeerDoc, Problem, Rule, SiteDoc, StoreUserDoc, refs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -84,14 +82,6 @@ impl Resources {
     /// Names of all Peers.
     pub fn peer_names(&self) -> impl Iterator<Item = &String> {
         self.peers.keys().chain(self.foreign.keys())
-    }
-
-    /// Filters of the rules with a higher priority that send the same bucket to the same peer.
-    ///
-    /// If several rules cover an object, only the one with the highest priority applies, even where it replicates less.
-    /// Overlapping rules never have the same priority (`rule/validate.rs`).
-    pub fn higher(&self, rule: &Rule, peer: &str) -> Vec<Filter> {
-        higher_among(self.rules.values(), rule, peer)
     }
 
     /// The links of a Site: each rule with each of its destinations.

@@ -62,7 +62,7 @@ impl From<store::Error> for Error {
     }
 }
 
-/// The released methods of [`super::Documents`] return only the message.
+/// Some methods of [`super::Documents`] return only the message.
 impl From<Error> for String {
     fn from(error: Error) -> Self {
         error.to_string()

@@ -85,7 +85,7 @@ fn words(old: &Resources, new: &Resources) -> Vec<String> {
         Change::Alter(l) => format!("alter {}", link(l)),
         Change::Stop(l) => format!("stop {}", link(l)),
     };
-    plan(old, new, "fra").iter().map(word).collect()
+    super::changes(old, new, "fra").0.iter().map(word).collect()
 }
 
 #[test]
@@ -232,8 +232,8 @@ proptest! {
 
     #[test]
     fn a_plan_carried_out_gives_the_new_links(old in any_set(), new in any_set()) {
-        let changes = plan(&old, &new, "fra");
+        let changes = super::changes(&old, &new, "fra").0;
         prop_assert_eq!(carry_out(&links(&old, "fra"), &changes, &new), links(&new, "fra"));
-        prop_assert_eq!(plan(&new, &new, "fra"), vec![]);
+        prop_assert_eq!(super::changes(&new, &new, "fra").0, vec![]);
     }
 }

@@ -34,7 +34,7 @@ pub enum Verdict {
     Parked(String),
 }
 
-/// Reads what removes the obstacle of a [`Verdict::Blocked`], whose released form is text. It may begin with the peer's name.
+/// Reads what removes the obstacle of a [`Verdict::Blocked`] from its text, which may begin with the peer's name.
 pub fn remedy_of(obstacle: &str) -> Remedy {
     let at_peer = obstacle.strip_prefix("at ").and_then(|rest| rest.split_once(", "));
     Remedy::read(at_peer.map_or(obstacle, |(_, obstacle)| obstacle)).0

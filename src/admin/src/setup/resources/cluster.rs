@@ -236,19 +236,20 @@ mod tests {
         assert!(objects.add_peer(&other).await.unwrap_err().contains("exists"));
         let ca = dir.path().join("configmaps").join(PEER_CAS).join("ams.crt");
         assert_eq!(std::fs::read_to_string(&ca).unwrap(), "the CA", "the next connection has it already");
-        objects.add_grant("ams", "photos").await.unwrap();
-        objects.add_grant("ams", "logs").await.unwrap();
+        objects.put_grant("ams", "photos", false, Mode::Apply).await.unwrap();
+        objects.put_grant("ams", "logs", false, Mode::Apply).await.unwrap();
         let peer = mock.get("Peer", "ams")["spec"]["replicator"].clone();
         assert_eq!(peer["inbound"], json!([{"bucket": "photos"}, {"bucket": "logs"}]));
         assert_eq!(peer["tls"]["caRef"], json!({"kind": "ConfigMap", "name": PEER_CAS, "key": "ams.crt"}));
-        let (rule, _) = objects.add_rule("local", "photos", "ams", true).await.unwrap();
+        let (site, bucket, peer) = ("local", "photos", "ams");
+        let new = RuleChange { existing: None, site, bucket, peer, active_active: true, version_deletes: false };
+        let (rule, _) = objects.put_rule(&new, Mode::Apply).await.unwrap();
         assert_eq!(mock.get("ReplicationRule", &rule)["spec"]["siteRef"]["name"], "local");
 
         objects.put_grant("ams", "logs", true, Mode::Apply).await.unwrap();
         let inbound = json!([{"bucket": "photos"}, {"bucket": "logs", "versionDeletes": "Enabled"}]);
         assert_eq!(mock.get("Peer", "ams")["spec"]["replicator"]["inbound"], inbound);
-        let (site, bucket, peer) = ("local", "photos", "ams");
-        let edit = RuleChange { existing: Some(&rule), site, bucket, peer, active_active: true, version_deletes: true };
+        let edit = RuleChange { existing: Some(&rule), version_deletes: true, ..new };
         objects.put_rule(&edit, Mode::Apply).await.unwrap();
         let spec = mock.get("ReplicationRule", &rule)["spec"].clone();
         assert_eq!((&spec["replicate"]["versionDeletes"], &spec["bucket"]), (&"Enabled".into(), &"photos".into()));

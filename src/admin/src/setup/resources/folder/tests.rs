@@ -15,6 +15,10 @@ fn other() -> Introduction {
     }
 }
 
+fn new_rule<'a>(site: &'a str, bucket: &'a str, peer: &'a str, active_active: bool) -> RuleChange<'a> {
+    RuleChange { existing: None, site, bucket, peer, active_active, version_deletes: false }
+}
+
 /// The documents in force in a folder with a Site.
 fn in_force(folder: &Folder) -> isthmus_rule::Resources {
     let site = documents::site("fra", "fra.isthmus.internal", "https://10.0.0.4:8443");
@@ -29,9 +33,9 @@ async fn what_is_written_is_in_force_and_goes_whole() {
     folder.check().unwrap();
     assert_eq!(folder.add_peer(&other()).unwrap().len(), 2);
     assert!(folder.add_peer(&other()).unwrap_err().to_string().contains("already defines this peer"));
-    folder.add_grant("ams", "photos").await.unwrap();
-    folder.add_grant("ams", "a.b").await.unwrap();
-    folder.add_rule("fra", "photos", "ams", true).await.unwrap();
+    folder.put_grant("ams", "photos", false, Mode::Apply).await.unwrap();
+    folder.put_grant("ams", "a.b", false, Mode::Apply).await.unwrap();
+    folder.put_rule(&new_rule("fra", "photos", "ams", true), Mode::Apply).await.unwrap();
 
     let snapshot = in_force(&folder);
     assert_eq!(snapshot.problems, []);
@@ -76,8 +80,8 @@ async fn every_legal_name_is_accepted_and_none_collides() {
         let identity = format!("spiffe://{site}.isthmus.internal/site/{site}/replicator");
         folder.add_peer(&Introduction { site: site.into(), identity, ..other() }).unwrap();
         for bucket in buckets.iter().filter(|bucket| site.ends_with('c') || **bucket == long_bucket) {
-            folder.add_grant(site, bucket).await.unwrap();
-            folder.add_rule("007", bucket, site, false).await.unwrap();
+            folder.put_grant(site, bucket, false, Mode::Apply).await.unwrap();
+            folder.put_rule(&new_rule("007", bucket, site, false), Mode::Apply).await.unwrap();
             count += 1;
         }
     }
@@ -95,7 +99,7 @@ async fn only_a_generated_rule_is_edited() {
     let folder = folder(dir.path());
     folder.check().unwrap();
     folder.add_peer(&other()).unwrap();
-    let (name, file) = folder.add_rule("fra", "photos", "ams", false).await.unwrap();
+    let (name, file) = folder.put_rule(&new_rule("fra", "photos", "ams", false), Mode::Apply).await.unwrap();
     let (site, bucket, peer) = ("fra", "photos", "ams");
     let change = RuleChange { existing: Some(&name), site, bucket, peer, active_active: true, version_deletes: true };
     let generated = std::fs::read_to_string(&file).unwrap();
