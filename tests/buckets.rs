@@ -8,8 +8,8 @@ use isthmus_journal::memory::MemoryJournal;
 use isthmus_journal::sqlite::SqliteJournal;
 use isthmus_replicator::Replicator;
 use isthmus_replicator::outbound::compare::proof::Pace;
-use isthmus_report::LinkReport;
 use isthmus_report::job::JobRequest;
+use isthmus_report::{Code, LinkReport};
 use isthmus_rule::Resources;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -208,7 +208,7 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
         assert!(link.conditions[0].message.contains(bucket), "{link:?}");
     }
     world.shows("refused", "no grant names it", has("RefusedByPeer")).await;
-    let problems = world.replicator.report().problems;
+    let problems = world.replicator.report().problems.rejected;
     assert!(problems.iter().any(|p| p.reason == "PeerNotFound" && p.document.ends_with("/orphan")), "{problems:?}");
 
     let version = world.put("good").await;
@@ -232,7 +232,8 @@ async fn every_bucket_that_does_not_fit_has_its_reason_and_stops_nothing_else() 
 #[tokio::test]
 async fn the_receiving_site_reports_a_link_that_its_own_bucket_blocks() {
     let world = World::new(&["good"], "{bucket: good}").await;
-    let reported = || world.receiving.report().reasons().into_iter().find(|reason| reason.word == "IncomingBlocked");
+    let reported =
+        || world.receiving.report().findings().into_iter().find(|finding| finding.code == Code::IncomingBlocked);
     world.ams.set_versioning("good", Versioning::Suspended).await.unwrap();
     assert_eq!(reported(), None, "a grant that no link uses blocks nothing");
     world.run();

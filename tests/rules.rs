@@ -377,7 +377,7 @@ async fn after_a_restart_a_broken_file_leaves_its_rule_running_and_is_said() {
     let life = world.start().await;
     world.put("a").await;
     world.arrive(LOGS, &["a"]).await;
-    let problems = life.replicator.report().problems;
+    let problems = life.replicator.report().problems.rejected;
     assert!(problems.iter().any(|p| p.place.contains("rule.yaml:") && p.reason == "NotYaml"), "{problems:?}");
     life.end().await;
 }

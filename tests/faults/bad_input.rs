@@ -130,11 +130,11 @@ async fn a_broken_rule_file_is_shown_with_file_and_line_and_the_others_run_on() 
     let rule = fs::read_to_string(site.dir.join("rules/rule.yaml")).expect("read the rule");
     let stranger = rule.replace("metadata: {name: orders}", "metadata: {name: stranger}").replace("ams", "nowhere");
     fs::write(site.dir.join("rules/stranger.yaml"), stranger).expect("write a file");
-    let report = until(site, "both files are reported", |r| r.problems.len() >= 2).await;
+    let report = until(site, "both files are reported", |r| r.problems.rejected.len() >= 2).await;
     let shown = isthmus(&site.dir, &["status", "--socket", "admin.sock"]);
     let text = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert_eq!(shown.status.code(), Some(1), "{text}");
-    assert!(report.problems.iter().any(|p| p.place.contains("broken.yaml:")), "{report:#?}");
+    assert!(report.problems.rejected.iter().any(|p| p.place.contains("broken.yaml:")), "{report:#?}");
     assert!(text.contains("broken.yaml:") && text.contains("stranger.yaml:") && text.contains("nowhere"), "{text}");
 
     let id = site.s3().put("runs/on", "sent by the good rule".into()).await.expect("the site takes writes");

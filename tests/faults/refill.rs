@@ -23,7 +23,7 @@ const LARGE: usize = 3 << 20;
 /// The reasons why a site is not healthy, in its own words.
 async fn reasons(site: &Site) -> BTreeMap<&'static str, String> {
     match site.status().await {
-        Ok(report) => report.reasons().into_iter().map(|reason| (reason.word, reason.message)).collect(),
+        Ok(report) => report.findings().into_iter().map(|finding| (finding.code.word(), finding.message)).collect(),
         Err(_) => BTreeMap::from([("Starting", String::new())]),
     }
 }

@@ -27,7 +27,7 @@ async fn crash(layout: Layout, worker: &str, reason: &str) {
     let record = process.config().with_added_extension("crashed");
     let remedy = format!("delete {}", record.display());
     let is_reported = |report: &isthmus_report::SiteReport| {
-        report.reasons().iter().any(|it| it.word == reason && it.message.contains(&remedy))
+        report.findings().iter().any(|it| it.code.word() == reason && it.message.contains(&remedy))
     };
     site.until_status("the crash is reported", is_reported).await;
     let series = format!("isthmus_process_crashed{{site=\"fra\"}} {}", u8::from(layout == Layout::OneProcess));

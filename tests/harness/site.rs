@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use isthmus_cli::status;
+use isthmus_report::Code;
 use serde_json::Value as Json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -144,8 +145,8 @@ impl Site {
     /// Waits until the admin socket and the S3 endpoint answer, and the site has started.
     pub async fn ready(&self) {
         self.eventually(async || {
-            let reasons = self.status().await?.reasons();
-            ensure!(reasons.iter().all(|reason| reason.word != "Starting"), "the site is starting");
+            let findings = self.status().await?.findings();
+            ensure!(findings.iter().all(|finding| finding.code != Code::Starting), "the site is starting");
             // A single process binds all its listeners before it reports its status.
             if self.processes.len() > 1 {
                 http::send(local(self.admin_port), "GET /livez", "").await?;

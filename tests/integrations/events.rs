@@ -10,6 +10,7 @@ use aws_sdk_s3::types::{
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use bytes::Bytes;
+use isthmus_report::Code;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fs;
@@ -123,7 +124,8 @@ async fn a_webhook_is_told_of_every_change_although_it_and_the_store_fail() {
     let gone = put("0.csv").await;
     site.s3().delete("0.csv").await.expect("a marker");
     site.s3().purge("0.csv", &gone).await.expect("gone for good");
-    let refused = async || site.status().await.is_ok_and(|s| s.reasons().iter().any(|r| r.word == "EventsRefused"));
+    let refused =
+        async || site.status().await.is_ok_and(|s| s.findings().iter().any(|f| f.code == Code::EventsRefused));
     until("the status says who refuses", site, refused).await;
     site.kill().await;
     site.start().await;
@@ -140,7 +142,8 @@ async fn a_webhook_is_told_of_every_change_although_it_and_the_store_fail() {
     assert_eq!(of("copy.csv"), ["ObjectCreated:Copy"]);
     assert_eq!(of("parts.csv"), ["ObjectCreated:CompleteMultipartUpload"]);
     assert!(!names.contains_key("not-asked-for.txt") && names.len() == 23, "{names:?}");
-    let healthy = async || site.status().await.is_ok_and(|s| s.reasons().iter().all(|r| r.word != "EventsRefused"));
+    let healthy =
+        async || site.status().await.is_ok_and(|s| s.findings().iter().all(|f| f.code != Code::EventsRefused));
     until("the status is well again", site, healthy).await;
     let metrics = site.metrics().await;
     for series in [

@@ -6,7 +6,7 @@ use isthmus_link::{Op, Outcome, Reason};
 use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use isthmus_report::guarantee::{GuaranteeReport, OptionState};
 use isthmus_report::labels::LinkLabels;
-use isthmus_report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteReport, SiteSnapshot, StoreReport};
+use isthmus_report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteReport, StoreReport};
 use isthmus_telemetry::metrics::{CONDITIONAL_CONFLICT, Metrics, encode_with};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,8 +81,8 @@ impl Site {
         }
         let mut all = BTreeMap::new();
         let consistency = self.report.links.iter().map(replica).collect();
-        let snapshot = SiteSnapshot { consistency, ..SiteSnapshot::of(&self.report) };
-        let text = encode_with(&self.metrics, &snapshot, &[], &Default::default(), |_| ());
+        let report = SiteReport { consistency, ..self.report.clone() };
+        let text = encode_with(&self.metrics, &report, &[], &Default::default(), |_| ());
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let (series, value) = line.split_once("} ").expect("labels and a value");
             assert!(all.insert(format!("{series}}}"), value.to_owned()).is_none(), "twice: {line}");

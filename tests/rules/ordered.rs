@@ -47,7 +47,7 @@ impl World {
 
 impl Life {
     async fn is(&self, state: ReplicaState) {
-        until(state.phrase(), async || self.replicator.snapshot().consistency.iter().any(|it| it.state == state)).await;
+        until(state.phrase(), async || self.replicator.report().consistency.iter().any(|it| it.state == state)).await;
     }
 
     /// Waits until one version has failed, and `backlog` changes wait. The feed may repeat some.
@@ -82,7 +82,7 @@ async fn a_commit_appears_with_its_data_although_that_was_tagged_and_purged_sinc
         world.shows(&["commit", "data"]).await;
         let read = world.ams.version_range(LOGS, "data", data, 0..bytes as u64).await.unwrap();
         assert!(read.try_collect::<Vec<_>>().await.unwrap().concat() == vec![7; bytes]);
-        let replica = life.replicator.snapshot().consistency.remove(0);
+        let replica = life.replicator.report().consistency.remove(0);
         assert_eq!((replica.state, replica.is_serial), (ReplicaState::Consistent, !stages));
         world.block(&life, "").await;
         world.shows(&["gap"]).await;

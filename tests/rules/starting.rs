@@ -5,6 +5,7 @@ use isthmus_replicator::Replicator;
 use isthmus_replicator::inbound::read::neighbour::Neighbours;
 use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_replicator::sharing::site_sync::SiteSync;
+use isthmus_report::Code;
 use std::sync::Arc;
 use storage_object::{Error, Objects};
 use test_support::pair::{document, objects_with};
@@ -40,9 +41,9 @@ async fn before_its_check_for_data_loss_a_site_is_not_healthy_and_calls_no_key_m
     let rules = world.folder.read("fra");
     let replicator = replicator(&world.folder, "fra", &world.fra, Arc::default(), rules.subscribe()).await;
     let neighbours = neighbours_of(&world.fra);
-    let is_starting = || replicator.report().reasons().iter().any(|reason| reason.word == "Starting");
+    let is_starting = || replicator.report().findings().iter().any(|finding| finding.code == Code::Starting);
 
-    assert!(is_starting(), "{:?}", replicator.report().reasons());
+    assert!(is_starting(), "{:?}", replicator.report().findings());
     assert!(world.fra.is_incomplete());
     assert!(matches!(read_absent_key(&world.fra, LOGS).await, Error::Incomplete));
 

@@ -34,7 +34,7 @@ use isthmus_report::software::SoftwareReport;
 use isthmus_report::verdict::{remarks, word_and_summary};
 use isthmus_report::view::notes;
 use isthmus_report::view::store::drives_line;
-use isthmus_report::{Code, LastDrill, SiteReport, SiteSnapshot, StoreReport};
+use isthmus_report::{Code, LastDrill, SiteReport, StoreReport};
 use isthmus_support::exit;
 use isthmus_support::words::printable;
 use problems::Tables;
@@ -91,7 +91,7 @@ impl StatusArgs {
 #[derive(Serialize)]
 struct Status<'a> {
     #[serde(flatten)]
-    snapshot: SiteSnapshot,
+    report: SiteReport,
     /// The peers' permissions, or `None` if the process does not report them.
     peer_access: Option<Vec<PeerAccess>>,
     /// The releases in use, or `None` if the process does not report them.
@@ -109,14 +109,14 @@ struct Status<'a> {
     unchecked: UncheckedSections,
 }
 
-/// Reads the snapshot that decides the verdict, and the view whose search for unsent versions it agrees with.
-async fn read(path: &Path) -> anyhow::Result<(SiteSnapshot, SitesReport)> {
-    let ask = || call(path, api::GET_SNAPSHOT).query(&[("fresh", "true")]).read();
-    let snapshot = ask().await?;
+/// Reads the report that decides the verdict, and the view whose search for unsent versions it agrees with.
+async fn read(path: &Path) -> anyhow::Result<(SiteReport, SitesReport)> {
+    let ask = || call(path, api::GET_STATUS).query(&[("fresh", "true")]).read();
+    let report = ask().await?;
     let view = sites::ask(path, &[("local", "true"), ("space", "true")]).await;
     let found = view.protection.conditions();
-    let is_current = snapshot.conditions.iter().filter(|it| it.code() == Code::NotRelayed).eq(&found);
-    Ok((if is_current { snapshot } else { ask().await? }, view))
+    let is_current = report.problems.conditions.iter().filter(|it| it.code() == Code::NotRelayed).eq(&found);
+    Ok((if is_current { report } else { ask().await? }, view))
 }
 
 /// Prints the status. Exit code: 0 if healthy, 1 if degraded, 2 if unknown.
@@ -125,14 +125,14 @@ pub async fn run(path: &Path, format: Format) -> u8 {
 }
 
 async fn print(path: &Path, format: Format, may_be_brief: bool) -> u8 {
-    let (snapshot, view) = match read(path).await {
+    let (report, view) = match read(path).await {
         Ok(both) => both,
         Err(error) => return without_replicator(path, format, &error).await,
     };
-    let code = if snapshot.findings().is_empty() { exit::OK } else { exit::DEGRADED };
+    let code = if report.is_healthy() { exit::OK } else { exit::DEGRADED };
     let mut unchecked = UncheckedSections::default();
     let mut status = Status {
-        snapshot,
+        report,
         peer_access: call(path, api::GET_PEER_ACCESS).read().await.ok(),
         software: call(path, api::GET_SOFTWARE).read().await.ok(),
         site_replication: unchecked.read("site replication", call(path, api::GET_SITE_REPLICATION)).await,
@@ -146,26 +146,26 @@ async fn print(path: &Path, format: Format, may_be_brief: bool) -> u8 {
         unchecked,
     };
     if format.is_data() {
-        output::data(format, &Status { snapshot: status.snapshot.merge_problems(), ..status });
+        output::data(format, &status);
     } else if may_be_brief && format == Format::Table {
         let teams = status.unchecked.read("teams", call(path, api::GET_TEAMS)).await;
         let text = brief::text(path, &status, &view, &teams).await;
         say_all!(wrap::wrap(&target::addressed(&text, path)));
     } else {
-        let Status { mut snapshot, peer_access, software, mut unchecked, .. } = status;
+        let Status { mut report, peer_access, software, mut unchecked, .. } = status;
         let access =
             peer_access.map_or("\nACCESS  unknown\n".into(), |peers| access::text(&output::escaped(&peers), format));
         let teams = unchecked.read("teams", call(path, api::GET_TEAMS)).await;
         let releases = software.map_or("unknown".into(), |software| notes::releases(&output::escaped(&software)));
-        let verdict = verdict(&snapshot, sites::remarks(&view), Tables::Follow);
+        let verdict = verdict(&report, sites::remarks(&view), Tables::Follow);
         // Copying thousands of links is slow, and their table escapes its cells.
-        let links = std::mem::take(&mut snapshot.report.links);
-        let replicas = std::mem::take(&mut snapshot.consistency);
-        let mut snapshot = output::escaped(&snapshot);
-        snapshot.report.links = links;
+        let links = std::mem::take(&mut report.links);
+        let replicas = std::mem::take(&mut report.consistency);
+        let mut report = output::escaped(&report);
+        report.links = links;
         let text = verdict
             + "\n"
-            + &render(&snapshot, format)
+            + &render(&report, format)
             + &members::text(&status.site_replication, format)
             + &crate::rule::suspend::detour_lines(&status.detours, format)
             + &sites::details(&view, &replicas, format)
@@ -180,13 +180,13 @@ async fn print(path: &Path, format: Format, may_be_brief: bool) -> u8 {
 }
 
 /// Formats the verdict as escaped lines: one for a healthy site, and the problems of a degraded one.
-fn verdict(snapshot: &SiteSnapshot, more_remarks: Vec<String>, tables: Tables) -> String {
-    let causes = snapshot.causes();
+fn verdict(report: &SiteReport, more_remarks: Vec<String>, tables: Tables) -> String {
+    let causes = report.causes();
     if causes.is_empty() {
-        let (word, summary) = word_and_summary(snapshot);
+        let (word, summary) = word_and_summary(report);
         return format_escaped!("{word}  {}\n", [vec![summary], more_remarks].concat().join("; "));
     }
-    problems::text(&snapshot.report, &causes, &[remarks(&snapshot.report), more_remarks].concat(), tables)
+    problems::text(report, &causes, &[remarks(report), more_remarks].concat(), tables)
 }
 
 /// Formats each of the lines after an empty line and the heading. The lines must be escaped.
@@ -229,13 +229,11 @@ fn location_lines(places: &Locations) -> String {
 
 /// Formats the report as text, with the verdict first.
 pub fn text(report: &SiteReport) -> String {
-    let snapshot = SiteSnapshot::of(report);
-    verdict(&snapshot, Vec::new(), Tables::Follow) + "\n" + &render(&snapshot, Format::Table)
+    verdict(report, Vec::new(), Tables::Follow) + "\n" + &render(report, Format::Table)
 }
 
-/// Formats the sections that the snapshot has the figures for.
-fn render(snapshot: &SiteSnapshot, format: Format) -> String {
-    let report = &snapshot.report;
+/// Formats the sections that the report has the figures for.
+fn render(report: &SiteReport, format: Format) -> String {
     let mut out = format!("{}\n\n{}\n", tables::peers(&report.peers, format), tables::links(&report.links, format));
 
     let store = report.store.as_ref();
@@ -247,7 +245,7 @@ fn render(snapshot: &SiteSnapshot, format: Format) -> String {
     if !report.scans.is_empty() {
         out += &format!("\n{}\n", tables::scans(&report.scans, format));
     }
-    out += &paragraphs("PASSES", notes::passes(&snapshot.passes, SystemClock.now_millis()));
+    out += &paragraphs("PASSES", notes::passes(&report.passes, SystemClock.now_millis()));
     out += &paragraphs("SPACE", store.and_then(notes::space));
     out += &paragraphs("CAPACITY", store.and_then(|store| store.forecast.as_ref()).map(notes::capacity));
     out += &paragraphs("CONSUMERS", notes::consumers(&report.unneeded_consumers));
@@ -263,11 +261,12 @@ fn render(snapshot: &SiteSnapshot, format: Format) -> String {
         out += &paragraphs("LAST DRILL", [format!("{verdict}  {drill}: isthmus failover drill report {id}")]);
     }
 
-    let problems = report.problems.iter().map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
+    let problems =
+        report.problems.rejected.iter().map(|p| format!("{}  {}  {}: {}", p.document, p.place, p.reason, p.message));
     for line in long_list::lines(format, problems.collect()) {
         out += &format!("\n{line}");
     }
-    if report.rejected_documents() > 0 {
+    if !report.problems.rejected.is_empty() {
         out.push('\n');
     }
     out
@@ -327,7 +326,7 @@ mod tests {
             "{}",
             text(&report)
         );
-        let wide = render(&SiteSnapshot::of(&report), Format::Wide);
+        let wide = render(&report, Format::Wide);
         assert!(
             tables::WIDE_LINK_COLUMNS.iter().all(|column| wide.contains(column) && !text(&report).contains(column)),
             "{wide}"

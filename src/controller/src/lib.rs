@@ -20,7 +20,7 @@ pub use teams::TeamController;
 
 use finalizers::Finalizers;
 use isthmus_report::link::is_standby;
-use isthmus_report::{Leadership, LinkReport, SiteSnapshot};
+use isthmus_report::{Leadership, LinkReport, SiteReport};
 use isthmus_rule::Resources;
 use isthmus_rule::watch_kube::Objects;
 use reconciler::{Pass, Reconciler};
@@ -104,33 +104,33 @@ impl Controller {
             let snapshot = self.rules.borrow_and_update();
             (snapshot.clone(), snapshot.has_changed())
         };
-        let state = self.state(term).await;
+        let report = self.report(term).await;
         let site = self.services.site.site_name();
         let (leader, leader_epoch) = (&leader.holder, leader.transitions);
         let view =
-            View { site, rules: &rules, problems: &rules.problems, report: &state.report, leader, leader_epoch, now };
+            View { site, rules: &rules, problems: &rules.problems, report: &report, leader, leader_epoch, now };
         self.writer.observe(objects);
         let snapshots = &self.rules;
         let writer = &mut self.writer;
-        let mut pass = Pass { view, state: &state, snapshots, objects, writer, due: Vec::new(), is_busy: has_changed };
+        let mut pass = Pass { view, snapshots, objects, writer, due: Vec::new(), is_busy: has_changed };
         for reconciler in &mut term.reconcilers {
             reconciler.reconcile(&mut pass).await;
         }
         let Pass { due, is_busy, .. } = pass;
         self.writer.write_due(due).await;
         let is_busy = term.finalizers.update(objects, &term.reconcilers, &self.writer).await || is_busy;
-        term.idle_ticks = if is_busy { 0 } else { (state.report.links.len() / LINKS_PER_TICK).min(SKIPPED_TICKS_MAX) };
+        term.idle_ticks = if is_busy { 0 } else { (report.links.len() / LINKS_PER_TICK).min(SKIPPED_TICKS_MAX) };
     }
 
-    /// The state of the site, completed with what is known of links that others push.
-    async fn state(&self, term: &mut Term) -> SiteSnapshot {
+    /// The report of the site, completed with what is known of links that others push.
+    async fn report(&self, term: &mut Term) -> SiteReport {
         let interval = if term.lacks_others { UNKNOWN_OTHERS_EVERY } else { OTHERS_EVERY };
         if term.others.0.is_none_or(|at| at.elapsed() >= interval) {
             term.others = (Some(Instant::now()), self.services.site.others().await);
         }
-        let mut state = self.services.site.snapshot();
-        state.complete_links(&term.others.1);
-        term.lacks_others = state.report.links.iter().any(|l| is_standby(l) && l.backlog_versions.is_none());
-        state
+        let mut report = self.services.site.report();
+        report.complete_links(&term.others.1);
+        term.lacks_others = report.links.iter().any(|l| is_standby(l) && l.backlog_versions.is_none());
+        report
     }
 }

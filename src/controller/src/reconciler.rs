@@ -7,7 +7,7 @@ use super::Services;
 use super::status::replication::View;
 use super::status::{self, DueStatus, FINALIZER, WantedStatus, Writer};
 use async_trait::async_trait;
-use isthmus_report::{Kind, SiteSnapshot};
+use isthmus_report::Kind;
 use isthmus_rule::Resources;
 use isthmus_rule::accept::parse_duration;
 use isthmus_rule::resource::shared::Duration as Ttl;
@@ -41,10 +41,8 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
     let failover = site.failover.clone();
     let team_watches = services.team_watches.subscribe();
     vec![
-        status_only(Kind::Peer, |pass, peer| Some(pass.view.peer_status(peer, &pass.state.causes))),
-        status_only(Kind::Site, |pass, site| {
-            (site.name == pass.view.site).then(|| pass.view.site_status(site, pass.state))
-        }),
+        status_only(Kind::Peer, |pass, peer| Some(pass.view.peer(peer))),
+        status_only(Kind::Site, |pass, site| (site.name == pass.view.site).then(|| pass.view.site(site))),
         status_only(Kind::User, move |pass, user| {
             Some(status::user::status(&pass.view, user, &users.as_ref()?.borrow()))
         }),
@@ -58,7 +56,7 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
             let is_ours = pass.writer.may_write(Kind::SiteReplication) && pass.view.is_ours(group);
             is_ours.then(|| {
                 let groups = pass.snapshots.borrow().site_groups(pass.view.site);
-                status::site_replication::status(&pass.view, group, &groups, &site.members.report(), pass.state)
+                status::site_replication::status(&pass.view, group, &groups, &site.members.report())
             })
         }),
         status_only(Kind::FailoverGroup, move |pass, group| {
@@ -80,7 +78,6 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
 /// The inputs and results of one pass over all resources.
 pub(super) struct Pass<'a> {
     pub view: View<'a>,
-    pub state: &'a SiteSnapshot,
     pub snapshots: &'a watch::Receiver<Resources>,
     pub objects: &'a Objects,
     pub writer: &'a mut Writer,

@@ -6,7 +6,6 @@
 //! steps, and the CLI and admin socket show the resulting [`report::Report`].
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
-mod compat;
 pub mod cost;
 pub mod endpoint;
 pub mod ledger;

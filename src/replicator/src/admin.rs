@@ -76,7 +76,7 @@ pub fn public(replicator: Arc<Replicator>) -> Router {
 /// The routes served on the local admin socket, including those that reveal object keys or change state.
 pub fn local(replicator: Arc<Replicator>) -> Router {
     Router::new()
-        .serve(api::GET_SNAPSHOT, status)
+        .serve(api::GET_STATUS, status)
         .serve(api::GET_SOFTWARE, software)
         .serve(api::GET_SITE_REPLICATION, site_replication)
         .serve(api::GET_TEAMS, teams)
@@ -160,11 +160,11 @@ async fn status(State(replicator): State<Arc<Replicator>>, Query(query): Query<S
         };
         others = tokio::join!(timeout(OTHERS_TIMEOUT, links), store).0.unwrap_or_default();
     }
-    let mut snapshot = if query.measure { replicator.measured_snapshot().await } else { replicator.snapshot() };
+    let mut report = if query.measure { replicator.measured_report().await } else { replicator.report() };
     if query.fresh {
-        snapshot.complete_links(&others);
+        report.complete_links(&others);
     }
-    Json(snapshot.merge_problems())
+    Json(report)
 }
 
 async fn site_replication(

@@ -35,9 +35,8 @@ use inbound::verifications::Verifications;
 use isthmus_backend::{Cursor, Destinations, Provisioning, Store};
 use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::{Dial, PeerClient};
-use isthmus_report::cause::Causes;
 use isthmus_report::site_replication::replication_conditions;
-use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, SiteReport, SiteSnapshot, Validity, VerifyReport};
+use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, Problems, SiteReport, Validity, VerifyReport};
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{Resources, SiteDoc};
 use isthmus_telemetry::metrics::encode_with;
@@ -474,13 +473,8 @@ impl Replicator {
         self.readiness.phase() == Phase::Ready
     }
 
-    /// Returns the full status report of this site.
+    /// Returns the full status report of this site, from memory.
     pub fn report(&self) -> SiteReport {
-        self.snapshot().into_released()
-    }
-
-    /// Returns the state of this site, from memory.
-    pub fn snapshot(&self) -> SiteSnapshot {
         // This comes first, so that nothing that was read during the start passes for complete.
         let starting = self.readiness.condition(&self.site);
         let now = self.shared.clock.now_millis();
@@ -497,6 +491,7 @@ impl Replicator {
         let of_group = self.members.group_conditions.borrow().clone();
         let consistency = self.status.consistency(&links);
         let passes = [self.health.passes.get().unwrap_or_default(), self.links.turns.passes.list()].concat();
+        let journal_failure = self.links.journal_failure().or_else(|| self.health.journal_failure.get());
         let conditions = [
             Vec::from_iter(starting),
             self.health.crashes(&self.site),
@@ -509,8 +504,9 @@ impl Replicator {
             self.received.conditions(&links),
             self.received.duplicates(),
             consistency.iter().flat_map(|it| [it.condition(), it.window_condition()]).flatten().collect(),
+            journal_failure.iter().map(|failure| failure.condition(&self.site)).collect(),
         ];
-        let (conditions, guarantees, causes) = (conditions.concat(), self.coordination.reports(), self.causes());
+        let guarantees = self.coordination.reports();
         let snapshot = self.rules.borrow();
         let mut unneeded_consumers =
             operations::consumers::unneeded(&snapshot, self.health.consumers.get().unwrap_or_default());
@@ -518,14 +514,17 @@ impl Replicator {
         if let Some(store) = store.as_ref().filter(|store| store.usage_error.is_none()) {
             unneeded_consumers.retain(|consumer| store.buckets.iter().any(|it| it.bucket == consumer.bucket));
         }
-        let report = SiteReport {
+        SiteReport {
             site: self.site_id.clone(),
             peers,
             links,
             blocked_incoming: self.status.observations.blocked_incoming(now),
             migrations: self.migrations.reports(&snapshot),
             guarantees,
-            problems: snapshot.problems.iter().map(ProblemReport::from).collect(),
+            problems: Problems {
+                rejected: snapshot.problems.iter().map(ProblemReport::from).collect(),
+                conditions: conditions.concat(),
+            },
             conflicts: self.receive.counts.conflicts.load(Ordering::Relaxed),
             frames_refused: self.receive.counts.refused.load(Ordering::Relaxed),
             store_error: self.shared.store.trouble().or_else(|| self.completeness.trouble()),
@@ -541,26 +540,20 @@ impl Replicator {
             other_certificates,
             unneeded_consumers,
             last_drill: self.drill_runner.last(),
-        };
-        SiteSnapshot { report, consistency, passes, conditions, ..Default::default() }.with_causes(&self.site, causes)
-    }
-
-    /// Returns the causes of the errors that [`Replicator::report`] shows as messages.
-    fn causes(&self) -> Causes {
-        let store_tls_failed = self.shared.store.has_tls_failed();
-        let mut causes = Causes { peers: self.connections.causes(), store_tls_failed, ..Causes::default() };
-        self.links.add_causes(&mut causes);
-        causes.journal = causes.journal.or_else(|| self.health.journal_failure.get());
-        causes
+            consistency,
+            passes,
+            has_store_tls_failed: self.shared.store.has_tls_failed(),
+            journal_failure,
+        }
     }
 
     /// All metrics in OpenMetrics text.
     pub fn metrics_text(&self) -> String {
-        let snapshot = self.snapshot();
+        let report = self.report();
         encode_with(
             &self.shared.metrics,
-            &snapshot,
-            &monitoring::transport::reports(&self.connections, &self.links, &snapshot.report.links),
+            &report,
+            &monitoring::transport::reports(&self.connections, &self.links, &report.links),
             &self.members.report(),
             |gauges| {
                 service_gauges::failover(gauges, &self.failover.reports());
@@ -593,16 +586,12 @@ impl Replicator {
     /// Returns the status report with new measurements of all links, including those that other processes own. Each known
     /// lag and backlog accounts for every change that was committed before the call.
     pub async fn measured_report(&self) -> SiteReport {
-        self.measured_snapshot().await.into_released()
-    }
-
-    async fn measured_snapshot(&self) -> SiteSnapshot {
         let links = monitoring::measured_links::reports(&self.status, &self.elsewhere).await;
-        let mut snapshot = self.snapshot();
-        snapshot.consistency = self.status.consistency(&links);
-        snapshot.report.links = links;
-        self.protection.mark_incomplete(&mut snapshot.report.links);
-        snapshot
+        let mut report = self.report();
+        report.consistency = self.status.consistency(&links);
+        report.links = links;
+        self.protection.mark_incomplete(&mut report.links);
+        report
     }
 }
 

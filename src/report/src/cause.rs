@@ -1,8 +1,10 @@
 //! The causes of the errors that a report shows as messages.
 //!
-//! The code that detects a failure names its cause, and reason codes are derived from the cause. Where a released type
-//! holds only text, `compat/causes.rs` converts.
-use std::collections::{BTreeMap, BTreeSet};
+//! The code that detects a failure names its cause, and reason codes are derived from the cause. `text.rs` has the
+//! codecs for the journal rows and messages that hold a cause as text.
+mod text;
+
+use crate::finding::{Code, Condition};
 
 /// An error message together with its cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,17 +25,11 @@ impl<C> From<Failure<C>> for String {
     }
 }
 
-/// The causes of the errors in a [`SiteReport`]. Only the process that made the report knows them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Causes {
-    /// Whether the connection to the local store failed in the TLS handshake or the certificate check.
-    pub store_tls_failed: bool,
-    /// The journal error that stops one of the links, if any.
-    pub journal: Option<Failure<JournalCause>>,
-    /// Why each disconnected peer is down, by the name of its Peer resource.
-    pub peers: BTreeMap<String, PeerCause>,
-    /// The links, as rule and peer names, that are blocked because the bucket does not exist at the peer.
-    pub missing_peer_buckets: BTreeSet<(String, String)>,
+impl Failure<JournalCause> {
+    /// Returns the failure as a condition of the Site named `site`, so that every reader of the report sees it.
+    pub fn condition(&self, site: &str) -> Condition {
+        Condition::new(&format!("Site/{site}"), Code::JournalUnavailable, self.message.clone())
+    }
 }
 
 /// Why nothing can be sent to a peer or an external S3 target.

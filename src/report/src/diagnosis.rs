@@ -2,7 +2,7 @@
 use super::finding::{Code, Condition, Finding};
 use super::health::unreachable_peers;
 use super::site_replication::{not_ready, pending_for};
-use super::{LinkReport, PeerReport, SiteSnapshot};
+use super::{LinkReport, PeerReport, SiteReport};
 use crate::site::is_rebuilding;
 use isthmus_support::words::count;
 use storage_protocol::cluster::NodeRole;
@@ -37,23 +37,23 @@ const REMEDY_WORDS: [&str; 20] = [
     "If",
 ];
 
-impl SiteSnapshot {
+impl SiteReport {
     /// Returns the findings without those that only follow from another, the worst first. It is empty only at a healthy site.
     pub fn causes(&self) -> Vec<Finding> {
         let findings = self.findings();
         let has = |codes: &[Code]| findings.iter().any(|finding| codes.contains(&finding.code));
         let lacks_store = has(&[Code::StoreUnreachable, Code::NoPrimary, Code::PoolMissing]);
         let lacks_drives = has(&[Code::NodeDown, Code::DriveOffline, Code::DriveHealing]);
-        let unreachable = Vec::from_iter(self.report.peers.iter().filter(|peer| !peer.is_up));
+        let unreachable = Vec::from_iter(self.peers.iter().filter(|peer| !peer.is_up));
 
         let mut causes = Vec::new();
         for finding in &findings {
-            let conditions = Vec::from_iter(self.conditions.iter().filter(|it| it.code() == finding.code));
+            let conditions = Vec::from_iter(self.problems.conditions.iter().filter(|it| it.code() == finding.code));
             match finding.code {
                 Code::RedundancyReduced | Code::RedundancyUnknown if lacks_store || lacks_drives => {}
                 Code::DriveOffline if self.are_offline_drives_on_lost_nodes() => {}
                 Code::LagUnknown | Code::MemberNotReady if lacks_store => {}
-                Code::Late if lacks_store || self.report.links.iter().filter(|it| it.is_late()).all(has_cause) => {}
+                Code::Late if lacks_store || self.links.iter().filter(|it| it.is_late()).all(has_cause) => {}
                 Code::Starting if lacks_store || has(&[Code::JournalUnavailable]) => {}
                 Code::PeerDown => {
                     // The problem of a failover group names its lost active site, and has the more urgent remedy.
@@ -75,7 +75,7 @@ impl SiteSnapshot {
     }
 
     fn are_offline_drives_on_lost_nodes(&self) -> bool {
-        let Some(store) = &self.report.store else { return false };
+        let Some(store) = &self.store else { return false };
         let lost = || store.cluster.iter().flat_map(|it| &it.nodes).filter(|node| node.role == NodeRole::Down);
         let mut offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !is_rebuilding(drive));
         offline.all(|drive| lost().any(|node| node.slots.contains(&drive.drive)))
@@ -83,19 +83,19 @@ impl SiteSnapshot {
 
     fn is_lost_active_site(&self, peer: &PeerReport) -> bool {
         let lost = format!("the active site {} ", peer.site);
-        let of_groups = self.conditions.iter().filter(|it| it.code() == Code::FailoverProblem);
+        let of_groups = self.problems.conditions.iter().filter(|it| it.code() == Code::FailoverProblem);
         of_groups.map(|it| without_group(&it.message)).any(|message| message.starts_with(&lost))
     }
 
     /// Whether a condition only says that site replication waits for a peer that is unreachable or suspended.
     fn follows_from_peer(&self, condition: &Condition) -> bool {
-        self.report.peers.iter().any(|PeerReport { peer, is_up, .. }| {
+        self.peers.iter().any(|PeerReport { peer, is_up, .. }| {
             let is_about_peer = match condition.code() {
                 Code::MemberNotReady => condition.message.starts_with(&not_ready(peer)),
                 Code::BucketsPending => condition.message.contains(&pending_for(peer)),
                 _ => false,
             };
-            let links = || self.report.links.iter().filter(|link| link.peer == *peer);
+            let links = || self.links.iter().filter(|link| link.peer == *peer);
             let is_suspended = || links().next().is_some() && links().all(is_suspended_as_a_whole);
             is_about_peer && (!is_up || is_suspended())
         })
@@ -177,18 +177,18 @@ pub fn first_line(site: Option<&str>, causes: &[Finding]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SiteReport;
+    use crate::Problems;
     use crate::failover::{GroupMember, GroupReport, Line, Role};
     use crate::site_replication::{BucketNote, MemberReport, MemberState, member_conditions};
 
     /// The site ams, some minutes after it has lost its peer fra.
-    fn without_fra() -> SiteSnapshot {
+    fn without_fra() -> SiteReport {
         let peers = vec![PeerReport { peer: "fra".into(), site: "fra".into(), ..PeerReport::default() }];
         let link = LinkReport { state: "peer_down".into(), lag_seconds: Some(300.0), ..LinkReport::default() };
         let (state, pending) = (MemberState::Unreachable, vec![BucketNote::default()]);
         let member = MemberReport { peer: "fra".into(), state, pending, ..MemberReport::default() };
-        let report = SiteReport { site: "ams".into(), peers, links: vec![link], ..SiteReport::default() };
-        SiteSnapshot { report, conditions: member_conditions(&member), ..SiteSnapshot::default() }
+        let problems = Problems { rejected: Vec::new(), conditions: member_conditions(&member) };
+        SiteReport { site: "ams".into(), peers, links: vec![link], problems, ..SiteReport::default() }
     }
 
     #[test]
@@ -213,7 +213,7 @@ mod tests {
         };
         group.advise();
         let mut site = without_fra();
-        site.conditions.extend(group.conditions());
+        site.problems.conditions.extend(group.conditions());
 
         let causes = site.causes();
         assert_eq!(causes.len(), 1, "{causes:?}");
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_link_that_is_late_for_another_reason_is_a_second_cause() {
         let mut site = without_fra();
-        site.report.links.push(LinkReport { state: "live".into(), lag_seconds: Some(90.0), ..LinkReport::default() });
+        site.links.push(LinkReport { state: "live".into(), lag_seconds: Some(90.0), ..LinkReport::default() });
         assert_eq!(
             first_line(Some("ams"), &site.causes()),
             "DEGRADED  site ams: fra is unreachable, and 1 more problem"

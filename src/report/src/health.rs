@@ -1,4 +1,4 @@
-//! Derives the findings of a snapshot. A site without findings is healthy.
+//! Derives the findings of a site's report. A site without findings is healthy.
 //!
 //! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
 //! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
@@ -6,7 +6,7 @@ use super::cause::ConditionCause;
 use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
 use super::redundancy::Safety;
-use super::{HealingReport, LinkReport, LinkState, ScanReport, SiteReport, SiteSnapshot, StoreReport};
+use super::{HealingReport, LinkReport, LinkState, ScanReport, SiteReport, StoreReport};
 use crate::answer::suspension_remedy;
 use crate::link::is_standby;
 use crate::redundancy::site_safety;
@@ -86,22 +86,29 @@ pub fn node_findings(cluster: &ClusterReport) -> Vec<Finding> {
     all.worst_first()
 }
 
-impl SiteSnapshot {
+impl SiteReport {
     /// Returns all reasons why the site is not healthy, the worst first.
     pub fn findings(&self) -> Vec<Finding> {
-        let (report, mut all) = (&self.report, Findings::default());
-        report.store.iter().for_each(|store| add_store(&mut all, store));
+        let mut all = Findings::default();
+        self.store.iter().for_each(|store| add_store(&mut all, store));
         for add in [add_safety, add_scans, add_peers, add_links, add_guarantees] {
-            add(&mut all, report);
+            add(&mut all, self);
         }
-        for code in BTreeSet::from_iter(self.conditions.iter().map(Condition::code)) {
-            all.list(code, self.conditions.iter().filter(|it| it.code() == code).map(|it| &it.message));
+
+        let conditions = &self.problems.conditions;
+        for code in BTreeSet::from_iter(conditions.iter().map(Condition::code)) {
+            all.list(code, conditions.iter().filter(|it| it.code() == code).map(|it| &it.message));
         }
-        let problems = report.migrations.iter().filter_map(|migration| migration.problems().next());
+        let problems = self.migrations.iter().filter_map(|migration| migration.problems().next());
         all.list(Code::MigrationProblem, problems.map(|problem| problem.to_string()));
-        let rejected = report.rejected_documents();
+        let rejected = self.problems.rejected_resources();
         all.add(Code::DocumentRejected, rejected, format!("{} rejected", count(rejected, "resource")));
         all.worst_first()
+    }
+
+    /// Whether the site has no findings.
+    pub fn is_healthy(&self) -> bool {
+        self.findings().is_empty()
     }
 }
 
@@ -273,8 +280,9 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
 mod tests {
     use super::*;
     use crate::answer::Suspended;
-    use crate::compat::verdict;
     use crate::fixture as redundancy;
+    use crate::problems::Problems;
+    use crate::verdict::headline;
     use crate::{ConditionReport, DriveReport, PeerReport, ProblemReport, RefillReport};
 
     fn link(change: impl FnOnce(&mut LinkReport)) -> SiteReport {
@@ -298,6 +306,10 @@ mod tests {
         // 2 data and 2 parity shards.
         let store = StoreReport { drives, write_quorum: 3, ..StoreReport::default() };
         SiteReport { store: Some(store), ..SiteReport::default() }
+    }
+
+    fn rejecting(rejected: Vec<ProblemReport>) -> SiteReport {
+        SiteReport { problems: Problems { rejected, conditions: Vec::new() }, ..SiteReport::default() }
     }
 
     fn nodes(change: impl FnOnce(&mut ClusterReport)) -> SiteReport {
@@ -382,29 +394,31 @@ mod tests {
             ),
             ("Late", link(|l| l.lag_seconds = Some(61.0))),
             ("LagUnknown", link(|l| l.lag_seconds = None)),
-            ("DocumentRejected", SiteReport { problems: vec![ProblemReport::default()], ..SiteReport::default() }),
+            ("DocumentRejected", rejecting(vec![ProblemReport::default()])),
         ]
     }
 
     #[test]
     fn each_situation_has_its_reason_and_word_and_exit_code_agree() {
         for (expected, report) in situations() {
-            let words: Vec<_> = report.reasons().iter().map(|reason| reason.word).collect();
+            let words: Vec<_> = report.findings().iter().map(|finding| finding.code.word()).collect();
             assert_eq!(words.join(" "), expected, "{report:?}");
-            let said = verdict(&report);
-            assert!(said.starts_with("DEGRADED") && said.contains(&report.reasons()[0].message), "{expected}: {said}");
+            let said = headline(&report);
+            assert!(said.starts_with("DEGRADED") && said.contains(&report.findings()[0].message), "{expected}: {said}");
             assert!(!report.is_healthy(), "{expected}");
         }
     }
 
     #[test]
     fn a_failing_journal_degrades_the_site_for_every_reader() {
-        use crate::cause::{Causes, Failure, JournalCause};
-        let causes = Causes { journal: Some(Failure::new(JournalCause::Full, "no room")), ..Causes::default() };
-        let report = SiteSnapshot::default().with_causes("fra", causes.clone()).into_released();
+        use crate::cause::{Failure, JournalCause};
+        let mut report = SiteReport::default();
+        report.problems.conditions.push(Failure::new(JournalCause::Full, "no room").condition("fra"));
         let expected = [Finding { code: Code::JournalUnavailable, count: 1, message: "no room".into() }];
-        assert_eq!(SiteSnapshot::of(&report).findings(), expected);
-        assert_eq!(SiteSnapshot::of(&report).with_causes("fra", causes).findings(), expected);
+        assert_eq!(report.findings(), expected);
+
+        let read: SiteReport = serde_json::from_value(serde_json::json!(report)).unwrap();
+        assert_eq!(read.findings(), expected);
     }
 
     #[test]
@@ -416,7 +430,7 @@ mod tests {
             ("spec.suspend of Peer ams", None, "change spec.suspend of Peer ams"),
         ] {
             let report = link(|l| l.suspended = Some(Suspended { by: by.into(), since }));
-            assert_eq!(report.reasons()[0].message, format!("1 of 1 links suspended: {remedy}"));
+            assert_eq!(report.findings()[0].message, format!("1 of 1 links suspended: {remedy}"));
         }
     }
 
@@ -424,8 +438,8 @@ mod tests {
     fn a_document_with_three_mistakes_is_one_that_is_not_in_force() {
         let problem = |document: &str| ProblemReport { document: document.into(), ..ProblemReport::default() };
         let problems = vec![problem("Peer/ams"), problem("Peer/ams"), problem("Peer/ams"), problem("Peer/osl")];
-        let report = SiteReport { problems, ..SiteReport::default() };
-        assert!(verdict(&report).contains("2 resources rejected"), "{}", verdict(&report));
+        let report = rejecting(problems);
+        assert!(headline(&report).contains("2 resources rejected"), "{}", headline(&report));
     }
 
     #[test]
@@ -433,7 +447,7 @@ mod tests {
         let standby = |l: &mut LinkReport| (l.state, l.lag_seconds) = ("standby".into(), None);
         for report in [SiteReport::default(), link(|_| ()), link(standby), nodes(|_| ()), store(&[(None, 1 << 30); 4])]
         {
-            assert!(report.is_healthy() && verdict(&report).starts_with("HEALTHY"), "{:?}", report.reasons());
+            assert!(report.is_healthy() && headline(&report).starts_with("HEALTHY"), "{:?}", report.findings());
         }
     }
 }

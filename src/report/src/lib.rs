@@ -1,5 +1,5 @@
 //! Status reports on a site, a link, a verification or a job. Commands, the status page and metrics all read the same
-//! snapshot, so they cannot disagree. The types are plain data that any module may use. `view` derives what people see of them.
+//! report, so they cannot disagree. The types are plain data that any module may use. `view` derives what people see of them.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[macro_use]
@@ -8,7 +8,6 @@ extern crate isthmus_support;
 pub mod answer;
 pub mod capability;
 pub mod cause;
-pub mod compat;
 pub mod consistency;
 pub mod consumer;
 pub mod contents;
@@ -31,6 +30,7 @@ pub mod lock;
 pub mod lost;
 pub mod migration;
 pub mod pools;
+pub mod problems;
 pub mod protection;
 pub mod received;
 pub mod recoverable;
@@ -42,7 +42,6 @@ pub mod scan;
 pub mod site;
 pub mod site_replication;
 pub mod sites;
-pub mod snapshot;
 pub mod software;
 pub mod space;
 pub mod state;
@@ -66,14 +65,14 @@ pub use consumer::{ConsumerReport, DroppedConsumer};
 pub use finding::{Code, Condition};
 pub use isthmus_link::LinkState;
 pub use link::{BlockedIncoming, ConditionReport, LinkReport, ProofReport};
+pub use problems::{ProblemReport, Problems};
 pub use redundancy::RedundancyReport;
 pub use resources::Kind;
 pub use scan::ScanReport;
 pub use site::{
     BucketReport, DeadReport, DriveReport, HealingReport, JournalReport, LastDrill, Leadership, OtherCertificate,
-    OtherCertificates, PeerReport, ProblemReport, RefillReport, SiteReport, StoreReport, Validity,
+    OtherCertificates, PeerReport, RefillReport, SiteReport, StoreReport, Validity,
 };
-pub use snapshot::SiteSnapshot;
 pub use storage_protocol::pools::{DrainReport, PoolReport, SetReport};
 pub use verification::{LinkVerify, Sample, VerifyReport};
 pub use workers::WorkersReport;

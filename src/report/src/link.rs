@@ -11,12 +11,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_core::feed::Backlog;
 
-/// Reason code for a link whose bucket was deleted and recreated.
-pub const BUCKET_RECREATED: &str = ConditionCause::BucketRecreated.word();
-
-/// Reason code for a link whose peer lost data and is being resynced.
-pub const PEER_LOST_DATA: &str = ConditionCause::PeerLostData.word();
-
 /// How long a link's lag and backlog stay valid, in milliseconds. A link measures them at least once a second, unless it
 /// is waiting for a store that does not respond.
 pub const MEASUREMENT_VALID_MS: u64 = 10_000;
@@ -118,6 +112,10 @@ pub struct LinkReport {
     /// Whether the link is running at its `owner`; absent unless that process has reported on its links recently.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs_at_owner: Option<bool>,
+    /// Whether the bucket that a condition BucketNotFound names is the peer's, and not this site's. Only the process that
+    /// made the report knows it.
+    #[serde(skip)]
+    pub is_bucket_missing_at_peer: bool,
 }
 
 /// A link of a peer that is blocked by its destination bucket at this site.
@@ -310,7 +308,12 @@ impl LinkReport {
             (&other.rule, &other.peer, other.rule_generation) == (&self.rule, &self.peer, self.rule_generation)
         };
         if let Some(other) = others.iter().find(is_same) {
-            *self = LinkReport { rpo_seconds: self.rpo_seconds, suspended: self.suspended.take(), ..other.clone() };
+            *self = LinkReport {
+                rpo_seconds: self.rpo_seconds,
+                suspended: self.suspended.take(),
+                is_bucket_missing_at_peer: self.is_bucket_missing_at_peer,
+                ..other.clone()
+            };
         } else if self.backlog_versions.is_none() {
             self.last_error = Some("another replicator owns the link, and its backlog cannot be measured now".into());
         }

@@ -1,13 +1,16 @@
 //! The status report of a site: peers, links, rejected resources, store, journal and certificates.
 //!
-//! The types are plain data, filled in by `replicator.rs`. They are the source for `isthmus status`, the status page,
+//! The types are plain data, filled in by the replicator. They are the source for `isthmus status`, the status page,
 //! the metrics and the status of Kubernetes resources.
+use super::cause::{Failure, JournalCause, PeerCause};
+use super::consistency::Consistency;
 use super::consumer::ConsumerReport;
 use super::link::{BlockedIncoming, LinkReport};
 use super::migration::MigrationReport;
+use super::problems::{ProblemReport, Problems};
 use super::redundancy::RedundancyReport;
 use super::scan::ScanReport;
-use crate::link::is_standby;
+use crate::link::{complete_all, is_standby};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +19,7 @@ use storage_drive::HealingStage;
 use storage_protocol::cluster::ClusterReport;
 use storage_protocol::forecast::CapacityForecast;
 use storage_protocol::health::{DeadBytes, DriveHealth, ShownCertificate, StoreHealth};
+use storage_protocol::passes::PassStatus;
 use storage_protocol::pools::PoolReport;
 use storage_protocol::quota::BucketUsage;
 
@@ -40,6 +44,9 @@ pub struct PeerReport {
     #[serde(default)]
     pub last_seen: Option<u64>,
     pub last_error: Option<String>,
+    /// The cause of `last_error`. Only the process that made the report knows it.
+    #[serde(skip)]
+    pub cause: PeerCause,
     /// The kind of S3 server at an external target; absent for an isthmus peer.
     #[serde(default)]
     pub dialect: Option<String>,
@@ -47,16 +54,6 @@ pub struct PeerReport {
     /// latter are listed while the peer is down.
     #[serde(default)]
     pub lacks: Vec<String>,
-}
-
-/// A rejected resource and the reason or, if `place` is `status`, a condition of a valid resource that degrades the site.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct ProblemReport {
-    pub document: String,
-    /// Where the problem is: a file and line, or a field.
-    pub place: String,
-    pub reason: String,
-    pub message: String,
 }
 
 /// The last failover drill that this site has completed.
@@ -92,7 +89,8 @@ pub struct SiteReport {
     /// The links of peers that cannot replicate to this site because of a local bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_incoming: Vec<BlockedIncoming>,
-    pub problems: Vec<ProblemReport>,
+    #[schemars(with = "Vec<ProblemReport>")]
+    pub problems: Problems,
     /// The migrations from other stores.
     #[serde(default)]
     pub migrations: Vec<MigrationReport>,
@@ -142,6 +140,19 @@ pub struct SiteReport {
     /// The last completed drill; absent if no report of one is stored.
     #[serde(default)]
     pub last_drill: Option<LastDrill>,
+    /// Whether the replica that each outgoing link writes is consistent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consistency: Vec<Consistency>,
+    /// The background pass of each kind that is due first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub passes: Vec<PassStatus>,
+    /// Whether `store_error` arose in the TLS handshake or the certificate check. Only the process that made the report
+    /// knows it.
+    #[serde(skip)]
+    pub has_store_tls_failed: bool,
+    /// The journal error that stops the site or one of its links. Other processes see it as a condition in `problems`.
+    #[serde(skip)]
+    pub journal_failure: Option<Failure<JournalCause>>,
 }
 
 /// The state of the local store.
@@ -416,6 +427,19 @@ impl SiteReport {
     pub fn is_drained(&self) -> bool {
         let mut owned = self.links.iter().filter(|l| !is_standby(l));
         owned.all(|l| l.backlog_versions == Some(0) && l.retry_versions == 0 && l.parked_versions == 0)
+    }
+
+    /// Adds the measurements of the links that other processes own.
+    pub fn complete_links(&mut self, others: &[LinkReport]) {
+        complete_all(&mut self.links, others);
+
+        let standby = self.links.iter().filter(|link| is_standby(link));
+        let standby = BTreeMap::from_iter(standby.map(|link| ((&link.rule, &link.peer), link)));
+        for replica in &mut self.consistency {
+            if let Some(&link) = standby.get(&(&replica.rule, &replica.peer)) {
+                replica.date(link);
+            }
+        }
     }
 }
 

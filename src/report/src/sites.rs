@@ -4,7 +4,7 @@ use super::failover::GroupReport;
 use super::protection::ProtectionReport;
 use super::received::ReceivedReport;
 use super::recoverable::RecoverableReport;
-use super::{Code, LinkReport, SiteSnapshot};
+use super::{Code, LinkReport, SiteReport};
 use crate::link::is_standby;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -145,11 +145,11 @@ impl Flow {
 }
 
 impl SiteView {
-    pub fn of(snapshot: &SiteSnapshot, groups: &[GroupReport]) -> SiteView {
-        let reasons = Vec::from_iter(snapshot.findings().iter().map(|finding| finding.code.word().to_owned()));
+    pub fn of(report: &SiteReport, groups: &[GroupReport]) -> SiteView {
+        let reasons = Vec::from_iter(report.findings().iter().map(|finding| finding.code.word().to_owned()));
         let health = if reasons.is_empty() { Health::Healthy } else { Health::Degraded };
         let roles = groups.iter().map(|it| (it.group.clone(), it.role.name().to_owned())).collect();
-        SiteView { site: snapshot.report.site.clone(), health, reasons, roles, ..SiteView::default() }
+        SiteView { site: report.site.clone(), health, reasons, roles, ..SiteView::default() }
     }
 
     /// Describes the site's roles, with the names of the groups if there are several.

@@ -1,8 +1,8 @@
 //! Formats a report as text: the verdict on a site, and a link's lag, backlog and reason for being held.
 //!
-//! `report/health.rs` determines the reasons. The command line and the status page call these functions.
+//! `health.rs` determines the reasons. The command line and the status page call these functions.
 use super::redundancy::Safety;
-use super::{LinkReport, SiteReport, SiteSnapshot};
+use super::{LinkReport, SiteReport};
 use crate::answer::suspension_remedy;
 use crate::redundancy::site_safety;
 use crate::site::slow_drives;
@@ -83,15 +83,14 @@ pub fn at_site(message: &str, site: &str) -> String {
 }
 
 /// The verdict in one line: HEALTHY, or DEGRADED with all findings.
-pub fn headline(snapshot: &SiteSnapshot) -> String {
-    let (word, summary) = word_and_summary(snapshot);
+pub fn headline(report: &SiteReport) -> String {
+    let (word, summary) = word_and_summary(report);
     format!("{word}  {summary}\n\n")
 }
 
 /// The two parts of [`headline`].
-pub fn word_and_summary(snapshot: &SiteSnapshot) -> (&'static str, String) {
-    let report = &snapshot.report;
-    let reasons: Vec<_> = snapshot.findings().into_iter().map(|finding| finding.message).collect();
+pub fn word_and_summary(report: &SiteReport) -> (&'static str, String) {
+    let reasons: Vec<_> = report.findings().into_iter().map(|finding| finding.message).collect();
     let (word, summary) = if reasons.is_empty() {
         ("HEALTHY", format!("site {}, {}", report.site, count(report.links.len(), "link")))
     } else {
@@ -111,7 +110,6 @@ pub fn remarks(report: &SiteReport) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::PeerReport;
-    use crate::compat::verdict;
 
     #[test]
     fn many_deletes_are_shown_before_a_brake_holds_them() {
@@ -123,7 +121,7 @@ mod tests {
     #[test]
     fn the_verdict_names_who_is_down_and_what_to_do_next() {
         let peer = |name: &str, is_up| PeerReport { peer: name.into(), is_up, ..PeerReport::default() };
-        let of = |peers| verdict(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
+        let of = |peers| headline(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
         assert!(of(vec![peer("ams", true)]).starts_with("HEALTHY  site fra, 0 links\n"));
         let both = of(vec![peer("ams", false), peer("osl", true), peer("waw", false)]);
         assert_eq!(both, "DEGRADED  site fra: ams, waw are unreachable: isthmus peer explain ams\n\n");

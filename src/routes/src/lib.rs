@@ -32,7 +32,7 @@ use isthmus_report::software::SoftwareReport;
 use isthmus_report::teams::TeamsReport;
 use isthmus_report::transport::TransportReport;
 use isthmus_report::{
-    ConsumerReport, DroppedConsumer, LinkReport, SiteReport, SiteSnapshot, StoreReport, VerifyReport, WorkersReport,
+    ConsumerReport, DroppedConsumer, LinkReport, SiteReport, StoreReport, VerifyReport, WorkersReport,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -111,7 +111,6 @@ operations! {
     CANCEL_DRAIN: POST "/pools/cancel" => PoolList;
     REMOVE_POOL: POST "/pools/remove" => PoolList;
     GET_STATUS: GET "/status" => SiteReport;
-    GET_SNAPSHOT: GET "/status" => SiteSnapshot;
     GET_SOFTWARE: GET "/software" => SoftwareReport;
     GET_SITE_REPLICATION: GET "/site-replication" => SiteReplicationReport;
     GET_TEAMS: GET "/teams" => TeamsReport;

@@ -5,7 +5,6 @@
 pub mod api_server;
 pub mod catalogue;
 mod compact;
-mod compat;
 pub mod crashes;
 pub mod dashboard;
 pub mod exported_spans;

@@ -17,7 +17,7 @@ use isthmus_report::labels::{LIMITS, LinkLabels};
 use isthmus_report::lateness::IN_TIME_MS;
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::transport::TransportReport;
-use isthmus_report::{LinkReport, SiteReport, SiteSnapshot};
+use isthmus_report::{LinkReport, SiteReport};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -464,7 +464,7 @@ impl Metrics {
 
     /// Encodes all metrics as OpenMetrics text, including those computed from `report`.
     pub fn encode(&self, report: &SiteReport) -> String {
-        encode_with(self, &SiteSnapshot::of(report), &[], &SiteReplicationReport::default(), |_| ())
+        encode_with(self, report, &[], &SiteReplicationReport::default(), |_| ())
     }
 
     /// Adds the metrics of another part of the process.
@@ -495,12 +495,11 @@ pub fn link_lags(metrics: &Metrics) -> Vec<(Arc<LinkLabels>, LagSample)> {
 /// Encodes all metrics like [`Metrics::encode`], those of the connections to peers, and those that `more` registers.
 pub fn encode_with(
     metrics: &Metrics,
-    snapshot: &SiteSnapshot,
+    report: &SiteReport,
     transports: &[(TransportReport, Totals)],
     members: &SiteReplicationReport,
     more: impl FnOnce(&mut Samples),
 ) -> String {
-    let report = &snapshot.report;
     // A link does not know that its external bucket may have older, undetected changes. The report does.
     let buckets: HashSet<&String> = report.scans.iter().map(|scan| &scan.bucket).collect();
     let peers: HashSet<&String> = report.scans.iter().filter_map(|scan| scan.peer.as_ref()).collect();
@@ -513,7 +512,7 @@ pub fn encode_with(
         let member = |link: &LinkReport| Member { unscanned_since: unscanned_since(link), ..Member::of(link) };
         let reported = report.links.iter().map(|link| (link.labels(), member(link))).collect();
         links.register_collector(Box::new(records.scrape(reported)));
-        report_gauges::without_links(snapshot, records.is_compact)
+        report_gauges::without_links(report, records.is_compact)
     } else {
         for link in report.links.iter().filter(|link| link.is_pushed_here()) {
             // Only the report has the current measurement time of a sleeping link.
@@ -523,14 +522,14 @@ pub fn encode_with(
             }
         }
         metrics.register_families(&mut links);
-        report_gauges::with_links(snapshot)
+        report_gauges::build(report)
     };
     let mut all = metrics.drills.lock().clone();
     service_gauges::transport(&mut all, transports);
     service_gauges::members(&mut all, members);
     let is_compact = metrics.records.as_ref().is_some_and(|records| records.is_compact);
-    service_gauges::consistency(&mut all, &snapshot.consistency, is_compact.then_some(NAMED_MAX));
-    service_gauges::passes(&mut all, &snapshot.passes);
+    service_gauges::consistency(&mut all, &report.consistency, is_compact.then_some(NAMED_MAX));
+    service_gauges::passes(&mut all, &report.passes);
     more(&mut all);
     if let Some(store) = report.store.as_ref().filter(|_| !metrics.has_store && report.store_error.is_none()) {
         redundancy::add(&mut all, store);

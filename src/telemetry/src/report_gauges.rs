@@ -7,7 +7,7 @@ use super::link_series::{Member, Reported, Row};
 use super::metrics::registry;
 use super::samples::{Samples, seconds};
 use isthmus_report::guarantee::GuaranteeReport;
-use isthmus_report::{BucketReport, LinkReport, ScanReport, SiteReport, SiteSnapshot};
+use isthmus_report::{BucketReport, LinkReport, ScanReport, SiteReport};
 use prometheus_client::registry::Registry;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,27 +21,22 @@ pub const FEED_STATES: [&str; 3] = ["live", "incomplete", "expired"];
 
 /// Builds the gauges of a report.
 pub fn build(report: &SiteReport) -> Registry {
-    with_links(&SiteSnapshot::of(report))
-}
-
-pub(super) fn with_links(snapshot: &SiteSnapshot) -> Registry {
-    let mut all = without_links(snapshot, false);
+    let mut all = without_links(report, false);
     let row = |link: &LinkReport| Row::single(Arc::new(link.labels()), Member::of(link));
-    all.register_collector(Box::new(Reported(snapshot.report.links.iter().map(row).collect())));
+    all.register_collector(Box::new(Reported(report.links.iter().map(row).collect())));
     all
 }
 
 /// Builds the gauges of a report, except those of its links.
-pub(super) fn without_links(snapshot: &SiteSnapshot, is_compact: bool) -> Registry {
-    let report = &snapshot.report;
+pub(super) fn without_links(report: &SiteReport, is_compact: bool) -> Registry {
     let mut all = Samples::default();
     all.set("build_info", &[storage_core::release::name()], 1);
-    for finding in snapshot.findings() {
+    for finding in report.findings() {
         all.set("site_degraded", &[finding.code.word()], finding.count);
     }
     let accepted: BTreeSet<&str> = report.links.iter().map(|link| link.rule.as_str()).collect();
     all.set("rules", &["accepted"], accepted.len());
-    all.set("rules", &["rejected"], report.rejected_documents());
+    all.set("rules", &["rejected"], report.problems.rejected_resources());
     if let Some(journal) = &report.journal {
         journal.rows.iter().for_each(|(table, count)| all.set("journal_rows", &[table], *count));
         all.set("journal_free_bytes", &[], journal.free_bytes);

@@ -7,7 +7,7 @@ use isthmus_report::cause::{ConditionCause, DestinationCause};
 use isthmus_report::contents::ContentsReport;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::MigrationReport;
-use isthmus_report::{Code, LinkReport, PoolReport, SiteSnapshot, StoreReport, VerifyReport};
+use isthmus_report::{Code, LinkReport, PoolReport, SiteReport, StoreReport, VerifyReport};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage_api::PoolList;
@@ -42,20 +42,19 @@ impl<T: HideKeys> HideKeys for Vec<T> {
     }
 }
 
-impl HideKeys for SiteSnapshot {
+impl HideKeys for SiteReport {
     fn hide_keys(&mut self) {
-        self.report.links.hide_keys();
+        self.links.hide_keys();
         self.consistency.iter_mut().flat_map(|it| &mut it.blocker).for_each(|blocker| blocker.key = None);
-        self.report.migrations.hide_keys();
-        self.report.store.iter_mut().for_each(StoreReport::hide_keys);
-        self.report.peers.iter_mut().for_each(|peer| hide(&mut peer.last_error));
-        for scan in &mut self.report.scans {
+        self.migrations.hide_keys();
+        self.store.iter_mut().for_each(StoreReport::hide_keys);
+        self.peers.iter_mut().for_each(|peer| hide(&mut peer.last_error));
+        for scan in &mut self.scans {
             hide(&mut scan.error);
             hide(&mut scan.events_error);
         }
-        let of_journal = self.conditions.iter_mut().filter(|it| it.code() == Code::JournalUnavailable);
+        let of_journal = self.problems.conditions.iter_mut().filter(|it| it.code() == Code::JournalUnavailable);
         of_journal.for_each(|condition| condition.message = format!("the journal cannot be used; {HIDDEN}"));
-        *self = std::mem::take(self).merge_problems();
     }
 }
 
@@ -131,17 +130,21 @@ mod tests {
     use super::*;
     use isthmus_report::consistency::{Blocker, Consistency};
     use isthmus_report::migration::{BucketMigration, Problem};
-    use isthmus_report::{ProblemReport, ProofReport, SiteReport};
+    use isthmus_report::{ProblemReport, ProofReport};
 
     #[test]
-    fn conditions_pass_through_in_their_released_form_even_if_they_are_unknown() {
+    fn conditions_pass_through_among_the_problems_even_if_they_are_unknown() {
         let problems = [("a.yaml:1", "Invalid"), ("status", "Overheated"), ("status", "NotRelayed")]
             .map(|(place, reason)| ProblemReport { place: place.into(), reason: reason.into(), ..Default::default() });
-        let json = serde_json::to_vec(&SiteReport { problems: problems.into(), ..SiteReport::default() }).unwrap();
-        assert_eq!(rewrite::<SiteSnapshot>(&json).unwrap(), json);
-        let snapshot: SiteSnapshot = serde_json::from_slice(&json).unwrap();
-        assert_eq!((snapshot.report.problems.len(), snapshot.conditions.len()), (1, 2));
-        let codes = Vec::from_iter(snapshot.findings().iter().map(|finding| finding.code));
+        let mut sent = serde_json::json!(SiteReport::default());
+        sent["problems"] = serde_json::json!(problems);
+        let json = serde_json::to_vec(&sent).unwrap();
+        let passed_on = rewrite::<SiteReport>(&json).unwrap();
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&passed_on).unwrap(), sent);
+
+        let report: SiteReport = serde_json::from_slice(&json).unwrap();
+        assert_eq!((report.problems.rejected.len(), report.problems.conditions.len()), (1, 2));
+        let codes = Vec::from_iter(report.findings().iter().map(|finding| finding.code));
         assert_eq!(codes, [Code::NotRelayed, Code::ResourceDegraded, Code::DocumentRejected]);
     }
 
@@ -149,9 +152,9 @@ mod tests {
     fn a_blocker_loses_its_key() {
         let blocker = Some(Blocker { key: Some("salaries.csv".into()), bytes: 7, ..Blocker::default() });
         let consistency = vec![Consistency { blocker, ..Consistency::default() }];
-        let mut snapshot = SiteSnapshot { consistency, ..SiteSnapshot::default() };
-        snapshot.hide_keys();
-        assert_eq!(snapshot.consistency[0].blocker, Some(Blocker { bytes: 7, ..Blocker::default() }));
+        let mut report = SiteReport { consistency, ..SiteReport::default() };
+        report.hide_keys();
+        assert_eq!(report.consistency[0].blocker, Some(Blocker { bytes: 7, ..Blocker::default() }));
     }
 
     #[test]
@@ -169,7 +172,7 @@ mod tests {
             migrations: vec![MigrationReport { buckets, ..MigrationReport::default() }],
             ..SiteReport::default()
         };
-        let json = rewrite::<SiteSnapshot>(&serde_json::to_vec(&report).unwrap()).unwrap();
+        let json = rewrite::<SiteReport>(&serde_json::to_vec(&report).unwrap()).unwrap();
         let report: SiteReport = serde_json::from_slice(&json).unwrap();
         assert!(!format!("{report:?}").contains("salaries"));
         assert!(report.links[0].waits_for_room() && report.links[1].waits_for_encryption());

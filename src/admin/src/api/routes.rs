@@ -16,7 +16,7 @@ use isthmus_report::guarantee::RoleMove;
 use isthmus_report::migration::MigrationReport;
 use isthmus_report::resources::RuleRequest;
 use isthmus_report::restore::RestoreRequest;
-use isthmus_report::{LinkReport, SiteSnapshot, StoreReport, VerifyReport};
+use isthmus_report::{LinkReport, SiteReport, StoreReport, VerifyReport};
 use std::sync::LazyLock;
 use storage_api::{PoolList, PoolRequest};
 use storage_core::access::action::ADMIN;
@@ -216,11 +216,11 @@ fn pools() -> Vec<Route> {
 
 fn status() -> Vec<Route> {
     vec![
-        Route::new(api::GET_SNAPSHOT, "GetStatus", INFO)
+        Route::new(api::GET_STATUS, "GetStatus", INFO)
             .about("Get the state of the site, its peers and its links.")
             .optional::<bool>("fresh", "Ask the store and the other replicators first.")
             .optional::<bool>("measure", "Wait for new measurements of all links.")
-            .hiding_keys::<SiteSnapshot>(),
+            .hiding_keys::<SiteReport>(),
         Route::new(api::GET_SOFTWARE, "GetSoftware", INFO)
             .about("Get the version and commit that the site and each of its peers run."),
         Route::new(api::LIST_DETOURS, "ListDetours", INFO)

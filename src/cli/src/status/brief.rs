@@ -16,18 +16,18 @@ use isthmus_report::verdict::why;
 use isthmus_report::view::links::worst_state;
 use isthmus_report::view::protection::delete_notes;
 use isthmus_report::view::{notes, scans};
-use isthmus_report::{PeerReport, SiteSnapshot, forecast};
+use isthmus_report::{PeerReport, SiteReport, forecast};
 use std::path::Path;
 use storage_core::clock::{Clock, SystemClock};
 
 pub(super) async fn text(site: &Path, status: &Status<'_>, view: &SitesReport, teams: &TeamsReport) -> String {
-    let (snapshot, report) = (&status.snapshot, &status.snapshot.report);
-    let is_healthy = snapshot.findings().is_empty();
+    let report = &status.report;
+    let is_healthy = report.is_healthy();
     let capacity = report.store.as_ref().and_then(|store| store.forecast);
     let free = capacity.map(|it| format!("{} free", output::bytes(it.free_bytes)));
     let safety = site_safety(report).map(|safety| safety.to_string());
     let mut text = line("DATA", [safety, shared_disks(&status.locations), zones(&status.locations), free]);
-    text.extend(report.peers.iter().map(|peer| peer_line(peer, snapshot, view, is_healthy)));
+    text.extend(report.peers.iter().map(|peer| peer_line(peer, report, view, is_healthy)));
     if is_healthy {
         let own = client::own_endpoint(site).await;
         let console = own.console_url.map(|url| format!("console {url}"));
@@ -45,7 +45,7 @@ pub(super) async fn text(site: &Path, status: &Status<'_>, view: &SitesReport, t
     // The lines from the full status lose their spacing, and are aligned with the others.
     let rows = text.lines().map(|row| row.split_once("  ").unwrap_or(("", row)));
     let rows: String = rows.map(|(heading, rest)| line(heading, [Some(rest.trim_start().to_owned())])).collect();
-    verdict(snapshot, sites::remarks(view), Tables::AreLeftOut) + if is_healthy { "" } else { "\n" } + &rows
+    verdict(report, sites::remarks(view), Tables::AreLeftOut) + if is_healthy { "" } else { "\n" } + &rows
 }
 
 /// Formats the parts that are present as an escaped line, or returns nothing without any.
@@ -54,10 +54,10 @@ fn line(heading: &str, parts: impl IntoIterator<Item = Option<String>>) -> Strin
     if text.is_empty() { text } else { format!("{heading:7}  {}\n", isthmus_support::words::printable(&text)) }
 }
 
-fn peer_line(report: &PeerReport, snapshot: &SiteSnapshot, view: &SitesReport, is_healthy: bool) -> String {
+fn peer_line(report: &PeerReport, site: &SiteReport, view: &SitesReport, is_healthy: bool) -> String {
     let peer = report.peer.as_str();
-    let links = Vec::from_iter(snapshot.report.links.iter().filter(|link| link.peer == peer));
-    let flow = Flow::of(&snapshot.report.site, peer, &links);
+    let links = Vec::from_iter(site.links.iter().filter(|link| link.peer == peer));
+    let flow = Flow::of(&site.site, peer, &links);
     let received = view.received.iter().flat_map(|all| &all.peers).find(|it| it.peer == peer);
     let now = SystemClock.now_millis();
 
@@ -76,14 +76,14 @@ fn peer_line(report: &PeerReport, snapshot: &SiteSnapshot, view: &SitesReport, i
         (None, Some(received)) => format!("this site {}", received.line(now)),
         (None, None) => "no bucket is replicated".into(),
     };
-    let worst = snapshot.consistency.iter().filter(|it| it.peer == peer).map(|it| it.state).max();
+    let worst = site.consistency.iter().filter(|it| it.peer == peer).map(|it| it.state).max();
     let trouble = links.into_iter().filter(|_| is_healthy).map(why).find(|why| why != "-");
     line("PEER", [Some(format!("{peer}: {state}")), worst.map(|it| it.phrase().to_owned()), trouble])
 }
 
 /// Returns the lines of the full status that can matter for the problems of a degraded site.
 fn context(status: &Status<'_>, view: &SitesReport) -> String {
-    let blocked = Vec::from_iter(status.snapshot.consistency.iter().filter(|it| it.blocker.is_some()).cloned());
+    let blocked = Vec::from_iter(status.report.consistency.iter().filter(|it| it.blocker.is_some()).cloned());
     let role = |group: &GroupReport| {
         // Late writes wait for a decision whatever else is wrong, and their note comes first.
         let late = group.notes.first().filter(|_| group.late_writes.pending > 0);
@@ -101,7 +101,7 @@ fn context(status: &Status<'_>, view: &SitesReport) -> String {
 
 /// Returns the lines of the full status that an operator should see although the site is healthy.
 fn attention(status: &Status<'_>, mut view: SitesReport) -> String {
-    let SiteSnapshot { report, consistency, passes, .. } = &status.snapshot;
+    let report = &status.report;
     let now = SystemClock.now_millis();
     let received = view.received.take().unwrap_or_default();
     // Current objects alone need no explanation.
@@ -111,8 +111,8 @@ fn attention(status: &Status<'_>, mut view: SitesReport) -> String {
     let deletes = long_list::notes(Format::Table, delete_notes(&view));
     view.protection.mass_deletes.clear();
     view.recoverable.buckets.retain(|bucket| bucket.is_at_limit && !bucket.is_deleted);
-    let blocked = Vec::from_iter(consistency.iter().filter(|it| it.blocker.is_some()).cloned());
-    let overdue = Vec::from_iter(passes.iter().filter(|it| it.due_at < now).cloned());
+    let blocked = Vec::from_iter(report.consistency.iter().filter(|it| it.blocker.is_some()).cloned());
+    let overdue = Vec::from_iter(report.passes.iter().filter(|it| it.due_at < now).cloned());
     let failed = report.last_drill.iter().filter(|it| it.verdict != isthmus_drill::report::Verdict::Pass.word());
     [
         deletes,

@@ -69,7 +69,7 @@ fn details(report: &SiteReport, code: Code) -> Vec<String> {
             scans::problems(&report.scans).collect()
         }
         Code::DocumentRejected => {
-            report.problems.iter().map(|it| format!("{} {}: {}", it.document, it.place, it.message)).collect()
+            report.problems.rejected.iter().map(|it| format!("{} {}: {}", it.document, it.place, it.message)).collect()
         }
         // The remedy names the command or the field that has suspended the links.
         Code::Suspended => Vec::new(),
@@ -84,11 +84,11 @@ fn details(report: &SiteReport, code: Code) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_report::{ConditionReport, LinkReport, PeerReport, SiteSnapshot};
+    use isthmus_report::{ConditionReport, LinkReport, PeerReport};
 
     fn shown(report: SiteReport, tables: Tables) -> String {
-        let snapshot = SiteSnapshot::of(&SiteReport { site: "fra".into(), ..report });
-        text(&snapshot.report, &snapshot.causes(), &[], tables)
+        let report = SiteReport { site: "fra".into(), ..report };
+        text(&report, &report.causes(), &[], tables)
     }
 
     #[test]

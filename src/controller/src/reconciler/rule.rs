@@ -27,9 +27,9 @@ impl Reconciler for RuleReconciler {
     }
 
     async fn reconcile(&mut self, pass: &mut Pass<'_>) {
-        let selected = self.unsettled.select(&pass.view, pass.state, pass.objects, |id| pass.writer.is_written(id));
+        let selected = self.unsettled.select(&pass.view, pass.objects, |id| pass.writer.is_written(id));
         for (object, links, replicas) in selected {
-            pass.set_status(object, pass.view.status_with_links(object, links, &replicas, &pass.state.causes));
+            pass.set_status(object, pass.view.status_with_links(object, links, &replicas));
         }
         pass.is_busy |= self.unsettled.has_more;
     }

@@ -5,11 +5,11 @@
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
-use isthmus_report::cause::{Causes, ConditionCause, PeerCause};
+use isthmus_report::cause::{ConditionCause, PeerCause};
 use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, WindowState};
 use isthmus_report::link::is_standby;
 use isthmus_report::redundancy::site_safety;
-use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, Validity};
+use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
@@ -131,24 +131,8 @@ impl View<'_> {
         ]
     }
 
-    /// The status of the Site this process serves. The causes of errors are estimated from the report's messages.
-    pub fn site(&self, object: &Object) -> SiteStatus {
-        let state = SiteSnapshot::of(self.report).with_causes(self.site, Causes::of_messages(self.report));
-        self.site_status(object, &state)
-    }
-
-    /// The status of a Peer. The causes of errors are estimated from the report's messages.
-    pub fn peer(&self, object: &Object) -> PeerStatus {
-        self.peer_status(object, &Causes::of_messages(self.report))
-    }
-
-    /// The status of a rule. The causes of errors are estimated from the report's messages.
-    pub fn rule(&self, object: &Object) -> ReplicationRuleStatus {
-        self.rule_status(object, &Causes::of_messages(self.report))
-    }
-
     /// The status of the Site this process serves.
-    pub(crate) fn site_status(&self, object: &Object, state: &SiteSnapshot) -> SiteStatus {
+    pub fn site(&self, object: &Object) -> SiteStatus {
         let mut all = self.documents(object);
         let doc = self.rules.sites.get(&object.name);
         if let Some(why) = doc.and_then(|site| self.certificate_of_other_site(site))
@@ -166,9 +150,9 @@ impl View<'_> {
         }
         all.push(match &self.report.store_error {
             None => verdict("StoreReachable", "True", "Reachable", ""),
-            Some(why) => verdict("StoreReachable", "False", reason::of_store(state.causes.store_tls_failed), why),
+            Some(why) => verdict("StoreReachable", "False", reason::of_store(self.report.has_store_tls_failed), why),
         });
-        all.push(match &state.causes.journal {
+        all.push(match &self.report.journal_failure {
             None => verdict("JournalReady", "True", "Ready", ""),
             Some(failure) => verdict("JournalReady", "False", failure.cause.word(), &failure.message),
         });
@@ -176,7 +160,7 @@ impl View<'_> {
         all.push(ready(&all, suspended, "Ready"));
         all.push(self.certificates());
         let (redundant, tolerated_drive_failures) = redundancy(site_safety(self.report));
-        let findings = state.findings();
+        let findings = self.report.findings();
         all.extend([redundant, drives_online(self.report, &findings), healthy(&findings)]);
         all.extend(buckets_scanned(self.report));
         let features: &[&str] = match self.report.external_store {
@@ -230,11 +214,12 @@ impl View<'_> {
         verdict(kind, "False", reason, late.iter().map(message).collect::<Vec<_>>().join("; "))
     }
 
-    pub(crate) fn peer_status(&self, object: &Object, causes: &Causes) -> PeerStatus {
+    /// The status of a Peer.
+    pub fn peer(&self, object: &Object) -> PeerStatus {
         let mut all = self.documents(object);
         let shown = self.report.peers.iter().find(|p| p.peer == object.name);
         let suspended = object.spec["suspend"] == true;
-        let cause = causes.peers.get(&object.name).copied().unwrap_or_default();
+        let cause = shown.map(|peer| peer.cause).unwrap_or_default();
         if let Some(why) = shown.filter(|p| !p.is_up).and_then(|p| p.last_error.as_ref())
             && let Some(word) = reason::of_files(cause)
             && all[1].is_true()
@@ -271,9 +256,11 @@ impl View<'_> {
         site == self.site || !self.rules.sites.contains_key(site)
     }
 
-    pub(crate) fn rule_status(&self, object: &Object, causes: &Causes) -> ReplicationRuleStatus {
+    /// The status of a rule. The reconciler groups the links of all rules first, and calls `status_with_links`.
+    pub fn rule(&self, object: &Object) -> ReplicationRuleStatus {
         let links = self.report.links.iter().filter(|l| l.rule == object.name).collect();
-        self.status_with_links(object, links, &[], causes)
+        let replicas = Vec::from_iter(self.report.consistency.iter().filter(|replica| replica.rule == object.name));
+        self.status_with_links(object, links, &replicas)
     }
 
     /// The status of a rule with these links. `reconciler/rule/unsettled.rs` must hash everything that it depends on.
@@ -282,7 +269,6 @@ impl View<'_> {
         object: &Object,
         mut links: Vec<&LinkReport>,
         replicas: &[&Consistency],
-        causes: &Causes,
     ) -> ReplicationRuleStatus {
         let rule = self.rules.rules.get(&object.name);
         links.sort_by(|a, b| a.peer.cmp(&b.peer));
@@ -292,8 +278,7 @@ impl View<'_> {
         {
             let why = link.last_error.clone().unwrap_or_default();
             // A missing bucket here is a fault of the rule, one at the peer a fault of what the rule refers to.
-            let is_at_peer = causes.missing_peer_buckets.contains(&(link.rule.clone(), link.peer.clone()));
-            if ConditionCause::parse(word) == Some(ConditionCause::BucketNotFound) && is_at_peer {
+            if ConditionCause::parse(word) == Some(ConditionCause::BucketNotFound) && link.is_bucket_missing_at_peer {
                 all[1] = verdict("ResolvedRefs", "False", word, why);
             } else {
                 all[0] = verdict("Accepted", "False", word, why);
@@ -309,7 +294,7 @@ impl View<'_> {
             rule.is_some_and(|r| r.suspend) || !links.is_empty() && links.iter().all(|l| Code::Suspended.affects(l));
         all.push(existing_objects_condition(rule, &links));
         all.push(lag_condition(rule, &links));
-        all.push(stalled(&links, self.report, causes));
+        all.push(stalled(&links, self.report));
         for (kind, state) in
             self.report.guarantees.iter().filter(|it| it.rule == object.name).flat_map(|it| it.options())
         {
@@ -326,7 +311,7 @@ impl View<'_> {
         all.extend(consistency::summary(replicas.iter().copied()).map(consistent));
         all.extend(consistency::worst_window(replicas.iter().copied()).map(peer_recoverable));
         let measured = links.iter().filter(|l| l.backlog_versions.is_some());
-        let progresses = |link: &LinkReport| stalled(&[link], self.report, causes).is_false();
+        let progresses = |link: &LinkReport| stalled(&[link], self.report).is_false();
         let in_order = links.iter().filter(|l| is_in_order(l) && progresses(l)).count();
         let sum = |of: fn(&LinkReport) -> Option<u64>| -> Option<i64> {
             let each: Option<Vec<u64>> = links.iter().map(|l| of(l)).collect();
@@ -342,16 +327,16 @@ impl View<'_> {
             parked_versions: sum(parked),
             brake_released: rule.and_then(|r| i64::try_from(r.brake_release).ok()),
             measured_time: Some(time(measured.map(|l| l.measured_at).fold(self.now, u64::min))),
-            destinations: links.iter().map(|l| self.destination(l, object, causes)).collect(),
+            destinations: links.iter().map(|l| self.destination(l, object)).collect(),
         }
     }
 
-    fn destination(&self, link: &LinkReport, object: &Object, causes: &Causes) -> DestinationStatus {
+    fn destination(&self, link: &LinkReport, object: &Object) -> DestinationStatus {
         let status = object.status.json();
         let before = status["destinations"].as_array().into_iter().flatten();
         let before = before.filter(|d| d["peer"] == link.peer.as_str()).map(|d| d["conditions"].clone()).next();
         let one = [link];
-        let mut all = vec![stalled(&one, self.report, causes)];
+        let mut all = vec![stalled(&one, self.report)];
         all.push(replicating(&all, link.suspended.is_some(), &one));
         DestinationStatus {
             peer: link.peer.clone(),

@@ -2,8 +2,6 @@
 use super::replication::{ConditionDraft, View, conditions, consistent, first_failing, replicating, verdict};
 use super::stalled::stalled;
 use super::team::bounded;
-use isthmus_report::SiteSnapshot;
-use isthmus_report::cause::Causes;
 use isthmus_report::consistency::summary;
 use isthmus_report::site_replication::{MemberReport, SiteReplicationReport, member_conditions};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
@@ -17,18 +15,16 @@ pub(crate) fn status(
     object: &Object,
     groups: &[SiteGroup],
     report: &SiteReplicationReport,
-    site: &SiteSnapshot,
 ) -> SiteReplicationStatus {
     let spec = groups.iter().find(|group| group.name == object.name).map(|group| &group.spec);
     let names = Vec::from_iter(spec.iter().flat_map(|spec| &spec.peers).map(|peer| &peer.name));
-    let mut states =
-        Vec::from_iter(names.iter().map(|name| peer_ready_condition(view, report.member(name), &site.causes)));
+    let mut states = Vec::from_iter(names.iter().map(|name| peer_ready_condition(view, report.member(name))));
     // A message may name many links, and the API server limits its size.
     states.iter_mut().for_each(|state| state.message = bounded(&state.message));
     let resource = format!("{}/{}", object.kind, object.name);
     let recovers = spec.is_some_and(|spec| spec.recovery_window.is_some());
     let orders = spec.is_some_and(|spec| spec.template.ordering.is_some());
-    let other = site.conditions.iter().find(|condition| condition.resource == resource);
+    let other = view.report.problems.conditions.iter().find(|condition| condition.resource == resource);
     let mut all = view.documents(object);
     all.push(first_failing(&all).or_else(|| first_failing(&states)).unwrap_or_else(|| match other {
         Some(problem) => verdict("Ready", "False", problem.code().word(), &problem.message),
@@ -43,7 +39,7 @@ pub(crate) fn status(
         let message = "only a bucket's own lifecycle rules expire its old versions; set spec.recoveryWindow";
         verdict("HistoryBounded", "False", "NoHistoryWindow", message)
     });
-    let replicas = site.consistency.iter().filter(|it| is_generated(&it.rule) && names.contains(&&it.peer));
+    let replicas = view.report.consistency.iter().filter(|it| is_generated(&it.rule) && names.contains(&&it.peer));
     all.extend(summary(replicas).map(consistent));
     let peers_ready = format!("{}/{}", states.iter().filter(|state| state.is_true()).count(), states.len());
     let peers = names.into_iter().zip(states).map(|(name, state)| SitePeerStatus {
@@ -56,7 +52,7 @@ pub(crate) fn status(
     SiteReplicationStatus { observed_generation, conditions, peers_ready, peers: peers.collect() }
 }
 
-fn peer_ready_condition(view: &View<'_>, member: Option<&MemberReport>, causes: &Causes) -> ConditionDraft {
+fn peer_ready_condition(view: &View<'_>, member: Option<&MemberReport>) -> ConditionDraft {
     let Some(member) = member else {
         return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member");
     };
@@ -65,5 +61,5 @@ fn peer_ready_condition(view: &View<'_>, member: Option<&MemberReport>, causes: 
     }
     let links =
         Vec::from_iter(view.report.links.iter().filter(|link| link.peer == member.peer && is_generated(&link.rule)));
-    replicating(&[stalled(&links, view.report, causes)], false, &links)
+    replicating(&[stalled(&links, view.report)], false, &links)
 }

@@ -1,6 +1,5 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::replication::{ConditionDraft, verdict};
-use isthmus_report::cause::Causes;
 use isthmus_report::link::is_standby;
 use isthmus_report::{Code, LinkReport, LinkState, SiteReport};
 use isthmus_rule::site_replication::is_generated;
@@ -9,15 +8,15 @@ use isthmus_rule::site_replication::is_generated;
 const FAILING_AFTER_SECONDS: f64 = 60.0;
 
 /// Returns the condition Stalled, which is True if a link makes no progress.
-pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes) -> ConditionDraft {
-    match obstacle(links, site, causes) {
+pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport) -> ConditionDraft {
+    match obstacle(links, site) {
         Some((reason, message)) => verdict("Stalled", "True", reason, message),
         None => verdict("Stalled", "False", "Progressing", ""),
     }
 }
 
-/// Returns the reason and the message. BrakeEngaged and PeerUnreachable are this condition's released names for two codes.
-fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport, causes: &Causes) -> Option<(&'a str, String)> {
+/// Returns the reason and the message. BrakeEngaged and PeerUnreachable are this condition's documented names for two codes.
+fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport) -> Option<(&'a str, String)> {
     let named = |of: &dyn Fn(&LinkReport) -> bool| -> Option<String> {
         let mut names: Vec<&str> = links.iter().filter(|l| of(l)).map(|l| l.peer.as_str()).collect();
         names.dedup();
@@ -28,7 +27,7 @@ fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport, causes: &Causes) ->
     let is_down_elsewhere = |l: &LinkReport| is_standby(l) && !Code::Suspended.affects(l) && is_down(&l.peer);
     Some(if let Some(why) = &site.store_error {
         (Code::StoreUnreachable.word(), why.clone())
-    } else if let Some(failure) = &causes.journal {
+    } else if let Some(failure) = &site.journal_failure {
         (Code::JournalUnavailable.word(), failure.message.clone())
     } else if let Some(peers) = named(&|l| Code::MassDelete.affects(l)) {
         let remedy = match links.iter().find(|l| Code::MassDelete.affects(l) && is_generated(&l.rule)) {

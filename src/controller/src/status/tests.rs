@@ -1,9 +1,9 @@
 //! Tests the content and timing of status updates against a mock API server.
 use super::replication::View;
 use super::*;
-use isthmus_report::cause::{Causes, PeerCause};
+use isthmus_report::cause::{Failure, JournalCause, PeerCause};
 use isthmus_report::link::with_unknown_lag;
-use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, SiteSnapshot, Validity};
+use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};
 use isthmus_rule::Resources;
 use isthmus_rule::watch_kube::Judge;
 use std::sync::Arc;
@@ -155,18 +155,19 @@ fn of_a_bucket_made_again_the_rule_says_what_is_not_copied_and_what_to_do() {
 
 #[test]
 fn a_bucket_that_is_not_at_the_peer_is_what_the_rule_refers_to() {
-    let blocked = |why: &str| LinkReport {
+    let blocked = |why: &str, is_bucket_missing_at_peer| LinkReport {
+        is_bucket_missing_at_peer,
         state: "blocked".into(),
         blocked_reason: Some("BucketNotFound".into()),
         last_error: Some(why.into()),
         ..link("a")
     };
-    let of = |why: &str| {
-        let (_, conditions) = shown(specs::rule("logs", "ams"), Some(blocked(why)));
+    let of = |why: &str, is_at_peer| {
+        let (_, conditions) = shown(specs::rule("logs", "ams"), Some(blocked(why, is_at_peer)));
         [conditions["Accepted"].clone(), conditions["ResolvedRefs"].clone()]
     };
-    assert_eq!(of("bucket logs does not exist at this site"), ["False BucketNotFound", "True ResolvedRefs"]);
-    assert_eq!(of("bucket logs does not exist at ams; make it"), ["True Accepted", "False BucketNotFound"]);
+    assert_eq!(of("bucket logs does not exist at this site", false), ["False BucketNotFound", "True ResolvedRefs"]);
+    assert_eq!(of("bucket logs does not exist at ams; make it", true), ["True Accepted", "False BucketNotFound"]);
 }
 
 /// The conditions of Peer `ams` for this report.
@@ -180,11 +181,13 @@ fn peer_conditions(peer: PeerReport) -> BTreeMap<String, String> {
 
 #[test]
 fn a_peer_says_which_of_its_files_its_line_or_its_build_is_to_be_mended() {
-    let down = |why: &str| peer_conditions(PeerReport { last_error: Some(why.into()), ..PeerReport::default() });
-    let list = down("InvalidCRL: read ca.crl: no such file");
+    let down =
+        |cause, why: &str| peer_conditions(PeerReport { cause, last_error: Some(why.into()), ..PeerReport::default() });
+    let list = down(PeerCause::RevocationList, "InvalidCRL: read ca.crl: no such file");
     assert_eq!([&list["ResolvedRefs"], &list["Ready"]], ["False InvalidCRL"; 2]);
-    assert_eq!(down("InvalidCertificate: tls.crt: no certificate in it")["ResolvedRefs"], "False InvalidCertificate");
-    let old = down("cannot reach ams: the peer closed the connection: this site supports only protocol version 9");
+    let file = down(PeerCause::CertificateFile, "InvalidCertificate: tls.crt: no certificate in it");
+    assert_eq!(file["ResolvedRefs"], "False InvalidCertificate");
+    let old = down(PeerCause::Protocol, "cannot reach ams: this site supports only protocol version 9");
     assert_eq!(old["Compatible"], "False ProtocolTooOld");
     let skewed = PeerReport { is_up: true, clock_offset_ms: Some(90_000), ..PeerReport::default() };
     let skewed = peer_conditions(skewed);
@@ -207,17 +210,23 @@ fn a_site_says_what_ails_its_certificate_its_store_and_its_journal() {
     assert_eq!([&over["ResolvedRefs"], &over["Ready"]], ["False CertificateExpired"; 2]);
     let tls = Some("TLS: invalid peer certificate: UnknownIssuer".into());
     assert_eq!(
-        conditions(SiteReport { store_error: tls, ..SiteReport::default() })["StoreReachable"],
+        conditions(SiteReport { store_error: tls, has_store_tls_failed: true, ..SiteReport::default() })["StoreReachable"],
         "False TLSFailed"
     );
-    let of_link = |why: &str| SiteReport {
-        links: vec![LinkReport { last_error: Some(why.into()), ..link("a") }],
-        ..SiteReport::default()
+    let journal = |cause, why: &str| {
+        let journal_failure = Some(Failure::new(cause, why));
+        conditions(SiteReport { journal_failure, ..SiteReport::default() })["JournalReady"].clone()
     };
-    let journal = |why: &str| conditions(of_link(why))["JournalReady"].clone();
-    assert_eq!(journal("journal is unavailable: (code: 13) database or disk is full"), "False Full");
-    assert_eq!(journal("journal cannot be used: database disk image is malformed"), "False Corrupt");
-    assert_eq!(journal("the drives are full"), "True Ready");
+    assert_eq!(
+        journal(JournalCause::Full, "journal is unavailable: (code: 13) database or disk is full"),
+        "False Full"
+    );
+    assert_eq!(
+        journal(JournalCause::Corrupt, "journal cannot be used: database disk image is malformed"),
+        "False Corrupt"
+    );
+    let links = vec![LinkReport { last_error: Some("the drives are full".into()), ..link("a") }];
+    assert_eq!(conditions(SiteReport { links, ..SiteReport::default() })["JournalReady"], "True Ready");
 }
 
 #[test]
@@ -256,13 +265,11 @@ fn the_leader_takes_reasons_from_causes_and_not_from_messages() {
         store_error: refused,
         ..SiteReport::default()
     };
-    let view = view(&rules, &report);
-    let site =
-        conditions_of(&json!(view.site_status(&objects[&("Site", "fra".to_string())], &SiteSnapshot::of(&report))));
+    let site = view(&rules, &report).site(&objects[&("Site", "fra".to_string())]);
+    let site = conditions_of(&json!(site));
     assert_eq!([&site["StoreReachable"], &site["JournalReady"]], ["False Unreachable", "True Ready"]);
     for (cause, connected) in [(PeerCause::Unreachable, "False DialFailed"), (PeerCause::Tls, "False TLSFailed")] {
-        let causes = Causes { peers: [("ams".into(), cause)].into(), ..Causes::default() };
-        let peer = conditions_of(&json!(view.peer_status(&objects[&("Peer", "ams".to_string())], &causes)));
+        let peer = peer_conditions(PeerReport { cause, ..report.peers[0].clone() });
         assert_eq!(peer["Connected"], connected);
     }
 }
@@ -641,19 +648,18 @@ fn a_job_says_what_it_found() {
 
 #[test]
 fn a_rule_is_not_ready_while_its_store_its_journal_or_the_peer_of_a_standby_link_is_down() {
-    use isthmus_report::cause::{Failure, JournalCause};
     let objects = objects(&[("a", specs::rule("logs", "ams"))]);
     let rules = Judge::default().snapshot(&objects, "default");
     let site = SiteReport { links: vec![LinkReport { state: "standby".into(), ..link("a") }], ..SiteReport::default() };
     let down = PeerReport { peer: "ams".into(), last_error: Some("refused".into()), ..PeerReport::default() };
-    for (report, journal, ready, peers_ready) in [
+    for (report, journal_failure, ready, peers_ready) in [
         (site.clone(), None, "True Replicating", "1/1"),
         (SiteReport { store_error: Some("refused".into()), ..site.clone() }, None, "False StoreUnreachable", "0/1"),
         (site.clone(), Some(Failure::new(JournalCause::Corrupt, "no table")), "False JournalUnavailable", "0/1"),
         (SiteReport { peers: vec![down], ..site }, None, "False PeerUnreachable", "0/1"),
     ] {
-        let (rule, causes) = (&objects[&("ReplicationRule", "a".to_string())], Causes { journal, ..Causes::default() });
-        let status = json!(view(&rules, &report).rule_status(rule, &causes));
+        let report = SiteReport { journal_failure, ..report };
+        let status = json!(view(&rules, &report).rule(&objects[&("ReplicationRule", "a".to_string())]));
         assert_eq!([&conditions_of(&status)["Ready"], &conditions_of(&status["destinations"][0])["Ready"]], [ready; 2]);
         assert_eq!(status["peersReady"], peers_ready);
     }

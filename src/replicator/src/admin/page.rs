@@ -26,9 +26,7 @@ use isthmus_report::view::links::{CauseRow, LinkRow};
 use isthmus_report::view::peers::{CertificateRow, PeerRow};
 use isthmus_report::view::scans::{ScanRow, worst_first};
 use isthmus_report::view::store::DriveRow;
-use isthmus_report::{
-    Code, DriveReport, LinkReport, PeerReport, ScanReport, SiteReport, SiteSnapshot, summary, verdict,
-};
+use isthmus_report::{Code, DriveReport, LinkReport, PeerReport, ScanReport, SiteReport, summary, verdict};
 use isthmus_support::words;
 use markup::{Table, code, coloured, cut, escaped, section};
 use reader::Reader;
@@ -75,10 +73,10 @@ async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Respons
         Ok(reader) => reader,
         Err(answer) => return answer,
     };
-    let snapshot = sources.replicator.snapshot();
+    let report = sources.replicator.report();
     let (drills, waiting) =
-        tokio::join!(sources.replicator.drill_runner.reports(), Waiting::look(&sources.replicator, &snapshot.report));
-    let text = html(&snapshot, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
+        tokio::join!(sources.replicator.drill_runner.reports(), Waiting::look(&sources.replicator, &report));
+    let text = html(&report, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
     let head = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -91,16 +89,15 @@ async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Respons
 
 /// The page as of `now`, Unix milliseconds.
 fn html(
-    snapshot: &SiteSnapshot,
+    report: &SiteReport,
     waiting: &Waiting,
     reader: Reader,
     drills: &[Report],
     history: &History,
     now: u64,
 ) -> String {
-    let report = &snapshot.report;
-    let (word, why) = verdict::word_and_summary(snapshot);
-    let (site, class) = (escaped(&report.site), if snapshot.findings().is_empty() { "ok" } else { "bad" });
+    let (word, why) = verdict::word_and_summary(report);
+    let (site, class) = (escaped(&report.site), if report.is_healthy() { "ok" } else { "bad" });
     let mut out = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><meta http-equiv=\"refresh\" content=\"10\">\
@@ -110,7 +107,7 @@ fn html(
         escaped(&why),
         words::utc(now)
     );
-    section(&mut out, "Needs attention", &needs_attention(snapshot, waiting, now));
+    section(&mut out, "Needs attention", &needs_attention(report, waiting, now));
     section(&mut out, "Mesh", &picture::mesh(report));
     section(&mut out, "Links", &links(report, reader, history));
     section(&mut out, "Parked", &waiting.parked(report, reader));
@@ -255,19 +252,19 @@ fn store(report: &SiteReport) -> String {
 }
 
 /// Lists the problems that need manual action, each with the command that shows more.
-fn needs_attention(snapshot: &SiteSnapshot, waiting: &Waiting, now: u64) -> String {
-    let down = snapshot.report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
+fn needs_attention(report: &SiteReport, waiting: &Waiting, now: u64) -> String {
+    let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
         let since =
             p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
         let command = code(&format!("isthmus peer explain {}", p.peer));
         format!("<li>peer {} has been unreachable {since} ({command})</li>", escaped(&p.peer))
     });
     // Each unreachable peer already has its own item, with the time since when it is down.
-    let others = snapshot.findings().into_iter().filter(|finding| finding.code != Code::PeerDown);
+    let others = report.findings().into_iter().filter(|finding| finding.code != Code::PeerDown);
     let tasks = others.map(|r| format!("<li>{}: {} (<code>{}</code>)</li>", r.code.what(), r.count, r.code.command()));
     let items: String = down.chain(tasks).chain(waiting.conflict_tasks(now)).collect();
-    let rejected = snapshot.report.problems.iter().map(|it| (&it.document, it.reason.as_str()));
-    let all = rejected.chain(snapshot.conditions.iter().map(|it| (&it.resource, it.code().word())));
+    let rejected = report.problems.rejected.iter().map(|it| (&it.document, it.reason.as_str()));
+    let all = rejected.chain(report.problems.conditions.iter().map(|it| (&it.resource, it.code().word())));
     let documents = all.take(PROBLEMS_MAX).map(|(name, why)| format!("<li>{}: {}</li>", escaped(name), escaped(why)));
     match items.is_empty() {
         true => "<p>Nothing.</p>".into(),

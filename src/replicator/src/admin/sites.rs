@@ -12,7 +12,7 @@ use isthmus_peer::channel::{CallError, Caller};
 use isthmus_report::link::complete_all;
 use isthmus_report::site_replication::{MemberState, SiteReplicationReport, with_classes};
 use isthmus_report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
-use isthmus_report::{LinkReport, PeerReport, SiteReport, SiteSnapshot};
+use isthmus_report::{LinkReport, PeerReport, SiteReport};
 use isthmus_routes::error::RouteGroup;
 use isthmus_rule::Resources;
 use isthmus_rule::site_replication::Selection;
@@ -99,10 +99,10 @@ pub(super) async fn get(
         join_all(asked),
         contents
     );
-    let snapshot =
-        if query.local { replicator.snapshot() } else { status(&replicator, query.fresh && only.is_none()).await };
+    let report =
+        if query.local { replicator.report() } else { status(&replicator, query.fresh && only.is_none()).await };
     let groups = replicator.failover.reports();
-    let sites = vec![SiteView::of(&snapshot, &groups)];
+    let sites = vec![SiteView::of(&report, &groups)];
     let mut view =
         SitesReport { sites, flows: Vec::new(), protection, recoverable, received: received.ok(), groups, contents };
     let members = replicator.members.report();
@@ -113,15 +113,14 @@ pub(super) async fn get(
             receivers.iter().any(|it| replicator.members.sharing(&it.peer, &found.bucket) == Sharing::Excluded);
     }
     if !query.local {
-        view.flows = flows(&snapshot.report, &set, &members);
+        view.flows = flows(&report, &set, &members);
         for answer in answers {
             view.sites.push(answer.site);
             view.flows.extend(answer.flows);
         }
-        view.sites.extend(snapshot.report.peers.iter().filter(|it| set.foreign.contains_key(&it.peer)).map(external));
+        view.sites.extend(report.peers.iter().filter(|it| set.foreign.contains_key(&it.peer)).map(external));
         for site in view.sites.iter_mut().filter(|site| site.health == Health::Unknown) {
-            site.is_unreachable =
-                snapshot.report.peers.iter().any(|it| site.peer.as_ref() == Some(&it.peer) && !it.is_up);
+            site.is_unreachable = report.peers.iter().any(|it| site.peer.as_ref() == Some(&it.peer) && !it.is_up);
         }
     }
     Json(view)
@@ -132,14 +131,14 @@ pub(super) async fn endpoints(State(site): State<Arc<Replicator>>, Query(query):
 }
 
 /// Returns the site's status, including the links that other replicators own.
-async fn status(replicator: &Replicator, is_fresh: bool) -> SiteSnapshot {
+async fn status(replicator: &Replicator, is_fresh: bool) -> SiteReport {
     if is_fresh {
-        return Box::pin(replicator.measured_snapshot()).await;
+        return Box::pin(replicator.measured_report()).await;
     }
     let others = timeout(LOCAL_TIMEOUT, Box::pin(replicator.others())).await.unwrap_or_default();
-    let mut snapshot = replicator.snapshot();
-    complete_all(&mut snapshot.report.links, &others);
-    snapshot
+    let mut report = replicator.report();
+    complete_all(&mut report.links, &others);
+    report
 }
 
 /// Asks a peer about itself. If it does not answer, it and whatever it may send here are unknown.
@@ -177,8 +176,7 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question)
     let Some(doc) = set.peers.get(&caller.peer).filter(|doc| is_member || is_sent_to || !doc.inbound.is_empty()) else {
         return Err(CallError::Refused(format!("the site shares no bucket with {}", caller.site)));
     };
-    let mut snapshot = status(&replicator, question.is_fresh).await;
-    let report = &mut snapshot.report;
+    let mut report = status(&replicator, question.is_fresh).await;
     let index = replicator.grants.index_of(&set);
     let sent = report.links.iter().filter(|link| link.peer == caller.peer);
     let sent = BTreeSet::from_iter(sent.map(|link| link.bucket.clone()));
@@ -196,8 +194,8 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question)
     report.guarantees.retain(|it| is_shared_rule(&it.rule));
     if !is_member {
         let is_visible = |resource: &str| resource.strip_prefix("ReplicationRule/").is_some_and(is_shared_rule);
-        report.problems.retain(|it| is_visible(&it.document));
-        snapshot.conditions.retain(|it| is_visible(&it.resource));
+        report.problems.rejected.retain(|it| is_visible(&it.document));
+        report.problems.conditions.retain(|it| is_visible(&it.resource));
         report.migrations.clear();
     }
     for link in report.links.iter_mut().filter(|link| link.peer == caller.peer) {
@@ -213,7 +211,7 @@ async fn answer(replicator: Arc<Replicator>, caller: Caller, question: Question)
         let mut shared = sent.iter().chain(doc.inbound.iter().map(|grant| &grant.bucket));
         group.peers.contains(&caller.site) || shared.any(|bucket| selection.contains(bucket.trim_end_matches('*')))
     });
-    Ok(Answer { site: SiteView::of(&snapshot, &groups), flows: flows(&snapshot.report, &set, &members) })
+    Ok(Answer { site: SiteView::of(&report, &groups), flows: flows(&report, &set, &members) })
 }
 
 /// Returns what a site sends to each of its peers, and what it imports.

@@ -66,6 +66,7 @@ impl PeerHandle {
     pub fn report(&self, now_millis: u64) -> PeerReport {
         let connection = self.connection();
         let store_lacks = self.store_lacks().into_iter().map(Capability::word);
+        let failure = self.failure.borrow().clone();
         PeerReport {
             peer: self.doc.name.clone(),
             site: self.doc.site_id.clone(),
@@ -78,7 +79,8 @@ impl PeerHandle {
                 Some(_) => Some(now_millis),
                 None => self.ended.borrow().map(|at| now_millis.saturating_sub(at.elapsed().as_millis() as u64)),
             },
-            last_error: self.failure.borrow().clone().map(String::from),
+            cause: failure.as_ref().map(|failure| failure.cause).unwrap_or_default(),
+            last_error: failure.map(String::from),
             dialect: None,
             lacks: connection.iter().flat_map(|c| c.lacks()).chain(store_lacks).map(String::from).collect(),
         }
@@ -113,12 +115,6 @@ impl Connections {
         let (site, site_id) = (site.name.clone(), site.site_id.clone());
         let (peers, applied) = Default::default();
         Connections { site, site_id, refs, listener, journal, tasks, peers, applied }
-    }
-
-    /// Returns why each disconnected peer is down, by Peer name.
-    pub fn causes(&self) -> BTreeMap<String, PeerCause> {
-        let peers = self.peers.lock().clone().into_iter();
-        peers.filter_map(|(name, peer)| Some((name, peer.failure.borrow().as_ref()?.cause))).collect()
     }
 
     /// Starts, replaces and stops peer connections to match the Peer resources in `set`. Calls must not overlap.

@@ -24,7 +24,7 @@ use crate::sharing::members::clearance::Clearance;
 use crate::state::tasks::Tasks;
 use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::{self, Source};
-use isthmus_report::cause::{Causes, ConditionCause, Failure, JournalCause, PeerCause};
+use isthmus_report::cause::{ConditionCause, Failure, JournalCause, PeerCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::link::{is_standby, starting_report};
 use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
@@ -87,30 +87,22 @@ impl LinkHandle {
         // Why nothing can be sent matters more than the last failure.
         let failure = if self.gate.is_some() { self.failure.borrow().clone() } else { None };
         let last_error = failure.map(String::from).or(report.last_error);
-        let report = LinkReport { proof, dialect, requests_sent, last_error, ..report };
+        let is_bucket_missing_at_peer = self.is_bucket_missing_at_peer();
+        let report = LinkReport { proof, dialect, requests_sent, last_error, is_bucket_missing_at_peer, ..report };
         match &self.watch.importer {
             Some(importer) => import::report(importer, report, &self.watch.conditions.borrow()),
             None => report.under(&self.watch.conditions.borrow()),
         }
     }
 
-    /// Adds the causes of this link's errors. For a peer or the journal, the first link that has an error decides.
-    fn add_causes(&self, name: &LinkName, causes: &mut Causes) {
-        if let Some(failure) = &*self.failure.borrow() {
-            causes.peers.entry(name.peer.clone()).or_insert(failure.cause);
-        }
-        if causes.journal.is_none() {
-            causes.journal.clone_from(&self.journal_failure.borrow());
-        }
+    /// Whether the peer says that it lacks the link's bucket.
+    fn is_bucket_missing_at_peer(&self) -> bool {
         // A missing local bucket blocks the link before any condition does, and a gate has its own reason code for a
         // missing target bucket.
-        let own = self.watch.report.borrow();
-        let is_missing =
-            |condition: &ConditionReport| ConditionCause::of(condition) == Some(ConditionCause::BucketNotFound);
-        if self.gate.is_none() && own.blocked_reason.is_none() && self.watch.conditions.borrow().iter().any(is_missing)
-        {
-            causes.missing_peer_buckets.insert((own.rule.clone(), own.peer.clone()));
-        }
+        let is_blocked_here = self.watch.report.borrow().blocked_reason.is_some();
+        self.gate.is_none()
+            && !is_blocked_here
+            && ConditionCause::BucketNotFound.is_among(&self.watch.conditions.borrow())
     }
 }
 
@@ -294,9 +286,9 @@ impl Links {
         }
     }
 
-    /// Adds the causes of the errors in the reports of the links and external S3 targets.
-    pub fn add_causes(&self, causes: &mut Causes) {
-        self.state.lock().links.iter().for_each(|(name, link)| link.add_causes(name, causes));
+    /// Returns the journal error of the first link that has one.
+    pub fn journal_failure(&self) -> Option<Failure<JournalCause>> {
+        self.state.lock().links.values().find_map(|link| link.journal_failure.borrow().clone())
     }
 
     /// Returns the status of each external S3 target.
@@ -513,12 +505,14 @@ fn s3_target_report(doc: &ForeignDoc, links: &BTreeMap<LinkName, LinkHandle>) ->
     // A cloud is known by its address, also while it is down.
     let cloud = isthmus_backend::s3::cloud_name(&doc.endpoint, &doc.region)
         .filter(|_| doc.dialect == isthmus_rule::Dialect::Auto);
+    let failure = its_links.iter().find_map(|link| link.failure.borrow().clone());
     PeerReport {
         peer: doc.name.clone(),
         site: "-".into(),
         endpoint: doc.endpoint.clone(),
         is_up: its_links.iter().all(|link| link.watch.far_end.borrow().is_some()),
-        last_error: its_links.iter().find_map(|link| link.failure.borrow().clone()).map(String::from),
+        cause: failure.as_ref().map(|failure| failure.cause).unwrap_or_default(),
+        last_error: failure.map(String::from),
         dialect: its_links.iter().find_map(|link| link.report().dialect).or(cloud.map(String::from)),
         ..PeerReport::default()
     }

@@ -221,8 +221,9 @@ mod tests {
         let _shown = [passes.show(PassKind::Scrub, "drive 3", None, 5), passes.show(PassKind::Lifecycle, "", None, 9)];
         let findings = || {
             let conditions = health.overdue("ams", &passes.list(), 7);
-            let snapshot = isthmus_report::SiteSnapshot { conditions, ..Default::default() };
-            Vec::from_iter(snapshot.findings().into_iter().map(|finding| finding.message))
+            let mut report = isthmus_report::SiteReport::default();
+            report.problems.conditions = conditions;
+            Vec::from_iter(report.findings().into_iter().map(|finding| finding.message))
         };
         health.watched_since.set(Some(Instant::now()));
         assert!(findings().is_empty());

@@ -18,7 +18,7 @@ fn quorum_is_judged_for_each_set_and_space_for_the_active_pools_together() {
         ([(Active, "ffff"), (Active, ".... ffff")], "WritesRefused DriveFull"),
         ([(Active, "ffff"), (Draining, "....")], "WritesRefused DriveFull"),
     ] {
-        let words: Vec<_> = site(pooled(&pools)).reasons().iter().map(|reason| reason.word).collect();
+        let words: Vec<_> = site(pooled(&pools)).findings().iter().map(|finding| finding.code.word()).collect();
         assert_eq!(words.join(" "), expected, "{pools:?}");
     }
 }

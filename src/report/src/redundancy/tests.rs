@@ -1,10 +1,10 @@
 //! Tests the verdict on a site for each state of its drives and their redundancy.
 use super::*;
-use crate::compat::verdict;
 use crate::fixture::{site, store, with_lost_versions};
+use crate::verdict::headline;
 
 fn reasons(report: &SiteReport) -> String {
-    report.reasons().iter().map(|reason| reason.word).collect::<Vec<_>>().join(" ")
+    report.findings().iter().map(|finding| finding.code.word()).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn a_site_is_healthy_only_with_full_redundancy() {
     ] {
         assert_eq!(reasons(&site(store(drives, tolerated))), expected, "{drives} {tolerated:?}");
     }
-    let reduced = verdict(&site(store("ccc.....", Some(1))));
+    let reduced = headline(&site(store("ccc.....", Some(1))));
     assert!(reduced.starts_with(
         "DEGRADED  site fra: redundancy is reduced: the data survives the loss of 1 more drive instead of 4"
     ));
@@ -32,23 +32,23 @@ fn a_site_is_healthy_only_with_full_redundancy() {
 
 #[test]
 fn a_slow_drive_and_writes_of_the_last_seconds_leave_the_site_healthy() {
-    assert_eq!(verdict(&site(store("c?......", Some(4)))), "HEALTHY  site fra, 0 links\n\n");
-    assert_eq!(verdict(&site(store("...s....", Some(4)))), "HEALTHY  site fra, 0 links; drive 3 is slow\n\n");
-    assert!(verdict(&site(store("xs.s....", Some(3)))).ends_with("; drives 1, 3 are slow\n\n"));
+    assert_eq!(headline(&site(store("c?......", Some(4)))), "HEALTHY  site fra, 0 links\n\n");
+    assert_eq!(headline(&site(store("...s....", Some(4)))), "HEALTHY  site fra, 0 links; drive 3 is slow\n\n");
+    assert!(headline(&site(store("xs.s....", Some(3)))).ends_with("; drives 1, 3 are slow\n\n"));
 }
 
 #[test]
 fn lost_versions_keep_the_site_degraded_even_without_parity() {
     for drives in ["........", "."] {
         let report = site(with_lost_versions(drives, 16));
-        assert_eq!(verdict(&report), "DEGRADED  site fra: 16 versions are lost: isthmus storage lost\n\n");
-        assert_eq!((report.reasons()[0].word, report.reasons()[0].count), ("VersionsLost", 16));
+        assert_eq!(headline(&report), "DEGRADED  site fra: 16 versions are lost: isthmus storage lost\n\n");
+        assert_eq!((report.findings()[0].code.word(), report.findings()[0].count), ("VersionsLost", 16));
     }
 }
 
 #[test]
 fn a_store_is_called_read_only_or_unavailable_only_if_it_is() {
-    let first_reason = |drives| site(store(drives, Some(0))).reasons().remove(0).message;
+    let first_reason = |drives| site(store(drives, Some(0))).findings().remove(0).message;
     assert!(first_reason("xxxx....").starts_with("the store is read-only: 4 of 8 drives accept writes, and 5 are"));
     assert!(first_reason("ffff....").starts_with("the store is read-only except for deletes: 4 of 8"));
     for drives in ["xxxxx...", "rrrrx..."] {
@@ -68,12 +68,12 @@ fn a_store_that_is_too_full_for_large_objects_is_not_healthy() {
 fn an_older_store_is_judged_by_its_drives_and_its_redundancy_is_called_unknown() {
     let older = |drives| site(StoreReport { redundancy: None, ..store(drives, None) });
     assert_eq!(
-        verdict(&older("....")),
+        headline(&older("....")),
         "HEALTHY  site fra, 0 links; redundancy is unknown: the store's release does not report it\n\n"
     );
     assert_eq!(reasons(&older("?...")), "RedundancyUnknown");
     assert_eq!(reasons(&older("c...")), "DriveHealing");
-    assert!(verdict(&older("xxx.")).contains("the store is unavailable: 1 of 4 drives are online, and 2 are"));
+    assert!(headline(&older("xxx.")).contains("the store is unavailable: 1 of 4 drives are online, and 2 are"));
 }
 
 #[test]

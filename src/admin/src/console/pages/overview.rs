@@ -14,20 +14,20 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
         return Ok(Reply::Redirect { to: format!("/replication?{query}"), notice: None });
     }
 
-    let (snapshot, view, groups, requests) = tokio::join!(
-        visit.client.call(api::GET_SNAPSHOT, &[("fresh", "true")]),
+    let (report, view, groups, requests) = tokio::join!(
+        visit.client.call(api::GET_STATUS, &[("fresh", "true")]),
         sites::read(visit),
         visit.client.call(api::LIST_FAILOVER_GROUPS, &[]),
         visit.client.call(api::GET_REQUEST_HISTORY, &[]),
     );
-    let snapshot = match snapshot {
+    let report = match report {
         // The cause is often a node or a drive, which the store can report by itself.
         Err(error) if error.status().is_server_error() => return storage::show(visit, Some(error)).await,
         answer => answer?,
     };
 
     // Unreachable peers and the problems of failover groups have cards of their own.
-    let mut findings = snapshot.causes();
+    let mut findings = report.causes();
     let is_degraded = !findings.is_empty();
     let groups = groups.unwrap_or_default();
     findings.retain(|finding| match finding.code {
@@ -36,7 +36,7 @@ pub async fn show(visit: &Visit<'_>) -> Result<Reply> {
         _ => true,
     });
 
-    let (report, unknown) = (&snapshot.report, SitesReport::default());
+    let unknown = SitesReport::default();
     let peers = report.peers.iter().map(|peer| sites::row(peer, &report.links, view.as_ref().unwrap_or(&unknown)));
     let values = json!({
         "report": { "site": report.site, "conflicts": report.conflicts, "last_drill": report.last_drill },

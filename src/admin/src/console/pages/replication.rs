@@ -7,7 +7,7 @@ use isthmus_report::labels::OTHERS;
 use isthmus_report::received::bucket_lines;
 use isthmus_report::state::State;
 use isthmus_report::view::links::{CauseRow, LinkRow};
-use isthmus_report::{LinkReport, LinkState, PeerReport, SiteReport, SiteSnapshot, summary};
+use isthmus_report::{LinkReport, LinkState, PeerReport, SiteReport, summary};
 use isthmus_support::words::{count, some_of};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -21,8 +21,8 @@ const ROWS_MAX: usize = 100;
 const NOTES_MAX: usize = 10;
 
 pub async fn links(visit: &Visit<'_>) -> Result<Reply> {
-    let (snapshot, view) = tokio::join!(visit.client.call(api::GET_SNAPSHOT, &[("fresh", "true")]), sites::read(visit));
-    let SiteSnapshot { report, consistency, .. } = snapshot?;
+    let (report, view) = tokio::join!(visit.client.call(api::GET_STATUS, &[("fresh", "true")]), sites::read(visit));
+    let report = report?;
     let links = &report.links;
     let is_long = links.len() > LINKS_MAX;
     let mut sorted: Vec<&LinkReport> = links.iter().collect();
@@ -36,7 +36,7 @@ pub async fn links(visit: &Visit<'_>) -> Result<Reply> {
         link.rule.contains(text) || link.bucket.contains(text) || link.peer.contains(text)
     })?;
 
-    let replicas: HashMap<_, _> = consistency.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
+    let replicas: HashMap<_, _> = report.consistency.iter().map(|it| ((&it.rule, &it.peer), it)).collect();
     let relations = sites::relations(links, view.as_ref());
     let row = |link: &&LinkReport| {
         let receives = relations[&link.bucket][&link.peer].receives;

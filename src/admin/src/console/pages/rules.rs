@@ -59,8 +59,8 @@ pub async fn list(visit: &Visit<'_>) -> Result<Reply> {
     let buckets = Vec::from_iter(buckets.filter(|bucket| derived.get(bucket) != Some(&report.peers.len())));
     let values = json!({
         "peers": report.peers,
-        "problems": report.problems.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
-        "more_problems": report.problems.len().saturating_sub(PROBLEMS_MAX),
+        "problems": report.problems.rejected.iter().take(PROBLEMS_MAX).collect::<Vec<_>>(),
+        "more_problems": report.problems.rejected.len().saturating_sub(PROBLEMS_MAX),
         "rules": rules, "links": rules.iter().map(links_of).collect::<Vec<_>>(), "pager": pager,
         "both_ways": both_ways,
         "access": access, "grants": grants, "grant_pager": grant_pager,
@@ -136,12 +136,12 @@ fn proposed_days(report: &SiteReport, resources: &[ResourceReport]) -> Option<u3
 
 /// Reads the status, and the resources of some kinds.
 async fn resources(visit: &Visit<'_>, kinds: &[&str]) -> Result<(SiteReport, Vec<ResourceReport>)> {
-    let (snapshot, mut resources) = tokio::try_join!(
-        visit.client.call(api::GET_SNAPSHOT, &[("fresh", "true")]),
+    let (report, mut resources) = tokio::try_join!(
+        visit.client.call(api::GET_STATUS, &[("fresh", "true")]),
         visit.client.call(api::LIST_RESOURCES, &[])
     )?;
     resources.retain(|resource| kinds.contains(&resource.kind.as_str()));
-    Ok((snapshot.report, resources))
+    Ok((report, resources))
 }
 
 /// Creates a rule, or only shows its YAML.

@@ -1,9 +1,8 @@
 //! Selects the rules whose status must be computed, so that an idle rule costs the controller only a hash of its inputs.
 //! This module uses no I/O.
 use crate::status::replication::View;
-use isthmus_report::cause::Causes;
 use isthmus_report::consistency::{Consistency, summary, worst_window};
-use isthmus_report::{Kind, LinkReport, SiteSnapshot};
+use isthmus_report::{Kind, LinkReport};
 use isthmus_rule::watch_kube::{Object, ObjectId, Objects};
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -41,14 +40,12 @@ impl Unsettled {
     pub fn select<'a>(
         &mut self,
         view: &View<'a>,
-        state: &'a SiteSnapshot,
         objects: &'a Objects,
         is_written: impl Fn(&ObjectId) -> bool,
     ) -> Vec<(&'a Object, Vec<&'a LinkReport>, Vec<&'a Consistency>)> {
         self.pass += 1;
-        let causes = &state.causes;
-        let mut by_rule = inputs_by_rule(view, causes);
-        state.consistency.iter().for_each(|it| by_rule.entry(it.rule.as_str()).or_default().replicas.push(it));
+        let mut by_rule = inputs_by_rule(view);
+        view.report.consistency.iter().for_each(|it| by_rule.entry(it.rule.as_str()).or_default().replicas.push(it));
         let mut due = Vec::new();
         let mut before = std::mem::take(&mut self.computed);
         self.computed.reserve(before.len());
@@ -58,7 +55,8 @@ impl Unsettled {
             let Inputs { links, replicas, mut hasher } = by_rule.remove(object.name.as_str()).unwrap_or_default();
             (summary(replicas.iter().copied()), worst_window(replicas.iter().copied())).hash(&mut hasher);
             let active = view.rules.rules.get(&object.name).map(|rule| (rule.generation, rule.destinations.len()));
-            (active, &view.report.store_error, causes.journal.as_ref().map(|it| &it.message)).hash(&mut hasher);
+            (active, &view.report.store_error, view.report.journal_failure.as_ref().map(|it| &it.message))
+                .hash(&mut hasher);
             let now = Computed { inputs: hasher.finish(), generation: object.generation, pass: self.pass };
             let last = before.remove_entry(&object.uid).filter(|(_, last)| last.generation == now.generation);
             if last.as_ref().is_none_or(|(_, last)| last.inputs != now.inputs) || !is_written(id) {
@@ -77,7 +75,7 @@ impl Unsettled {
     }
 }
 
-fn inputs_by_rule<'a>(view: &View<'a>, causes: &Causes) -> HashMap<&'a str, Inputs<'a>> {
+fn inputs_by_rule<'a>(view: &View<'a>) -> HashMap<&'a str, Inputs<'a>> {
     let report = view.report;
     let mut by_rule: HashMap<&str, Inputs<'_>> = HashMap::with_capacity(view.rules.rules.len());
     for link in &report.links {
@@ -97,11 +95,6 @@ fn inputs_by_rule<'a>(view: &View<'a>, causes: &Causes) -> HashMap<&'a str, Inpu
             (kind, state.works, &state.reason, &state.message).hash(&mut inputs.hasher);
         }
     }
-    for (rule, peer) in &causes.missing_peer_buckets {
-        if let Some(inputs) = by_rule.get_mut(rule.as_str()) {
-            peer.hash(&mut inputs.hasher);
-        }
-    }
     by_rule
 }
 
@@ -112,6 +105,7 @@ fn hash_link(link: &LinkReport, hasher: &mut DefaultHasher) {
     (link.backlog_versions, link.backlog_bytes, link.existing_versions, link.existing_unread).hash(hasher);
     (link.retry_versions, link.parked_versions, link.clock_ahead_versions, link.braked_since).hash(hasher);
     (link.compares, link.feed_stalls, link.is_held(), link.is_of_remade_bucket(), link.refills_peer()).hash(hasher);
+    link.is_bucket_missing_at_peer.hash(hasher);
     for condition in &link.conditions {
         (&condition.reason, &condition.message).hash(hasher);
     }

@@ -29,7 +29,7 @@ fn site(links: usize) -> SiteReport {
 /// The page as anybody may read it, while nothing waits for a person.
 fn shown(report: &SiteReport, history: &History) -> String {
     let none = Waiting { parked: Some(Vec::new()), conflicts: Some(Vec::new()), inspected: Vec::new() };
-    html(&SiteSnapshot::of(report), &none, Reader::Anybody, &[], history, 0)
+    html(report, &none, Reader::Anybody, &[], history, 0)
 }
 
 /// A conflict whose two versions the store has described.
@@ -123,7 +123,7 @@ fn no_key_and_no_markup_gets_through() {
     let mut report = site(1);
     report.links[0].rule = "<b onclick=\"x\">&".into();
     report.peers[0].is_up = false;
-    report.problems.push(ProblemReport {
+    report.problems.rejected.push(ProblemReport {
         document: "<i>rule".into(),
         reason: "Unknown".into(),
         ..ProblemReport::default()
@@ -149,7 +149,7 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
     assert!(at("DEGRADED") < at(line) && at(line) < at("Lag to peers"), "{open}");
     assert!(!open.contains("connection &lt;refused&gt;") && !open.contains("secret-key"), "{open}");
     let none = Waiting { parked: Some(Vec::new()), conflicts: Some(Vec::new()), inspected: Vec::new() };
-    let trusted = html(&SiteSnapshot::of(&report), &none, Reader::Trusted, &[], &History::default(), 0);
+    let trusted = html(&report, &none, Reader::Trusted, &[], &History::default(), 0);
     assert!(trusted.contains("<td>connection &lt;refused&gt;</td>"), "{trusted}");
     assert!(trusted.contains("<td>the peer refused orders/secret-key</td>"), "{trusted}");
     report.peers[0].last_seen = None;
@@ -160,12 +160,12 @@ fn who_is_down_since_when_and_what_to_type_comes_first_and_why_to_who_may_know()
 fn a_recent_conflict_is_a_task_unless_it_is_known_to_be_ordinary() {
     let mut waiting = waiting(4, "key");
     waiting.inspected = vec![inspected(true), inspected(false), ConflictReport::default()];
-    let text = needs_attention(&SiteSnapshot::of(&site(1)), &waiting, 0);
+    let text = needs_attention(&site(1), &waiting, 0);
     assert!(text.contains("between conditional writes in the last hour: 1 "), "{text}");
     assert!(text.contains("of unknown kind in the last hour: 2 "), "{text}");
     waiting.inspected.clear();
-    assert_eq!(needs_attention(&SiteSnapshot::of(&site(1)), &waiting, 3_600_000), "<p>Nothing.</p>");
-    assert!(needs_attention(&SiteSnapshot::of(&site(1)), &Waiting::default(), 0).contains("conflicts: unknown"));
+    assert_eq!(needs_attention(&site(1), &waiting, 3_600_000), "<p>Nothing.</p>");
+    assert!(needs_attention(&site(1), &Waiting::default(), 0).contains("conflicts: unknown"));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn an_ordinary_conflict_is_no_task_and_a_backlog_has_an_end_or_none_that_is_know
     let (mut report, history) = (site(1), History::default());
     report.conflicts = 49;
     let waiting = waiting(1, "key");
-    let text = html(&SiteSnapshot::of(&report), &waiting, Reader::Anybody, &[], &history, 0);
+    let text = html(&report, &waiting, Reader::Anybody, &[], &history, 0);
     assert!(text.contains("<p>Nothing.</p>") && text.contains("since the process started: 49."), "{text}");
     assert!(text.contains("<td>unknown</td>"), "its backlog does not shrink: {text}");
     (report.links[0].measured_at, report.links[0].backlog_versions) = (1_000, Some(300));
@@ -193,14 +193,7 @@ fn certificates_are_listed_the_first_to_end_first_with_what_is_left() {
     (report.certificate, report.authorities) = (Some(until(25)), Some(until(9_000)));
     let whose = "the <S3> listener's".to_owned();
     report.other_certificates = vec![OtherCertificate { whose, holds: until(100) }];
-    let text = html(
-        &SiteSnapshot::of(&report),
-        &Waiting::default(),
-        Reader::Anybody,
-        &[],
-        &History::default(),
-        24 * 3_600_000,
-    );
+    let text = html(&report, &Waiting::default(), Reader::Anybody, &[], &History::default(), 24 * 3_600_000);
     let rows: Vec<_> = ["this site's peer listener", "the &lt;S3&gt; listener's", "peer ams", "trusted CAs"]
         .iter()
         .map(|whose| text.find(&format!("<td>{whose}</td>")).unwrap_or_else(|| panic!("no {whose} in\n{text}")))
@@ -217,7 +210,7 @@ fn drills_say_how_many_passed_and_how_to_read_them() {
         report
     };
     let drills = [drill("0123456789ab", Verdict::Pass), drill("ba9876543210", Verdict::Fail)];
-    let text = html(&SiteSnapshot::of(&site(1)), &Waiting::default(), Reader::Anybody, &drills, &History::default(), 0);
+    let text = html(&site(1), &Waiting::default(), Reader::Anybody, &drills, &History::default(), 0);
     assert!(text.contains("<p>1 of the last 2 passed.</p>"), "{text}");
     assert!(text.contains("<code>isthmus failover drill report ba9876543210</code>"), "{text}");
 }
@@ -227,7 +220,7 @@ fn what_waits_is_listed_with_its_command_and_its_key_is_text() {
     let mut report = site(1);
     report.links[0].parked_versions = 3;
     let waiting = waiting(1, "<img src=x onerror=\"go()\">&amp;'");
-    let text = html(&SiteSnapshot::of(&report), &waiting, Reader::Trusted, &[], &History::default(), 0);
+    let text = html(&report, &waiting, Reader::Trusted, &[], &History::default(), 0);
     for part in [
         "<td>orders/0&lt;img src=x onerror=&quot;go()&quot;&gt;&amp;amp;'</td>",
         "<code>isthmus rule retry rule-0 --version 019a0000-0000-7000-8000-000000000000</code>",
@@ -240,7 +233,7 @@ fn what_waits_is_listed_with_its_command_and_its_key_is_text() {
     }
     assert!(!text.contains("<img"), "{text}");
 
-    let open = html(&SiteSnapshot::of(&report), &waiting, Reader::Anybody, &[], &History::default(), 0);
+    let open = html(&report, &waiting, Reader::Anybody, &[], &History::default(), 0);
     assert!(!open.contains("onerror") && open.contains("page_token_file"), "{open}");
     assert!(open.contains("isthmus rule retry rule-0 --version") && open.contains("isthmus rule conflicts"), "{open}");
 }
@@ -249,7 +242,7 @@ fn what_waits_is_listed_with_its_command_and_its_key_is_text() {
 fn what_is_not_known_here_is_said() {
     let mut report = site(2);
     (report.links[1].state, report.links[1].owner) = ("standby".into(), Some("<fra-2>".into()));
-    let text = html(&SiteSnapshot::of(&report), &Waiting::default(), Reader::Trusted, &[], &History::default(), 0);
+    let text = html(&report, &Waiting::default(), Reader::Trusted, &[], &History::default(), 0);
     assert!(text.contains("parked versions of 1 links that another replicator owns (&lt;fra-2&gt;)"), "{text}");
     assert!(text.contains("the links did not respond") && text.contains("the journal did not respond"), "{text}");
     assert!(shown(&site(1), &History::default()).contains("<p>None.</p>"));
@@ -258,7 +251,7 @@ fn what_is_not_known_here_is_said() {
 #[test]
 fn a_thousand_links_with_an_hour_of_lag_and_full_lists_are_a_small_page() {
     let (mut report, history) = (site(1000), History::default());
-    report.problems = vec![ProblemReport { document: "d".repeat(200), ..ProblemReport::default() }; 100];
+    report.problems.rejected = vec![ProblemReport { document: "d".repeat(200), ..ProblemReport::default() }; 100];
     for round in 0..200 {
         report
             .links
@@ -269,7 +262,7 @@ fn a_thousand_links_with_an_hour_of_lag_and_full_lists_are_a_small_page() {
     report.links[0].parked_versions = 1000;
     let waiting = waiting(1000, &"\"<".repeat(500));
     let began = std::time::Instant::now();
-    let text = html(&SiteSnapshot::of(&report), &waiting, Reader::Trusted, &[], &history, 0);
+    let text = html(&report, &waiting, Reader::Trusted, &[], &history, 0);
     println!("{} bytes in {:?}", text.len() + STYLE.len(), began.elapsed());
     assert!(text.len() + STYLE.len() < 100_000, "{}", text.len());
     let more = |command: &str| text.contains(&format!(" more: <code>{command}</code>"));

@@ -1,39 +1,14 @@
-//! Carries causes through the released types that hold only a message, such as `Why`, a journal row and `LinkReport`.
+//! Writes causes into the reason codes and messages of journal rows, frames and reports, and reads them back.
 //!
 //! The code that detects a [`DestinationCause`] writes it as a fixed beginning of the message, which is part of those formats.
-//! The other phrases serve only released functions that take a report, and the errors of external S3 servers.
-use crate::cause::{Causes, ConditionCause, DestinationCause, Failure, JournalCause, MigrationCause, PeerCause};
+//! The other phrases classify the errors of external S3 servers, which have no code for them.
+use super::{ConditionCause, DestinationCause, MigrationCause, PeerCause};
 use crate::migration::Problem;
-use crate::{ConditionReport, LinkReport, SiteReport};
+use crate::{ConditionReport, LinkReport};
 use isthmus_link::{Reason, Why};
 
-impl Causes {
-    /// Estimates the causes from the messages of a report, for a report that another process serialized. Names that
-    /// appear in a message can mislead it, so a process never uses it for its own report.
-    pub fn of_messages(report: &SiteReport) -> Causes {
-        let link_errors = || report.links.iter().filter_map(|link| Some((link, link.last_error.as_deref()?)));
-        let journal = link_errors().find_map(|(_, error)| {
-            if error.starts_with("journal cannot be used") {
-                return Some(Failure::new(JournalCause::Corrupt, error));
-            }
-            let is_full = mentions(error, &["is full", "no space left"]);
-            let cause = if is_full { JournalCause::Full } else { JournalCause::Unreachable };
-            error.starts_with("journal is unavailable").then(|| Failure::new(cause, error))
-        });
-        let peers = report.peers.iter().filter_map(|peer| {
-            let cause = PeerCause::of_message(peer.last_error.as_ref()?);
-            Some((peer.peer.clone(), cause))
-        });
-        let missing = link_errors().filter(|(link, error)| error.contains(&format!("does not exist at {}", link.peer)));
-        let is_tls = |error: &String| mentions(error, &["tls: ", "certificate", "handshake"]);
-        let store_tls_failed = report.store_error.as_ref().is_some_and(is_tls);
-        let missing_peer_buckets = missing.map(|(link, _)| (link.rule.clone(), link.peer.clone())).collect();
-        Causes { store_tls_failed, journal, peers: peers.collect(), missing_peer_buckets }
-    }
-}
-
 impl PeerCause {
-    /// Classifies a peer's error in a serialized report, or the error of an S3 server. Names in the text can mislead it.
+    /// Classifies the error of a connection to an S3 server. Names in the text can mislead it.
     pub fn of_message(message: &str) -> PeerCause {
         match message {
             _ if message.starts_with("InvalidCRL: ") => PeerCause::RevocationList,
