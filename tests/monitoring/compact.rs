@@ -7,7 +7,8 @@ use isthmus_report::consistency::{Blocker, Consistency, ReplicaState};
 use isthmus_report::guarantee::{GuaranteeReport, OptionState};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{BucketReport, LinkReport, PeerReport, ScanReport, SiteReport, StoreReport};
-use isthmus_telemetry::metrics::{CONDITIONAL_CONFLICT, Metrics, encode_with};
+use isthmus_telemetry::ConflictKind;
+use isthmus_telemetry::metrics::Metrics;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,12 +40,9 @@ fn replica(link: &LinkReport) -> Consistency {
 }
 
 impl Site {
-    /// With `None`, the metrics use their public families.
-    fn new(is_compact: Option<bool>) -> Site {
+    fn new(is_compact: bool) -> Site {
         let (mut metrics, clock) = (Metrics::of("fra"), Arc::new(ManualClock::at(0)));
-        if let Some(is_compact) = is_compact {
-            metrics.keep_link_records(is_compact, clock.clone());
-        }
+        metrics.configure(is_compact, clock.clone());
         let peers = vec![PeerReport { peer: "ams".into(), is_up: true, ..PeerReport::default() }];
         let store = Some(StoreReport::default());
         Site { metrics, clock, report: SiteReport { site: "fra".into(), peers, store, ..SiteReport::default() } }
@@ -82,7 +80,7 @@ impl Site {
         let mut all = BTreeMap::new();
         let consistency = self.report.links.iter().map(replica).collect();
         let report = SiteReport { consistency, ..self.report.clone() };
-        let text = encode_with(&self.metrics, &report, &[], &Default::default(), |_| ());
+        let text = self.metrics.encode_with(&report, &[], &Default::default(), |_| ());
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let (series, value) = line.split_once("} ").expect("labels and a value");
             assert!(all.insert(format!("{series}}}"), value.to_owned()).is_none(), "twice: {line}");
@@ -97,44 +95,88 @@ fn sum(scrape: &BTreeMap<String, String>, name: &str, label: &str) -> Option<u64
 }
 
 #[test]
-fn records_export_exactly_what_the_families_do() {
-    let [families, records] = [None, Some(false)].map(|mode| {
-        let mut site = Site::new(mode);
-        let [busy, stopped, canary, _] = ["busy", "stopped", "canary", "idle"].map(|name| site.add(name, "ams"));
-        let second = LinkLabels { rule: "second".into(), ..busy.clone() };
-        let link = &mut site.report.links[0];
-        (link.backlog_versions, link.backlog_bytes, link.oldest_pending) = (Some(9), Some(90), Some(500));
-        (link.braked_versions, link.clock_ahead_versions, link.rpo_seconds) = (1, 2, Some(0.3));
-        link.parked_by = [("grant".into(), 3), ("newer".into(), 4)].into();
-        let metrics = &site.metrics;
-        metrics.start_link(&second);
-        metrics.own(&second, 1);
-        for link in [&busy, &second, &stopped, &canary] {
-            metrics.done(link, PUT, 0.25, 7, Some("0af7".into()));
-            metrics.done(link, (Op::Meta, Outcome::Superseded), 61.0, 0, None);
-            metrics.failed(link, Reason::Digest);
-            metrics.late(link, 2);
-            metrics.throttled(link, [0.0, 0.5, 0.0, 2.0]);
-            metrics.tombstones(link, 5, Some(1_500), 6);
-            metrics.verified_at(link, 2_500);
-            metrics.differed(link, 8);
-            metrics.conflict(&link.bucket, CONDITIONAL_CONFLICT);
-        }
-        let first = site.scrape(1);
-        site.metrics.stop_link(&stopped);
-        site.metrics.disown(&stopped);
-        site.metrics.forget_bucket(&canary);
-        site.report.links.remove(2);
-        site.report.links.iter_mut().for_each(|link| link.backlog_versions = None);
-        [first, site.scrape(2)]
-    });
-    assert_eq!(families, records);
+fn each_link_exports_what_was_recorded_until_it_stops_or_its_bucket_is_gone() {
+    let mut site = Site::new(false);
+    let [busy, stopped, canary, _] = ["busy", "stopped", "canary", "idle"].map(|name| site.add(name, "ams"));
+    let second = LinkLabels { rule: "second".into(), ..busy.clone() };
+    let link = &mut site.report.links[0];
+    (link.backlog_versions, link.backlog_bytes, link.oldest_pending) = (Some(9), Some(90), Some(11_000));
+    (link.braked_versions, link.clock_ahead_versions, link.rpo_seconds) = (1, 2, Some(0.3));
+    link.parked_by = [("grant".into(), 3), ("newer".into(), 4)].into();
+    let metrics = &site.metrics;
+    metrics.start_link(&second);
+    metrics.own(&second, 1);
+    for link in [&busy, &second, &stopped, &canary] {
+        metrics.done(link, PUT, 0.25, 7, Some("0af7".into()));
+        metrics.done(link, (Op::Meta, Outcome::Superseded), 61.0, 0, None);
+        metrics.failed(link, Reason::Digest);
+        metrics.late(link, 2);
+        metrics.throttled(link, [0.0, 1.0, 0.0, 2.0]);
+        metrics.tombstones(link, 5, Some(12_000), 6);
+        metrics.verified_at(link, 13_000);
+        metrics.differed(link, 8);
+        metrics.conflict(&link.bucket, ConflictKind::ConditionalWrite);
+    }
+
+    let first = site.scrape(1);
+    let value = |scrape, name: &str, label| sum(scrape, &format!("isthmus_{name}{{"), label);
+    let (of_rule, of_bucket) = (r#"rule="busy""#, r#"bucket="busy""#);
+    for (name, label, expected) in [
+        ("link_backlog_versions", of_rule, 9),
+        ("link_backlog_bytes", of_rule, 90),
+        ("link_braked_versions", of_rule, 1),
+        ("link_clock_ahead_versions", of_rule, 2),
+        ("link_parked_versions", r#"reason="grant""#, 3),
+        ("link_parked_versions", r#"reason="other""#, 4),
+        ("link_tombstones", of_rule, 5),
+        ("link_tombstones_unacked", of_rule, 6),
+        ("link_oldest_pending_timestamp_seconds", of_rule, 11),
+        ("link_oldest_tombstone_timestamp_seconds", of_rule, 12),
+        ("link_verified_timestamp_seconds", of_rule, 13),
+        ("link_owned", of_rule, 1),
+        ("link_epoch", of_rule, 3),
+        ("link_bytes_total", of_rule, 7),
+        ("link_bytes_total", r#"rule="idle""#, 0),
+        ("link_differences_total", of_rule, 8),
+        ("link_throttled_seconds_total", of_rule, 3),
+        // The two rules of the bucket share these counters.
+        ("link_versions_total", of_bucket, 4),
+        ("link_attempts_failed_total", of_bucket, 2),
+        ("link_slo_versions_total", r#"bucket="busy",peer="ams",outcome="in_time""#, 2),
+        ("link_slo_versions_total", r#"bucket="busy",peer="ams",outcome="late""#, 4),
+        ("link_commit_to_ack_seconds_count", of_bucket, 4),
+        ("conflicts_total", r#"bucket="busy",kind="conditional_write""#, 2),
+    ] {
+        assert_eq!(value(&first, name, label), Some(expected), "{name} {label}");
+    }
+
+    site.metrics.stop_link(&stopped);
+    site.metrics.disown(&stopped);
+    site.metrics.forget_bucket(&canary);
+    site.report.links.remove(2);
+    site.report.links.iter_mut().for_each(|link| link.backlog_versions = None);
+    let later = site.scrape(2);
+    let of_stopped = r#"rule="stopped""#;
+    for (name, label, expected) in [
+        // An unknown backlog keeps its last values, so that the lag goes on growing.
+        ("link_backlog_versions", of_rule, Some(9)),
+        ("link_backlog_versions", of_stopped, None),
+        ("link_tombstones", of_stopped, None),
+        ("link_epoch", of_stopped, None),
+        ("link_owned", of_stopped, Some(0)),
+        ("link_bytes_total", of_stopped, Some(7)),
+        ("link_bytes_total", "canary", None),
+        ("link_versions_total", "canary", None),
+        ("conflicts_total", "canary", None),
+    ] {
+        assert_eq!(value(&later, name, label), expected, "{name} {label}");
+    }
 }
 
 #[test]
 fn the_link_of_a_deleted_rule_needs_no_owner() {
     for (is_compact, name) in [(false, "isthmus_link_owned"), (true, "isthmus_peer_links{")] {
-        let mut site = Site::new(Some(is_compact));
+        let mut site = Site::new(is_compact);
         let link = site.add("gone", "ams");
         site.metrics.disown(&link);
         assert_eq!(sum(&site.scrape(1), name, ""), Some(is_compact.into()));
@@ -146,7 +188,7 @@ fn the_link_of_a_deleted_rule_needs_no_owner() {
 #[test]
 fn compact_series_grow_neither_with_idle_links_nor_with_an_outage() {
     let [few, many] = [150, 1_500].map(|links| {
-        let mut site = Site::new(Some(true));
+        let mut site = Site::new(true);
         (0..links).for_each(|number| drop(site.add(&format!("team-{number}"), "ams")));
         let idle = site.scrape(1);
         assert_eq!(sum(&idle, "isthmus_link_state", "live"), Some(links));
@@ -164,7 +206,7 @@ fn compact_series_grow_neither_with_idle_links_nor_with_an_outage() {
 
 #[test]
 fn a_busy_link_is_named_for_a_while_and_no_count_is_lost() {
-    let mut site = Site::new(Some(true));
+    let mut site = Site::new(true);
     let link = site.add("busy", "ams");
     let steps = [(1, false, None, 0), (2, true, Some(0), 1), (3, true, Some(1), 1), (9, false, Some(1), 1)];
     for (minute, sends, named, others) in steps.into_iter().chain([(14, false, None, 1), (15, true, Some(1), 2)]) {
@@ -221,7 +263,7 @@ fn fail(site: &mut Site, index: usize, minute: u64) {
 /// Returns a promtool test of a site that fails after 12 minutes. `crowd` other links have failed before, and hold names.
 fn scenario(crowd: usize) -> Json {
     const STEP_MINUTES: u64 = 4;
-    let mut site = Site::new(Some(true));
+    let mut site = Site::new(true);
     for index in 0..crowd {
         site.add(&format!("crowd-{index}"), "crowd");
         fail(&mut site, index, 0);
@@ -240,7 +282,7 @@ fn scenario(crowd: usize) -> Json {
         if minute == 16 {
             (site.report.links[strict].oldest_pending, site.report.links[strict].compares) = (Some(60_000), true);
             site.metrics.differed(&bad, 1);
-            site.metrics.conflict("idle", CONDITIONAL_CONFLICT);
+            site.metrics.conflict("idle", ConflictKind::ConditionalWrite);
             site.metrics.disown(&idle);
         }
         for (name, value) in site.scrape(minute).into_iter().filter(|(name, _)| !name.contains("crowd")) {
@@ -265,7 +307,7 @@ fn scenario(crowd: usize) -> Json {
 fn two_replicators() -> Json {
     let mut input = Vec::new();
     for pod in 0..2 {
-        let mut site = Site::new(Some(true));
+        let mut site = Site::new(true);
         let links = ["one", "two"].map(|name| site.add(name, "ams"));
         site.metrics.disown(&links[pod]);
         site.report.links[1 - pod].braked_versions = 1;

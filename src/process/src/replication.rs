@@ -282,7 +282,7 @@ impl Bound {
         let Listeners { peers, admin: public, socket: local } = listeners;
         let owns_socket = matches!(local, Listener::Socket(_));
         let Replication { config: settings, site, refs, source, identity, journal, workers } = opened;
-        metrics.keep_link_records(settings.compact_metrics, clock.clone());
+        metrics.configure(settings.compact_metrics, clock.clone());
         metrics.collect(isthmus_telemetry::crashes::CrashMetrics);
         let counters = Arc::new(Counters::default());
         metrics.collect(isthmus_telemetry::peer_listener::PeerListenerMetrics(counters.clone()));

@@ -11,7 +11,7 @@ use isthmus_replicator::inbound::read::neighbour::Neighbours;
 use isthmus_replicator::outbound::refill::DeclaredLoss;
 use isthmus_report::{OtherCertificate, OtherCertificates, Validity};
 use isthmus_support::shutdown;
-use isthmus_telemetry::metrics::{Metrics, collect_store};
+use isthmus_telemetry::metrics::Metrics;
 use isthmus_telemetry::trace;
 use std::net::TcpListener;
 use std::path::Path;
@@ -98,7 +98,7 @@ async fn serve(
 
     trace::at_site(&site);
     let mut metrics = Metrics::of(&site);
-    collect_store(&mut metrics, isthmus_telemetry::store::StoreMetrics::of(&node));
+    metrics.collect_store(isthmus_telemetry::store::StoreMetrics::of(&node));
     let (tasks, store_stop) = (TaskTracker::new(), CancellationToken::new());
     let replication = replication.also_showing(store_certificates(&node)).store_ended_at(node.objects().feed.end());
     let replication = replication.with_accounts(node.accounts()).with_provisioning(node.provisioner());

@@ -39,7 +39,6 @@ use isthmus_report::site_replication::replication_conditions;
 use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, Problems, SiteReport, Validity, VerifyReport};
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{Resources, SiteDoc};
-use isthmus_telemetry::metrics::encode_with;
 use isthmus_telemetry::service_gauges;
 use monitoring::link_status::LinkStatus;
 use operations::consumers::Consumers;
@@ -550,8 +549,7 @@ impl Replicator {
     /// All metrics in OpenMetrics text.
     pub fn metrics_text(&self) -> String {
         let report = self.report();
-        encode_with(
-            &self.shared.metrics,
+        self.shared.metrics.encode_with(
             &report,
             &monitoring::transport::reports(&self.connections, &self.links, &report.links),
             &self.members.report(),

@@ -11,16 +11,19 @@ pub mod exported_spans;
 mod filter;
 pub mod link_records;
 mod link_series;
+mod link_values;
 mod log;
 pub mod metrics;
 pub mod peer_listener;
 mod pools;
 mod redundancy;
-pub mod report_gauges;
+mod report_gauges;
 mod samples;
 pub mod service_gauges;
 pub mod store;
 pub mod trace;
+
+pub use link_values::ConflictKind;
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::Layer;

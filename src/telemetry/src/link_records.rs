@@ -1,76 +1,16 @@
 //! Keeps the metrics of each link in one small record. `link_series.rs` turns the records into series at each scrape.
 use super::compact::{self, Name, Names};
 use super::link_series::{Member, Row, Scrape};
-use super::metrics::{CONDITIONAL_CONFLICT, CONFLICTS, SECONDS, TraceLabels, TransferLabels, parked_by_reason};
-use isthmus_link::{Op, Outcome, Reason};
+use super::link_values::{Backlog, ConflictKind, Counters, Gauges, TransferLabels, Transfers};
+use isthmus_link::Reason;
 use isthmus_report::LinkReport;
-use isthmus_report::labels::{LIMITS, LinkLabels, OTHERS};
-use isthmus_report::lateness::IN_TIME_MS;
+use isthmus_report::labels::{LinkLabels, OTHERS};
 use isthmus_report::link::MEASUREMENT_VALID_MS;
 use parking_lot::Mutex;
-use prometheus_client::metrics::exemplar::HistogramWithExemplars;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use storage_core::clock::Clock;
-
-pub(super) const OUTCOMES: [Outcome; 3] = [Outcome::Applied, Outcome::AlreadyPresent, Outcome::Superseded];
-pub(super) const CONFLICT_KINDS: [&str; 3] = [CONFLICTS[0], CONFLICTS[1], CONDITIONAL_CONFLICT];
-
-/// The last known backlog of a link. Times are in Unix milliseconds.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Backlog {
-    pub measured_at: u64,
-    pub oldest_pending: Option<u64>,
-    pub versions: u64,
-    pub bytes: u64,
-    pub braked: u64,
-    pub clock_ahead: u64,
-}
-
-impl Backlog {
-    /// Returns the time, in Unix milliseconds, before which every committed change has reached the peer.
-    pub fn complete_until(self) -> u64 {
-        self.oldest_pending.unwrap_or(self.measured_at)
-    }
-}
-
-/// The tombstones that the last full verification found.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Tombstones {
-    pub count: u64,
-    pub unacked: u64,
-    pub oldest_at: Option<u64>,
-}
-
-/// The gauges of a link. One that is unknown is `None`, and has no series.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Gauges {
-    /// The epoch of this process's ownership, if it owns the link.
-    pub epoch: Option<u64>,
-    pub backlog: Option<Backlog>,
-    pub parked: Option<[u64; Reason::PARK.len()]>,
-    pub verified_at: Option<u64>,
-    pub tombstones: Option<Tombstones>,
-}
-
-/// The counters with the labels of a link.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counters {
-    pub bytes: u64,
-    pub differences: u64,
-    pub throttled_seconds: [f64; LIMITS.len()],
-}
-
-/// The counters that all links of one bucket to one peer share. The arrays are indexed by their enums' discriminants.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Transfers {
-    pub versions: [[u64; OUTCOMES.len()]; Op::ALL.len()],
-    pub failed: [u64; Reason::ALL.len()],
-    pub in_time: u64,
-    pub late: u64,
-    pub commit_to_ack: Option<HistogramWithExemplars<TraceLabels>>,
-}
 
 /// The lag and backlog of a link at one moment, for its history.
 #[derive(Clone, Copy, Default)]
@@ -114,7 +54,7 @@ struct Peer {
 struct State {
     links: HashMap<Arc<LinkLabels>, Box<Record>>,
     peers: HashMap<String, Peer>,
-    conflicts: HashMap<String, [u64; CONFLICT_KINDS.len()]>,
+    conflicts: HashMap<String, [u64; ConflictKind::ALL.len()]>,
 }
 
 /// The records of all links.
@@ -167,45 +107,10 @@ impl LinkRecords {
         change(counters, entry(&mut peer.transfers, bucket).as_mut());
     }
 
-    /// Counts a version that is durable at the peer.
-    pub fn done(
-        &self,
-        link: &LinkLabels,
-        (op, outcome): (Op, Outcome),
-        seconds: f64,
-        bytes: u64,
-        trace: Option<String>,
-    ) {
-        self.count(link, |counters, transfers| {
-            counters.bytes += bytes;
-            transfers.versions[op as usize][outcome as usize] += 1;
-            transfers.in_time += u64::from(seconds * 1000.0 <= IN_TIME_MS as f64);
-            let histogram = transfers.commit_to_ack.get_or_insert_with(empty_histogram);
-            histogram.observe(seconds, trace.map(|trace_id| TraceLabels { trace_id }), None);
-        });
-    }
-
-    /// Counts waiting time. A measurement without any does not make the link active.
-    pub fn throttled(&self, link: &LinkLabels, seconds: [f64; LIMITS.len()]) {
-        for (limit, seconds) in seconds.into_iter().enumerate().filter(|(_, seconds)| *seconds > 0.0) {
-            self.count(link, |counters, _| counters.throttled_seconds[limit] += seconds);
-        }
-    }
-
-    /// Counts late versions. A measurement without any does not make the link active.
-    pub fn late(&self, link: &LinkLabels, versions: u64) {
-        if versions > 0 {
-            self.count(link, |_, transfers| transfers.late += versions);
-        }
-    }
-
-    /// Counts a conflict of one of the [`CONFLICT_KINDS`].
-    pub fn conflict(&self, bucket: &str, kind: &str) {
+    /// Counts a conflict.
+    pub fn conflict(&self, bucket: &str, kind: ConflictKind) {
         let mut state = self.state.lock();
-        let counts = entry(&mut state.conflicts, if self.is_compact { OTHERS } else { bucket });
-        for (count, own_kind) in counts.iter_mut().zip(CONFLICT_KINDS) {
-            *count += u64::from(own_kind == kind);
-        }
+        entry(&mut state.conflicts, if self.is_compact { OTHERS } else { bucket })[kind as usize] += 1;
     }
 
     /// Removes a link, and the counters of its bucket.
@@ -289,8 +194,14 @@ impl LinkRecords {
     }
 }
 
-pub(super) fn empty_histogram() -> HistogramWithExemplars<TraceLabels> {
-    HistogramWithExemplars::new(SECONDS.into_iter())
+/// Returns the parked versions for each of [`Reason::PARK`]. A reason that this version does not know counts as `other`.
+fn parked_by_reason(by: &BTreeMap<String, u64>) -> [u64; Reason::PARK.len()] {
+    let mut others: u64 = by.values().sum();
+    Reason::PARK.map(|reason| {
+        let count = if reason == Reason::Other { others } else { by.get(reason.word()).copied().unwrap_or(0) };
+        others -= count;
+        count
+    })
 }
 
 fn record<'a>(links: &'a mut HashMap<Arc<LinkLabels>, Box<Record>>, link: &LinkLabels) -> &'a mut Record {

@@ -1,8 +1,8 @@
 //! Encodes the series of links. A row is one link or, in compact mode, a group whose gauges are totals and worst values.
 use super::catalogue::help;
-use super::link_records::{CONFLICT_KINDS, Counters, Gauges, OUTCOMES, Transfers, empty_histogram};
-use super::metrics::{IN_TIME, LATE, TransferLabels};
-use super::report_gauges::{FEED_STATES, LINK_STATES};
+use super::link_values::{
+    ConflictKind, Counters, Gauges, IN_TIME, LATE, OUTCOMES, TransferLabels, Transfers, empty_histogram,
+};
 use isthmus_link::{Op, Reason};
 use isthmus_report::LinkReport;
 use isthmus_report::labels::{LIMITS, LinkLabels};
@@ -12,6 +12,13 @@ use prometheus_client::metrics::MetricType;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
+
+/// All link states. The gauge of a link's current state is 1, and the others are 0.
+pub(super) const LINK_STATES: [&str; 8] =
+    ["live", "catching_up", "peer_down", "suspended", "braked", "stopped", "blocked", "standby"];
+
+/// Every state of a link's change feed. The gauge of the current state is 1, and the others are 0.
+const FEED_STATES: [&str; 3] = ["live", "incomplete", "expired"];
 
 /// What a scrape knows about one link, from its record and from the status report.
 #[derive(Clone, Copy, Debug, Default)]
@@ -104,7 +111,7 @@ pub(super) struct Scrape {
     pub is_compact: bool,
     pub rows: Vec<Row>,
     pub transfers: Vec<(TransferLabels, Transfers)>,
-    pub conflicts: HashMap<String, [u64; CONFLICT_KINDS.len()]>,
+    pub conflicts: HashMap<String, [u64; ConflictKind::ALL.len()]>,
 }
 
 impl Collector for Scrape {
@@ -114,16 +121,6 @@ impl Collector for Scrape {
         self.encode_owners(&mut to)?;
         self.encode_counters(&mut to)?;
         self.encode_transfers(&mut to)
-    }
-}
-
-/// The rows of a scrape that encodes only the gauges from the status report.
-#[derive(Debug)]
-pub(super) struct Reported(pub Vec<Row>);
-
-impl Collector for Reported {
-    fn encode(&self, mut to: DescriptorEncoder) -> fmt::Result {
-        encode_reported(&mut to, &self.0)
     }
 }
 
@@ -200,8 +197,8 @@ impl Scrape {
         }
         let mut series = describe(to, "conflicts", MetricType::Counter)?;
         for (bucket, counts) in &self.conflicts {
-            for (kind, count) in CONFLICT_KINDS.into_iter().zip(counts) {
-                add(&mut series, &[("bucket", bucket), ("kind", kind)], *count)?;
+            for (kind, count) in ConflictKind::ALL.into_iter().zip(counts) {
+                add(&mut series, &[("bucket", bucket), ("kind", kind.word())], *count)?;
             }
         }
         Ok(())

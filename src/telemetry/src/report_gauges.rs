@@ -1,34 +1,14 @@
-//! Gauges derived from the site's status report at each scrape: links, peers, resources, certificates and journal.
+//! Gauges derived from the site's status report at each scrape: peers, resources, certificates and journal.
 //!
 //! `isthmus status` shows the same report, so the two cannot disagree. A gauge whose value is unknown is absent, not 0.
-//! Called by `telemetry/metrics.rs`.
 use super::compact;
-use super::link_series::{Member, Reported, Row};
-use super::metrics::registry;
 use super::samples::{Samples, seconds};
 use isthmus_report::guarantee::GuaranteeReport;
-use isthmus_report::{BucketReport, LinkReport, ScanReport, SiteReport};
-use prometheus_client::registry::Registry;
+use isthmus_report::{BucketReport, ScanReport, SiteReport};
 use std::collections::BTreeSet;
-use std::sync::Arc;
-
-/// All link states. The gauge of a link's current state is 1, and the others are 0.
-pub const LINK_STATES: [&str; 8] =
-    ["live", "catching_up", "peer_down", "suspended", "braked", "stopped", "blocked", "standby"];
-
-/// Every state of a link's change feed. The gauge of the current state is 1, and the others are 0.
-pub const FEED_STATES: [&str; 3] = ["live", "incomplete", "expired"];
-
-/// Builds the gauges of a report.
-pub fn build(report: &SiteReport) -> Registry {
-    let mut all = without_links(report, false);
-    let row = |link: &LinkReport| Row::single(Arc::new(link.labels()), Member::of(link));
-    all.register_collector(Box::new(Reported(report.links.iter().map(row).collect())));
-    all
-}
 
 /// Builds the gauges of a report, except those of its links.
-pub(super) fn without_links(report: &SiteReport, is_compact: bool) -> Registry {
+pub(super) fn of(report: &SiteReport, is_compact: bool) -> Samples {
     let mut all = Samples::default();
     all.set("build_info", &[storage_core::release::name()], 1);
     for finding in report.findings() {
@@ -53,9 +33,7 @@ pub(super) fn without_links(report: &SiteReport, is_compact: bool) -> Registry {
         add_guarantees(&mut all, &report.site, &report.guarantees);
         add_scans(&mut all, &report.scans);
     }
-    let mut registry = registry(&report.site);
-    registry.register_collector(Box::new(all));
-    registry
+    all
 }
 
 fn add_certificates(all: &mut Samples, report: &SiteReport) {
@@ -118,7 +96,12 @@ fn add_scans(all: &mut Samples, scans: &[ScanReport]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_report::{JournalReport, PeerReport};
+    use crate::metrics::Metrics;
+    use isthmus_report::{JournalReport, LinkReport, PeerReport};
+
+    fn scrape(report: &SiteReport) -> String {
+        Metrics::of(&report.site).encode(report)
+    }
 
     #[test]
     fn parts_of_a_backlog_are_shown_where_they_are_known() {
@@ -128,7 +111,7 @@ mod tests {
         let rows = [("link_row".to_string(), 7)].into();
         let journal = Some(JournalReport { rows, free_bytes: Some(11) });
         let report = SiteReport { site: "fra".into(), links: vec![known, standby], journal, ..SiteReport::default() };
-        let shown = super::super::metrics::text(&[&build(&report)]);
+        let shown = scrape(&report);
         for (name, value) in [("retry", 3), ("existing", 5)] {
             let of: Vec<_> =
                 shown.lines().filter(|l| l.starts_with(&format!("isthmus_link_{name}_versions{{"))).collect();
@@ -146,11 +129,7 @@ mod tests {
     fn each_reason_against_a_healthy_site_is_a_series_and_leaves_with_it() {
         let peer = |is_up| PeerReport { peer: "ams".into(), is_up, ..PeerReport::default() };
         let shown = |peers| {
-            let text = super::super::metrics::text(&[&build(&SiteReport {
-                site: "fra".into(),
-                peers,
-                ..SiteReport::default()
-            })]);
+            let text = scrape(&SiteReport { site: "fra".into(), peers, ..SiteReport::default() });
             text.lines().filter(|l| l.starts_with("isthmus_site_degraded{")).map(String::from).collect::<Vec<_>>()
         };
         let down = r#"isthmus_site_degraded{site="fra",reason="PeerDown"} 2"#;
@@ -167,7 +146,7 @@ mod tests {
             LinkReport { feed_stalls: true, compares: true, ..link("lost") },
             LinkReport { state: "standby".into(), ..link("elsewhere") },
         ];
-        let shown = super::super::metrics::text(&[&build(&SiteReport { links, ..SiteReport::default() })]);
+        let shown = scrape(&SiteReport { links, ..SiteReport::default() });
         let feeds: Vec<_> = shown.lines().filter(|l| l.starts_with("isthmus_link_feed_state{")).collect();
         assert_eq!(feeds.len(), 9, "{feeds:?}");
         for (rule, state) in [("well", "live"), ("short", "incomplete"), ("lost", "expired")] {

@@ -1,6 +1,6 @@
 //! Metrics of a store node, `isthmus_store_*`, read at each scrape. Registered by `process/site.rs` and `process/store.rs`.
 use super::link_series::describe;
-use super::metrics::TraceLabels;
+use super::link_values::TraceLabels;
 use super::samples::{Samples, seconds};
 use super::{pools, redundancy};
 use prometheus_client::collector::Collector;

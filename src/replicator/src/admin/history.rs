@@ -9,7 +9,6 @@ use isthmus_report::link::{complete_all, is_standby};
 use isthmus_report::resources::{LagHistory, worst_lags};
 use isthmus_routes::{self as api, Serve};
 use isthmus_telemetry::link_records::LagSample;
-use isthmus_telemetry::metrics::{link_lags, recorded_links};
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -96,13 +95,13 @@ impl History {
     /// Samples the links that are new, and with `is_point_due` all of them.
     async fn sample(&self, replicator: &Replicator, is_point_due: bool) {
         let metrics = &replicator.shared.metrics;
-        if recorded_links(metrics) > REPORTED_LINKS_MAX {
+        if metrics.recorded_links() > REPORTED_LINKS_MAX {
             if is_point_due {
                 // Only the reports know how long ago an external bucket was scanned.
                 let is_scanned =
                     replicator.local_store().external().is_some() || !replicator.links.external_sources().is_empty();
                 self.add_samples(
-                    if is_scanned { samples(&replicator.status.reports()) } else { link_lags(metrics) },
+                    if is_scanned { samples(&replicator.status.reports()) } else { metrics.link_lags() },
                     true,
                 );
             }

@@ -1,6 +1,6 @@
 //! The link dashboard: lag, throughput, backlog and failures of the selected buckets and peers.
 use super::{Board, CHOSEN, Chart, Choice, Colour, Panel, Unit, quantile, worst};
-use crate::report_gauges::LINK_STATES;
+use crate::link_series::LINK_STATES;
 
 pub(super) fn board() -> Board {
     Board {

@@ -1,7 +1,7 @@
 //! Detects and records the writes that two sites made to one key concurrently. Both versions are kept, so this only informs.
 use super::SiteReceiver;
 use isthmus_journal::Conflict;
-use isthmus_telemetry::metrics::{CONDITIONAL_CONFLICT, CONFLICTS};
+use isthmus_telemetry::ConflictKind;
 use std::sync::atomic::Ordering;
 use storage_model::version::{Birth, Version, merge};
 
@@ -43,14 +43,13 @@ impl SiteReceiver {
 }
 
 /// Returns the label under which the metric counts a conflict.
-fn kind_of(later: &Version, earlier: &Version) -> &'static str {
-    let [put, delete] = CONFLICTS;
+fn kind_of(later: &Version, earlier: &Version) -> ConflictKind {
     let is_conditional = |version: &Version| version.birth.as_ref().is_some_and(Birth::is_conditional);
     if is_conditional(later) && is_conditional(earlier) {
-        CONDITIONAL_CONFLICT
+        ConflictKind::ConditionalWrite
     } else if later.is_delete_marker() || earlier.is_delete_marker() {
-        delete
+        ConflictKind::ConcurrentDelete
     } else {
-        put
+        ConflictKind::ConcurrentPut
     }
 }

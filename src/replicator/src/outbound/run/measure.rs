@@ -10,7 +10,6 @@ use isthmus_link::planted::{self, Planted};
 use isthmus_report::lateness::Lateness;
 use isthmus_report::traffic::TrafficMeter;
 use isthmus_report::{LinkReport, LinkState};
-use isthmus_telemetry::metrics::show_idle_link;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -271,7 +270,7 @@ impl RunningLink<'_> {
         }
 
         self.gauges
-            .set(|metrics| show_idle_link(metrics, &self.labels, &report, &self.idle.watch.activity.confirmed_at));
+            .set(|metrics| metrics.show_idle_link(&self.labels, &report, &self.idle.watch.activity.confirmed_at));
         self.measures.is_asleep = true;
         self.measures.next_at = kept.revisit_at;
         true
