@@ -44,11 +44,14 @@ pub struct LinkId {
 }
 
 /// Why a call to the journal failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The journal is unreachable or full, and nothing was written. The call can be retried.
+    /// The journal is unreachable, and nothing was written. The call can be retried.
     #[error("journal is unavailable: {0}")]
     Unavailable(String),
+    /// The journal has no free space, and nothing was written. The call can be retried.
+    #[error("journal is unavailable: {0}")]
+    Full(String),
     /// Another process has taken over the link, and has a higher epoch (fencing token). The caller must stop the link.
     #[error("another replicator took over the link: the current epoch is {current}, but this write used epoch {ours}")]
     Fenced { ours: u64, current: u64 },
@@ -60,25 +63,25 @@ pub enum Error {
     Unusable(String),
 }
 
-/// The ending that marks a lack of space in [`Error::Unavailable`], because the released enum cannot get a variant for it.
-const FULL: &str = " is full";
-
 impl Error {
     /// Returns a temporary error. The backend decides `is_full` by its error code.
     fn unavailable(message: String, is_full: bool) -> Self {
-        let lacks_mark = is_full && !message.ends_with(FULL);
-        Error::Unavailable(if lacks_mark { format!("{message}; the journal{FULL}") } else { message })
+        if !is_full {
+            return Error::Unavailable(message);
+        }
+        let says_so = message.ends_with(" is full");
+        Error::Full(if says_so { message } else { format!("{message}; the journal is full") })
     }
 
     /// Whether the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Error::Unavailable(_))
+        matches!(self, Error::Unavailable(_) | Error::Full(_))
     }
 
     /// The failure to show in the site's status, or `None` if the journal itself works.
     pub fn failure(&self) -> Option<Failure<JournalCause>> {
         match self {
-            Error::Unavailable(message) if message.ends_with(FULL) => Some(Failure::new(JournalCause::Full, self)),
+            Error::Full(_) => Some(Failure::new(JournalCause::Full, self)),
             Error::Unavailable(_) => Some(Failure::new(JournalCause::Unreachable, self)),
             Error::Unusable(_) => Some(Failure::new(JournalCause::Corrupt, self)),
             Error::Fenced { .. } | Error::EpochTooHigh { .. } => None,
@@ -98,7 +101,7 @@ pub enum Settings {
 /// Opens the journal, creating it if necessary.
 ///
 /// # Errors
-/// [`Error::Unusable`] needs manual repair. [`Error::Unavailable`] may be temporary.
+/// [`Error::Unusable`] needs manual repair. [`Error::Unavailable`] and [`Error::Full`] may be temporary.
 pub async fn open(settings: &Settings) -> Result<Arc<dyn Journal>, Error> {
     Ok(match settings {
         Settings::Sqlite(file) => Arc::new(sqlite::SqliteJournal::open(file).await?),

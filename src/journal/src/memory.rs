@@ -63,13 +63,13 @@ impl MemoryJournal {
     pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
         MemoryJournal { state: Arc::default(), clock }
     }
-    /// Simulates a full journal: while `full` is set, every write returns [`Error::Unavailable`].
+    /// Simulates a full journal: while `full` is set, every write returns [`Error::Full`].
     pub fn set_full(&self, full: bool) {
         self.state.lock().full = full;
     }
     fn lock_for_write(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state.lock();
-        if state.full { Err(Error::Unavailable("the journal is full".into())) } else { Ok(state) }
+        if state.full { Err(Error::Full("the journal is full".into())) } else { Ok(state) }
     }
 }
 
@@ -339,7 +339,7 @@ mod tests {
         let request = ClaimRequest { at_least: 0, lease: Duration::from_secs(15), patience: Duration::ZERO };
         let Claim::Owned { epoch } = journal.claim(&link, "me", request).await.unwrap() else { panic!("it is free") };
         journal.set_full(true);
-        assert!(matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Unavailable(_))));
+        assert!(matches!(journal.record(&link, epoch, &Record::default()).await, Err(Error::Full(_))));
         assert_eq!(journal.load(&link, 10).await.unwrap(), (None, vec![]));
         journal.set_full(false);
         journal.record(&link, epoch, &Record::default()).await.unwrap();

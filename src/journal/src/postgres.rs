@@ -342,6 +342,7 @@ fn open_error(options: &PgConnectOptions, e: sqlx::Error) -> Error {
     };
     match Error::from(e) {
         Error::Unavailable(m) if hint.is_empty() => Error::Unavailable(format!("{}: {m}", address(options))),
+        Error::Full(m) => Error::Full(format!("{}: {m}", address(options))),
         Error::Unavailable(m) | Error::Unusable(m) => Error::Unusable(format!("{}: {m}{hint}", address(options))),
         other => other,
     }

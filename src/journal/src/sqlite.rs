@@ -143,6 +143,7 @@ fn open_error(path: &Path, e: sqlx::Error) -> Error {
         if lacks_inodes { "; its file system has run out of inodes, so delete files or enlarge it" } else { "" };
     match Error::from(e) {
         Error::Unavailable(m) => Error::Unavailable(format!("{}: {m}{cause}", path.display())),
+        Error::Full(m) => Error::Full(format!("{}: {m}{cause}", path.display())),
         Error::Unusable(m) => Error::Unusable(format!("{}: {m}{cause}", path.display())),
         other => other,
     }

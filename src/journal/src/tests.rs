@@ -5,7 +5,7 @@ use super::*;
 
 #[test]
 fn only_a_journal_that_did_not_answer_is_asked_again() {
-    assert!(Error::Unavailable("full".into()).is_retryable());
+    assert!(Error::Unavailable("timed out".into()).is_retryable() && Error::Full("full".into()).is_retryable());
     let lasting = [
         Error::Fenced { ours: 1, current: 2 },
         Error::EpochTooHigh { epoch: EPOCH_MAX + 1 },

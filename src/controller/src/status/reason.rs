@@ -71,7 +71,7 @@ mod tests {
     fn every_cause_leads_to_its_reason() {
         assert_eq!([of_store(true), of_store(false)], ["TLSFailed", "Unreachable"]);
         let journal = |error: journal::Error| error.failure().map(|failure| failure.cause.word());
-        assert_eq!(journal(journal::Error::Unavailable("(code: 13) database or disk is full".into())), Some("Full"));
+        assert_eq!(journal(journal::Error::Full("(code: 13) database or disk is full".into())), Some("Full"));
         assert_eq!(journal(journal::Error::Unavailable("pool timed out".into())), Some("Unreachable"));
         assert_eq!(journal(journal::Error::Unusable("malformed".into())), Some("Corrupt"));
         assert_eq!(journal(journal::Error::Fenced { ours: 1, current: 2 }), None);

@@ -105,10 +105,10 @@ impl Task {
         while requests.recv_many(&mut waiting, usize::MAX).await > 0 {
             let committed = self.commit().await;
             let result = committed.as_ref().map(drop).map_err(|error| match error {
-                Error::Unavailable(why) => why.clone(),
-                other => other.to_string(),
+                Error::Unavailable(_) | Error::Full(_) => error.clone(),
+                other => Error::Unavailable(other.to_string()),
             });
-            waiting.drain(..).for_each(|reply| _ = reply.send(result.clone().map_err(Error::Unavailable)));
+            waiting.drain(..).for_each(|reply| _ = reply.send(result.clone()));
             let delete = |segment| self.journal.call(JournalRequest::Delete { segment });
             stream::iter(committed.unwrap_or_default()).map(delete).buffer_unordered(SEGMENTS_AT_ONCE).count().await;
         }

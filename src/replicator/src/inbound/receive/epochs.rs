@@ -4,7 +4,7 @@ use super::retry;
 use isthmus_journal::Journal;
 use isthmus_link::{Reason, Why};
 use isthmus_peer::Ack;
-use isthmus_report::cause::{DestinationCause, JournalCause};
+use isthmus_report::cause::DestinationCause;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -71,8 +71,8 @@ impl Epochs {
 }
 
 fn ack_journal_error(error: isthmus_journal::Error) -> Ack {
-    match error.failure() {
-        Some(failure) if failure.cause == JournalCause::Full => retry(DestinationCause::Full.why(error)),
+    match error {
+        isthmus_journal::Error::Full(_) => retry(DestinationCause::Full.why(error)),
         _ => retry(Why::new(Reason::Unavailable, error.to_string())),
     }
 }
