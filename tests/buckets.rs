@@ -177,7 +177,7 @@ fn cors(origin: &str) -> String {
 }
 
 fn has(reason: &str) -> impl Fn(&LinkReport) -> bool {
-    move |link| link.conditions.iter().any(|c| c.reason == reason)
+    move |link| link.conditions.iter().any(|c| c.reason.word() == reason)
 }
 
 #[tokio::test]

@@ -124,7 +124,7 @@ async fn link_becomes(replicator: &Replicator, number: usize, fact: impl Fn(&Lin
 }
 
 fn has(link: &LinkReport, reason: &str) -> bool {
-    link.conditions.iter().any(|it| it.reason == reason) || link.blocked_reason.as_deref() == Some(reason)
+    link.conditions.iter().any(|it| it.reason.word() == reason) || link.blocked_reason == Some(reason.into())
 }
 
 #[tokio::test]

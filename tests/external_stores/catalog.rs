@@ -54,7 +54,7 @@ impl Fixture {
     }
 
     async fn failure(&self) -> String {
-        Problem::of(&self.store.scan(&self.bucket, Depth::Listing).await.unwrap_err()).reason
+        Problem::of(&self.store.scan(&self.bucket, Depth::Listing).await.unwrap_err()).reason.to_string()
     }
 
     async fn versions(&self, key: &str) -> Vec<Version> {

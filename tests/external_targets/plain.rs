@@ -342,7 +342,11 @@ async fn what_is_wrong_with_a_target_stops_its_own_link_and_is_said() {
         let link = fra.stopped_by(rule, reason).await;
         let state = if ["unreachable", "unbelieved"].contains(&rule) { "peer_down" } else { "blocked" };
         assert_eq!((link.state.as_str(), link.parked_versions), (state, 0), "{rule}");
-        assert_eq!(link.conditions.iter().any(|c| c.reason == reason && c.holds), state == "blocked", "{link:?}");
+        assert_eq!(
+            link.conditions.iter().any(|c| c.reason.word() == reason && c.holds),
+            state == "blocked",
+            "{link:?}"
+        );
         let explained: serde_json::Value =
             isthmus_cli::shared::socket::get(&fra.socket(), &format!("/explain?bucket=orders&key={rule}/key"))
                 .await

@@ -112,7 +112,7 @@ impl Site {
     pub async fn stopped_by(&self, rule: &str, reason: &str) -> LinkReport {
         // The error can appear before the link's first report, and before its state has changed.
         let is_stopped = |l: &LinkReport| match l.state.as_str() {
-            "blocked" => l.conditions.iter().any(|c| c.reason == reason),
+            "blocked" => l.conditions.iter().any(|c| c.reason.word() == reason),
             "peer_down" => l.last_error.as_ref().is_some_and(|e| e.starts_with(reason)),
             _ => false,
         };

@@ -424,7 +424,10 @@ async fn a_target_that_drops_metadata_or_whose_credentials_end_stops_its_own_lin
     }
     for (rule, reason) in [("drops", "TargetDropsMetadata"), ("expired", "CredentialsExpired")] {
         let link = fra.stopped_by(rule, reason).await;
-        assert!(link.state == "blocked" && link.conditions.iter().all(|c| c.reason == reason && c.holds), "{link:?}");
+        assert!(
+            link.state == "blocked" && link.conditions.iter().all(|c| c.reason.word() == reason && c.holds),
+            "{link:?}"
+        );
         let asked = format!("/explain?bucket=orders&key={rule}/key");
         let explained: serde_json::Value =
             isthmus_cli::shared::socket::get(&fra.socket(), &asked).await.expect("explain");

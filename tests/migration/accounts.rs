@@ -123,11 +123,11 @@ async fn applications_keep_their_keys_and_a_repeated_import_follows_minio() {
     let response = old.path(hyper::Method::GET, "/minio/admin/v3/export-iam").send().await.unwrap();
     let file = response.bytes(EXPORT_BYTES_MAX).await.unwrap();
     assert_eq!(import(&old, Some(&file[..]), store).await.unwrap(), summary);
-    assert_eq!(import(&old, Some(&file[..file.len() / 2]), store).await.unwrap_err().reason, "ExportInvalid");
+    assert_eq!(import(&old, Some(&file[..file.len() / 2]), store).await.unwrap_err().reason.word(), "ExportInvalid");
     let denied = import(&as_user(&proxy.endpoint, "ann").await, None, store).await.unwrap_err();
     assert!(denied.message.contains("admin:ExportIAM"), "{denied}");
     proxy.set(|request: &Seen| request.path.ends_with("export-iam").then_some(Fault::Html(200)));
-    assert_eq!(import(&old, None, store).await.unwrap_err().reason, "SourceInvalid");
+    assert_eq!(import(&old, None, store).await.unwrap_err().reason.word(), "SourceInvalid");
     proxy.heal();
     assert_eq!(list().await, first);
 

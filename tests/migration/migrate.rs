@@ -79,7 +79,7 @@ impl Stores {
 }
 
 fn has_problem(bucket: &BucketMigration, reason: &str) -> bool {
-    bucket.problem.as_ref().is_some_and(|problem| problem.reason == reason)
+    bucket.problem.as_ref().is_some_and(|problem| problem.reason.word() == reason)
 }
 
 async fn create(client: &Client, bucket: &str) {

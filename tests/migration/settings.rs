@@ -172,11 +172,11 @@ async fn settings_follow_minio_and_an_unreadable_one_is_an_error() {
             (Fault::Html(200), "SourceInvalid"),
         ] {
             proxy.set(move |request: &Seen| request.has(query).then_some(fault));
-            assert_eq!(read(&old, "full").await.expect_err(query).reason, reason, "{query}");
+            assert_eq!(read(&old, "full").await.expect_err(query).reason.word(), reason, "{query}");
         }
     }
     proxy.heal();
-    assert_eq!(read(&old, "missing").await.unwrap_err().reason, "SourceBucketNotFound");
+    assert_eq!(read(&old, "missing").await.unwrap_err().reason.word(), "SourceBucketNotFound");
 
     for query in ["encryption", "tagging", "lifecycle", "policy"] {
         ok(&old, &format!("DELETE /full?{query}="), "").await;
@@ -227,7 +227,7 @@ async fn the_plan_counts_everything_names_each_problem_and_only_reads() {
         ["admin:ExportIAM", "admin:GetBucketQuota", "s3:GetBucketPolicy", "s3:GetObject ", "s3:GetObjectTagging"];
     assert_findings(&restricted.findings, &permissions.map(|name| ("AccessDenied", name)));
     assert_eq!(
-        plan(&as_user(&minio.endpoint, "unknown").await, &["full".into()], None).await.unwrap_err().reason,
+        plan(&as_user(&minio.endpoint, "unknown").await, &["full".into()], None).await.unwrap_err().reason.word(),
         "CredentialsInvalid"
     );
 

@@ -2,6 +2,7 @@
 use super::{BUCKET, Pace, Setup, World, body_of, pair};
 use crate::wait;
 use isthmus_cli::rule::lag;
+use isthmus_report::ReasonCode;
 use isthmus_support::exit;
 use std::time::Duration;
 use storage_object::{Conditions, NewObject, Versioning};
@@ -50,7 +51,7 @@ async fn the_lag_is_unknown_without_the_peers_bucket_and_a_new_bucket_is_resynce
     world.shows("the bucket was checked", |link| !link.conditions.is_empty()).await;
     world.ams.delete(BUCKET, "key", Some(version.id), Conditions::default(), false).await.unwrap();
     world.ams.delete_bucket(BUCKET).await.unwrap();
-    world.shows("the bucket is missing", |link| link.blocked_reason.as_deref() == Some("BucketNotFound")).await;
+    world.shows("the bucket is missing", |link| link.blocked_reason == Some(ReasonCode::BucketNotFound)).await;
     assert_eq!(lag::verdict(&world.replicator.measured_report().await.links).1, exit::UNKNOWN);
 
     // Background verification does not run in this setup, so only the link's resync can send the version.

@@ -50,7 +50,7 @@ mod write;
 pub use digest::Digester;
 pub(crate) use failed_keys::FailedKeys;
 pub use merge::version_id_of;
-pub use problem::{Cause, Problem};
+pub use problem::Problem;
 pub use read::Opened;
 pub use row::is_provisional;
 pub use watch::BucketState;
@@ -65,6 +65,7 @@ use catalog::Catalog;
 use events::{EventSettings, Events, Hint, HintKind, Hints};
 use futures::FutureExt;
 use isthmus_journal::{Journal, catalog::Catalogs};
+use isthmus_report::ReasonCode;
 use key::KeyGuard;
 use notes::{COMPLETE, CONSUMER, Consumer, Scan};
 use parking_lot::Mutex;
@@ -566,7 +567,7 @@ impl ExternalStore {
         }
         // A key that is locked has a write in progress, which must not hold up a scan.
         drop(self.catalog(bucket).await?.lock(key, catalog::POLL).await?);
-        let unrepaired = |error: &Error| problem::unavailable(Cause::RepairFailed, Problem::of(error).message);
+        let unrepaired = |error: &Error| problem::unavailable(ReasonCode::RepairFailed, Problem::of(error).message);
         let settled = write::settle(self, bucket, key).boxed().await;
         settled.map_err(|error| if problem::is_busy(&error) { error } else { unrepaired(&error) })
     }

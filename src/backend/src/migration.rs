@@ -12,7 +12,7 @@ pub mod policy;
 pub mod settings;
 pub mod uploads;
 
-pub use error::{Error, cause_of};
+pub use error::Error;
 pub use finding::{Finding, Severity};
 pub use old_store::{check_bucket, creation_times, is_minio, list_buckets};
 

@@ -12,7 +12,7 @@ use crate::shared::unchecked::UncheckedSections;
 use crate::shared::{socket, watch};
 use isthmus_admin::setup::migration::{Change, Setup};
 use isthmus_backend::migration::plan;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::{MigrationReport, Phase};
 use isthmus_report::verification::{Outcome, link_outcome};
@@ -155,9 +155,7 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
             report.buckets.iter().filter(|it| !it.phase.is_final() && it.phase != Phase::RolledBack).collect();
         if let Some(coverage) = coverage.iter().find(|it| it.from == report.from && !waiting.is_empty()) {
             let unchecked = output::escaped(&coverage.unchecked).into_iter();
-            let unchecked = unchecked.filter(|it| {
-                !args.compare_contents || MigrationCause::of(it) != Some(MigrationCause::ContentsUnchecked)
-            });
+            let unchecked = unchecked.filter(|it| !args.compare_contents || it.reason != ReasonCode::Contents);
             for line in text::unchecked(unchecked).lines() {
                 eprintln!("{line}");
             }

@@ -1,6 +1,6 @@
 //! The causes of the errors that a report shows as messages.
 //!
-//! The code that detects a failure names its cause, and reason codes are derived from the cause. `text.rs` has the
+//! The code that detects a failure names its cause, and other code decides on that cause. `text.rs` has the
 //! codecs for the journal rows and messages that hold a cause as text.
 mod text;
 
@@ -72,52 +72,5 @@ word_enum! {
     pub enum DestinationCause {
         Full = "full",
         CannotEncrypt = "cannot_encrypt",
-    }
-}
-
-word_enum! {
-    /// Why a link needs manual action. The words are the reason codes of a [`ConditionReport`](crate::ConditionReport), which
-    /// can also have those of an external store.
-    pub enum ConditionCause {
-        /// The bucket does not exist at this site or at the peer.
-        BucketNotFound = "BucketNotFound",
-        /// The bucket does not exist at an external S3 target.
-        TargetBucketNotFound = "TargetBucketNotFound",
-        /// The bucket does not exist at the source of an import.
-        SourceBucketNotFound = "SourceBucketNotFound",
-        /// The bucket was deleted and created again.
-        BucketRecreated = "BucketRecreated",
-        VersioningDisabled = "VersioningDisabled",
-        ObjectLockMismatch = "ObjectLockMismatch",
-        RefusedByPeer = "RefusedByPeer",
-        /// The peer refuses the bucket's configurations.
-        DocumentsRefused = "DocumentsRefused",
-        /// The peer has lost data, and is being resynced.
-        PeerLostData = "PeerLostData",
-        NotRelayed = "NotRelayed",
-        AccessDenied = "AccessDenied",
-        EndpointBusy = "EndpointBusy",
-        InvalidResponse = "InvalidResponse",
-    }
-}
-
-word_enum! {
-    /// The problems of a migration on which a caller acts. The words are reason codes of a
-    /// [`Problem`](crate::migration::Problem).
-    pub enum MigrationCause {
-        /// The old store denies a request.
-        AccessDenied = "AccessDenied",
-        /// The old store cannot export its accounts.
-        ExportUnsupported = "ExportUnsupported",
-        SourceBucketNotFound = "SourceBucketNotFound",
-        SecretNotFound = "SecretNotFound",
-        /// No replicator has reported on the migration recently.
-        StateUnknown = "StateUnknown",
-        /// A bucket of the old store is no part of the migration.
-        NotMigrated = "NotMigrated",
-        /// The old store's buckets cannot be listed.
-        BucketsUnknown = "BucketsUnknown",
-        /// The contents of the objects have not been compared.
-        ContentsUnchecked = "Contents",
     }
 }

@@ -1,6 +1,6 @@
 //! What a migration leaves out: the buckets that only one store serves, and what a cutover cannot check.
-use super::cause::MigrationCause;
 use super::migration::Problem;
+use crate::reason_code::ReasonCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,6 @@ pub struct Coverage {
 
 impl Coverage {
     pub fn knows_all_buckets(&self) -> bool {
-        self.unchecked.iter().all(|problem| MigrationCause::of(problem) != Some(MigrationCause::BucketsUnknown))
+        self.unchecked.iter().all(|problem| problem.reason != ReasonCode::BucketsUnknown)
     }
 }

@@ -2,11 +2,10 @@
 //!
 //! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
 //! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
-use super::cause::ConditionCause;
 use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
 use super::redundancy::Safety;
-use super::{HealingReport, LinkReport, LinkState, ScanReport, SiteReport, StoreReport};
+use super::{HealingReport, LinkReport, LinkState, ReasonCode, ScanReport, SiteReport, StoreReport};
 use crate::answer::suspension_remedy;
 use crate::link::is_standby;
 use crate::redundancy::site_safety;
@@ -223,9 +222,9 @@ impl Code {
             Code::MassDelete => link.braked_since.is_some(),
             Code::Suspended => link.suspended.is_some(),
             Code::PeerLostData => link.refills_peer(),
-            Code::ConditionFailed => link.conditions.iter().any(|it| {
-                !matches!(ConditionCause::of(it), Some(ConditionCause::PeerLostData | ConditionCause::NotRelayed))
-            }),
+            Code::ConditionFailed => {
+                link.conditions.iter().any(|it| !matches!(it.reason, ReasonCode::PeerLostData | ReasonCode::NotRelayed))
+            }
             Code::TargetFull => link.waits_for_room(),
             Code::PeerCannotEncrypt => link.waits_for_encryption(),
             Code::ClockAhead => link.clock_ahead_versions > 0,
@@ -333,8 +332,7 @@ mod tests {
         let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..StoreReport::default() };
         let refuses = StoreReport { event_troubles: vec!["pipeline refuses".into()], ..StoreReport::default() };
         let condition = ConditionReport { reason: "BucketNotFound".into(), message: "x".into(), holds: true };
-        let resyncs =
-            ConditionReport { reason: ConditionCause::PeerLostData.into(), message: "x".into(), holds: false };
+        let resyncs = ConditionReport { reason: ReasonCode::PeerLostData, message: "x".into(), holds: false };
         let scanned = |scan| SiteReport { scans: vec![scan], ..SiteReport::default() };
         let option = |rule| SiteReport { guarantees: vec![rule], ..SiteReport::default() };
         let (unknown, broken) = (Some(OptionState::unknown("no answer")), Some(OptionState::store_too_old()));

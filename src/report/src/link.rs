@@ -1,8 +1,9 @@
 //! The status report of one link: its lag, its backlog, and the conditions that need manual action.
 use super::answer::Suspended;
-use super::cause::{ConditionCause, DestinationCause};
+use super::cause::DestinationCause;
 use super::labels::LinkLabels;
 use super::lateness::{IN_TIME_MS, Judged};
+use super::reason_code::ReasonCode;
 use super::traffic::Traffic;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::{LinkFigures, LinkState};
@@ -90,7 +91,7 @@ pub struct LinkReport {
     pub feed_stalls: bool,
     /// The reason code for why the link cannot start; absent if it can.
     #[serde(default)]
-    pub blocked_reason: Option<String>,
+    pub blocked_reason: Option<ReasonCode>,
     /// Problems that need manual action.
     #[serde(default)]
     pub conditions: Vec<ConditionReport>,
@@ -132,11 +133,37 @@ pub struct BlockedIncoming {
 pub struct ConditionReport {
     /// The reason code: BucketNotFound, VersioningDisabled, ObjectLockMismatch, RefusedByPeer, DocumentsRefused,
     /// BucketRecreated or PeerLostData. External S3 targets also use the codes in `store/s3/error.rs`.
-    pub reason: String,
+    pub reason: ReasonCode,
     /// A message that describes the problem and how to fix it.
     pub message: String,
     /// Whether the problem blocks the link. Its changes then stay in the change feed.
     pub holds: bool,
+}
+
+impl ConditionReport {
+    /// Reads a message of the form `ReasonCode: remedy`, as a store's errors and the journal's retry rows hold it.
+    pub fn of_message(message: &str, holds: bool) -> Option<ConditionReport> {
+        let (word, message) = message.split_once(": ")?;
+        let is_code = word.starts_with(char::is_uppercase) && word.chars().all(char::is_alphanumeric);
+        is_code.then(|| ReasonCode::from(word).condition(message.into(), holds))
+    }
+}
+
+impl ReasonCode {
+    /// Returns a condition with this code. `holds` says whether it blocks the link.
+    pub fn condition(self, message: String, holds: bool) -> ConditionReport {
+        ConditionReport { reason: self, message, holds }
+    }
+
+    /// Returns the first of these conditions that has this code.
+    pub fn find(self, conditions: &[ConditionReport]) -> Option<&ConditionReport> {
+        conditions.iter().find(|condition| condition.reason == self)
+    }
+
+    /// Whether one of these conditions has this code.
+    pub fn is_among(self, conditions: &[ConditionReport]) -> bool {
+        self.find(conditions).is_some()
+    }
 }
 
 /// Progress of the continuous comparison of a link with its peer.
@@ -202,13 +229,23 @@ impl LinkReport {
     pub fn is_late(&self) -> bool {
         self.lag_seconds.is_some_and(|lag| lag > self.objective_seconds())
     }
+
+    /// Returns why the destination rejected the versions that wait on the link, if an operator must act there.
+    pub fn destination_cause(&self) -> Option<DestinationCause> {
+        let has_failed_versions = self.retry_versions > 0 || self.parked_versions > 0;
+        if !has_failed_versions {
+            return None;
+        }
+        DestinationCause::of_message(self.last_error.as_deref()?)
+    }
+
     /// Whether versions are waiting because the destination has no free space.
     pub fn waits_for_room(&self) -> bool {
-        DestinationCause::of_link(self) == Some(DestinationCause::Full)
+        self.destination_cause() == Some(DestinationCause::Full)
     }
     /// Whether versions are waiting because the destination cannot encrypt them.
     pub fn waits_for_encryption(&self) -> bool {
-        DestinationCause::of_link(self) == Some(DestinationCause::CannotEncrypt)
+        self.destination_cause() == Some(DestinationCause::CannotEncrypt)
     }
     /// Orders links by lag. An unknown lag sorts as the largest.
     pub fn by_lag(&self, other: &LinkReport) -> std::cmp::Ordering {
@@ -255,17 +292,17 @@ impl LinkReport {
 
     /// Whether the bucket was recreated, so that the link skips the objects that it found there.
     pub fn is_of_remade_bucket(&self) -> bool {
-        ConditionCause::BucketRecreated.is_among(&self.conditions)
+        ReasonCode::BucketRecreated.is_among(&self.conditions)
     }
 
     /// Returns the condition that says which versions of other sites the link's off-site copy lacks.
     pub fn not_relayed(&self) -> Option<&ConditionReport> {
-        self.conditions.iter().find(|c| c.reason == super::Code::NotRelayed.word())
+        ReasonCode::NotRelayed.find(&self.conditions)
     }
 
     /// Whether the link is resyncing a peer that lost data.
     pub fn refills_peer(&self) -> bool {
-        ConditionCause::PeerLostData.is_among(&self.conditions)
+        ReasonCode::PeerLostData.is_among(&self.conditions)
     }
 
     /// Whether the link should be replicating and have a known lag: this process owns it, the peer is up, and it is not
@@ -293,8 +330,8 @@ impl LinkReport {
             self.last_error = Some(holding.message.clone());
         }
         // Whatever the link has sent was deleted with the destination bucket.
-        let is_missing = ConditionCause::BucketNotFound.is_among(conditions)
-            || ConditionCause::TargetBucketNotFound.is_among(conditions);
+        let is_missing =
+            ReasonCode::BucketNotFound.is_among(conditions) || ReasonCode::TargetBucketNotFound.is_among(conditions);
         if is_missing { with_unknown_lag(self) } else { self }
     }
 
@@ -326,14 +363,14 @@ impl LinkReport {
     }
 
     /// Returns the report of a link that could not start, with the reason.
-    pub fn blocked(labels: &LinkLabels, now: u64, reason: String, word: Option<&str>) -> Self {
-        let condition = word.map(|word| ConditionReport { reason: word.into(), message: reason.clone(), holds: true });
+    pub fn blocked(labels: &LinkLabels, now: u64, message: String, reason: Option<ReasonCode>) -> Self {
+        let condition = reason.clone().map(|reason| reason.condition(message.clone(), true));
         LinkReport {
             conditions: condition.into_iter().collect(),
             state: LinkState::Blocked.into(),
             measured_at: now,
-            last_error: Some(reason),
-            blocked_reason: word.map(Into::into),
+            last_error: Some(message),
+            blocked_reason: reason,
             ..starting_report(labels.clone())
         }
     }

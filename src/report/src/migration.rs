@@ -1,23 +1,9 @@
 //! The status report of a migration from another store: the phase, progress and problem of each bucket.
-use crate::cause::MigrationCause;
+use crate::reason_code::ReasonCode;
 use isthmus_support::words::count;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
-/// The reason codes of the problems that often end without an operator.
-const TEMPORARY_REASONS: [&str; 10] = [
-    "CopyFails",
-    "EndpointBusy",
-    "EndpointUnreachable",
-    "ForwardingFails",
-    "Interrupted",
-    "JournalUnavailable",
-    "KeyBusy",
-    "SourceBusy",
-    "SourceUnreachable",
-    "StoreUnavailable",
-];
 
 /// How far a bucket's migration is, least advanced first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -57,7 +43,7 @@ impl fmt::Display for Phase {
 #[error("{reason}: {message}")]
 pub struct Problem {
     /// The reason code, in CamelCase.
-    pub reason: String,
+    pub reason: ReasonCode,
     /// What is wrong, and the remedy.
     pub message: String,
     /// Some of the affected objects. They are not in `message`, because only the admin socket may reveal keys.
@@ -67,13 +53,25 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem without examples.
-    pub fn new(reason: &str, message: impl fmt::Display) -> Problem {
-        Problem { reason: reason.into(), message: message.to_string(), examples: Vec::new() }
+    pub fn new(reason: ReasonCode, message: impl fmt::Display) -> Problem {
+        Problem { reason, message: message.to_string(), examples: Vec::new() }
     }
 
     /// Whether the problem often ends without an operator.
     pub fn is_temporary(&self) -> bool {
-        TEMPORARY_REASONS.contains(&self.reason.as_str())
+        matches!(
+            self.reason,
+            ReasonCode::CopyFails
+                | ReasonCode::EndpointBusy
+                | ReasonCode::EndpointUnreachable
+                | ReasonCode::ForwardingFails
+                | ReasonCode::Interrupted
+                | ReasonCode::JournalUnavailable
+                | ReasonCode::KeyBusy
+                | ReasonCode::SourceBusy
+                | ReasonCode::SourceUnreachable
+                | ReasonCode::StoreUnavailable
+        )
     }
 }
 
@@ -181,7 +179,7 @@ impl MigrationReport {
         self.buckets.iter().filter_map(|bucket| {
             let unknown = || {
                 Problem::new(
-                    MigrationCause::StateUnknown.word(),
+                    ReasonCode::StateUnknown,
                     "no recent report; try again, and check `isthmus status --workers`",
                 )
             };

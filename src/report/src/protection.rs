@@ -1,6 +1,6 @@
 //! The report on the data that no link will send: unprotected buckets, and the versions that a bucket's rules leave out.
 use super::site_replication::SiteReplicationReport;
-use super::{Code, Condition, ConditionReport, LinkReport};
+use super::{Code, Condition, LinkReport, ReasonCode};
 use crate::site_replication::all_conflicts;
 use isthmus_support::words::{bytes, count, some_of, utc};
 use schemars::JsonSchema;
@@ -169,8 +169,7 @@ impl ProtectionReport {
         for unsent in self.unsent.iter().filter(|it| it.is_fault() && !it.is_active_active) {
             let link = links.iter_mut().find(|link| link.rule == unsent.rule && link.peer == unsent.peer);
             if let Some(link) = link.filter(|link| link.not_relayed().is_none()) {
-                let reason = Code::NotRelayed.word().into();
-                link.conditions.push(ConditionReport { reason, message: unsent.message(), holds: false });
+                link.conditions.push(ReasonCode::NotRelayed.condition(unsent.message(), false));
             }
         }
     }

@@ -1,5 +1,5 @@
 //! How current this site's knowledge of a bucket in an external store is, and what follows for the lag of its links.
-use super::{ConditionReport, LinkReport};
+use super::{ConditionReport, LinkReport, ReasonCode};
 use crate::link::with_unknown_lag;
 use isthmus_support::words::utc;
 use schemars::JsonSchema;
@@ -25,7 +25,7 @@ pub struct ScanReport {
     /// Why the bucket cannot be read, and what to do.
     pub error: Option<String>,
     /// The reason code of `error`.
-    pub error_reason: Option<String>,
+    pub error_reason: Option<ReasonCode>,
     /// Where events come from: `listen`, `sqs` or `webhook`. Absent if only scans find changes.
     pub events: Option<String>,
     /// Why events do not arrive, and what to do.
@@ -67,13 +67,16 @@ impl ScanReport {
     fn condition_of(&self, rule: &str) -> Option<ConditionReport> {
         let name = self.name();
         let (reason, message) = if let Some(error) = &self.error {
-            (self.error_reason.as_deref().unwrap_or("ScanFailing"), format!("cannot scan bucket {name}: {error}"))
+            (
+                self.error_reason.clone().unwrap_or(ReasonCode::ScanFailing),
+                format!("cannot scan bucket {name}: {error}"),
+            )
         } else if self.is_overdue {
             let since = self.scanned_at.map_or("the start".into(), utc);
             let remedy = "check the store's load and isthmus status --workers";
-            ("ScanOverdue", format!("bucket {name} has not been scanned since {since}; {remedy}"))
+            (ReasonCode::ScanOverdue, format!("bucket {name} has not been scanned since {since}; {remedy}"))
         } else if let Some(error) = &self.events_error {
-            ("EventsFailing", format!("changes in bucket {name} wait for a scan: {error}"))
+            (ReasonCode::EventsFailing, format!("changes in bucket {name} wait for a scan: {error}"))
         } else {
             let at = utc(self.recreated_at.or(self.rebuilt_at)?);
             let why = match self.recreated_at {
@@ -85,9 +88,9 @@ impl ScanReport {
             let at_peers = if may_have_replicas { " here, and with --repair at each site that sends here" } else { "" };
             let remedy = format!("run isthmus rule verify {rule}{at_peers}");
             let message = format!("the catalog of bucket {name} was rebuilt at {at}: {why}; {remedy}");
-            ("CatalogRebuilt", message)
+            (ReasonCode::CatalogRebuilt, message)
         };
-        Some(ConditionReport { reason: reason.into(), message, holds: self.is_failing() })
+        Some(ConditionReport { reason, message, holds: self.is_failing() })
     }
 }
 
@@ -129,7 +132,10 @@ mod tests {
             let link =
                 qualify_link(&scan, LinkReport { measured_at: 8_000, lag_seconds: Some(0.0), ..LinkReport::default() });
             assert_eq!(qualify_link(&scan, link.clone()), link);
-            (link.lag_seconds, link.conditions.into_iter().map(|condition| condition.reason).collect::<String>())
+            (
+                link.lag_seconds,
+                link.conditions.into_iter().map(|condition| condition.reason.to_string()).collect::<String>(),
+            )
         };
         assert_eq!(qualified(|_| ()), (Some(0.0), String::new()));
         assert_eq!(qualified(|scan| scan.events = None), (Some(7.0), String::new()));

@@ -61,7 +61,9 @@ impl Fixture {
     }
 
     pub async fn condition(&self, reason: &str) {
-        self.site.shows("import", reason, |link| link.conditions.iter().any(|found| found.reason == reason)).await;
+        self.site
+            .shows("import", reason, |link| link.conditions.iter().any(|found| found.reason.word() == reason))
+            .await;
     }
 
     /// Waits until a local key reads as this text, or as absent.

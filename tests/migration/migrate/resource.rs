@@ -102,7 +102,8 @@ async fn the_writes_of_a_peer_wait_for_the_cutover() {
         let (_, text) = servers::isthmus(&fra.dir, &from, args).await;
         assert!(text.contains(expected), "{text}");
     };
-    let is_blocked = async || fra.status().await.unwrap().migrations[0].problems().any(|it| it.reason == "BucketInUse");
+    let is_blocked =
+        async || fra.status().await.unwrap().migrations[0].problems().any(|it| it.reason.word() == "BucketInUse");
     run(&["migrate", "start", "--no-accounts", "--from", &from.url], "SYNCED").await;
     run(&["replicate", BUCKET, "--with", "ams"], "is being migrated").await;
 

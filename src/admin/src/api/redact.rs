@@ -3,11 +3,11 @@
 //! Error messages can quote a key, so they are hidden as on the status page. The site's verdict stays the same.
 use super::{ApiError, ErrorCode};
 use bytes::Bytes;
-use isthmus_report::cause::{ConditionCause, DestinationCause};
+use isthmus_report::cause::DestinationCause;
 use isthmus_report::contents::ContentsReport;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::MigrationReport;
-use isthmus_report::{Code, LinkReport, PoolReport, SiteReport, StoreReport, VerifyReport};
+use isthmus_report::{Code, LinkReport, PoolReport, ReasonCode, SiteReport, StoreReport, VerifyReport};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage_api::PoolList;
@@ -81,13 +81,10 @@ impl HideKeys for PoolReport {
 impl HideKeys for LinkReport {
     fn hide_keys(&mut self) {
         // Clients derive the verdict from the cause.
-        let message = DestinationCause::of_link(self).map_or(HIDDEN, DestinationCause::summary);
+        let message = self.destination_cause().map_or(HIDDEN, DestinationCause::summary);
         self.last_error = self.last_error.as_ref().map(|_| message.into());
         for condition in &mut self.conditions {
-            if !matches!(
-                ConditionCause::of(condition),
-                Some(ConditionCause::BucketRecreated | ConditionCause::PeerLostData)
-            ) {
+            if !matches!(condition.reason, ReasonCode::BucketRecreated | ReasonCode::PeerLostData) {
                 condition.message = HIDDEN.into();
             }
         }

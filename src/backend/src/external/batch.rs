@@ -1,7 +1,8 @@
 //! Combines concurrent database calls into batches, as in a group commit.
-use super::problem::{Cause, unavailable};
+use super::problem::unavailable;
 use crate::Error;
 use isthmus_journal as journal;
+use isthmus_report::ReasonCode;
 use tokio::sync::{mpsc, oneshot};
 
 /// The most calls in a batch, and the most that wait for the next one.
@@ -26,7 +27,7 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
                     Ok(outputs) => replies.into_iter().zip(outputs).for_each(|(reply, out)| _ = reply.send(Ok(out))),
                     Err(error) => {
                         for reply in replies {
-                            _ = reply.send(Err(unavailable(Cause::JournalUnavailable, &error)));
+                            _ = reply.send(Err(unavailable(ReasonCode::JournalUnavailable, &error)));
                         }
                     }
                 }
@@ -40,6 +41,6 @@ impl<I: Send + 'static, O: Send + 'static> Batcher<I, O> {
         let (reply, result) = oneshot::channel();
         // If the task has ended, the reply is dropped, which the next line reports.
         let _ = self.0.send((input, reply)).await;
-        result.await.unwrap_or_else(|_| Err(unavailable(Cause::JournalUnavailable, "the process is stopping")))
+        result.await.unwrap_or_else(|_| Err(unavailable(ReasonCode::JournalUnavailable, "the process is stopping")))
     }
 }

@@ -2,9 +2,10 @@
 use super::ExternalStore;
 use super::catalog::{Catalog, successor};
 use super::notes::{CREATED, MISSING, RECREATED};
-use super::problem::{Cause, unavailable};
+use super::problem::unavailable;
 use super::remote::{CreationTimes, PAGE_ENTRIES, Remote};
 use crate::Error;
+use isthmus_report::ReasonCode;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -72,7 +73,7 @@ impl Bucket<'_> {
             self.store.forget(self.name()).await?;
             self.store.catalog(self.name()).await?.set_note(&RECREATED, Some(self.now_millis())).await?;
             let message = "the bucket was recreated; its earlier versions stay at the destinations";
-            return Err(unavailable(Cause::BucketRecreated, message));
+            return Err(unavailable(ReasonCode::BucketRecreated, message));
         }
         if created.is_some() && created != recorded {
             self.catalog.set_note(&CREATED, created).await?;

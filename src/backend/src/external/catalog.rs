@@ -2,10 +2,11 @@
 use super::batch::Batcher;
 use super::locks::{KeyMutexes, LEASE, Lock};
 use super::notes::{COMPLETE, Note, Notes};
-use super::problem::{Cause, busy, journal_failed, unavailable};
+use super::problem::{busy, journal_failed, unavailable};
 use super::row::{Row, Rows, is_provisional, order_of};
 use crate::Error;
 use isthmus_journal::catalog::{CatalogInfo, Catalogs, Change, Counters, Scope, StoredRow, Write};
+use isthmus_report::ReasonCode;
 use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -64,7 +65,7 @@ impl Snapshot {
 fn decode(stored: &StoredRow) -> Result<Saved, Error> {
     let row = Row::from_bytes(&stored.data).map_err(|error| {
         unavailable(
-            Cause::CatalogCorrupt,
+            ReasonCode::CatalogCorrupt,
             format!("a catalog row is invalid ({error}); restore or replace the journal"),
         )
     })?;
@@ -151,7 +152,7 @@ impl Catalog {
         self.db.counters(self.info.id).await.map_err(journal_failed)?.ok_or_else(|| {
             self.is_removed.store(true, Ordering::Relaxed);
             self.head.send_replace(0);
-            unavailable(Cause::CatalogReset, "the bucket's catalog was removed, and is being built again")
+            unavailable(ReasonCode::CatalogReset, "the bucket's catalog was removed, and is being built again")
         })
     }
 

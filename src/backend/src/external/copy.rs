@@ -8,8 +8,9 @@ use super::{ExternalStore, Purpose, Settings};
 use crate::Error;
 use crate::s3::cloud::Cloud;
 use crate::s3::rest::Rest;
-use crate::s3::{self, Dialect, Endpoint, UnfitCause};
+use crate::s3::{self, Dialect, Endpoint};
 use isthmus_journal::Journal;
+use isthmus_report::ReasonCode;
 use std::sync::Arc;
 use storage_core::clock::Clock;
 use storage_model::version::Origin;
@@ -30,7 +31,7 @@ fn server(settings: &Settings) -> Server {
 pub async fn client(endpoint: &Endpoint, dialect: Option<Dialect>) -> Result<Rest, s3::Error> {
     match cloud_of(endpoint, dialect) {
         Some(cloud) => cloud.client(endpoint).await,
-        None => Rest::new(endpoint).await.map_err(|message| UnfitCause::EndpointInvalid.error(message)),
+        None => Rest::new(endpoint).await.map_err(|message| s3::Error::unfit(ReasonCode::EndpointInvalid, message)),
     }
 }
 

@@ -2,9 +2,10 @@
 use super::catalog::{Catalog, POLL, Snapshot, successor};
 use super::notes::{FAILURE, LISTED, LISTED_PREFIXES};
 use super::prefixes::Prefixes;
-use super::problem::{Cause, unavailable};
+use super::problem::unavailable;
 use super::row::order_of;
 use crate::{Backlog, Cursor, Error, FeedBatch, Interest, Stretch};
+use isthmus_report::ReasonCode;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 use storage_core::feed::FeedEvent;
@@ -49,7 +50,7 @@ pub async fn await_first_scan(catalog: &Catalog, selected: &Prefixes) -> Result<
             return Err(match catalog.note(&FAILURE) {
                 Some(problem) => Error::Unavailable(problem.to_string()),
                 None => unavailable(
-                    Cause::Scanning,
+                    ReasonCode::Scanning,
                     format!("the first scan of bucket {} has not finished", catalog.info.bucket),
                 ),
             });

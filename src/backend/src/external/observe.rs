@@ -4,7 +4,7 @@ use super::catalog::{POLL, Snapshot};
 use super::lost_commits::{LostCommits, destination_of};
 use super::merge::{self, Context};
 use super::notes::{LISTED, REBUILT, RESTARTED, REWOUND};
-use super::problem::{Cause, affects_one_key, busy, is_busy};
+use super::problem::{Problem, affects_one_key, busy, is_busy};
 use super::remote::PAGE_ENTRIES;
 use super::row::{Row, Rows, StoredCopy, order_of};
 use super::{Depth, Purpose};
@@ -121,7 +121,7 @@ pub async fn observe(
     }
     for (row, copy) in unlisted(rows, entries) {
         let is_gone = match Box::pin(bucket.remote.exists(key, &copy.store_id)).await {
-            Err(error) if row.is_unread() && Cause::of(&error) == Some(Cause::AccessDenied) => {
+            Err(error) if row.is_unread() && Problem::of(&error).is_denial() => {
                 Box::pin(bucket.remote.versions_of(key)).await?.iter().all(|entry| entry.store_id != copy.store_id)
             }
             exists => !exists?,

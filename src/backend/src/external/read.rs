@@ -3,7 +3,7 @@ use super::bucket::Bucket;
 use super::catalog::{POLL, Snapshot};
 use super::digest::{Digester, layout, part_count};
 use super::observe::{LOCK_WAIT, refresh};
-use super::problem::{Cause, busy, is_busy, unavailable};
+use super::problem::{busy, is_busy, unavailable};
 use super::row::{NULL, Row, StoredCopy, is_provisional, order_of};
 use super::{Depth, Purpose};
 use crate::s3::cloud::Cloud;
@@ -13,6 +13,7 @@ use crate::s3::{self, Identity};
 use crate::{Body, Error};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use isthmus_report::ReasonCode;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -204,7 +205,9 @@ pub async fn digest(Opened { version, mut body }: Opened) -> Result<(Birth, Byte
     let kept_bytes = if birth.size_bytes <= SMALL_BYTES_MAX { birth.size_bytes as usize } else { 0 };
     let mut data = Vec::with_capacity(kept_bytes);
     let mut digester = Digester::new(birth);
-    while let Some(chunk) = body.try_next().await.map_err(|error| unavailable(Cause::EndpointUnreachable, error))? {
+    while let Some(chunk) =
+        body.try_next().await.map_err(|error| unavailable(ReasonCode::EndpointUnreachable, error))?
+    {
         digester.update(&chunk);
         if data.len() + chunk.len() <= kept_bytes {
             data.extend_from_slice(&chunk);
@@ -231,7 +234,7 @@ async fn refresh_key(bucket: &Bucket<'_>, key: &str) -> Result<(), Error> {
 /// The error for a version that the store lists, but does not return.
 pub fn inconsistent() -> Error {
     let message = "the S3 endpoint does not return the version that it lists; if this lasts, check the object there";
-    unavailable(Cause::SourceChanged, message)
+    unavailable(ReasonCode::SourceChanged, message)
 }
 
 /// Opens the write that `version` names.

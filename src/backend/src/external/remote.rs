@@ -2,7 +2,7 @@
 use super::bucket_list;
 mod cloud;
 
-use super::problem::{Cause, Problem, failed, unavailable};
+use super::problem::{Problem, failed, unavailable};
 use super::row::NULL;
 use crate::s3::cloud::Cloud;
 use crate::s3::content::rehydration_advice;
@@ -16,6 +16,7 @@ use backon::{ExponentialBuilder, Retryable};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use hyper::Method;
+use isthmus_report::ReasonCode;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -291,7 +292,7 @@ impl Remote {
             marker = next;
         }
         Err(unavailable(
-            Cause::TooManyVersions,
+            ReasonCode::TooManyVersions,
             format!("a key has over {KEY_VERSIONS_MAX} versions; delete older ones"),
         ))
     }

@@ -6,13 +6,14 @@ use super::hints::{HintQueue, Outcome, Pending};
 use super::notes::{ATTRIBUTES_READ, COMPLETE, FAILURE, Notes, REBUILT, RECREATED, RESTARTED, RUNNING, Scan};
 use super::observe::{is_reserved, refresh};
 use super::prefixes::Prefixes;
-use super::problem::{Cause, Problem, is_busy};
+use super::problem::{Problem, is_busy};
 use super::scan::{self, SCANNER};
 use super::schedule::{self, Feed};
 use super::{Depth, ExternalStore};
 use crate::Error;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
+use isthmus_report::ReasonCode;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -292,11 +293,10 @@ impl Watched {
             let problem = worker.pass(pass).await;
             backoff = if problem.is_some() { (backoff * 2).clamp(POLL, BACKOFF_MAX) } else { Duration::ZERO };
             // Keys that stay unreadable must not make a large bucket be listed all the time.
-            let cause = problem.as_ref().and_then(Cause::of_problem);
-            let is_lasting = backoff == BACKOFF_MAX && cause.is_some_and(Cause::affects_one_key);
+            let is_lasting = backoff == BACKOFF_MAX && problem.as_ref().is_some_and(Problem::affects_one_key);
             let pause = since.elapsed() * if is_lasting { 10 } else { 1 };
             // Other failures are in the catalog, where any replicator's scan clears them.
-            *self.failure.lock() = if cause == Some(Cause::JournalUnavailable) { problem } else { None };
+            *self.failure.lock() = problem.filter(|problem| problem.reason == ReasonCode::JournalUnavailable);
             // The pause keeps a stream of requests for scans from occupying the store.
             let interval = store.settings().scan_interval;
             sleep(pause.max(backoff).min(interval)).await;

@@ -14,11 +14,11 @@ mod store;
 mod targets;
 mod verified;
 
-use super::{Cause, Depth, ExternalStore, problem};
-use crate::s3::UnfitCause;
+use super::{Depth, ExternalStore, problem};
 use crate::{Applied, Body, Error, s3};
 use copies::KeyWriter;
 use futures::future::BoxFuture;
+use isthmus_report::ReasonCode;
 use storage_model::version::Version;
 use targets::Targets;
 use tokio::sync::Semaphore;
@@ -97,11 +97,11 @@ pub fn settle<'a>(store: &'a ExternalStore, bucket: &'a str, key: &'a str) -> Bo
 /// Converts the error of a request about `bucket`. The sender parks a version after [`Error::Invalid`], and retries otherwise.
 fn failed(bucket: &str, error: s3::Error) -> Error {
     match error {
-        _ if UnfitCause::TargetBucketNotFound.is_cause_of(&error) => Error::NoSuchBucket(bucket.into()),
+        _ if error.is_unfit_for(ReasonCode::TargetBucketNotFound) => Error::NoSuchBucket(bucket.into()),
         s3::Error::Refused(_) => Error::Invalid(error.to_string()),
         s3::Error::Body(why) => Error::Body(std::io::Error::other(why)),
         s3::Error::Denied(_) => problem::unavailable(
-            Cause::AccessDenied,
+            ReasonCode::AccessDenied,
             format!("{error}; check the permissions of the credentials in spec.store.s3 of the Site"),
         ),
         _ => {

@@ -7,7 +7,6 @@ mod convert;
 pub(super) mod export;
 mod names;
 
-use super::cause_of;
 use super::error::Error;
 use super::finding::Finding;
 use super::old_store::{ADMIN_UNSUPPORTED, body, is_minio, retry};
@@ -17,7 +16,7 @@ pub(super) use convert::convert;
 use export::Root;
 pub use export::{EXPORT_BYTES_MAX, Export};
 use hyper::Method;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use serde::{Deserialize, Serialize};
 use storage_services::account::{ACCOUNTS_CAPACITY_BYTES, AccountList, MIGRATION_SOURCE};
 
@@ -93,16 +92,12 @@ fn not_minio_summary() -> Summary {
 pub async fn read(rest: &Rest, file: Option<&[u8]>) -> Result<Option<Export>, Error> {
     let Some(file) = file else { return fetch(rest).await };
     let export = Export::parse(file).map_err(|why| Error {
-        reason: "ExportInvalid",
+        reason: ReasonCode::ExportInvalid,
         message: format!("invalid IAM export: {why:#}; use the zip file that `mc admin cluster iam export` writes"),
     })?;
     // A key that the file lacks may just be newer than the file, so only MinIO can say who the root user is.
     let root = match fetch(rest).await {
-        Err(error)
-            if matches!(cause_of(&error), Some(MigrationCause::AccessDenied | MigrationCause::ExportUnsupported)) =>
-        {
-            None
-        }
+        Err(error) if matches!(error.reason, ReasonCode::AccessDenied | ReasonCode::ExportUnsupported) => None,
         current => current?.and_then(|current| current.root),
     };
     Ok(Some(Export { root, ..export }))
@@ -133,5 +128,5 @@ fn export_error(error: s3::Error) -> Error {
         _ => return Error::reading(EXPORT, "admin:ExportIAM", error),
     };
     let message = format!("MinIO cannot export its accounts; {advice}, or migrate with --no-accounts");
-    Error { reason: MigrationCause::ExportUnsupported.word(), message }
+    Error { reason: ReasonCode::ExportUnsupported, message }
 }

@@ -1,15 +1,13 @@
 //! The error of a migration step: a reason code, and a message with the remedy.
-use crate::s3::UnfitCause;
 use crate::{self as store, s3};
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_support::words::printable;
 
 /// Why accounts or settings could not be read or applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// The reason code, such as `AccessDenied`.
-    pub reason: &'static str,
+    pub reason: ReasonCode,
     pub message: String,
 }
 
@@ -20,31 +18,31 @@ impl Error {
             s3::Error::Denied(said) => {
                 let permission = if said.contains("kms:") { "kms:Decrypt" } else { permission };
                 (
-                    MigrationCause::AccessDenied.word(),
+                    ReasonCode::AccessDenied,
                     format!("access is denied; allow {permission} for the migration's access key"),
                 )
             }
             s3::Error::Unreachable(_) | s3::Error::Silent(_) => {
-                ("SourceUnreachable", format!("{error}; check the URL, the CA and the network"))
+                (ReasonCode::SourceUnreachable, format!("{error}; check the URL, the CA and the network"))
             }
-            s3::Error::Busy(_) => ("SourceBusy", format!("{error}; try again later")),
-            _ if UnfitCause::TargetBucketNotFound.is_cause_of(&error) => return Error::no_bucket(subject),
+            s3::Error::Busy(_) => (ReasonCode::SourceBusy, format!("{error}; try again later")),
+            _ if error.is_unfit_for(ReasonCode::TargetBucketNotFound) => return Error::no_bucket(subject),
             s3::Error::Unfit { reason, message } => {
                 // The original advice refers to a Peer resource.
-                let advice = match UnfitCause::of(&error) {
-                    Some(UnfitCause::CredentialsInvalid) => {
+                let advice = match reason {
+                    ReasonCode::CredentialsInvalid => {
                         "the access key or secret key was rejected; correct the migration's credentials"
                     }
-                    Some(UnfitCause::CredentialsMissing) => {
+                    ReasonCode::CredentialsMissing => {
                         let cause = message.split_once(": ").map_or("", |(_, cause)| cause);
                         &format!(
                             "no credentials were found ({cause}); set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
                         )
                     }
-                    Some(UnfitCause::WrongRegion) => "it is in another region; correct the migration's region",
+                    ReasonCode::WrongRegion => "it is in another region; correct the migration's region",
                     _ => message.as_str(),
                 };
-                (*reason, advice.to_owned())
+                (reason.clone(), advice.to_owned())
             }
             _ => return Error::invalid(subject, &error.to_string()),
         };
@@ -52,28 +50,27 @@ impl Error {
     }
 
     pub(super) fn no_bucket(subject: &str) -> Error {
-        Error::unread(MigrationCause::SourceBucketNotFound.word(), subject, "the bucket does not exist; check its name")
+        Error::unread(ReasonCode::SourceBucketNotFound, subject, "the bucket does not exist; check its name")
     }
 
     /// Describes a response that is not what an S3 server would send.
     pub(super) fn invalid(subject: &str, why: &str) -> Error {
         let detail = format!("{why}; check that the URL is that of the S3 API, not of a web console");
-        Error::unread("SourceInvalid", subject, &detail)
+        Error::unread(ReasonCode::SourceInvalid, subject, &detail)
     }
 
-    fn unread(reason: &'static str, subject: &str, detail: &str) -> Error {
+    fn unread(reason: ReasonCode, subject: &str, detail: &str) -> Error {
         Error { reason, message: format!("cannot read {subject} from the old store: {}", printable(detail)) }
     }
 }
 
-/// Reads an error's reason code. Returns `None` for one on which no caller acts.
-pub fn cause_of(error: &Error) -> Option<MigrationCause> {
-    MigrationCause::parse(error.reason)
-}
-
 impl From<store::Error> for Error {
     fn from(error: store::Error) -> Error {
-        let reason = if matches!(error, store::Error::Unavailable(_)) { "StoreUnavailable" } else { "StoreRefused" };
+        let reason = if matches!(error, store::Error::Unavailable(_)) {
+            ReasonCode::StoreUnavailable
+        } else {
+            ReasonCode::StoreRefused
+        };
         Error { reason, message: error.to_string() }
     }
 }

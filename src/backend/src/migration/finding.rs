@@ -45,7 +45,7 @@ impl Finding {
     }
 
     pub(super) fn failure(subject: &str, error: Error) -> Finding {
-        Finding::blocker(error.reason, subject, error.message)
+        Finding::blocker(error.reason.word(), subject, error.message)
     }
 }
 

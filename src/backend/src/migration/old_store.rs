@@ -1,5 +1,4 @@
 //! Read-only requests to the old store, with retries. A failure is never mistaken for a missing setting.
-use super::cause_of;
 use super::error::Error;
 use crate::external::remote::Remote;
 use crate::s3;
@@ -8,7 +7,7 @@ use crate::s3::vendor::Vendor;
 use crate::s3::xml::Element;
 use bytes::Bytes;
 use hyper::Method;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -51,7 +50,7 @@ pub async fn list_buckets(rest: &Rest) -> Result<Vec<String>, Error> {
 /// Returns when each bucket was created, in Unix milliseconds, or `None` if the keys may not list the buckets.
 pub async fn creation_times(rest: &Rest) -> Result<Option<BTreeMap<String, u64>>, Error> {
     match buckets(rest).await {
-        Err(error) if cause_of(&error) == Some(MigrationCause::AccessDenied) => Ok(None),
+        Err(error) if error.reason == ReasonCode::AccessDenied => Ok(None),
         buckets => buckets.map(Some),
     }
 }

@@ -10,9 +10,9 @@ use super::error::Error;
 use super::finding::{Finding, Severity};
 use super::old_store::{is_minio, list_buckets};
 use super::settings::fetch;
-use super::{accounts, cause_of, settings};
+use super::{accounts, settings};
 use crate::s3::rest::Rest;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use sample::Sample;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -91,7 +91,7 @@ pub async fn plan(rest: &Rest, buckets: &[String], export: Option<&[u8]>) -> Res
     // The listing also verifies the credentials, but named buckets need no permission for it.
     let names: BTreeSet<String> = match list_buckets(rest).await {
         all if buckets.is_empty() => all?.into_iter().collect(),
-        Err(error) if cause_of(&error) != Some(MigrationCause::AccessDenied) => return Err(error),
+        Err(error) if error.reason != ReasonCode::AccessDenied => return Err(error),
         _ => buckets.iter().cloned().collect(),
     };
     let is_minio = is_minio(rest).await?;
@@ -147,7 +147,7 @@ async fn plan_bucket(
     }
     let fetched = fetch::all(rest, bucket, is_minio).await;
     // Each missing permission is worth a finding, but other errors usually have one cause.
-    if let Some(error) = fetched.errors.iter().find(|error| cause_of(error) != Some(MigrationCause::AccessDenied)) {
+    if let Some(error) = fetched.errors.iter().find(|error| error.reason != ReasonCode::AccessDenied) {
         findings.push(Finding::failure(&subject, error.clone()));
         return plan;
     }

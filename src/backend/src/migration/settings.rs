@@ -9,6 +9,7 @@ use super::old_store::is_minio;
 use crate::s3::rest::Rest;
 use crate::{self as store, ProvisionRequest, Provisioning};
 pub(super) use convert::convert;
+use isthmus_report::ReasonCode;
 use std::time::Duration;
 use storage_object::Versioning;
 use storage_s3::provision::settings::BucketMirror;
@@ -84,7 +85,7 @@ async fn send(settings: &Settings, store: &dyn Provisioning, is_dry_run: bool) -
         answer = store.provision(ProvisionRequest::Mirror(Box::new(mirror))).await;
     }
     let answer = answer?.ok_or_else(|| Error {
-        reason: "StoreRefused",
+        reason: ReasonCode::StoreRefused,
         message: "the local store's release cannot copy bucket settings; upgrade it".into(),
     })?;
     let subject = format!("bucket {}", settings.mirror.bucket);

@@ -108,7 +108,7 @@ fn an_allow_for_an_aws_role_is_left_out_and_a_deny_stops_the_migration() {
         settings::convert("b", &Fetched { policy: Some(json!({"Statement": statement})), ..Fetched::default() })
     };
     assert_eq!(convert("Allow").unwrap().findings[0].code, "PolicyNarrowed");
-    assert_eq!(convert("Deny").unwrap_err().reason, "SettingUnsupported");
+    assert_eq!(convert("Deny").unwrap_err().reason.word(), "SettingUnsupported");
 }
 
 fn damaged(original: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {

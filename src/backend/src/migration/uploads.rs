@@ -5,6 +5,7 @@ use crate::s3;
 use crate::s3::rest::{Request, Rest};
 use crate::s3::xml::Element;
 use hyper::Method;
+use isthmus_report::ReasonCode;
 use storage_core::percent::decode_query;
 
 /// The most pages of uploads, and of an upload's parts. A page has up to 1,000 entries.
@@ -43,7 +44,10 @@ pub async fn list(rest: &Rest, bucket: &str) -> Result<Vec<Upload>, Error> {
         let Some(last) = uploads.last().filter(|_| page.text("IsTruncated") == "true") else { return Ok(uploads) };
         markers = vec![("key-marker", last.key.clone()), ("upload-id-marker", last.id.clone())];
     }
-    Err(Error { reason: "OpenUploads", message: format!("{subject} are too many to check; abort the unused ones") })
+    Err(Error {
+        reason: ReasonCode::OpenUploads,
+        message: format!("{subject} are too many to check; abort the unused ones"),
+    })
 }
 
 /// Returns when an upload began or last got a part, or `None` if it is not open in this bucket.

@@ -3,12 +3,13 @@
 //! `object_store` authorizes the requests. Its `ObjectStore` interface is not used, because it can neither send or list
 //! an MD5 nor change tags.
 use super::list::RemoteVersion;
-use super::{Error, Keys, UnfitCause};
+use super::{Error, Keys};
 use crate::s3::listing::Marker;
 use crate::s3::xml::Element;
 use aws_sdk_s3::primitives::SdkBody;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_report::ReasonCode;
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential, split_sas};
 use object_store::client::HttpRequestBody;
 use std::collections::BTreeMap;
@@ -25,8 +26,8 @@ impl Account {
     pub fn new(keys: Option<&Keys>) -> Result<Account, Error> {
         let message = "Azure needs a credentialsSecretRef with the storage account's name as accessKeyId, and its key or \
                        a SAS token as secretAccessKey";
-        let unfit = |cause: UnfitCause| cause.error(message);
-        let keys = keys.ok_or_else(|| unfit(UnfitCause::CredentialsMissing))?;
+        let unfit = |reason| Error::unfit(reason, message);
+        let keys = keys.ok_or_else(|| unfit(ReasonCode::CredentialsMissing))?;
         let credential = if keys.secret_access_key.contains('&') {
             split_sas(&keys.secret_access_key).ok().map(AzureCredential::SASToken)
         } else {
@@ -34,7 +35,7 @@ impl Account {
         };
         Ok(Account {
             name: keys.access_key_id.clone(),
-            credential: credential.ok_or_else(|| unfit(UnfitCause::CredentialsInvalid))?,
+            credential: credential.ok_or_else(|| unfit(ReasonCode::CredentialsInvalid))?,
         })
     }
 
@@ -173,8 +174,8 @@ mod tests {
 
     #[test]
     fn credentials_have_no_default() {
-        assert!(matches!(Account::new(None), Err(Error::Unfit { reason: "CredentialsMissing", .. })));
-        assert!(matches!(account("not base64"), Err(Error::Unfit { reason: "CredentialsInvalid", .. })));
+        assert!(matches!(Account::new(None), Err(Error::Unfit { reason: ReasonCode::CredentialsMissing, .. })));
+        assert!(matches!(account("not base64"), Err(Error::Unfit { reason: ReasonCode::CredentialsInvalid, .. })));
     }
 
     #[test]

@@ -2,8 +2,9 @@
 use super::azure::{self, Account};
 use super::list::RemoteVersion;
 use super::rest::Rest;
-use super::{Dialect, Endpoint, Error, Identity, Target, UnfitCause, key};
+use super::{Dialect, Endpoint, Error, Identity, Target, key};
 use hyper::{Method, Uri};
+use isthmus_report::ReasonCode;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,14 +47,14 @@ impl Cloud {
         let account = (self == Cloud::Azure).then(|| Account::new(endpoint.keys.as_ref())).transpose()?;
         if endpoint.keys.is_none() {
             let message = "Google Cloud Storage needs a credentialsSecretRef with an HMAC key";
-            return Err(UnfitCause::CredentialsMissing.error(message));
+            return Err(Error::unfit(ReasonCode::CredentialsMissing, message));
         }
         // An emulator has the account in the path instead of the host name.
         if let Some(account) = account.as_ref().filter(|_| !endpoint.url.contains(".blob.")) {
             endpoint.url = emulator_url(&endpoint.url, &account.name)?;
         }
         let rest = Rest::with_account(&endpoint, account).await;
-        rest.map_err(|why| UnfitCause::EndpointInvalid.error(why.to_string()))
+        rest.map_err(|why| Error::unfit(ReasonCode::EndpointInvalid, why.to_string()))
     }
 
     /// Whether the cloud stores a key as it is. Azure turns backslashes into slashes, and drops dots at the end of a segment.
@@ -75,7 +76,7 @@ fn emulator_url(url: &str, account: &str) -> Result<String, Error> {
         None => Ok(format!("{url}/{account}")),
         Some((_, named)) if named == account => Ok(url.into()),
         Some((_, named)) => Err(Error::Unfit {
-            reason: "EndpointInvalid",
+            reason: ReasonCode::EndpointInvalid,
             message: format!(
                 "the endpoint names the account {named}, but the Secret's accessKeyId is another; correct one of them"
             ),

@@ -2,6 +2,7 @@
 //! for an operator.
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
+use isthmus_report::ReasonCode;
 
 /// Why a request to an external S3 target failed. The sender handles each variant differently.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,7 +21,7 @@ pub enum Error {
     Unreadable(String),
     /// Nothing can be sent to the bucket until an operator fixes a problem. Contains the reason code and how to fix it.
     #[error("{reason}: {message}")]
-    Unfit { reason: &'static str, message: String },
+    Unfit { reason: ReasonCode, message: String },
     /// The key, version or upload does not exist.
     #[error("not found")]
     NotFound,
@@ -36,6 +37,30 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the error for a bucket to which nothing can be sent. `message` says how to fix it.
+    pub fn unfit(reason: ReasonCode, message: impl Into<String>) -> Error {
+        Error::Unfit { reason, message: message.into() }
+    }
+
+    /// Returns the reason code of an [`Error::Unfit`], and `None` for any other error.
+    pub fn unfit_reason(&self) -> Option<&ReasonCode> {
+        let Error::Unfit { reason, .. } = self else { return None };
+        Some(reason)
+    }
+
+    /// Whether this is an [`Error::Unfit`] with this reason code.
+    pub fn is_unfit_for(&self, reason: ReasonCode) -> bool {
+        self.unfit_reason() == Some(&reason)
+    }
+
+    /// Whether the credentials are missing, invalid or expired.
+    pub fn is_about_credentials(&self) -> bool {
+        matches!(
+            self.unfit_reason(),
+            Some(ReasonCode::CredentialsMissing | ReasonCode::CredentialsInvalid | ReasonCode::CredentialsExpired)
+        )
+    }
+
     /// Whether the error affects the entire target rather than one version. The link then pauses until a health check
     /// succeeds.
     pub fn is_of_target(&self) -> bool {
@@ -51,47 +76,6 @@ impl Error {
     /// Whether the credentials are missing, invalid or expired.
     pub fn is_about_credentials(&self) -> bool {
         UnfitCause::of(self).is_some_and(UnfitCause::is_about_credentials)
-    }
-}
-
-storage_core::word_enum! {
-    /// Why nothing can be sent to a bucket. The released [`Error::Unfit`] carries the word as its reason code.
-    pub enum UnfitCause {
-        AccessDenied = "AccessDenied",
-        /// The bucket does not exist at this site.
-        BucketNotFound = "BucketNotFound",
-        ClockSkewed = "ClockSkewed",
-        CredentialsExpired = "CredentialsExpired",
-        CredentialsInvalid = "CredentialsInvalid",
-        CredentialsMissing = "CredentialsMissing",
-        EndpointInvalid = "EndpointInvalid",
-        ObjectLockMismatch = "ObjectLockMismatch",
-        TargetBucketNotFound = "TargetBucketNotFound",
-        TargetChangesVersionIds = "TargetChangesVersionIds",
-        TargetDropsMetadata = "TargetDropsMetadata",
-        TargetNotVersioned = "TargetNotVersioned",
-        WrongRegion = "WrongRegion",
-    }
-}
-
-impl UnfitCause {
-    /// Returns the cause of an [`Error::Unfit`], and `None` for any other error.
-    pub fn of(error: &Error) -> Option<UnfitCause> {
-        let Error::Unfit { reason, .. } = error else { return None };
-        UnfitCause::parse(reason)
-    }
-
-    pub fn is_cause_of(self, error: &Error) -> bool {
-        UnfitCause::of(error) == Some(self)
-    }
-
-    /// Returns an error with this cause. `message` says how to fix it.
-    pub fn error(self, message: impl Into<String>) -> Error {
-        Error::Unfit { reason: self.word(), message: message.into() }
-    }
-
-    fn is_about_credentials(self) -> bool {
-        matches!(self, Self::CredentialsMissing | Self::CredentialsInvalid | Self::CredentialsExpired)
     }
 }
 
@@ -139,7 +123,7 @@ fn is_about_credential_providers(sdk_message: &str) -> bool {
 
 pub(super) fn credentials_missing(text: &str) -> Error {
     let message = format!("no credentials were found; set credentialsSecretRef, or the AWS environment: {text}");
-    UnfitCause::CredentialsMissing.error(message)
+    Error::unfit(ReasonCode::CredentialsMissing, message)
 }
 
 /// Maps an HTTP status, an S3 error code and its message to an error.
@@ -149,7 +133,7 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
         (code, "") => format!("HTTP {status} {code}"),
         (code, message) => format!("HTTP {status} {code}: {message}"),
     };
-    let unfit = |cause: UnfitCause, hint: &str| cause.error(format!("{hint} ({said})"));
+    let unfit = |reason: ReasonCode, hint: &str| Error::unfit(reason, format!("{hint} ({said})"));
     match (status, code) {
         (
             _,
@@ -159,29 +143,29 @@ pub(super) fn judge(status: u16, code: &str, message: &str) -> Error {
             | "AuthFailure"
             | "AuthenticationFailed"
             | "UnrecognizedClientException",
-        ) => unfit(UnfitCause::CredentialsInvalid,
+        ) => unfit(ReasonCode::CredentialsInvalid,
             "the endpoint rejected the access key or secret key; correct the credentials",
         ),
         (_, "ExpiredToken" | "TokenRefreshRequired" | "ExpiredTokenException") => {
-            unfit(UnfitCause::CredentialsExpired, "the credentials have expired; renew them")
+            unfit(ReasonCode::CredentialsExpired, "the credentials have expired; renew them")
         }
         (_, "RequestTimeTooSkewed") => {
-            unfit(UnfitCause::ClockSkewed, "the clocks of this machine and the endpoint differ too much; check time synchronization (NTP)")
+            unfit(ReasonCode::ClockSkewed, "the clocks of this machine and the endpoint differ too much; check time synchronization (NTP)")
         }
         (_, "NoSuchBucket") => {
-            unfit(UnfitCause::TargetBucketNotFound, "the bucket does not exist at the endpoint; create it with versioning enabled")
+            unfit(ReasonCode::TargetBucketNotFound, "the bucket does not exist at the endpoint; create it with versioning enabled")
         }
-        (_, "ContainerNotFound") => unfit(UnfitCause::TargetBucketNotFound, "the container does not exist; create it"),
-        (_, "KeyBasedAuthenticationNotPermitted") => unfit(UnfitCause::AccessDenied,
+        (_, "ContainerNotFound") => unfit(ReasonCode::TargetBucketNotFound, "the container does not exist; create it"),
+        (_, "KeyBasedAuthenticationNotPermitted") => unfit(ReasonCode::AccessDenied,
             "the storage account does not accept account keys; allow shared key access, or use a user delegation SAS token",
         ),
         (_, "AccountIsDisabled" | "AccountProblem" | "AllAccessDisabled" | "UserSuspended") => {
-            unfit(UnfitCause::AccessDenied, "the account is disabled; check its subscription and billing")
+            unfit(ReasonCode::AccessDenied, "the account is disabled; check its subscription and billing")
         }
         // A new bucket is redirected until all of the service knows it, so the request is retried at the usual endpoint.
         (307, _) | (_, "TemporaryRedirect") => Error::Busy(said),
         (_, "AuthorizationHeaderMalformed" | "PermanentRedirect") | (301, _) => {
-            unfit(UnfitCause::WrongRegion, "the bucket is in another region; correct the region setting")
+            unfit(ReasonCode::WrongRegion, "the bucket is in another region; correct the region setting")
         }
         (
             _,
@@ -221,7 +205,7 @@ mod tests {
 
     #[test]
     fn answers_are_told_apart_by_what_is_done_about_them() {
-        let unfit = |e: Error| if let Error::Unfit { reason, .. } = e { reason } else { panic!("{e}") };
+        let unfit = |e: Error| if let Error::Unfit { reason, .. } = e { reason.to_string() } else { panic!("{e}") };
         assert_eq!(unfit(judge(403, "InvalidAccessKeyId", "")), "CredentialsInvalid");
         assert_eq!(unfit(judge(400, "ExpiredToken", "x")), "CredentialsExpired");
         assert_eq!(unfit(judge(404, "NoSuchBucket", "")), "TargetBucketNotFound");

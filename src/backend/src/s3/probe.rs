@@ -10,10 +10,11 @@ use super::error::of;
 use super::rest::Rest;
 use super::send::{NULL, PutOptions};
 use super::vendor::Vendor;
-use super::{Dialect, Error, Target, UnfitCause, key};
+use super::{Dialect, Error, Target, key};
 use aws_sdk_s3::types::{BucketVersioningStatus, ObjectLockEnabled};
 use backon::{ExponentialBuilder, Retryable};
 use hyper::Method;
+use isthmus_report::ReasonCode;
 use leftover::Leftover;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub async fn open_with_key(
     let mut target = match Cloud::of(endpoint).filter(|_| want.is_none()) {
         Some(_) if kms_key.is_some() || !endpoint.path_style => {
             let message = "Azure and Google targets take neither a KMS key nor pathStyle: false; remove that setting";
-            return Err(UnfitCause::EndpointInvalid.error(message));
+            return Err(Error::unfit(ReasonCode::EndpointInvalid, message));
         }
         Some(cloud) => cloud.target(endpoint, bucket).await?,
         None => s3_target(endpoint, bucket).await?,
@@ -70,7 +71,7 @@ pub async fn open_with_key(
 }
 
 async fn s3_target(endpoint: &Endpoint, bucket: &str) -> Result<Target, Error> {
-    let rest = Rest::new(endpoint).await.map_err(|message| UnfitCause::EndpointInvalid.error(message))?;
+    let rest = Rest::new(endpoint).await.map_err(|message| Error::unfit(ReasonCode::EndpointInvalid, message))?;
     Ok(Target::new(rest, bucket.into(), Dialect::Aws, false))
 }
 
@@ -152,7 +153,7 @@ fn canary_id(base: VersionId, dialect: Dialect, place: u8) -> VersionId {
 fn drops_metadata() -> Error {
     let message =
         "the endpoint does not return user metadata, which identifies replicas, so it cannot be a replication target";
-    UnfitCause::TargetDropsMetadata.error(message)
+    Error::unfit(ReasonCode::TargetDropsMetadata, message)
 }
 
 fn changed_ids_error(dialect: Dialect, said: &str) -> Error {
@@ -160,7 +161,7 @@ fn changed_ids_error(dialect: Dialect, said: &str) -> Error {
     let message = format!(
         "the endpoint does not keep version ids in the dialect {name}; set spec.s3.dialect of the Peer to Auto or AWS, or grant the credentials permission to replicate ({said})"
     );
-    UnfitCause::TargetChangesVersionIds.error(message)
+    Error::unfit(ReasonCode::TargetChangesVersionIds, message)
 }
 
 impl Target {
@@ -185,7 +186,7 @@ impl Target {
             Err(Error::NotFound) => {
                 let message =
                     format!("bucket {} does not exist at the endpoint; create it with versioning enabled", self.bucket);
-                return Err(UnfitCause::TargetBucketNotFound.error(message));
+                return Err(Error::unfit(ReasonCode::TargetBucketNotFound, message));
             }
             Err(Error::Refused(said) | Error::Denied(said)) => {
                 return Err(versioning_denied_error(&self.bucket, &said));
@@ -213,7 +214,7 @@ impl Target {
             "bucket {} at the endpoint is not versioned; enable versioning there (this can take 15 minutes to apply)",
             self.bucket
         );
-        UnfitCause::TargetNotVersioned.error(message)
+        Error::unfit(ReasonCode::TargetNotVersioned, message)
     }
 
     /// Probes the target again by writing and deleting a canary object, using the dialect already selected.
@@ -239,7 +240,7 @@ impl Target {
         let put = match self.put(&version, birth, &options, None).await {
             Ok(id) => id,
             Err(e) => {
-                if UnfitCause::TargetNotVersioned.is_cause_of(&e) {
+                if e.is_unfit_for(ReasonCode::TargetNotVersioned) {
                     self.purge_quietly(&version, NULL).await;
                 }
                 return Err(self.may_not_write(e));
@@ -290,7 +291,7 @@ impl Target {
             Err(Error::Refused(_)) => return Ok(false),
             // A proxy that cleans the path breaks the signature, or redirects.
             Err(error)
-                if matches!(UnfitCause::of(&error), Some(UnfitCause::CredentialsInvalid | UnfitCause::WrongRegion)) =>
+                if matches!(error.unfit_reason(), Some(ReasonCode::CredentialsInvalid | ReasonCode::WrongRegion)) =>
             {
                 return self.check().await.map(|_| false);
             }
@@ -379,7 +380,7 @@ impl Target {
         let message = format!(
             "the credentials lack permission to {what} at the target ({said}); allow {right} (may take minutes to apply)"
         );
-        UnfitCause::AccessDenied.error(message)
+        Error::unfit(ReasonCode::AccessDenied, message)
     }
 
     /// Whether the target can store a key. Any request for another key could change a different object. The first unusual
@@ -404,5 +405,5 @@ fn versioning_denied_error(bucket: &str, said: &str) -> Error {
     let message = format!(
         "the credentials lack permission to read the versioning state of bucket {bucket} ({said}); allow s3:GetBucketVersioning"
     );
-    UnfitCause::AccessDenied.error(message)
+    Error::unfit(ReasonCode::AccessDenied, message)
 }

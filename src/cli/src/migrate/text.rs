@@ -120,7 +120,7 @@ fn row(bucket: &BucketMigration) -> Vec<String> {
     let cutover = bucket.cutover.map(|cutover| {
         format!("{} compared, writes held for {} ms", count(cutover.compared_versions, "version"), cutover.held_millis)
     });
-    let reason = bucket.problem.as_ref().map(|problem| problem.reason.clone());
+    let reason = bucket.problem.as_ref().map(|problem| problem.reason.to_string());
     let details = reason.or_else(|| bucket.step.clone()).or(cutover).unwrap_or("-".into());
     [bucket.bucket.clone(), bucket.phase.to_string()].into_iter().chain(numbers).chain([details]).collect()
 }

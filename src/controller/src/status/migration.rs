@@ -1,6 +1,6 @@
 //! Computes the status of a Migration resource, without I/O.
 use super::replication::{View, conditions, first_failing, verdict};
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::{BucketMigration, MigrationReport, Phase};
 use isthmus_rule::resource::migration::{MigratedBucketStatus, MigrationStatus};
 use isthmus_rule::watch_kube::Object;
@@ -16,19 +16,15 @@ pub(crate) fn status(view: &View<'_>, object: &Object) -> MigrationStatus {
     let phase = report.phase();
     let mut all = view.documents(object);
     // Only the controller knows whether the Secrets are still needed.
-    if let Some(problem) =
-        report.problems().find(|problem| MigrationCause::of(problem) == Some(MigrationCause::SecretNotFound))
-    {
+    if let Some(problem) = report.problems().find(|problem| problem.reason == ReasonCode::SecretNotFound) {
         all.retain(|condition| condition.kind != "ResolvedRefs");
-        all.push(verdict("ResolvedRefs", "False", &problem.reason, problem.message));
+        all.push(verdict("ResolvedRefs", "False", problem.reason.word(), problem.message));
     }
-    all.push(
-        match report.problems().find(|problem| MigrationCause::of(problem) != Some(MigrationCause::StateUnknown)) {
-            Some(problem) => verdict("Healthy", "False", &problem.reason, problem.message),
-            None if phase == Phase::Unknown => verdict("Healthy", "Unknown", "StateUnknown", "no recent report"),
-            None => verdict("Healthy", "True", "Healthy", ""),
-        },
-    );
+    all.push(match report.problems().find(|problem| problem.reason != ReasonCode::StateUnknown) {
+        Some(problem) => verdict("Healthy", "False", problem.reason.word(), problem.message),
+        None if phase == Phase::Unknown => verdict("Healthy", "Unknown", "StateUnknown", "no recent report"),
+        None => verdict("Healthy", "True", "Healthy", ""),
+    });
     let is_reached = |bucket: &BucketMigration| {
         doc.and_then(|doc| doc.buckets.get(&bucket.bucket)).is_none_or(|desired| desired.is_reached(bucket))
     };

@@ -66,6 +66,7 @@ mod tests {
     use isthmus_backend::s3::Error;
     use isthmus_journal as journal;
     use isthmus_replicator::outbound::send::foreign::gate::cause_of;
+    use isthmus_report::ReasonCode;
 
     #[test]
     fn every_cause_leads_to_its_reason() {
@@ -77,8 +78,11 @@ mod tests {
         assert_eq!(journal(journal::Error::Fenced { ours: 1, current: 2 }), None);
         let target = |error: Error| of_connection(cause_of(&error), true);
         let unfit = |reason, message: &str| target(Error::Unfit { reason, message: message.into() });
-        assert_eq!(unfit("CredentialsInvalid", "correct them"), Some("AccessDenied"));
-        assert_eq!(unfit("TargetBucketNotFound", "bucket tls-identities does not exist"), Some("ProbeFailed"));
+        assert_eq!(unfit(ReasonCode::CredentialsInvalid, "correct them"), Some("AccessDenied"));
+        assert_eq!(
+            unfit(ReasonCode::TargetBucketNotFound, "bucket tls-identities does not exist"),
+            Some("ProbeFailed")
+        );
         assert_eq!(target(Error::Denied("HTTP 403".into())), Some("AccessDenied"));
         assert_eq!(target(Error::Busy("HTTP 503 SlowDown: bucket tls-logs".into())), Some("ProbeFailed"));
         assert_eq!(target(Error::Silent("a probe".into())), Some("ProbeFailed"));
@@ -95,7 +99,9 @@ mod tests {
         let down = PeerReport { last_error: Some("the message".into()), ..PeerReport::default() };
         let up = PeerReport { is_up: true, ..PeerReport::default() };
         let of_down = |cause| of_incompatibility(&down, cause).map(|(reason, _)| reason);
-        for (reason, code) in [("TargetNotVersioned", "VersioningUnsupported"), ("ClockSkewed", "ClockSkewTooLarge")] {
+        for (reason, code) in
+            [(ReasonCode::TargetNotVersioned, "VersioningUnsupported"), (ReasonCode::ClockSkewed, "ClockSkewTooLarge")]
+        {
             let cause = cause_of(&Error::Unfit { reason, message: "fix it".into() });
             assert_eq!((of_down(cause), of_connection(cause, true)), (Some(code), None));
         }

@@ -5,11 +5,11 @@
 use super::site_health::{buckets_scanned, drives_online, healthy, redundancy};
 use super::stalled::stalled;
 use super::{kstatus, reason};
-use isthmus_report::cause::{ConditionCause, PeerCause};
+use isthmus_report::cause::PeerCause;
 use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, WindowState};
 use isthmus_report::link::is_standby;
 use isthmus_report::redundancy::site_safety;
-use isthmus_report::{Code, LinkReport, LinkState, PeerReport, SiteReport, Validity};
+use isthmus_report::{Code, LinkReport, LinkState, PeerReport, ReasonCode, SiteReport, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
 use isthmus_rule::resource::shared::Bytes;
@@ -273,22 +273,22 @@ impl View<'_> {
         let rule = self.rules.rules.get(&object.name);
         links.sort_by(|a, b| a.peer.cmp(&b.peer));
         let mut all = self.documents(object);
-        if let Some((link, word)) = links.iter().find_map(|l| Some((l, l.blocked_reason.as_ref()?)))
+        if let Some((link, reason)) = links.iter().find_map(|l| Some((l, l.blocked_reason.as_ref()?)))
             && all[0].is_true()
         {
             let why = link.last_error.clone().unwrap_or_default();
             // A missing bucket here is a fault of the rule, one at the peer a fault of what the rule refers to.
-            if ConditionCause::parse(word) == Some(ConditionCause::BucketNotFound) && link.is_bucket_missing_at_peer {
-                all[1] = verdict("ResolvedRefs", "False", word, why);
+            if *reason == ReasonCode::BucketNotFound && link.is_bucket_missing_at_peer {
+                all[1] = verdict("ResolvedRefs", "False", reason.word(), why);
             } else {
-                all[0] = verdict("Accepted", "False", word, why);
+                all[0] = verdict("Accepted", "False", reason.word(), why);
             }
         }
-        let refused = links.iter().find_map(|l| Some((&l.peer, ConditionCause::RefusedByPeer.find(&l.conditions)?)));
+        let refused = links.iter().find_map(|l| Some((&l.peer, ReasonCode::RefusedByPeer.find(&l.conditions)?)));
         if let Some((peer, c)) = refused
             && all[1].is_true()
         {
-            all[1] = verdict("ResolvedRefs", "False", &c.reason, format!("{peer}: {}", c.message));
+            all[1] = verdict("ResolvedRefs", "False", c.reason.word(), format!("{peer}: {}", c.message));
         }
         let suspended =
             rule.is_some_and(|r| r.suspend) || !links.is_empty() && links.iter().all(|l| Code::Suspended.affects(l));
@@ -396,9 +396,9 @@ fn existing_objects_condition(rule: Option<&Rule>, links: &[&LinkReport]) -> Con
         Some(_) if links.iter().any(|l| l.is_of_remade_bucket()) => {
             let uncopied: Vec<_> = links.iter().filter(|l| l.is_of_remade_bucket()).collect();
             let peers: Vec<&str> = uncopied.iter().map(|l| l.peer.as_str()).collect();
-            let why = uncopied.iter().find_map(|l| ConditionCause::BucketRecreated.find(&l.conditions));
+            let why = uncopied.iter().find_map(|l| ReasonCode::BucketRecreated.find(&l.conditions));
             let why = why.map(|c| c.message.clone()).unwrap_or_default();
-            verdict(kind, "False", ConditionCause::BucketRecreated.word(), format!("to {}: {why}", peers.join(", ")))
+            verdict(kind, "False", ReasonCode::BucketRecreated.word(), format!("to {}: {why}", peers.join(", ")))
         }
         Some(_) if links.iter().any(|l| l.existing_versions.is_none()) || links.is_empty() => {
             verdict(kind, "Unknown", "Counting", "existing versions have not been counted yet")
@@ -435,7 +435,7 @@ pub(super) fn replicating(all: &[ConditionDraft], suspended: bool, links: &[&Lin
         return ready;
     }
     if let Some((link, condition)) = links.iter().find_map(|l| Some((l, l.conditions.first()?))) {
-        return verdict("Ready", "False", &condition.reason, format!("to {}: {}", link.peer, condition.message));
+        return verdict("Ready", "False", condition.reason.word(), format!("to {}: {}", link.peer, condition.message));
     }
     if let Some(link) = links.iter().find(|l| Code::VersionsParked.affects(l)) {
         let message =

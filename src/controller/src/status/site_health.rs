@@ -27,7 +27,7 @@ pub(super) fn buckets_scanned(report: &SiteReport) -> Option<ConditionDraft> {
     let kind = "BucketsScanned";
     if let Some(problem) = report.scans.iter().find_map(|scan| scan.condition()) {
         let message: String = problem.message.chars().take(MESSAGE_CHARS_MAX).collect();
-        return Some(verdict(kind, "False", &problem.reason, message));
+        return Some(verdict(kind, "False", problem.reason.word(), message));
     }
     match report.scans.iter().find(|scan| scan.scanned_at.is_none()) {
         Some(scan) => Some(verdict(kind, "Unknown", "Scanning", format!("scanning bucket {}", scan.name()))),

@@ -1,7 +1,7 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::replication::{ConditionDraft, verdict};
 use isthmus_report::link::is_standby;
-use isthmus_report::{Code, LinkReport, LinkState, SiteReport};
+use isthmus_report::{Code, LinkReport, LinkState, ReasonCode, SiteReport};
 use isthmus_rule::site_replication::is_generated;
 
 /// The lag above which a link with failed versions counts as stalled. Single failures pass well before that.
@@ -58,7 +58,7 @@ fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport) -> Option<(&'a str,
 /// Returns the reason code of a link that cannot start, or whose versions keep failing.
 fn failure(link: &LinkReport) -> Option<&str> {
     if link.state() == LinkState::Blocked {
-        return Some(link.blocked_reason.as_deref().unwrap_or("LinkBlocked"));
+        return Some(link.blocked_reason.as_ref().map_or("LinkBlocked", ReasonCode::word));
     }
     let found = [Code::PeerCannotEncrypt, Code::ClockAhead].into_iter().find(|code| code.affects(link));
     let has_failed_long = link.retry_versions > 0 && link.lag_seconds > Some(FAILING_AFTER_SECONDS);

@@ -217,7 +217,7 @@ fn scans(scans: &[ScanReport], reader: Reader) -> String {
     sorted.sort_by(|a, b| worst_first(a, b));
 
     let cells = |row: ScanRow| {
-        let why = row.problem.map(|it| if reader == Reader::Trusted { it.message } else { it.reason });
+        let why = row.problem.map(|it| if reader == Reader::Trusted { it.message } else { it.reason.to_string() });
         vec![escaped(&row.name), row.scanned_at, escaped(&row.events), cut(why.as_deref().unwrap_or(EMPTY), CHARS_MAX)]
     };
     let head = ["Bucket", "Last scan", "Events", "Why"];

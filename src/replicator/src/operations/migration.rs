@@ -24,6 +24,7 @@ use crate::outbound::links::Links;
 use crate::outbound::resources::SiteResources;
 use bucket::BucketTask;
 use isthmus_backend::{self as store, Administration, Provisioning};
+use isthmus_report::ReasonCode;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::{MigrationReport, Problem};
 use isthmus_rule::Resources;
@@ -169,7 +170,7 @@ impl Migrations {
     /// Sends the store a request for a bucket that has a record.
     async fn request(&self, bucket: &str, request: MigrationRequest) -> Result<MigrationStatus, Problem> {
         let status = self.shared.store.migration(bucket, request).await.map_err(store_problem)?;
-        status.ok_or_else(|| Problem::new("Interrupted", "the local bucket no longer exists"))
+        status.ok_or_else(|| Problem::new(ReasonCode::Interrupted, "the local bucket no longer exists"))
     }
 
     fn receipts<'a>(&'a self, bucket: &'a str) -> Receipts<'a> {
@@ -182,7 +183,7 @@ impl Migrations {
 }
 
 fn store_problem(error: store::Error) -> Problem {
-    Problem::new(if matches!(error, store::Error::Unavailable(_)) { "StoreUnavailable" } else { "StoreRefused" }, error)
+    problem(error.into())
 }
 
 fn problem(error: isthmus_backend::migration::Error) -> Problem {
@@ -190,7 +191,7 @@ fn problem(error: isthmus_backend::migration::Error) -> Problem {
 }
 
 /// Fails with a problem that names the first `examples`, unless there are none.
-fn refuse(reason: &str, message: String, examples: impl Iterator<Item = String>) -> Result<(), Problem> {
+fn refuse(reason: ReasonCode, message: String, examples: impl Iterator<Item = String>) -> Result<(), Problem> {
     let examples: Vec<String> = examples.take(EXAMPLES_MAX).collect();
-    if examples.is_empty() { Ok(()) } else { Err(Problem { reason: reason.into(), message, examples }) }
+    if examples.is_empty() { Ok(()) } else { Err(Problem { reason, message, examples }) }
 }

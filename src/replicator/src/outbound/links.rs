@@ -24,10 +24,10 @@ use crate::sharing::members::clearance::Clearance;
 use crate::state::tasks::Tasks;
 use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::{self, Source};
-use isthmus_report::cause::{ConditionCause, Failure, JournalCause, PeerCause};
+use isthmus_report::cause::{Failure, JournalCause, PeerCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::link::{is_standby, starting_report};
-use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport};
+use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport, ReasonCode};
 use isthmus_rule::plan::{self, Change, LinkName, LinkView};
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{FarDoc, ForeignDoc, Resources};
@@ -100,9 +100,7 @@ impl LinkHandle {
         // A missing local bucket blocks the link before any condition does, and a gate has its own reason code for a
         // missing target bucket.
         let is_blocked_here = self.watch.report.borrow().blocked_reason.is_some();
-        self.gate.is_none()
-            && !is_blocked_here
-            && ConditionCause::BucketNotFound.is_among(&self.watch.conditions.borrow())
+        self.gate.is_none() && !is_blocked_here && ReasonCode::BucketNotFound.is_among(&self.watch.conditions.borrow())
     }
 }
 

@@ -1,10 +1,8 @@
-//! Writes causes into the reason codes and messages of journal rows, frames and reports, and reads them back.
+//! Writes causes into the messages of journal rows, frames and reports, and reads them back.
 //!
 //! The code that detects a [`DestinationCause`] writes it as a fixed beginning of the message, which is part of those formats.
 //! The other phrases classify the errors of external S3 servers, which have no code for them.
-use super::{ConditionCause, DestinationCause, MigrationCause, PeerCause};
-use crate::migration::Problem;
-use crate::{ConditionReport, LinkReport};
+use super::{DestinationCause, PeerCause};
 use isthmus_link::{Reason, Why};
 
 impl PeerCause {
@@ -26,41 +24,7 @@ impl PeerCause {
     }
 }
 
-impl ConditionCause {
-    /// Reads a condition's reason code. Returns `None` for one on which no caller acts.
-    pub fn of(condition: &ConditionReport) -> Option<ConditionCause> {
-        Self::parse(&condition.reason)
-    }
-
-    /// Returns the first of these conditions that has this cause.
-    pub fn find(self, conditions: &[ConditionReport]) -> Option<&ConditionReport> {
-        conditions.iter().find(|condition| Self::of(condition) == Some(self))
-    }
-
-    /// Whether one of these conditions has this cause.
-    pub fn is_among(self, conditions: &[ConditionReport]) -> bool {
-        self.find(conditions).is_some()
-    }
-
-    /// Returns a condition with this cause. `holds` says whether it blocks the link.
-    pub fn condition(self, message: String, holds: bool) -> ConditionReport {
-        ConditionReport { reason: self.into(), message, holds }
-    }
-}
-
-impl MigrationCause {
-    /// Reads a problem's reason code. Returns `None` for one on which no caller acts.
-    pub fn of(problem: &Problem) -> Option<MigrationCause> {
-        Self::parse(&problem.reason)
-    }
-}
-
 impl DestinationCause {
-    /// Returns why the destination rejected the versions that wait on a link, if an operator must act there.
-    pub fn of_link(link: &LinkReport) -> Option<DestinationCause> {
-        Self::of_message(link.last_error.as_deref().filter(|_| link.retry_versions > 0 || link.parked_versions > 0)?)
-    }
-
     /// The message for this cause when the details must be hidden.
     pub fn summary(self) -> &'static str {
         match self {
@@ -123,17 +87,6 @@ mod tests {
             ("Connection refused (os error 111)", PeerCause::Unreachable),
         ] {
             assert_eq!(PeerCause::of_message(message), cause, "{message}");
-        }
-    }
-
-    #[test]
-    fn a_condition_has_the_reason_code_of_its_finding() {
-        for (cause, code) in [
-            (ConditionCause::PeerLostData, crate::Code::PeerLostData),
-            (ConditionCause::NotRelayed, crate::Code::NotRelayed),
-        ] {
-            let condition = cause.condition(String::new(), false);
-            assert_eq!((condition.reason.as_str(), ConditionCause::of(&condition)), (code.word(), Some(cause)));
         }
     }
 

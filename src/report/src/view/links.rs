@@ -47,7 +47,7 @@ impl<'a> LinkRow<'a> {
         let link = self.report;
         let suspended = link.suspended.is_some().then(|| "suspended".to_owned());
         let braked = link.braked_since.map(|_| format!("MassDelete: {} deletes", link.braked_versions));
-        let conditions = link.conditions.iter().map(|condition| condition.reason.clone());
+        let conditions = link.conditions.iter().map(|condition| condition.reason.to_string());
 
         let reasons = Vec::from_iter(suspended.into_iter().chain(braked).chain(conditions));
         if reasons.is_empty() { EMPTY.into() } else { reasons.join(", ") }

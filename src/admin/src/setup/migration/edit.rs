@@ -1,7 +1,7 @@
 //! Decides which Migration a command means, and computes its new spec. Pure.
 use super::{CA, Change, Setup};
 use crate::setup::error::Error;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::{MigrationReport, Phase};
 use isthmus_rule::migration::{DesiredPhase, IAM_EXPORT};
 use isthmus_rule::resource::migration::{MigratedBucket, MigrationSpec};
@@ -98,10 +98,8 @@ fn select_buckets(report: &MigrationReport, change: &Change) -> Result<Vec<Strin
         // A new bucket at the old store is left there only by name.
         let takes_new = matches!(change.phase, DesiredPhase::Copy | DesiredPhase::Cutover);
         let all = report.buckets.iter();
-        let meant = all.filter(|it| {
-            takes_new
-                || it.problem.iter().all(|problem| MigrationCause::of(problem) != Some(MigrationCause::NotMigrated))
-        });
+        let meant =
+            all.filter(|it| takes_new || it.problem.iter().all(|problem| problem.reason != ReasonCode::NotMigrated));
         selected.extend(meant.map(|it| it.bucket.clone()));
         if selected.iter().any(|bucket| obstacle(bucket).is_none()) {
             selected.retain(|bucket| obstacle(bucket).is_none());

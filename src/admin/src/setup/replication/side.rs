@@ -2,10 +2,10 @@
 use super::terms::ReplicationTerms;
 use isthmus_report::LinkReport;
 use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
-use isthmus_report::cause::ConditionCause;
 use isthmus_report::link::is_standby;
 use isthmus_report::state::State;
 use isthmus_report::verdict::{Remedy, awaits_operator};
+use isthmus_report::{ConditionReport, ReasonCode};
 use isthmus_rule::{Destination, PeerDoc, Resources, Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -179,12 +179,10 @@ fn describe_applicable_limits(subject: &str, limits: impl IntoIterator<Item = (b
 
 fn link_state(link: &LinkReport) -> LinkState {
     // A link that leaves out the objects of a recreated bucket still sends, but it does not replicate the whole bucket.
-    let is_blocking = |cause| cause == ConditionCause::BucketRecreated;
+    let is_blocking = |condition: &&ConditionReport| condition.holds || condition.reason == ReasonCode::BucketRecreated;
     if link.parked_versions > 0 {
         LinkState::Parked
-    } else if let Some(condition) =
-        link.conditions.iter().find(|it| it.holds || ConditionCause::of(it).is_some_and(is_blocking))
-    {
+    } else if let Some(condition) = link.conditions.iter().find(is_blocking) {
         LinkState::Blocked(condition.message.clone())
     } else if is_standby(link) {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())

@@ -9,9 +9,10 @@ use crate::external::arn;
 use crate::external::remote::Remote;
 use crate::s3::rest::{Request, Rest};
 use crate::s3::xml::Element;
-use crate::s3::{Error, UnfitCause};
+use crate::s3::{Error};
 use bytes::Bytes;
 use hyper::Method;
+use isthmus_report::ReasonCode;
 use std::time::Duration;
 use storage_object::bucket::name::DRILL_PREFIX;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -39,7 +40,7 @@ pub(super) async fn watch(rest: &Rest, events: &Events, destination: &Destinatio
             Err(Error::Denied(_) | Error::Refused(_) | Error::NotFound) => Route::Unknown,
             // The scans report an outage or a missing bucket.
             Err(error) => {
-                if UnfitCause::TargetBucketNotFound.is_cause_of(&error) {
+                if error.is_unfit_for(ReasonCode::TargetBucketNotFound) {
                     changed_at = Some(Instant::now());
                 }
                 sleep(RECHECK_EVERY * events.slowdown()).await;

@@ -7,6 +7,7 @@ use crate::migration::finding::{Finding, quoted};
 use crate::migration::policy;
 use crate::s3::xml::Element;
 use anyhow::{Context, bail, ensure};
+use isthmus_report::ReasonCode;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use storage_core::access::{Owner, Policy};
@@ -23,7 +24,7 @@ pub fn convert(bucket: &str, fetched: &Fetched) -> Result<Settings, Error> {
     let mut converter = Converter { subject: format!("bucket {bucket}"), settings: Settings::default() };
     converter.settings.mirror.bucket = bucket.to_owned();
     converter.add_all(bucket, fetched).map_err(|why| Error {
-        reason: "SettingUnsupported",
+        reason: ReasonCode::SettingUnsupported,
         message: format!("cannot copy the settings of bucket {bucket}: {why:#}; change the setting at the old store"),
     })?;
     converter.settings.findings.sort();

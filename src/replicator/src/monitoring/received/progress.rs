@@ -2,10 +2,10 @@
 use super::catch_up::Flow;
 use super::table::{Cause, Entry, Table};
 use isthmus_drill::is_canary;
-use isthmus_report::cause::{ConditionCause, DestinationCause};
+use isthmus_report::cause::DestinationCause;
 use isthmus_report::consistency::{Consistency, NOTABLE_MILLIS, ReplicaState};
 use isthmus_report::site_replication::{MemberReport, MemberState};
-use isthmus_report::{Code, LinkReport, LinkState};
+use isthmus_report::{Code, LinkReport, LinkState, ReasonCode};
 use isthmus_rule::Rule;
 use serde::{Deserialize, Serialize};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -169,7 +169,7 @@ fn waiting_for_operator(link: &LinkReport) -> u64 {
 
 fn cause(link: &LinkReport, until: Option<u64>, reported: Option<u64>) -> Cause {
     // A link whose own bucket is missing has never started, and so has no traffic.
-    let lacks_bucket = link.traffic.is_some() && ConditionCause::BucketNotFound.is_among(&link.conditions);
+    let lacks_bucket = link.traffic.is_some() && ReasonCode::BucketNotFound.is_among(&link.conditions);
     match () {
         () if until.is_none() && (lacks_bucket || link.refills_peer()) => Cause::Lost,
         () if is_stopped(link) => Cause::Stopped,

@@ -2,7 +2,7 @@
 //!
 //! Without events, a link's lag is at least the age of its bucket's last scan, however idle the bucket is. A switch therefore
 //! has such a bucket scanned, and waits only for what that scan has found. The scan behind the fence finds the rest.
-use isthmus_report::{Code, LinkReport, ScanReport};
+use isthmus_report::{LinkReport, ReasonCode, ScanReport};
 
 /// Whether a bucket may have many unknown changes from before `began`, in Unix milliseconds. A scan that fails or has never
 /// ended is an obstacle of the bucket's links.
@@ -13,8 +13,8 @@ pub(super) fn is_outdated(scan: &ScanReport, began: u64) -> bool {
 /// Removes the conditions and the lag from a link's report that the scans during a switch make irrelevant.
 pub(super) fn discount(link: &mut LinkReport, scan: &ScanReport, began: u64) {
     // A rebuilt catalog has every version that the store has, and its links send them all again.
-    let covered = [Code::EventsFailing, Code::CatalogRebuilt].map(Code::word);
-    link.conditions.retain(|condition| !covered.contains(&condition.reason.as_str()));
+    let covered = [ReasonCode::EventsFailing, ReasonCode::CatalogRebuilt];
+    link.conditions.retain(|condition| !covered.contains(&condition.reason));
 
     let has_sent_all = link.backlog_versions == Some(0) && link.lag_seconds.is_some();
     if has_sent_all && !scan.has_events() {

@@ -8,9 +8,9 @@ use super::setup::Setup;
 use super::state::BucketId;
 use super::{Migrations, store_problem};
 use crate::outbound::import::Import;
-use isthmus_report::LinkReport;
 use isthmus_report::link::is_standby;
 use isthmus_report::migration::{BucketMigration, CutoverReport, Phase, Problem};
+use isthmus_report::{LinkReport, ReasonCode};
 use isthmus_rule::Resources;
 use isthmus_rule::migration::{Desired, DesiredPhase, MigrationDoc};
 use isthmus_rule::plan::LinkName;
@@ -138,10 +138,11 @@ impl BucketTask {
         if let Some(other) = record.as_ref().filter(|record| record.old.url != self.id.url) {
             self.stop_copying(doc).await;
             let message = format!("it belongs to the migration from {}; remove it from this one", other.old.url);
-            return Err(Problem::new("BucketInUse", message));
+            return Err(Problem::new(ReasonCode::BucketInUse, message));
         }
         let revision = record.as_ref().map_or(0, |record| record.revision);
-        let not_started = Problem::new("NotStarted", "run `isthmus migrate start`, or set the phase Copy first");
+        let not_started =
+            Problem::new(ReasonCode::NotStarted, "run `isthmus migrate start`, or set the phase Copy first");
         match (decide(desired.phase, record.as_ref().map(|record| record.phase), self.request.was_obeyed), record) {
             (Step::Start, _) => {
                 self.stop_copying(doc).await;
@@ -203,7 +204,7 @@ impl BucketTask {
     /// Changes the store's record. A conflict means that another replicator changed it first.
     async fn change(&self, request: MigrationRequest) -> Result<(), Problem> {
         let changed = self.migrations.request(&self.id.bucket, request).await;
-        changed.map(drop).map_err(|problem| Problem::new("Interrupted", problem.message))
+        changed.map(drop).map_err(|problem| Problem::new(ReasonCode::Interrupted, problem.message))
     }
 
     async fn finish(&mut self, doc: &MigrationDoc, phase: Phase) -> Result<(), Problem> {
@@ -238,9 +239,9 @@ impl BucketTask {
         }
         let import = self.migrations.links.import(&self.link_name(doc)).filter(|_| link.is_pushed_here());
         let Some(import) = import else {
-            return unless_early(link.last_error.map(|error| Problem::new("CopyFails", error)));
+            return unless_early(link.last_error.map(|error| Problem::new(ReasonCode::CopyFails, error)));
         };
-        let counts = import.progress().await.map_err(|error| Problem::new("CopyFails", error))?;
+        let counts = import.progress().await.map_err(|error| Problem::new(ReasonCode::CopyFails, error))?;
         let progress = self.meter.measure(self.migrations.shared.clock.now_millis(), &counts);
         self.report.progress = Some(progress);
         self.migrations.state().losses.check(&self.id.bucket)?;
@@ -270,7 +271,7 @@ impl BucketTask {
             // The receipts explain the forwarded deletes, so only then can a version count as vanished.
             if timeout(READ_BACK_MAX, read_back).await.ok().transpose()?.is_some() {
                 let reviewed = timeout(READ_BACK_MAX, Box::pin(import.review_vanished())).await;
-                reviewed.ok().transpose().map_err(|error| Problem::new("CopyFails", error))?;
+                reviewed.ok().transpose().map_err(|error| Problem::new(ReasonCode::CopyFails, error))?;
                 check_vanished(&self.id.bucket, import.vanished_keys(false))?;
             }
         }
@@ -323,14 +324,14 @@ impl BucketTask {
     fn check_request(&self, desired: Desired) -> Result<MigrationDoc, Problem> {
         let snapshot = self.migrations.rules.borrow();
         let doc = doc_of(&snapshot, &self.id).filter(|doc| doc.buckets[&self.id.bucket] == desired);
-        doc.cloned().ok_or_else(|| Problem::new("Interrupted", "the cutover was withdrawn"))
+        doc.cloned().ok_or_else(|| Problem::new(ReasonCode::Interrupted, "the cutover was withdrawn"))
     }
 
     /// Checks that nothing else replicates into the bucket, because the copy removes what the old store lacks.
     fn check_writers(&self) -> Result<(), Problem> {
         other_writer(&self.migrations.rules.borrow(), &self.id.bucket).map_or(Ok(()), |writer| {
             let remedy = "remove that until the cutover, or migrate to a new site if this one has a copy of the bucket";
-            Err(Problem::new("BucketInUse", format!("{writer} may write to the bucket; {remedy}")))
+            Err(Problem::new(ReasonCode::BucketInUse, format!("{writer} may write to the bucket; {remedy}")))
         })
     }
 

@@ -3,7 +3,7 @@ use super::Migrations;
 use super::bucket::{link_name, other_writer};
 use super::old_store::OldStore;
 use isthmus_backend as store;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::Problem;
 use isthmus_rule::migration::MigrationDoc;
@@ -23,9 +23,9 @@ pub(super) async fn of(migrations: &Migrations, old: &OldStore, doc: &MigrationD
     let mut unchecked = Vec::new();
     if !migrations.state().at_old_store(doc).is_empty() {
         let update = async { old.inventory(migrations, doc, &old.client(doc).await?).await };
-        let late = Problem::new("SourceUnreachable", "the old store did not answer in time");
+        let late = Problem::new(ReasonCode::SourceUnreachable, "the old store did not answer in time");
         if let Err(Problem { reason, message, .. }) = timeout(LIST_TIMEOUT, update).await.unwrap_or(Err(late)) {
-            unchecked.push(Problem::new(&reason, format!("new buckets at the old store: {message}")));
+            unchecked.push(Problem::new(reason, format!("new buckets at the old store: {message}")));
         }
     }
     let local = old.local_buckets().await?;
@@ -38,7 +38,7 @@ pub(super) async fn of(migrations: &Migrations, old: &OldStore, doc: &MigrationD
                  search its drives as the migration guide describes",
                 count(suspects.count, "key")
             );
-            unchecked.push(Problem { examples: suspects.examples(), ..Problem::new("HiddenKeys", message) });
+            unchecked.push(Problem { examples: suspects.examples(), ..Problem::new(ReasonCode::HiddenKeys, message) });
         }
     }
     let state = migrations.state();
@@ -47,18 +47,18 @@ pub(super) async fn of(migrations: &Migrations, old: &OldStore, doc: &MigrationD
         |applies: bool, reason, message: &str| unchecked.extend(applies.then(|| Problem::new(reason, message)));
     add(
         inventory.listed.is_none(),
-        MigrationCause::BucketsUnknown.word(),
+        ReasonCode::BucketsUnknown,
         "other buckets at the old store: allow s3:ListAllMyBuckets",
     );
-    add(!doc.imports_accounts, "NoAccounts", "accounts: this migration imports none, so create them here");
-    add(doc.iam_export.is_some(), "AccountsFromFile", "accounts that have changed since the IAM export");
+    add(!doc.imports_accounts, ReasonCode::NoAccounts, "accounts: this migration imports none, so create them here");
+    add(doc.iam_export.is_some(), ReasonCode::AccountsFromFile, "accounts that have changed since the IAM export");
     let incomplete = state.losses.incomplete.as_deref().unwrap_or_default();
-    add(!incomplete.is_empty(), "DrivesUnchecked", &format!("damage on the local drives: {incomplete}"));
+    add(!incomplete.is_empty(), ReasonCode::DrivesUnchecked, &format!("damage on the local drives: {incomplete}"));
     let rare = "clients that use the old store rarely, or only for keys that expire or also change through this site; check \
                 its access log or `mc admin trace`";
-    add(true, "RareClients", rare);
+    add(true, ReasonCode::RareClients, rare);
     let contents = "data that was damaged after it was copied; `cutover --compare-contents` reads it at both stores";
-    add(true, MigrationCause::ContentsUnchecked.word(), contents);
+    add(true, ReasonCode::Contents, contents);
     let forwarded = state.records.iter().filter(|record| record.phase != MigrationPhase::Completed);
     let forwarded: BTreeSet<&String> = forwarded.map(|record| &record.bucket).collect();
     // The migration of a replicated bucket never starts, so the bucket stays what it was before.

@@ -15,6 +15,7 @@ use changes::{Change, Changes, overflow};
 use direct::ListedUploads;
 use isthmus_backend::Cursor;
 use isthmus_backend::s3::rest::Rest;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::{CutoverReport, Problem};
 use isthmus_rule::plan::LinkName;
 use isthmus_support::words::count;
@@ -143,8 +144,12 @@ impl<'a> Cutover<'a> {
     /// Copies and compares the keys that have changed. Those that differ stay dirty. Cancel-safe.
     async fn round(&mut self) -> Result<(), Problem> {
         self.collect_written().await?;
-        let late =
-            |_| Problem::new("Interrupted", "new writes are not copied in time; see: isthmus rule backlog --failed");
+        let late = |_| {
+            Problem::new(
+                ReasonCode::Interrupted,
+                "new writes are not copied in time; see: isthmus rule backlog --failed",
+            )
+        };
         timeout(ROUND_TIMEOUT, self.read_back(false)).await.map_err(late)??;
         let proof = timeout(ROUND_TIMEOUT, self.prove_dirty()).await.map_err(late)??;
         if is_truncated(&proof) {
@@ -213,7 +218,7 @@ impl<'a> Cutover<'a> {
             let revision = self.hold(false).await?;
             let late = |_| {
                 let message = "the last writes did not finish and arrive in time; repeat the cutover at a quieter time";
-                Problem::new("Interrupted", message)
+                Problem::new(ReasonCode::Interrupted, message)
             };
             fence.0 = Some(timeout(HOLD, self.prove_rest(old, expiring)).await.map_err(late)??);
             let compared = self.written.clone();
@@ -259,13 +264,16 @@ impl<'a> Cutover<'a> {
             sleep(POLL).await;
         }
         if !self.open_uploads().await?.is_empty() {
-            return Err(Problem::new("Interrupted", "a multipart upload began at the last moment; repeat the cutover"));
+            return Err(Problem::new(
+                ReasonCode::Interrupted,
+                "a multipart upload began at the last moment; repeat the cutover",
+            ));
         }
         let active = self.uploads.active(old, self.bucket, self.migrations.shared.clock.now_millis()).await?;
         refuse_uploads(active.into_iter().map(|upload| (upload.key, upload.id)).collect())?;
         let message = "writes that this site has acknowledged cannot be copied; see `isthmus rule backlog --failed` for the cause, \
                        or delete these objects, then repeat the cutover";
-        refuse("Differences", message.into(), self.read_back(true).await?.into_iter())?;
+        refuse(ReasonCode::Differences, message.into(), self.read_back(true).await?.into_iter())?;
         if self.is_small {
             let proof = self.import.prove(None).await.map_err(failed)?;
             self.mark_for_recheck(proof)?;
@@ -288,7 +296,7 @@ impl<'a> Cutover<'a> {
             count(proof.count, "difference")
         );
         let example = |it: &Difference| format!("{}: {}", it.key, self.failures.get(&it.key).unwrap_or(&it.what));
-        refuse("Differences", message, proof.differences.iter().map(example))
+        refuse(ReasonCode::Differences, message, proof.differences.iter().map(example))
     }
 
     /// Begins a hold, and returns its revision.
@@ -321,7 +329,7 @@ impl<'a> Cutover<'a> {
 
     async fn request(&self, request: MigrationRequest) -> Result<MigrationStatus, Problem> {
         let status = self.migrations.request(self.bucket, request).await;
-        status.map_err(|problem| Problem::new("Interrupted", problem.message))
+        status.map_err(|problem| Problem::new(ReasonCode::Interrupted, problem.message))
     }
 }
 
@@ -346,15 +354,15 @@ fn is_truncated(proof: &Proof) -> bool {
 fn refuse_uploads(uploads: Vec<(String, String)>) -> Result<(), Problem> {
     let remedy = "still in progress; let them finish or abort them, then repeat the cutover";
     let message = format!("{} {remedy}", count(uploads.len(), "multipart upload"));
-    refuse("OpenUploads", message, uploads.into_iter().map(|(key, id)| format!("{key} (upload ID {id})")))
+    refuse(ReasonCode::OpenUploads, message, uploads.into_iter().map(|(key, id)| format!("{key} (upload ID {id})")))
 }
 
 fn failed(error: import::Error) -> Problem {
     let message =
         "cannot compare the stores; fix the cause that `isthmus migrate status` shows, then repeat the cutover";
-    Problem { examples: vec![error.to_string()], ..Problem::new("Interrupted", message) }
+    Problem { examples: vec![error.to_string()], ..Problem::new(ReasonCode::Interrupted, message) }
 }
 
 fn lease_lost() -> Problem {
-    Problem::new("Interrupted", "another replicator has taken over the bucket")
+    Problem::new(ReasonCode::Interrupted, "another replicator has taken over the bucket")
 }

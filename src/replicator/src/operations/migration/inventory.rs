@@ -3,6 +3,7 @@ use super::{problem, store_problem};
 use isthmus_backend::external::remote::Remote;
 use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::{self as store, Store, migration};
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::Problem;
 use isthmus_rule::migration::MigrationDoc;
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ impl Inventory {
         }
         let message = "the old bucket was created again and lacks the objects that were copied, so this site has the only \
             copy, and keeps it with its settings; restore the old store, or serve the copy with: isthmus migrate abandon";
-        Err(Problem::new("SourceLost", message))
+        Err(Problem::new(ReasonCode::SourceLost, message))
     }
 
     /// Whether none of the buckets that are being migrated is still there. The old store's accounts are then not the old ones.
@@ -97,7 +98,7 @@ impl Inventory {
 /// alone proves nothing, because AWS also changes it when the bucket's policy is edited.
 async fn has_older(rest: &Rest, local: &dyn Store, bucket: &str, before_millis: u64) -> Result<Option<bool>, Problem> {
     let remote = Remote { rest: rest.clone(), bucket: bucket.into(), server: Default::default() };
-    let unreadable = |error: store::Error| Problem::new("SourceUnreachable", error);
+    let unreadable = |error: store::Error| Problem::new(ReasonCode::SourceUnreachable, error);
     let mut sampled = BTreeSet::new();
     let mut after: Option<String> = None;
     loop {

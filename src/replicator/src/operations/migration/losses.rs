@@ -2,6 +2,7 @@
 //! Also describes the versions that the old store has lost.
 use super::{EXAMPLES_MAX, refuse};
 use isthmus_backend::{self as store, Store};
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,9 +34,9 @@ impl Losses {
     /// Fails if a bucket has lost versions.
     pub fn check(&self, bucket: &str) -> Result<(), Problem> {
         let message = "the local drives have lost some of the copied data, which is being copied again; see: isthmus storage lost";
-        self.keys
-            .get(bucket)
-            .map_or(Ok(()), |keys| Err(Problem { examples: keys.clone(), ..Problem::new("DataLost", message) }))
+        self.keys.get(bucket).map_or(Ok(()), |keys| {
+            Err(Problem { examples: keys.clone(), ..Problem::new(ReasonCode::DataLost, message) })
+        })
     }
 }
 
@@ -46,5 +47,5 @@ pub(super) fn check_vanished(bucket: &str, keys: BTreeSet<String>) -> Result<(),
          serve the copy with `isthmus migrate abandon --bucket {bucket} --accept-data-loss`; if they were deleted on \
          purpose, run: isthmus rule release migration:{bucket}"
     );
-    refuse("VersionsVanished", message, keys.into_iter())
+    refuse(ReasonCode::VersionsVanished, message, keys.into_iter())
 }

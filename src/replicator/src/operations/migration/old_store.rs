@@ -2,10 +2,10 @@
 use super::inventory::{self, Inventory};
 use super::{Migrations, Services, problem, store_problem};
 use crate::outbound::import;
-use isthmus_backend::migration::{self, accounts, cause_of};
+use isthmus_backend::migration::{self, accounts};
 use isthmus_backend::s3::rest::Rest;
 use isthmus_backend::{self as store, ProvisionRequest, Store};
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::{AccountsReport, Problem};
 use isthmus_rule::FileRef;
 use isthmus_rule::migration::MigrationDoc;
@@ -59,12 +59,12 @@ impl OldStore {
     /// Returns a client with the keys that the Secret has now.
     pub async fn client(&self, doc: &MigrationDoc) -> Result<Rest, Problem> {
         let endpoint = import::endpoint(&self.services.refs, &doc.from).await;
-        let endpoint = endpoint.map_err(|why| Problem::new(MigrationCause::SecretNotFound.word(), why))?;
+        let endpoint = endpoint.map_err(|why| Problem::new(ReasonCode::SecretNotFound, why))?;
         let mut client = self.client.lock().await;
         if let Some(same) = client.as_ref().filter(|rest| *rest.endpoint() == endpoint) {
             return Ok(same.clone());
         }
-        let rest = Rest::new(&endpoint).await.map_err(|why| Problem::new("InvalidSpec", why))?;
+        let rest = Rest::new(&endpoint).await.map_err(|why| Problem::new(ReasonCode::InvalidSpec, why))?;
         Ok(client.insert(rest).clone())
     }
 
@@ -121,7 +121,7 @@ impl OldStore {
     async fn read_accounts(&self, doc: &MigrationDoc, rest: &Rest) -> Result<Option<accounts::Export>, Problem> {
         let file = self.read_export(doc.iam_export.as_ref()).await?;
         accounts::read(rest, file.as_deref()).await.map_err(|mut error| {
-            if cause_of(&error) == Some(MigrationCause::AccessDenied) {
+            if error.reason == ReasonCode::AccessDenied {
                 error.message += ", or start with --iam-export FILE or --no-accounts";
             }
             problem(error)
@@ -148,7 +148,7 @@ impl OldStore {
             let json = serde_json::to_string(&inventory).expect("the inventory serializes to JSON");
             let subject = format!("{}{url}", inventory::SUBJECT_PREFIX);
             let saving = migrations.shared.journal.set_verb_state(&subject, Some(&json)).await;
-            saving.map_err(|error| Problem::new("JournalUnavailable", error))?;
+            saving.map_err(|error| Problem::new(ReasonCode::JournalUnavailable, error))?;
             migrations.state().inventories.insert(url.clone(), inventory.clone());
         }
         Ok(Arc::new(inventory))
@@ -163,10 +163,10 @@ impl OldStore {
 
     async fn read_export(&self, file: Option<&FileRef>) -> Result<Option<Vec<u8>>, Problem> {
         let Some(file) = file else { return Ok(None) };
-        let path = self.services.refs.file(file).map_err(|error| Problem::new("InvalidSpec", error))?;
+        let path = self.services.refs.file(file).map_err(|error| Problem::new(ReasonCode::InvalidSpec, error))?;
         tokio::fs::read(path).await.map(Some).map_err(|error| {
             Problem::new(
-                MigrationCause::SecretNotFound.word(),
+                ReasonCode::SecretNotFound,
                 format!("cannot read {} of Secret {}: {error}", file.key, file.name),
             )
         })

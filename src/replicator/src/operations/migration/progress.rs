@@ -1,7 +1,7 @@
 //! Derives the rate of a bucket's copy, whether it has caught up, and its problem from its import link. Pure.
 use crate::outbound::import;
 use isthmus_report::migration::{Problem, Progress};
-use isthmus_report::{LinkReport, LinkState};
+use isthmus_report::{LinkReport, LinkState, ReasonCode};
 use std::collections::VecDeque;
 
 /// The time over which rates are averaged.
@@ -48,22 +48,22 @@ impl Meter {
 /// Returns why a link cannot copy at all, if it cannot.
 pub(super) fn obstacle(link: &LinkReport) -> Option<Problem> {
     if let Some(condition) = link.conditions.iter().find(|condition| condition.holds) {
-        return Some(Problem::new(&condition.reason, &condition.message));
+        return Some(Problem::new(condition.reason.clone(), &condition.message));
     }
     let message = "copying is suspended; run `isthmus status` to see why, and how to resume it";
-    (link.state() == LinkState::Suspended).then(|| Problem::new("Suspended", message))
+    (link.state() == LinkState::Suspended).then(|| Problem::new(ReasonCode::Suspended, message))
 }
 
 /// Returns why some versions are not copied, if there are any.
 pub(super) fn failure(link: &LinkReport) -> Option<Problem> {
     if let Some(condition) = link.conditions.first() {
-        return Some(Problem::new(&condition.reason, &condition.message));
+        return Some(Problem::new(condition.reason.clone(), &condition.message));
     }
     let (reason, versions, remedy) = match (link.parked_versions, link.retry_versions) {
         (0, 0) => return None,
-        (0, failing) => ("CopyFails", failing, "they are retried; see: isthmus rule backlog --failed"),
+        (0, failing) => (ReasonCode::CopyFails, failing, "they are retried; see: isthmus rule backlog --failed"),
         (parked, _) => (
-            "VersionsParked",
+            ReasonCode::VersionsParked,
             parked,
             "see `isthmus rule backlog --parked`, fix the cause, then run: isthmus rule retry --all",
         ),
@@ -75,7 +75,7 @@ pub(super) fn failure(link: &LinkReport) -> Option<Problem> {
 /// Describes the store's last error in forwarding a request.
 pub(super) fn forwarding_failure(error: String) -> Problem {
     let message = "a request could not be forwarded in the last minute; check that the store can reach the old store";
-    Problem { examples: vec![error], ..Problem::new("ForwardingFails", message) }
+    Problem { examples: vec![error], ..Problem::new(ReasonCode::ForwardingFails, message) }
 }
 
 #[cfg(test)]

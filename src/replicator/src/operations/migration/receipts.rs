@@ -2,6 +2,7 @@
 use super::store_problem;
 use crate::outbound::import::Import;
 use isthmus_backend::Store;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::Problem;
 use storage_object::migration::{ForwardingRequest, Receipt, ReceiptBatch};
 
@@ -42,7 +43,7 @@ impl Receipts<'_> {
                 let receipts: Vec<Receipt> = batches.iter().flat_map(|batch| batch.receipts.clone()).collect();
                 let missing = import.read_back(&receipts).await.map_err(|error| Problem {
                     examples: vec![error.to_string()],
-                    ..Problem::new("CopyFails", "cannot read the forwarded writes back from the old store")
+                    ..Problem::new(ReasonCode::CopyFails, "cannot read the forwarded writes back from the old store")
                 })?;
                 if !missing.is_empty() {
                     return Ok(missing);

@@ -2,10 +2,9 @@
 use super::old_store::{OldStore, Refreshed, warnings};
 use super::{Migrations, problem, store_problem};
 use isthmus_backend::forward::old_bucket;
-use isthmus_backend::migration::cause_of;
 use isthmus_backend::migration::settings::{self, Settings};
 use isthmus_backend::s3::rest::Rest;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::Problem;
 use isthmus_rule::migration::MigrationDoc;
 use std::sync::Arc;
@@ -61,7 +60,8 @@ impl Setup {
 
     async fn copy(&mut self, doc: &MigrationDoc, rest: &Rest, starts: bool, since: Instant) -> Result<(), Problem> {
         let Setup { migrations, bucket, .. } = &*self;
-        let unsupported = || Problem::new("StoreRefused", "only a site with the bundled store can receive a migration");
+        let unsupported =
+            || Problem::new(ReasonCode::StoreRefused, "only a site with the bundled store can receive a migration");
         let provisioning = self.old.services.provisioning.as_deref().ok_or_else(unsupported)?;
         let _permit = self.old.setups.acquire().await;
         let old = old_bucket(rest.endpoint(), bucket);
@@ -79,7 +79,7 @@ impl Setup {
             migrations.state().accounts.insert(doc.from.endpoint.clone(), accounts.clone());
         }
         let settings = settings.map_err(|mut error| {
-            if cause_of(&error) == Some(MigrationCause::SourceBucketNotFound) && !starts {
+            if error.reason == ReasonCode::SourceBucketNotFound && !starts {
                 error.message =
                     "the old bucket is gone, so this site has the only copy; restore the old store, or serve \
                                  the copy with: isthmus migrate abandon"
@@ -104,7 +104,7 @@ impl Setup {
         }
         // Another replicator may have cut over while the old store was being read.
         if migrations.request(bucket, request).await?.phase == MigrationPhase::Completed {
-            return Err(Problem::new("Interrupted", "another replicator has just finished the migration"));
+            return Err(Problem::new(ReasonCode::Interrupted, "another replicator has just finished the migration"));
         }
         let findings = settings::apply(&settings, provisioning).await.map_err(problem)?;
         renewed.transpose()?;

@@ -1,7 +1,7 @@
 //! What a replicator knows about the site's migrations, and the rules and reports that follow from it. Pure.
 use super::inventory::Inventory;
 use super::losses::Losses;
-use isthmus_report::cause::MigrationCause;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::{AccountsReport, BucketMigration, MigrationReport, Phase, Problem};
 use isthmus_rule::Resources;
 use isthmus_rule::migration::MigrationDoc;
@@ -137,7 +137,7 @@ fn not_migrated(bucket: String) -> BucketMigration {
         "it is new at the old store; add it with `isthmus migrate start`, or leave it there with: isthmus migrate rollback \
          --bucket {bucket}"
     );
-    let problem = Some(Problem::new(MigrationCause::NotMigrated.word(), message));
+    let problem = Some(Problem::new(ReasonCode::NotMigrated, message));
     BucketMigration { bucket, phase: Phase::Pending, problem, ..Default::default() }
 }
 
@@ -150,5 +150,10 @@ fn without_resource(record: &MigrationStatus) -> BucketMigration {
         record.old.url
     );
     let phase = if record.phase == MigrationPhase::RolledBack { Phase::RolledBack } else { Phase::Pending };
-    BucketMigration { bucket, phase, problem: Some(Problem::new("ResourceMissing", message)), ..Default::default() }
+    BucketMigration {
+        bucket,
+        phase,
+        problem: Some(Problem::new(ReasonCode::ResourceMissing, message)),
+        ..Default::default()
+    }
 }

@@ -16,8 +16,7 @@ use isthmus_peer::client::Connection;
 use isthmus_peer::frame::bucket::{BucketAsk, BucketState};
 use isthmus_peer::frame::reconcile::Answer;
 use isthmus_peer::frame::store::StoreNews;
-use isthmus_report::ConditionReport;
-use isthmus_report::cause::ConditionCause;
+use isthmus_report::{ConditionReport, ReasonCode};
 use isthmus_rule::derived::is_derived;
 use isthmus_support::words::utc;
 use std::sync::Arc;
@@ -152,7 +151,7 @@ impl BucketWatcher {
             Answer::Bucket(there) => there,
             Answer::Refused(why) => {
                 worker::fail_quietly(format_args!("the peer refused the request: {why}"));
-                return Ok(Some(vec![ConditionCause::RefusedByPeer.condition(why, false)]));
+                return Ok(Some(vec![ReasonCode::RefusedByPeer.condition(why, false)]));
             }
             // Also the answer of a peer that has suspended this site on purpose.
             Answer::Unavailable(why) => {
@@ -187,7 +186,7 @@ impl BucketWatcher {
         let is_shared = is_derived(&route.id.rule);
         let mut conditions =
             find_incompatibilities(&own, there.as_deref(), carries_lock, is_shared, &link.peer, &link.peer_bucket);
-        conditions.extend(refused.map(|why| ConditionCause::DocumentsRefused.condition(why, false)));
+        conditions.extend(refused.map(|why| ReasonCode::DocumentsRefused.condition(why, false)));
         let Some(there) = there else { return Ok(Some(conditions)) };
 
         let are_compatible = conditions.is_empty();
@@ -242,7 +241,7 @@ impl BucketWatcher {
             let (peer, at) = (&link.peer, utc(there));
             let message =
                 format!("{peer} lost data (detected {at}); comparing all keys and resending the missing versions");
-            ConditionCause::PeerLostData.condition(message, false)
+            ReasonCode::PeerLostData.condition(message, false)
         })
     }
 }
@@ -276,12 +275,12 @@ fn find_incompatibilities(
     let Some(there) = there else {
         let feature = if carries_lock && own.object_lock { "Object Lock" } else { "versioning" };
         let message = format!("bucket {bucket} does not exist at {peer}; create it there with {feature} enabled");
-        return vec![ConditionCause::BucketNotFound.condition(message, true)];
+        return vec![ReasonCode::BucketNotFound.condition(message, true)];
     };
     let mut conditions = Vec::new();
     if !there.versioned {
         let message = format!("bucket {bucket} at {peer} is not versioned; enable versioning there");
-        conditions.push(ConditionCause::VersioningDisabled.condition(message, true));
+        conditions.push(ReasonCode::VersioningDisabled.condition(message, true));
     }
     if carries_lock && own.object_lock && !there.object_lock {
         let remedy = if is_shared {
@@ -291,7 +290,7 @@ fn find_incompatibilities(
         };
         let message =
             format!("local bucket {} has Object Lock, but bucket {bucket} at {peer} lacks it; {remedy}", own.name);
-        conditions.push(ConditionCause::ObjectLockMismatch.condition(message, true));
+        conditions.push(ReasonCode::ObjectLockMismatch.condition(message, true));
     }
     conditions
 }
@@ -309,7 +308,7 @@ mod tests {
             conditions.iter().all(|c| c.message.contains("ams") && c.message.contains("logs-there")),
             "{conditions:?}"
         );
-        conditions.into_iter().map(|c| (c.reason, c.holds)).collect()
+        conditions.into_iter().map(|c| (c.reason.to_string(), c.holds)).collect()
     }
 
     #[test]

@@ -24,8 +24,7 @@ use isthmus_backend::Store;
 use isthmus_link::Settings;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::project::Projection;
-use isthmus_report::cause::ConditionCause;
-use isthmus_report::{LinkReport, LinkState, LinkVerify, VerifyReport};
+use isthmus_report::{LinkReport, LinkState, LinkVerify, ReasonCode, VerifyReport};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -159,7 +158,7 @@ impl Comparison {
     /// Returns the message of the link's condition for a peer that has lost data and is resyncing, if there is one.
     fn peer_loss(&self) -> Option<String> {
         let conditions = self.watch.conditions.borrow();
-        ConditionCause::PeerLostData.find(&conditions).map(|c| c.message.clone())
+        ReasonCode::PeerLostData.find(&conditions).map(|c| c.message.clone())
     }
 
     /// Waits until this process owns the link, which may be just starting, and fails after a timeout.

@@ -4,12 +4,11 @@ use crate::outbound::send::far_end::FarEnd;
 use crate::outbound::send::foreign::gate::{cause_of, condition_of};
 use crate::outbound::send::import::Importer;
 use isthmus_backend::external::ExternalStore;
-use isthmus_backend::s3::UnfitCause;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, s3};
-use isthmus_report::cause::{ConditionCause, Failure, PeerCause};
+use isthmus_report::cause::{Failure, PeerCause};
 use isthmus_report::link::with_unknown_lag;
-use isthmus_report::{ConditionReport, LinkReport, LinkState};
+use isthmus_report::{ConditionReport, LinkReport, LinkState, ReasonCode};
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::{Direction, FarDoc};
 use std::sync::Arc;
@@ -52,36 +51,36 @@ impl Problem {
     }
 
     /// The two buckets do not match.
-    fn mismatch(cause: ConditionCause, message: String) -> Problem {
-        Problem::holding(PeerCause::Unreachable, cause.condition(message, true))
+    fn mismatch(reason: ReasonCode, message: String) -> Problem {
+        Problem::holding(PeerCause::Unreachable, reason.condition(message, true))
     }
 
     fn of_catalog(error: store::Error) -> Problem {
         let message = super::Error::Source(error).to_string();
-        Problem { condition: condition_in(&message, true), ..Problem::unreachable(&message) }
+        Problem { condition: ConditionReport::of_message(&message, true), ..Problem::unreachable(&message) }
     }
 
     fn of_request(error: &s3::Error, bucket: &str) -> Problem {
         let peer_cause = cause_of(error);
-        let is_missing = *error == s3::Error::NotFound || UnfitCause::TargetBucketNotFound.is_cause_of(error);
-        let (cause, message) = match error {
+        let is_missing = *error == s3::Error::NotFound || error.is_unfit_for(ReasonCode::TargetBucketNotFound);
+        let (reason, message) = match error {
             _ if is_missing => (
-                ConditionCause::SourceBucketNotFound,
+                ReasonCode::SourceBucketNotFound,
                 format!("bucket {bucket} does not exist at the source; check its name and the endpoint"),
             ),
             s3::Error::Denied(_) => {
-                (ConditionCause::AccessDenied, format!("{error}; allow s3:GetBucketVersioning on bucket {bucket}"))
+                (ReasonCode::AccessDenied, format!("{error}; allow s3:GetBucketVersioning on bucket {bucket}"))
             }
             s3::Error::Busy(_) => {
-                (ConditionCause::EndpointBusy, format!("{error}; check the source's health and request limits"))
+                (ReasonCode::EndpointBusy, format!("{error}; check the source's health and request limits"))
             }
             s3::Error::Unreadable(_) | s3::Error::Refused(_) => (
-                ConditionCause::InvalidResponse,
+                ReasonCode::InvalidResponse,
                 format!("{error}; the endpoint must be the S3 API, and not a console or a proxy's page"),
             ),
             _ => return Problem { failure: Failure::new(peer_cause, error), condition: condition_of(error) },
         };
-        Problem::holding(peer_cause, cause.condition(message, true))
+        Problem::holding(peer_cause, reason.condition(message, true))
     }
 }
 
@@ -160,14 +159,14 @@ impl Gate {
         let name = &rule.bucket;
         if has_versions && !local.versioned {
             return Err(Problem::mismatch(
-                ConditionCause::VersioningDisabled,
+                ReasonCode::VersioningDisabled,
                 format!("the source bucket has versions; enable versioning on bucket {name} at this site"),
             ));
         }
         let may_lose_locks = has_versions && rule.replicate.object_lock && !local.object_lock;
         if may_lose_locks && external.bucket(bucket).await.map_err(Problem::of_catalog)?.object_lock {
             return Err(Problem::mismatch(
-                ConditionCause::ObjectLockMismatch,
+                ReasonCode::ObjectLockMismatch,
                 format!(
                     "the source bucket has Object Lock, so retention and legal holds would be lost; enable \
                  Object Lock on bucket {name} at this site, or set replicate.objectLock: Disabled"
@@ -178,20 +177,15 @@ impl Gate {
     }
 }
 
-/// Reads a message of the form `ReasonCode: remedy`. The released errors of the store and a journal's rows hold no more than that.
-fn condition_in(message: &str, holds: bool) -> Option<ConditionReport> {
-    let (reason, message) = message.split_once(": ")?;
-    let is_code = reason.starts_with(char::is_uppercase) && reason.chars().all(char::is_alphanumeric);
-    is_code.then(|| ConditionReport { reason: reason.into(), message: message.into(), holds })
-}
-
 /// Completes an import's report with the conditions of its health check (`unfit`), its scans and its failed versions.
 pub(crate) fn report(importer: &Importer, report: LinkReport, unfit: &[ConditionReport]) -> LinkReport {
     let mut report = LinkReport { is_import: true, ..report }.under(unfit);
     let state = importer.state();
-    let of_scan = state.as_ref().and_then(|state| condition_in(&state.error.as_ref()?.to_string(), false));
+    let of_scan =
+        state.as_ref().and_then(|state| ConditionReport::of_message(&state.error.as_ref()?.to_string(), false));
     let has_failed = report.retry_versions + report.parked_versions > 0 || report.state() == LinkState::Blocked;
-    let of_link = report.last_error.as_deref().filter(|_| has_failed).and_then(|error| condition_in(error, false));
+    let of_link =
+        report.last_error.as_deref().filter(|_| has_failed).and_then(|error| ConditionReport::of_message(error, false));
     if report.conditions.is_empty() {
         report.conditions.extend(unfit.first().cloned().or(of_scan).or(of_link));
     }

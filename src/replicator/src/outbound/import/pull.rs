@@ -5,8 +5,8 @@ use super::{DIFFERENCES_MAX, Error, Failures, Import, Proof, endpoint, settings}
 use anyhow::anyhow;
 use futures::TryStreamExt;
 use isthmus_backend::external::{Problem, copy};
-use isthmus_backend::s3::UnfitCause;
 use isthmus_link::ROWS_MAX;
+use isthmus_report::ReasonCode;
 use isthmus_rule::plan::LinkName;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{Destination, ForeignDoc, Resources, Rule, pull};
@@ -73,9 +73,8 @@ impl CopyPulls {
     /// Checks that a copy exists and can be listed, and returns whether it has Object Lock.
     pub async fn check(&self, target: &ForeignDoc, bucket: &str, prefix: &str) -> anyhow::Result<bool> {
         let source = pull::source(target);
-        let endpoint = endpoint(&self.refs, &source)
-            .await
-            .map_err(|why| anyhow!("{}: {why}", UnfitCause::CredentialsMissing.word()))?;
+        let endpoint =
+            endpoint(&self.refs, &source).await.map_err(|why| anyhow!("{}: {why}", ReasonCode::CredentialsMissing))?;
         let settings = settings(&endpoint, &source, &self.refs).await?;
         copy::check(&settings, bucket, prefix).await.map_err(|error| match error {
             isthmus_backend::Error::NoSuchBucket(_) => {

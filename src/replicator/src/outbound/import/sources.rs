@@ -9,9 +9,10 @@ use crate::state::tasks::Tasks;
 use anyhow::anyhow;
 use isthmus_backend as store;
 use isthmus_backend::external::{ExternalStore, Purpose, Settings, copy, retain_catalogs};
+use isthmus_backend::s3::Endpoint;
 use isthmus_backend::s3::rest::Rest;
-use isthmus_backend::s3::{Endpoint, UnfitCause};
 use isthmus_journal::Journal;
+use isthmus_report::ReasonCode;
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{FarDoc, ForeignDoc, Resources, pull};
@@ -146,9 +147,8 @@ impl Loader {
 
     /// Returns the store, and whether its settings have changed.
     async fn load(&mut self, doc: ForeignDoc) -> anyhow::Result<(Arc<ExternalStore>, bool)> {
-        let endpoint = endpoint(&self.refs, &doc)
-            .await
-            .map_err(|why| anyhow!("{}: {why}", UnfitCause::CredentialsMissing.word()))?;
+        let endpoint =
+            endpoint(&self.refs, &doc).await.map_err(|why| anyhow!("{}: {why}", ReasonCode::CredentialsMissing))?;
         if let Some((store, last_doc, last_endpoint)) = &self.loaded
             && *last_doc == doc
             && *last_endpoint == endpoint
@@ -181,7 +181,7 @@ pub(crate) async fn settings(endpoint: &Endpoint, doc: &ForeignDoc, refs: &Refs)
     let rest = if pull::is_derived(&doc.name) {
         copy::client(endpoint, dialect(doc)).await?
     } else {
-        Rest::new(endpoint).await.map_err(|why| anyhow!("{}: {why}", UnfitCause::EndpointInvalid.word()))?
+        Rest::new(endpoint).await.map_err(|why| anyhow!("{}: {why}", ReasonCode::EndpointInvalid))?
     };
     Ok(Settings {
         rest,

@@ -8,7 +8,7 @@ use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Cursor, Interest};
 use isthmus_journal::{self as journal, LinkId};
 use isthmus_link::{BrakeState, Checkpoint, ExistingPass, ROWS_MAX, Reach, Record, Row, Since};
-use isthmus_report::cause::ConditionCause;
+use isthmus_report::ReasonCode;
 use isthmus_rule::FarDoc;
 use isthmus_rule::plan::LinkView;
 use std::time::Duration;
@@ -40,10 +40,10 @@ pub(super) enum Blocked {
 
 impl Blocked {
     /// Returns the condition's cause if an operator must fix the rule or its bucket, or `None` if the problem is temporary.
-    pub(super) fn cause(&self) -> Option<ConditionCause> {
+    pub(super) fn cause(&self) -> Option<ReasonCode> {
         match self {
-            Blocked::MissingBucket(_) | Blocked::MissingImportBucket(_) => Some(ConditionCause::BucketNotFound),
-            Blocked::Unversioned(_) => Some(ConditionCause::VersioningDisabled),
+            Blocked::MissingBucket(_) | Blocked::MissingImportBucket(_) => Some(ReasonCode::BucketNotFound),
+            Blocked::Unversioned(_) => Some(ReasonCode::VersioningDisabled),
             Blocked::SuspensionsUnknown | Blocked::Store(_) | Blocked::Journal(_) => None,
         }
     }

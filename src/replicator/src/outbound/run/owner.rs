@@ -25,7 +25,7 @@ use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, BucketInfo};
 use isthmus_journal::{Error, LinkId};
 use isthmus_link::{Checkpoint, Holdback, Machine, Options, RelayedDeletes};
-use isthmus_report::cause::{ConditionCause, Failure, JournalCause};
+use isthmus_report::cause::{Failure, JournalCause};
 use isthmus_report::labels::LinkLabels;
 use isthmus_report::{ConditionReport, LinkReport};
 use isthmus_rule::plan::LinkView;
@@ -291,7 +291,7 @@ fn report_blocked(labels: &LinkLabels, now: u64, blocked: &Blocked, shown: &watc
     if shown.borrow().last_error.as_ref() != Some(&reason) {
         tracing::warn!(rule = %labels.rule, peer = %labels.peer, reason, "Cannot start the replication link.");
     }
-    LinkReport::blocked(labels, now, reason, blocked.cause().map(ConditionCause::word))
+    LinkReport::blocked(labels, now, reason, blocked.cause())
 }
 
 /// The labels that identify a link in status output and metrics.

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use isthmus_backend::{self as store, Cursor, Progress};
 use isthmus_drill::is_canary;
 use isthmus_link::{BrakeState, Machine};
-use isthmus_report::cause::ConditionCause;
+use isthmus_report::ReasonCode;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +144,7 @@ impl RunningLink<'_> {
             start: self.reports.start.clone(),
             ..self.link.delivered(self.clock.now_millis())
         };
-        if self.awaits_resync() || ConditionCause::BucketNotFound.is_among(&self.conditions.borrow()) {
+        if self.awaits_resync() || ReasonCode::BucketNotFound.is_among(&self.conditions.borrow()) {
             progress.through.clear();
         }
         progress

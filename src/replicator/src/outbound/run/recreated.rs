@@ -10,8 +10,7 @@ use crate::outbound::resources::SiteResources;
 use isthmus_backend::{self as store, Cursor, Interest};
 use isthmus_journal::LinkId;
 use isthmus_link::{Checkpoint, Reach, Settings, Since};
-use isthmus_report::ConditionReport;
-use isthmus_report::cause::ConditionCause;
+use isthmus_report::{ConditionReport, ReasonCode};
 use isthmus_rule::Rule;
 use isthmus_rule::plan::LinkView;
 use isthmus_support::words::utc;
@@ -47,7 +46,7 @@ pub(crate) fn condition(rule: &Rule, recreated: Option<u64>, at: Option<u64>) ->
          replicated, but later writes are. To replicate them, run a ReplicationJob of type Backfill (isthmus rule verify \
          {name} --repair --existing), or change the rule's spec"
     );
-    Some(ConditionCause::BucketRecreated.condition(message, false))
+    Some(ReasonCode::BucketRecreated.condition(message, false))
 }
 
 /// Returns the `BucketRecreated` condition, if any, for a link that another process owns, based on its checkpoint.

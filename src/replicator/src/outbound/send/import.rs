@@ -19,7 +19,7 @@ pub use source::Remote;
 use super::foreign::key_locks::KeyLocks;
 use super::push::{Pushed, Route};
 use copy::Transfer;
-use isthmus_backend::external::Cause;
+use isthmus_backend::external::Problem;
 use isthmus_backend::{self as store, Store};
 use isthmus_link::{Failure, Outcome, Reason, Settings, Why};
 use isthmus_rule::Direction;
@@ -135,9 +135,7 @@ impl Importer {
             Error::NotOwned | Error::Suspended => Failure::PeerGone,
             Error::Source(store::Error::Invalid(_)) => Failure::Refused(why(Reason::Rejected)),
             Error::Source(store::Error::BadDigest(_)) => Failure::Retryable(why(Reason::Digest)),
-            Error::Source(error) if Cause::of(error) == Some(Cause::AccessDenied) => {
-                Failure::Denied(why(Reason::Rejected))
-            }
+            Error::Source(error) if Problem::of(error).is_denial() => Failure::Denied(why(Reason::Rejected)),
             Error::Source(_) => Failure::Retryable(why(Reason::Unavailable)),
             Error::Local(_) => Failure::Retryable(why(Reason::OwnStore)),
         })

@@ -10,7 +10,7 @@ use super::limits::LinkLimits;
 use super::losses::LinkLosses;
 use super::open_reads::with_permit;
 use super::order::Passage;
-use isthmus_backend::external::Cause;
+use isthmus_backend::external::Problem;
 use isthmus_backend::recovery_window::{RecoverableData, source_id};
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, Body, Cursor, FeedBatch, Store};
@@ -394,7 +394,7 @@ pub(super) fn unprepared(error: &store::Error) -> Pushed {
     let why = local_store_error(error);
     Pushed::Failed(if matches!(error, store::Error::Invalid(_)) {
         Failure::Refused(why)
-    } else if Cause::of(error) == Some(Cause::AccessDenied) {
+    } else if Problem::of(error).is_denial() {
         Failure::Denied(why)
     } else {
         Failure::Retryable(why)

@@ -1,6 +1,7 @@
 //! Tracks what changes during a cutover: which keys must be compared again, and which changes no forwarded write explains.
 //! Pure.
 use crate::outbound::import::local_id;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::Problem;
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -98,7 +99,7 @@ impl Changes {
 /// The problem of a cutover that has lost track of the changes.
 pub(super) fn overflow() -> Problem {
     let message = "the store restarted, or more keys changed than a cutover can follow; repeat it at a quieter time";
-    Problem::new("Interrupted", message)
+    Problem::new(ReasonCode::Interrupted, message)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use crate::operations::migration::problem;
 use futures::future::try_join_all;
 use isthmus_backend::migration::uploads::{self, Upload};
 use isthmus_backend::s3::rest::Rest;
+use isthmus_report::ReasonCode;
 use isthmus_report::migration::Problem;
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ pub(super) fn check_writes(changes: &Changes, expiring: &[String]) -> Result<(),
     let keys: BTreeSet<String> = direct.map(|change| change.key.clone()).collect();
     let message = "applications still write directly to the old store, and would lose their writes after the cutover; \
                    switch them to this site, then repeat the cutover";
-    refuse("DirectWrites", message.into(), keys.into_iter())
+    refuse(ReasonCode::DirectWrites, message.into(), keys.into_iter())
 }
 
 /// The multipart uploads that the old store lists.

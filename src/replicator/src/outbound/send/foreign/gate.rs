@@ -5,11 +5,11 @@ use super::End;
 use crate::outbound::send::endpoint::{dialect, endpoint};
 use crate::outbound::send::far_end::FarEnd;
 use isthmus_backend::s3::probe::{self, CANARY_MILLIS, Canary};
-use isthmus_backend::s3::{Endpoint, Error, UnfitCause};
+use isthmus_backend::s3::{Endpoint, Error};
 use isthmus_backend::{self as store, Store};
 use isthmus_journal::{Journal, LinkId};
-use isthmus_report::ConditionReport;
 use isthmus_report::cause::{Failure, PeerCause};
+use isthmus_report::{ConditionReport, ReasonCode};
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{FarDoc, ForeignDoc};
@@ -61,18 +61,18 @@ struct GateSettings {
 /// The condition for a target that is unsuitable; `None` if it is merely unreachable.
 pub(crate) fn condition_of(last_error: &Error) -> Option<ConditionReport> {
     let Error::Unfit { reason, message } = last_error else { return None };
-    Some(ConditionReport { reason: (*reason).into(), message: message.clone(), holds: true })
+    Some(reason.clone().condition(message.clone(), true))
 }
 
 /// The cause to report for a failed health check.
 pub fn cause_of(error: &Error) -> PeerCause {
-    match (UnfitCause::of(error), error) {
-        (Some(UnfitCause::AccessDenied), _) | (_, Error::Denied(_)) => PeerCause::AccessDenied,
+    match (error.unfit_reason(), error) {
+        (Some(ReasonCode::AccessDenied), _) | (_, Error::Denied(_)) => PeerCause::AccessDenied,
         _ if error.is_about_credentials() => PeerCause::AccessDenied,
-        (Some(UnfitCause::TargetNotVersioned), _) => PeerCause::Unversioned,
-        (Some(UnfitCause::ClockSkewed), _) => PeerCause::ClockSkewed,
-        // The server or the AWS SDK worded these, and the released error has no other place for a cause.
-        (Some(UnfitCause::EndpointInvalid), Error::Unfit { message, .. })
+        (Some(ReasonCode::TargetNotVersioned), _) => PeerCause::Unversioned,
+        (Some(ReasonCode::ClockSkewed), _) => PeerCause::ClockSkewed,
+        // The server or the AWS SDK worded these, so only their text has the cause.
+        (Some(ReasonCode::EndpointInvalid), Error::Unfit { message, .. })
         | (_, Error::Unreachable(message) | Error::Refused(message)) => PeerCause::of_message(message),
         _ => PeerCause::Unreachable,
     }
@@ -124,7 +124,7 @@ impl Gate {
         let pause = match last_error {
             _ if last_error.is_about_credentials() => REFUSED_PAUSE,
             // Each try writes and deletes a canary.
-            _ if UnfitCause::AccessDenied.is_cause_of(last_error) => DENIED_PAUSE,
+            _ if last_error.is_unfit_for(ReasonCode::AccessDenied) => DENIED_PAUSE,
             _ => PAUSE,
         };
         let tried = self.settings().await.ok();
@@ -150,11 +150,11 @@ impl Gate {
             Ok(bucket) => bucket,
             Err(store::Error::NoSuchBucket(name)) => {
                 let message = format!("bucket {name} does not exist at this site");
-                return Err(UnfitCause::BucketNotFound.error(message));
+                return Err(Error::unfit(ReasonCode::BucketNotFound, message));
             }
             Err(e) => return Err(Error::Body(e.to_string())),
         };
-        let missing = |message: String| UnfitCause::CredentialsMissing.error(message);
+        let missing = |message: String| Error::unfit(ReasonCode::CredentialsMissing, message);
         Ok(GateSettings {
             kms_key: view.rule.kms_key.clone(),
             endpoint: endpoint(&self.refs, &doc).await.map_err(missing)?,
@@ -198,7 +198,7 @@ impl Gate {
         }
         let message = "the local bucket has Object Lock but the target bucket does not, so retention and legal holds would \
                        be lost; use an S3 bucket with Object Lock, or set replicate.objectLock: Disabled";
-        Err(UnfitCause::ObjectLockMismatch.error(message))
+        Err(Error::unfit(ReasonCode::ObjectLockMismatch, message))
     }
 
     /// Probes the target until it becomes unsuitable (`Some`) or must be opened again (`None`).
