@@ -1,6 +1,4 @@
-//! What an S3 client saw through the clients' endpoint during a drill, and how that counts towards the verdict.
-use super::Objectives;
-use super::report::Check;
+//! What an S3 client saw through the clients' endpoint during a drill.
 use serde::Deserialize;
 
 /// The results of a client that wrote and read without a break.
@@ -18,24 +16,6 @@ pub struct ClientView {
 impl ClientView {
     pub fn longest_pause_seconds(&self) -> f64 {
         self.longest_pause_millis as f64 / 1000.0
-    }
-
-    pub fn checks(&self, objectives: &Objectives) -> [Check; 2] {
-        let ClientView { calls, failed, lost, longest_pause_millis } = *self;
-        [
-            Check {
-                what: "client calls".into(),
-                found: format!("{failed} of {calls} failed, {lost} writes lost"),
-                objective: "none fails, and none is lost".into(),
-                holds: calls > 0 && (failed, lost) == (0, 0),
-            },
-            Check {
-                what: "client pause".into(),
-                found: format!("{:.3}s", self.longest_pause_seconds()),
-                objective: format!("at most {}s", objectives.rto_millis / 1000),
-                holds: longest_pause_millis <= objectives.rto_millis,
-            },
-        ]
     }
 }
 

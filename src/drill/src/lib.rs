@@ -11,7 +11,6 @@ pub mod endpoint;
 pub mod ledger;
 pub mod machine;
 pub mod report;
-pub mod trend;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,14 +1,16 @@
 //! The report of a drill: verdict, timeline, results compared with objectives, and remaining manual actions. The same
 //! report is printed, saved as JSON and Markdown, and shown in the status of a FailoverDrill.
+pub mod trend;
+
 use super::cost::Cost;
 use super::endpoint::{ClientView, Extent};
 use super::ledger::ClientCounts;
 use super::machine::{Figures, Machine, StepRun, Stopped};
-use super::trend::Trend;
-use super::{Direction, Plan, RPO_SLACK_MILLIS, Type, canary, place};
+use super::{Direction, Objectives, Plan, RPO_SLACK_MILLIS, Type, canary, place};
 use isthmus_support::words::{bytes, seconds, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trend::Trend;
 
 /// The check that only a drill of the whole site has.
 const WHOLE_SITE: &str = "whole site";
@@ -110,9 +112,41 @@ impl Report {
         self.client = client;
     }
 
-    /// Sets the drill's verdict once its last step has finished.
-    pub fn conclude(&mut self, machine: &Machine, client: ClientCounts, now: u64) {
-        conclude_with(self, machine, client, Extent::Plan, None, now);
+    /// Sets the drill's verdict once its last step has finished. The longest pause of a client at the endpoint
+    /// counts towards the RTO.
+    pub fn conclude(
+        &mut self,
+        machine: &Machine,
+        client: ClientCounts,
+        extent: Extent,
+        view: Option<ClientView>,
+        now: u64,
+    ) {
+        self.show(machine, client);
+        self.ended_at = Some(now);
+        let pause = view.as_ref().map_or(0.0, ClientView::longest_pause_seconds);
+        self.figures.rto_seconds = self.figures.rto_seconds.map(|seconds| seconds.max(pause));
+        self.checks = checks(self);
+        if extent != Extent::Plan {
+            let holds = self.figures.fail_back_seconds.is_some();
+            let found = if holds { "switched to the peer and back" } else { "did not complete both switches" };
+            let objective = "both succeed".into();
+            self.checks.push(Check { what: WHOLE_SITE.into(), found: found.into(), objective, holds });
+        }
+        self.checks.extend(view.iter().flat_map(|view| client_checks(view, &self.plan.objectives)));
+        let all_hold = self.checks.iter().all(|c| c.holds);
+        (self.verdict, self.reason) = match &machine.stopped {
+            Some(Stopped::Aborted) => (Verdict::Aborted, Some("an operator aborted the drill".into())),
+            Some(Stopped::Failed(why)) => (Verdict::Fail, Some(why.clone())),
+            Some(Stopped::Deadline) => {
+                let why =
+                    format!("the drill did not finish within {}", seconds(self.plan.deadline_millis as f64 / 1000.0));
+                (Verdict::Fail, Some(why))
+            }
+            None if all_hold => (Verdict::Pass, None),
+            None => (Verdict::Fail, self.checks.iter().find(|c| !c.holds).map(|c| format!("{} {}", c.what, c.found))),
+        };
+        self.left_to_a_person = remaining_tasks(&self.plan, machine, extent);
     }
 
     /// The cost in service level, in one sentence.
@@ -239,40 +273,23 @@ impl Report {
     }
 }
 
-/// Sets the verdict like [`Report::conclude`]. The longest pause of a client at the endpoint counts towards the RTO.
-pub fn conclude_with(
-    report: &mut Report,
-    machine: &Machine,
-    client: ClientCounts,
-    extent: Extent,
-    view: Option<ClientView>,
-    now: u64,
-) {
-    report.show(machine, client);
-    report.ended_at = Some(now);
-    let pause = view.as_ref().map_or(0.0, ClientView::longest_pause_seconds);
-    report.figures.rto_seconds = report.figures.rto_seconds.map(|seconds| seconds.max(pause));
-    report.checks = checks(report);
-    if extent != Extent::Plan {
-        let holds = report.figures.fail_back_seconds.is_some();
-        let found = if holds { "switched to the peer and back" } else { "did not complete both switches" };
-        let objective = "both succeed".into();
-        report.checks.push(Check { what: WHOLE_SITE.into(), found: found.into(), objective, holds });
-    }
-    report.checks.extend(view.iter().flat_map(|view| view.checks(&report.plan.objectives)));
-    let all_hold = report.checks.iter().all(|c| c.holds);
-    (report.verdict, report.reason) = match &machine.stopped {
-        Some(Stopped::Aborted) => (Verdict::Aborted, Some("an operator aborted the drill".into())),
-        Some(Stopped::Failed(why)) => (Verdict::Fail, Some(why.clone())),
-        Some(Stopped::Deadline) => {
-            let why =
-                format!("the drill did not finish within {}", seconds(report.plan.deadline_millis as f64 / 1000.0));
-            (Verdict::Fail, Some(why))
-        }
-        None if all_hold => (Verdict::Pass, None),
-        None => (Verdict::Fail, report.checks.iter().find(|c| !c.holds).map(|c| format!("{} {}", c.what, c.found))),
-    };
-    report.left_to_a_person = remaining_tasks(&report.plan, machine, extent);
+/// Compares what a client saw at the endpoint with the objectives.
+fn client_checks(view: &ClientView, objectives: &Objectives) -> [Check; 2] {
+    let ClientView { calls, failed, lost, longest_pause_millis } = *view;
+    [
+        Check {
+            what: "client calls".into(),
+            found: format!("{failed} of {calls} failed, {lost} writes lost"),
+            objective: "none fails, and none is lost".into(),
+            holds: calls > 0 && (failed, lost) == (0, 0),
+        },
+        Check {
+            what: "client pause".into(),
+            found: format!("{:.3}s", view.longest_pause_seconds()),
+            objective: format!("at most {}s", objectives.rto_millis / 1000),
+            holds: longest_pause_millis <= objectives.rto_millis,
+        },
+    ]
 }
 
 /// Describes the buckets or rules that the drill acts on.
@@ -437,7 +454,7 @@ mod tests {
             order = machine.step(2_000, Event::Done(found));
         }
         let mut report = Report::begun(plan, "fra", 0);
-        report.conclude(&machine, ClientCounts::default(), 9_000);
+        report.conclude(&machine, ClientCounts::default(), Extent::Plan, None, 9_000);
         report
     }
 

@@ -30,7 +30,6 @@ const PURE: &[&str] = &[
 
 /// The top-level modules that are still in a cycle, by crate. Do not add to these.
 const CYCLES: &[(&str, &str)] = &[
-    ("src/drill/src", "endpoint report trend"),
     ("src/journal/src", "catalog sqlite stored"),
     ("src/peer/src", "server visit"),
     (
@@ -38,7 +37,6 @@ const CYCLES: &[(&str, &str)] = &[
         "accept active bucket_class changes claims failover_group judge kinds migration refs site_replication \
          snapshot validate watch_directory",
     ),
-    ("src/telemetry/src", "compact link_records link_series metrics report_gauges"),
     (
         "storage-engine/drive/src",
         "commit compaction deadline descriptors disk floor folder index interface local log open queue \

@@ -209,7 +209,7 @@ mod tests {
     use isthmus_drill::Plan;
     use isthmus_drill::cost::{Cost, OneWayCost};
     use isthmus_drill::ledger::AtRisk;
-    use isthmus_drill::trend::Trend;
+    use isthmus_drill::report::trend::Trend;
     use isthmus_rule::request::drill as request;
     use isthmus_rule::watch_kube::Packed;
     use serde_json::{Value as Json, json};

@@ -18,8 +18,7 @@ use axum::http::header::{
 };
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use isthmus_drill::report::Report;
-use isthmus_drill::trend;
+use isthmus_drill::report::{Report, trend};
 use isthmus_report::redundancy::site_safety;
 use isthmus_report::view::EMPTY;
 use isthmus_report::view::links::{CauseRow, LinkRow};

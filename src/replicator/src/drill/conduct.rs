@@ -17,8 +17,8 @@ use isthmus_drill::cost::{Cost, OneWayCost};
 use isthmus_drill::endpoint::Extent;
 use isthmus_drill::ledger::ClientCounts;
 use isthmus_drill::machine::{Event, Found, Machine, Order, Step};
-use isthmus_drill::report::{Report, Verdict, conclude_with};
-use isthmus_drill::trend::Trend;
+use isthmus_drill::report::trend::Trend;
+use isthmus_drill::report::{Report, Verdict};
 use isthmus_drill::{Cut, Direction, Fence, Plan, Type, canary, place};
 use isthmus_peer::frame::drill::{Act, DrillState};
 use isthmus_report::lateness::Judged;
@@ -103,7 +103,7 @@ impl Conductor {
         }
         let now = self.now();
         let mut report = self.show.borrow().clone();
-        conclude_with(&mut report, &self.machine, self.counted(), self.extent, self.runner.client_view(), now);
+        report.conclude(&self.machine, self.counted(), self.extent, self.runner.client_view(), now);
         if is_refused {
             report = Report::refused(report.plan, &report.site, now, report.reason.unwrap_or_default());
         }

@@ -1,6 +1,6 @@
 //! Compares a drill's results with those of earlier drills that had the same type, direction, peer and rules. The
 //! caller supplies the earlier reports.
-use super::report::{Report, Verdict};
+use super::{Report, Verdict};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
