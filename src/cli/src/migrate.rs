@@ -15,7 +15,7 @@ use isthmus_backend::migration::plan;
 use isthmus_report::ReasonCode;
 use isthmus_report::coverage::Coverage;
 use isthmus_report::migration::{MigrationReport, Phase};
-use isthmus_report::verification::{Outcome, link_outcome};
+use isthmus_report::verification::Outcome;
 use isthmus_rule::migration::DesiredPhase;
 use isthmus_support::exit;
 use source::SourceArgs;
@@ -168,7 +168,7 @@ async fn cut_over(args: &ChangeArgs) -> Result<u8, socket::Error> {
                 eprintln!("{line}");
             }
             // Versions that are still being copied are checked while they are.
-            if compared.links.iter().any(|link| matches!(link_outcome(link), Outcome::Different | Outcome::Unknown)) {
+            if compared.links.iter().any(|link| matches!(link.outcome(), Outcome::Different | Outcome::Unknown)) {
                 eprintln!("NOT CUT OVER  the contents of bucket {} are not known to be equal", bucket.bucket);
                 return Ok(verify::code(&compared));
             }

@@ -26,7 +26,6 @@ use isthmus_report::locations::{shared_disks, zones};
 use isthmus_report::protection::ProtectionReport;
 use isthmus_report::received::ReceivedReport;
 use isthmus_report::recoverable::RecoverableReport;
-use isthmus_report::redundancy::site_safety;
 use isthmus_report::requests::RequestRate;
 use isthmus_report::site_replication::SiteReplicationReport;
 use isthmus_report::sites::SitesReport;
@@ -240,7 +239,7 @@ fn render(report: &SiteReport, format: Format) -> String {
     out.extend(store.map(store_lines));
     if let Some(url) = &report.external_store {
         out += &paragraphs("STORE", [format!("external, at {url}")]);
-        out += &paragraphs("SAFETY", site_safety(report));
+        out += &paragraphs("SAFETY", report.safety());
     }
     if !report.scans.is_empty() {
         out += &format!("\n{}\n", tables::scans(&report.scans, format));

@@ -19,7 +19,6 @@ pub use services::Services;
 pub use teams::TeamController;
 
 use finalizers::Finalizers;
-use isthmus_report::link::is_standby;
 use isthmus_report::{Leadership, LinkReport, SiteReport};
 use isthmus_rule::Resources;
 use isthmus_rule::watch_kube::Objects;
@@ -130,7 +129,7 @@ impl Controller {
         }
         let mut report = self.services.site.report();
         report.complete_links(&term.others.1);
-        term.lacks_others = report.links.iter().any(|l| is_standby(l) && l.backlog_versions.is_none());
+        term.lacks_others = report.links.iter().any(|l| l.is_standby() && l.backlog_versions.is_none());
         report
     }
 }

@@ -35,7 +35,6 @@ use inbound::verifications::Verifications;
 use isthmus_backend::{Cursor, Destinations, Provisioning, Store};
 use isthmus_peer::channel::SiteChannel;
 use isthmus_peer::client::{Dial, PeerClient};
-use isthmus_report::site_replication::replication_conditions;
 use isthmus_report::{LinkReport, OtherCertificates, ProblemReport, Problems, SiteReport, Validity, VerifyReport};
 use isthmus_rule::refs::Refs;
 use isthmus_rule::{Resources, SiteDoc};
@@ -495,7 +494,7 @@ impl Replicator {
             Vec::from_iter(starting),
             self.health.crashes(&self.site),
             self.health.overdue(&self.site, &passes, now),
-            replication_conditions(&self.members.report()),
+            self.members.report().conditions(),
             of_group,
             self.failover.reports().iter().flat_map(|group| group.conditions()).collect(),
             self.protection.conditions(),

@@ -16,12 +16,12 @@ impl Suspended {
     pub fn cause(&self) -> String {
         self.by.replace("suspend --rule", "rule suspend").replace("suspend --peer", "peer suspend")
     }
-}
 
-/// Returns the command that ends the suspension, or says which field to change.
-pub(crate) fn suspension_remedy(suspended: &Suspended) -> String {
-    let cause = isthmus_support::words::printable(&suspended.cause());
-    if suspended.since.is_some() { cause.replacen("suspend", "resume", 1) } else { format!("change {cause}") }
+    /// Returns the command that ends the suspension, or says which field to change.
+    pub(crate) fn remedy(&self) -> String {
+        let cause = isthmus_support::words::printable(&self.cause());
+        if self.since.is_some() { cause.replacen("suspend", "resume", 1) } else { format!("change {cause}") }
+    }
 }
 
 /// A version that failed to replicate although its peer was reachable.

@@ -3,7 +3,6 @@ use super::finding::{Code, Condition, Finding};
 use super::health::unreachable_peers;
 use super::site_replication::{not_ready, pending_for};
 use super::{LinkReport, PeerReport, SiteReport};
-use crate::site::is_rebuilding;
 use isthmus_support::words::count;
 use storage_protocol::cluster::NodeRole;
 
@@ -77,7 +76,7 @@ impl SiteReport {
     fn are_offline_drives_on_lost_nodes(&self) -> bool {
         let Some(store) = &self.store else { return false };
         let lost = || store.cluster.iter().flat_map(|it| &it.nodes).filter(|node| node.role == NodeRole::Down);
-        let mut offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !is_rebuilding(drive));
+        let mut offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !drive.is_rebuilding());
         offline.all(|drive| lost().any(|node| node.slots.contains(&drive.drive)))
     }
 
@@ -179,7 +178,7 @@ mod tests {
     use super::*;
     use crate::Problems;
     use crate::failover::{GroupMember, GroupReport, Line, Role};
-    use crate::site_replication::{BucketNote, MemberReport, MemberState, member_conditions};
+    use crate::site_replication::{BucketNote, MemberReport, MemberState};
 
     /// The site ams, some minutes after it has lost its peer fra.
     fn without_fra() -> SiteReport {
@@ -187,7 +186,7 @@ mod tests {
         let link = LinkReport { state: "peer_down".into(), lag_seconds: Some(300.0), ..LinkReport::default() };
         let (state, pending) = (MemberState::Unreachable, vec![BucketNote::default()]);
         let member = MemberReport { peer: "fra".into(), state, pending, ..MemberReport::default() };
-        let problems = Problems { rejected: Vec::new(), conditions: member_conditions(&member) };
+        let problems = Problems { rejected: Vec::new(), conditions: member.conditions() };
         SiteReport { site: "ams".into(), peers, links: vec![link], problems, ..SiteReport::default() }
     }
 

@@ -163,12 +163,13 @@ impl OptionState {
             Self::new(false, "TooFewPeers", format!("{effect}, because too few of the rule's links can send"))
         }
     }
-}
 
-/// The state of an option whose rule is invalid or lacks a Peer. `effect` says what clients see.
-pub fn not_in_effect(effect: &str) -> OptionState {
-    let message = format!("{effect}, because the rule is invalid or lacks a Peer; correct it, or remove the option");
-    OptionState::new(false, "RuleNotInEffect", message)
+    /// The state of an option whose rule is invalid or lacks a Peer. `effect` says what clients see.
+    pub fn not_in_effect(effect: &str) -> OptionState {
+        let message =
+            format!("{effect}, because the rule is invalid or lacks a Peer; correct it, or remove the option");
+        OptionState::new(false, "RuleNotInEffect", message)
+    }
 }
 
 word_enum! {

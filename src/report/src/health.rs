@@ -2,14 +2,11 @@
 //!
 //! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
 //! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
+use super::answer::Suspended;
 use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
 use super::redundancy::Safety;
 use super::{HealingReport, LinkReport, LinkState, ReasonCode, ScanReport, SiteReport, StoreReport};
-use crate::answer::suspension_remedy;
-use crate::link::is_standby;
-use crate::redundancy::site_safety;
-use crate::site::{healing_of, is_rebuilding};
 use isthmus_support::words::{count, some_of, utc};
 use std::collections::BTreeSet;
 use storage_core::clock::SKEW_MAX_MILLIS;
@@ -135,7 +132,7 @@ fn add_safety(all: &mut Findings, report: &SiteReport) {
         all.add(Code::DataLost, 1, message);
     }
     all.list(Code::StoreUnreachable, &report.store_error);
-    let Some(safety) = site_safety(report).filter(|_| report.store_error.is_none()) else { return };
+    let Some(safety) = report.safety().filter(|_| report.store_error.is_none()) else { return };
     let text = safety.to_string();
     match safety {
         Safety::Full { .. } | Safety::NotReported | Safety::External => {}
@@ -153,9 +150,9 @@ fn add_store(all: &mut Findings, store: &StoreReport) {
 
     let mut drives =
         |code, count, text| all.add(code, count, format!("{count} of {} drives {text}", store.drives.len()));
-    let offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !is_rebuilding(drive));
+    let offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !drive.is_rebuilding());
     drives(Code::DriveOffline, offline.count(), "offline: see the STORE section");
-    let healing = store.drives.iter().filter(|drive| healing_of(store, drive).is_some_and(HealingReport::lacks_data));
+    let healing = store.drives.iter().filter(|drive| store.healing_of(drive).is_some_and(HealingReport::lacks_data));
     drives(Code::DriveHealing, healing.count(), "are rebuilding or catching up: isthmus storage status");
     // A drive's reserve keeps some bytes free, but one without inodes reports none.
     let may_lack_inodes = store.drives.iter().any(|drive| drive.free_bytes == 0 && drive.total_bytes > 0);
@@ -230,7 +227,7 @@ impl Code {
             Code::ClockAhead => link.clock_ahead_versions > 0,
             Code::Late => link.is_late(),
             // Another process owns the link, and an attempt to measure it from the journal has failed.
-            Code::LagUnknown if is_standby(link) => {
+            Code::LagUnknown if link.is_standby() => {
                 !link.is_held() && link.backlog_versions.is_none() && link.last_error.is_some()
             }
             // Links that are held back or whose peer is down already have a finding.
@@ -247,7 +244,7 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
         let count = select(code).count();
         all.add(code, count, format!("{before}{count} of {of} links {after}"));
     };
-    let remedy = links.iter().find_map(|l| l.suspended.as_ref()).map(suspension_remedy).unwrap_or_default();
+    let remedy = links.iter().find_map(|l| l.suspended.as_ref()).map(Suspended::remedy).unwrap_or_default();
     add(Code::Suspended, "", &format!("suspended: {remedy}"));
     add(Code::PeerLostData, "", "are resyncing a peer that lost data: see the WHY column");
     add(Code::ConditionFailed, "", "need manual action: see the WHY column");
@@ -278,7 +275,6 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::answer::Suspended;
     use crate::fixture as redundancy;
     use crate::problems::Problems;
     use crate::verdict::headline;

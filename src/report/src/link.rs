@@ -286,7 +286,7 @@ impl LinkReport {
             copies_since: shown.copies_since,
             compares: shown.compares,
             last_error: shown.last_error,
-            ..starting_report(labels.clone())
+            ..LinkReport::starting(labels.clone())
         }
     }
 
@@ -332,13 +332,13 @@ impl LinkReport {
         // Whatever the link has sent was deleted with the destination bucket.
         let is_missing =
             ReasonCode::BucketNotFound.is_among(conditions) || ReasonCode::TargetBucketNotFound.is_among(conditions);
-        if is_missing { with_unknown_lag(self) } else { self }
+        if is_missing { self.with_unknown_lag() } else { self }
     }
 
     /// Completes the report of a link that another process owns with its entry in `others`, which were measured from the
     /// journal. The lag stays unknown if there is no entry for the rule's current generation.
     pub fn complete_from(&mut self, others: &[LinkReport]) {
-        if !is_standby(self) {
+        if !self.is_standby() {
             return;
         }
         let is_same = |other: &&LinkReport| {
@@ -371,55 +371,61 @@ impl LinkReport {
             measured_at: now,
             last_error: Some(message),
             blocked_reason: reason,
-            ..starting_report(labels.clone())
+            ..LinkReport::starting(labels.clone())
         }
     }
-}
 
-/// Whether another process owns the link.
-pub fn is_standby(link: &LinkReport) -> bool {
-    link.state() == LinkState::Standby
-}
-
-/// Marks a link's lag and backlog as unknown, because they no longer describe what the peer lacks.
-pub fn with_unknown_lag(link: LinkReport) -> LinkReport {
-    LinkReport {
-        lag_seconds: None,
-        backlog_versions: None,
-        backlog_bytes: None,
-        existing_versions: None,
-        existing_bytes: None,
-        existing_unread: None,
-        ..link
+    /// Whether another process owns the link.
+    pub fn is_standby(&self) -> bool {
+        self.state() == LinkState::Standby
     }
-}
 
-/// Marks a link's lag and backlog as unknown if they were measured before `time`, in Unix milliseconds.
-pub fn measured_since(link: LinkReport, time: u64) -> LinkReport {
-    if !link.is_pushed_here() || link.measured_at >= time {
-        return link;
+    /// Marks a link's lag and backlog as unknown, because they no longer describe what the peer lacks.
+    pub fn with_unknown_lag(self) -> LinkReport {
+        LinkReport {
+            lag_seconds: None,
+            backlog_versions: None,
+            backlog_bytes: None,
+            existing_versions: None,
+            existing_bytes: None,
+            existing_unread: None,
+            ..self
+        }
     }
-    let last_error = Some("cannot measure the backlog in time; check that the local store responds".into());
-    LinkReport { last_error, ..with_unknown_lag(link) }
-}
 
-/// Marks a link's lag and backlog as unknown if they are too old at the time `now`. Also drops the age of a backlog that was
-/// measured before the clock was set back.
-pub fn aged_to(mut link: LinkReport, now: u64) -> LinkReport {
-    if planted::has(Planted::StaleMeasurementTrusted) {
-        return link;
+    /// Marks a link's lag and backlog as unknown if they were measured before `time`, in Unix milliseconds.
+    pub fn measured_since(self, time: u64) -> LinkReport {
+        if !self.is_pushed_here() || self.measured_at >= time {
+            return self;
+        }
+        let last_error = Some("cannot measure the backlog in time; check that the local store responds".into());
+        LinkReport { last_error, ..self.with_unknown_lag() }
     }
-    if link.oldest_pending.is_some() && link.measured_at > now + STEP_MILLIS_MAX {
-        link.lag_seconds = None;
-    }
-    measured_since(link, now.saturating_sub(MEASUREMENT_VALID_MS))
-}
 
-/// Relates the report to the rule's current generation. A measurement of another generation is withdrawn, because the
-/// rule may now cover more versions.
-pub fn for_generation(link: LinkReport, generation: u64) -> LinkReport {
-    let report = if link.rule_generation == Some(generation) { link } else { with_unknown_lag(link) };
-    LinkReport { rule_generation: Some(generation), ..report }
+    /// Marks a link's lag and backlog as unknown if they are too old at the time `now`. Also drops the age of a backlog that was
+    /// measured before the clock was set back.
+    pub fn aged_to(mut self, now: u64) -> LinkReport {
+        if planted::has(Planted::StaleMeasurementTrusted) {
+            return self;
+        }
+        if self.oldest_pending.is_some() && self.measured_at > now + STEP_MILLIS_MAX {
+            self.lag_seconds = None;
+        }
+        self.measured_since(now.saturating_sub(MEASUREMENT_VALID_MS))
+    }
+
+    /// Relates the report to the rule's current generation. A measurement of another generation is withdrawn, because the
+    /// rule may now cover more versions.
+    pub fn for_generation(self, generation: u64) -> LinkReport {
+        let report = if self.rule_generation == Some(generation) { self } else { self.with_unknown_lag() };
+        LinkReport { rule_generation: Some(generation), ..report }
+    }
+
+    /// Returns the report of a link that has not been measured yet.
+    pub fn starting(labels: LinkLabels) -> LinkReport {
+        let LinkLabels { rule, bucket, peer } = labels;
+        LinkReport { rule, bucket, peer, ..LinkReport::default() }
+    }
 }
 
 /// Applies [`LinkReport::complete_from`] to all `links`, without searching `others` for each.
@@ -429,12 +435,6 @@ pub fn complete_all(links: &mut [LinkReport], others: &[LinkReport]) {
         let other = others.get(&(&*link.rule, &*link.peer)).copied();
         link.complete_from(other.map(std::slice::from_ref).unwrap_or_default());
     }
-}
-
-/// Returns the report of a link that has not been measured yet.
-pub fn starting_report(labels: LinkLabels) -> LinkReport {
-    let LinkLabels { rule, bucket, peer } = labels;
-    LinkReport { rule, bucket, peer, ..LinkReport::default() }
 }
 
 #[cfg(test)]
@@ -459,9 +459,9 @@ mod tests {
 
     #[test]
     fn a_measurement_is_withdrawn_when_it_is_old_or_the_rule_or_the_peers_bucket_changed() {
-        assert_eq!(for_generation(aged_to(drained(), 1_000 + MEASUREMENT_VALID_MS), 1).under(&[]), drained());
-        assert!(is_unknown(&aged_to(drained(), 1_001 + MEASUREMENT_VALID_MS)));
-        assert!(is_unknown(&for_generation(drained(), 2)));
+        assert_eq!(drained().aged_to(1_000 + MEASUREMENT_VALID_MS).for_generation(1).under(&[]), drained());
+        assert!(is_unknown(&drained().aged_to(1_001 + MEASUREMENT_VALID_MS)));
+        assert!(is_unknown(&drained().for_generation(2)));
         let missing = ConditionReport { reason: "BucketNotFound".into(), message: String::new(), holds: true };
         assert!(is_unknown(&drained().under(&[missing])));
     }
@@ -469,14 +469,14 @@ mod tests {
     #[test]
     fn a_backlog_that_was_measured_before_the_clock_went_back_has_an_unknown_lag() {
         let link = LinkReport { measured_at: 9_000, oldest_pending: Some(9_000), ..drained() };
-        assert_eq!([9_000, 2_000].map(|now| aged_to(link.clone(), now).lag_seconds), [Some(0.0), None]);
+        assert_eq!([9_000, 2_000].map(|now| link.clone().aged_to(now).lag_seconds), [Some(0.0), None]);
     }
 
     #[test]
     fn a_standby_link_takes_only_a_measurement_of_the_current_generation() {
         let others = [LinkReport { state: "standby".into(), ..drained() }];
         for (generation, backlog) in [(1, Some(0)), (2, None)] {
-            let mut link = for_generation(LinkReport { state: "standby".into(), ..LinkReport::default() }, generation);
+            let mut link = LinkReport { state: "standby".into(), ..LinkReport::default() }.for_generation(generation);
             link.complete_from(&others);
             assert_eq!((link.backlog_versions, crate::Code::LagUnknown.affects(&link)), (backlog, backlog.is_none()));
         }

@@ -1,6 +1,5 @@
 //! Judges quorum and free space for each erasure set of a store, and describes pools as text.
 use super::{DrainReport, DriveReport, PoolReport, SetReport, StoreReport};
-use crate::site::is_rebuilding;
 use isthmus_support::words::{bytes, count, seconds};
 use storage_drive::Space;
 use storage_protocol::pools::PoolState;
@@ -39,7 +38,7 @@ impl ErasureSet<'_> {
 
     /// Counts the drives that are online or being rebuilt, and whose space passes `test`.
     pub(crate) fn count_available_drives(&self, test: fn(Space) -> bool) -> usize {
-        self.drives.iter().filter(|d| (d.offline.is_none() || is_rebuilding(d)) && test(space(d))).count()
+        self.drives.iter().filter(|d| (d.offline.is_none() || d.is_rebuilding()) && test(space(d))).count()
     }
 
     fn takes_new_data(&self) -> bool {

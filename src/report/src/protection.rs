@@ -1,7 +1,6 @@
 //! The report on the data that no link will send: unprotected buckets, and the versions that a bucket's rules leave out.
 use super::site_replication::SiteReplicationReport;
 use super::{Code, Condition, LinkReport, ReasonCode};
-use crate::site_replication::all_conflicts;
 use isthmus_support::words::{bytes, count, some_of, utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -151,7 +150,7 @@ impl ProtectionReport {
     /// Marks the unprotected buckets that are in conflict with `peer`, or without one with any member.
     pub fn mark_conflicts(&mut self, sites: &SiteReplicationReport, peer: Option<&str>) {
         let members = sites.members.iter().filter(|member| peer.is_none_or(|peer| peer == member.peer));
-        let names = BTreeSet::from_iter(members.flat_map(all_conflicts).map(|it| it.bucket.as_str()));
+        let names = BTreeSet::from_iter(members.flat_map(|member| member.all_conflicts()).map(|it| it.bucket.as_str()));
         for found in &mut self.unprotected {
             found.is_in_conflict = names.contains(found.bucket.as_str());
         }

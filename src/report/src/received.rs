@@ -64,26 +64,26 @@ impl Received {
         };
         [figure].into_iter().chain(self.limited_by.clone()).collect::<Vec<_>>().join("; ")
     }
-}
 
-/// Describes the buckets, with one line for those that are alike. Those that are furthest behind come first.
-pub fn bucket_lines(received: &Received, now: u64) -> Vec<String> {
-    let mut groups = BTreeMap::<_, Vec<&String>>::new();
-    for it in &received.buckets {
-        groups.entry((it.until, it.state, &it.only, &it.limited_by)).or_default().push(&it.bucket);
+    /// Describes the buckets, with one line for those that are alike. Those that are furthest behind come first.
+    pub fn bucket_lines(&self, now: u64) -> Vec<String> {
+        let mut groups = BTreeMap::<_, Vec<&String>>::new();
+        for it in &self.buckets {
+            groups.entry((it.until, it.state, &it.only, &it.limited_by)).or_default().push(&it.bucket);
+        }
+        let mut lines = Vec::new();
+        for (&(until, state, only, limited_by), names) in groups.iter().take(BUCKET_LINES_MAX) {
+            let doubt = (state != ReplicaState::Consistent).then(|| state.phrase().to_owned());
+            let lead = if doubt.is_none() { "consistent as of" } else { "until" };
+            let until = until.map_or("unknown".into(), |until| format!("{lead} {}", time(until, now)));
+            let parts = [Some(until), only.as_ref().map(|only| format!("only {only}")), limited_by.clone(), doubt];
+            let text = Vec::from_iter(parts.into_iter().flatten()).join("; ");
+            lines.push(format!("{} from {}: {text}", some_of(names, ", "), self.peer));
+        }
+        let more: usize = groups.values().skip(BUCKET_LINES_MAX).map(Vec::len).sum();
+        lines.extend((more > 0).then(|| format!("... and {}; --output json lists all", count(more, "more bucket"))));
+        lines
     }
-    let mut lines = Vec::new();
-    for (&(until, state, only, limited_by), names) in groups.iter().take(BUCKET_LINES_MAX) {
-        let doubt = (state != ReplicaState::Consistent).then(|| state.phrase().to_owned());
-        let lead = if doubt.is_none() { "consistent as of" } else { "until" };
-        let until = until.map_or("unknown".into(), |until| format!("{lead} {}", time(until, now)));
-        let parts = [Some(until), only.as_ref().map(|only| format!("only {only}")), limited_by.clone(), doubt];
-        let text = Vec::from_iter(parts.into_iter().flatten()).join("; ");
-        lines.push(format!("{} from {}: {text}", some_of(names, ", "), received.peer));
-    }
-    let more: usize = groups.values().skip(BUCKET_LINES_MAX).map(Vec::len).sum();
-    lines.extend((more > 0).then(|| format!("... and {}; --output json lists all", count(more, "more bucket"))));
-    lines
 }
 
 /// How current this site is.
@@ -108,7 +108,7 @@ impl ReceivedReport {
             (None, None) => None,
         };
         let of_peer =
-            |peer: &Received| [vec![format!("this site {}", peer.line(now))], bucket_lines(peer, now)].concat();
+            |peer: &Received| [vec![format!("this site {}", peer.line(now))], peer.bucket_lines(now)].concat();
         self.peers.iter().flat_map(of_peer).map(|line| format!("RECEIVED  {line}")).chain(refused).collect()
     }
 }

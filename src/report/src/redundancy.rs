@@ -127,12 +127,14 @@ impl StoreReport {
     }
 }
 
-/// Classifies the redundancy of the local store, or returns `None` for a kind of store that has no drives to report.
-pub fn site_safety(report: &SiteReport) -> Option<Safety<'_>> {
-    match (&report.store, report.store_error.as_ref().or(report.store_unknown.as_ref())) {
-        _ if report.external_store.is_some() => Some(Safety::External),
-        (_, Some(why)) => Some(Safety::Unknown { why }),
-        (store, None) => store.as_ref().map(StoreReport::safety),
+impl SiteReport {
+    /// Classifies the redundancy of the local store, or returns `None` for a kind of store that has no drives to report.
+    pub fn safety(&self) -> Option<Safety<'_>> {
+        match (&self.store, self.store_error.as_ref().or(self.store_unknown.as_ref())) {
+            _ if self.external_store.is_some() => Some(Safety::External),
+            (_, Some(why)) => Some(Safety::Unknown { why }),
+            (store, None) => store.as_ref().map(StoreReport::safety),
+        }
     }
 }
 

@@ -1,6 +1,5 @@
 //! How current this site's knowledge of a bucket in an external store is, and what follows for the lag of its links.
 use super::{ConditionReport, LinkReport, ReasonCode};
-use crate::link::with_unknown_lag;
 use isthmus_support::words::utc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -92,32 +91,32 @@ impl ScanReport {
         };
         Some(ConditionReport { reason, message, holds: self.is_failing() })
     }
-}
 
-/// Corrects the report of a link that reads the scanned bucket. The link measures only the changes that are known, and without
-/// events an unknown change may be as old as the last scan.
-pub fn qualify_link(report: &ScanReport, mut link: LinkReport) -> LinkReport {
-    let condition = report.condition_of(&isthmus_support::words::shell_word(&link.rule));
-    let condition = condition.filter(|new| link.conditions.iter().all(|known| known.reason != new.reason));
-    link.conditions.extend(condition);
-    let Some(scanned_at) = report.scanned_at else {
-        link.last_error.get_or_insert_with(|| "the first scan of the bucket has not finished".into());
-        return with_unknown_lag(link);
-    };
-    let unread_since = if report.has_events() && !report.is_failing() { report.unread_since } else { Some(scanned_at) };
-    let Some(unread_since) = unread_since else { return link };
-    let oldest = link.oldest_pending.unwrap_or(link.measured_at).min(unread_since);
-    link.oldest_pending = (link.measured_at > 0).then_some(oldest);
-    link.lag_seconds = link.lag_seconds.map(|_| link.measured_at.saturating_sub(oldest) as f64 / 1000.0);
-    if report.is_failing() {
-        return with_unknown_lag(link);
+    /// Corrects the report of a link that reads the scanned bucket. The link measures only the changes that are known, and without
+    /// events an unknown change may be as old as the last scan.
+    pub fn qualify(&self, mut link: LinkReport) -> LinkReport {
+        let condition = self.condition_of(&isthmus_support::words::shell_word(&link.rule));
+        let condition = condition.filter(|new| link.conditions.iter().all(|known| known.reason != new.reason));
+        link.conditions.extend(condition);
+        let Some(scanned_at) = self.scanned_at else {
+            link.last_error.get_or_insert_with(|| "the first scan of the bucket has not finished".into());
+            return link.with_unknown_lag();
+        };
+        let unread_since = if self.has_events() && !self.is_failing() { self.unread_since } else { Some(scanned_at) };
+        let Some(unread_since) = unread_since else { return link };
+        let oldest = link.oldest_pending.unwrap_or(link.measured_at).min(unread_since);
+        link.oldest_pending = (link.measured_at > 0).then_some(oldest);
+        link.lag_seconds = link.lag_seconds.map(|_| link.measured_at.saturating_sub(oldest) as f64 / 1000.0);
+        if self.is_failing() {
+            return link.with_unknown_lag();
+        }
+        if link.is_late() && !self.has_events() {
+            let why = "without events, the lag is at least the age of the last scan; set up events, lower \
+                       changes.scanInterval or raise recoveryPointObjective";
+            link.last_error.get_or_insert_with(|| why.into());
+        }
+        link
     }
-    if link.is_late() && !report.has_events() {
-        let why = "without events, the lag is at least the age of the last scan; set up events, lower \
-                   changes.scanInterval or raise recoveryPointObjective";
-        link.last_error.get_or_insert_with(|| why.into());
-    }
-    link
 }
 
 #[cfg(test)]
@@ -129,9 +128,8 @@ mod tests {
         let qualified = |change: fn(&mut ScanReport)| {
             let mut scan = ScanReport { scanned_at: Some(1_000), events: Some("sqs".into()), ..ScanReport::default() };
             change(&mut scan);
-            let link =
-                qualify_link(&scan, LinkReport { measured_at: 8_000, lag_seconds: Some(0.0), ..LinkReport::default() });
-            assert_eq!(qualify_link(&scan, link.clone()), link);
+            let link = scan.qualify(LinkReport { measured_at: 8_000, lag_seconds: Some(0.0), ..LinkReport::default() });
+            assert_eq!(scan.qualify(link.clone()), link);
             (
                 link.lag_seconds,
                 link.conditions.into_iter().map(|condition| condition.reason.to_string()).collect::<String>(),

@@ -10,7 +10,7 @@ use super::migration::MigrationReport;
 use super::problems::{ProblemReport, Problems};
 use super::redundancy::RedundancyReport;
 use super::scan::ScanReport;
-use crate::link::{complete_all, is_standby};
+use crate::link::complete_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -295,15 +295,17 @@ impl HealingReport {
     }
 }
 
-/// Whether the drive is new and being rebuilt. It then accepts writes, but is listed as offline because it does not
-/// count towards the read quorum yet.
-pub fn is_rebuilding(drive: &DriveReport) -> bool {
-    drive.offline.is_some() && drive.healing.as_ref().is_some_and(HealingReport::lacks_data)
-}
+impl DriveReport {
+    /// Whether the drive is new and being rebuilt. It then accepts writes, but is listed as offline because it does not
+    /// count towards the read quorum yet.
+    pub fn is_rebuilding(&self) -> bool {
+        self.offline.is_some() && self.healing.as_ref().is_some_and(HealingReport::lacks_data)
+    }
 
-/// Whether the drive is online, but slow.
-pub fn is_slow(drive: &DriveReport) -> bool {
-    drive.offline.is_none() && drive.slow.is_some()
+    /// Whether the drive is online, but slow.
+    pub fn is_slow(&self) -> bool {
+        self.offline.is_none() && self.slow.is_some()
+    }
 }
 
 impl StoreReport {
@@ -311,25 +313,25 @@ impl StoreReport {
     pub fn online(&self) -> usize {
         self.drives.iter().filter(|d| d.offline.is_none()).count()
     }
-}
 
-/// Returns the healing of a drive, unless it concerns only the writes of the last few seconds. A busy store has such
-/// drives all the time, and they do not reduce its redundancy.
-pub fn healing_of<'a>(store: &StoreReport, drive: &'a DriveReport) -> Option<&'a HealingReport> {
-    let is_full = match store.place_of(drive).filter(|_| store.has_several_sets()) {
-        Some((_, set)) => set.tolerated_failures == Some(set.parity),
-        None => store.redundancy.as_ref().is_some_and(RedundancyReport::is_full),
-    };
-    drive.healing.as_ref().filter(|_| drive.offline.is_some() || !is_full)
-}
+    /// Returns the healing of a drive, unless it concerns only the writes of the last few seconds. A busy store has such
+    /// drives all the time, and they do not reduce its redundancy.
+    pub fn healing_of<'a>(&self, drive: &'a DriveReport) -> Option<&'a HealingReport> {
+        let is_full = match self.place_of(drive).filter(|_| self.has_several_sets()) {
+            Some((_, set)) => set.tolerated_failures == Some(set.parity),
+            None => self.redundancy.as_ref().is_some_and(RedundancyReport::is_full),
+        };
+        drive.healing.as_ref().filter(|_| drive.offline.is_some() || !is_full)
+    }
 
-/// Names the slow drives, such as `drives 1, 3 are slow`, or returns `None` if there are none.
-pub fn slow_drives(store: &StoreReport) -> Option<String> {
-    let slow = store.drives.iter().filter(|drive| is_slow(drive));
-    match &slow.map(|drive| drive.drive.to_string()).collect::<Vec<_>>()[..] {
-        [] => None,
-        [one] => Some(format!("drive {one} is slow")),
-        several => Some(format!("drives {} are slow", several.join(", "))),
+    /// Names the slow drives, such as `drives 1, 3 are slow`, or returns `None` if there are none.
+    pub fn slow_drives(&self) -> Option<String> {
+        let slow = self.drives.iter().filter(|drive| drive.is_slow());
+        match &slow.map(|drive| drive.drive.to_string()).collect::<Vec<_>>()[..] {
+            [] => None,
+            [one] => Some(format!("drive {one} is slow")),
+            several => Some(format!("drives {} are slow", several.join(", "))),
+        }
     }
 }
 
@@ -425,7 +427,7 @@ impl Validity {
 impl SiteReport {
     /// Whether the links that this process owns have nothing left to send.
     pub fn is_drained(&self) -> bool {
-        let mut owned = self.links.iter().filter(|l| !is_standby(l));
+        let mut owned = self.links.iter().filter(|l| !l.is_standby());
         owned.all(|l| l.backlog_versions == Some(0) && l.retry_versions == 0 && l.parked_versions == 0)
     }
 
@@ -433,7 +435,7 @@ impl SiteReport {
     pub fn complete_links(&mut self, others: &[LinkReport]) {
         complete_all(&mut self.links, others);
 
-        let standby = self.links.iter().filter(|link| is_standby(link));
+        let standby = self.links.iter().filter(|link| link.is_standby());
         let standby = BTreeMap::from_iter(standby.map(|link| ((&link.rule, &link.peer), link)));
         for replica in &mut self.consistency {
             if let Some(&link) = standby.get(&(&replica.rule, &replica.peer)) {

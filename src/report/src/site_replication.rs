@@ -98,9 +98,11 @@ pub struct Allowed {
     pub is_external: bool,
 }
 
-/// Adds the directions in which the buckets of classes may travel.
-pub fn with_classes(allowed: Allowed) -> Allowed {
-    Allowed { sends: allowed.sends || allowed.classes, receives: allowed.receives || allowed.classes, ..allowed }
+impl Allowed {
+    /// Adds the directions in which the buckets of classes may travel.
+    pub fn with_classes(self) -> Allowed {
+        Allowed { sends: self.sends || self.classes, receives: self.receives || self.classes, ..self }
+    }
 }
 
 /// A bucket, and the reason why it is listed.
@@ -126,11 +128,11 @@ impl SiteReplicationReport {
     pub fn member(&self, peer: &str) -> Option<&MemberReport> {
         self.members.iter().find(|member| member.peer == peer)
     }
-}
 
-/// Returns the conditions that degrade the site.
-pub fn replication_conditions(report: &SiteReplicationReport) -> Vec<Condition> {
-    report.members.iter().flat_map(member_conditions).collect()
+    /// Returns the conditions that degrade the site.
+    pub fn conditions(&self) -> Vec<Condition> {
+        self.members.iter().flat_map(MemberReport::conditions).collect()
+    }
 }
 
 impl MemberReport {
@@ -152,7 +154,7 @@ impl MemberReport {
     /// Whether buckets, settings and accounts were alike at the last exchange. The links report on the objects.
     pub fn is_in_sync(&self) -> bool {
         let has_accounts = !self.agreed().accounts || self.accounts_lag_seconds == Some(0.0);
-        member_conditions(self).is_empty()
+        self.conditions().is_empty()
             && self.pending.is_empty()
             && self.settings_lag_seconds == Some(0.0)
             && has_accounts
@@ -177,62 +179,62 @@ impl MemberReport {
         let names = Vec::from_iter(all.into_iter().filter_map(|(is_missing, name)| is_missing.then_some(name)));
         (self.here.sends && !names.is_empty()).then(|| names.join(" or "))
     }
-}
 
-/// Returns the conflicts, including those of teams.
-pub fn all_conflicts(member: &MemberReport) -> impl Iterator<Item = &BucketNote> {
-    member.conflicts.iter().chain(&member.team_conflicts)
-}
+    /// Returns the conflicts, including those of teams.
+    pub fn all_conflicts(&self) -> impl Iterator<Item = &BucketNote> {
+        self.conflicts.iter().chain(&self.team_conflicts)
+    }
 
-/// Returns the conditions that degrade the site because of a member, the worst first.
-pub fn member_conditions(member: &MemberReport) -> Vec<Condition> {
-    let peer = &member.peer;
-    let list = |notes: &[BucketNote]| {
-        some_of(&Vec::from_iter(notes.iter().map(|note| format!("{}: {}", note.bucket, note.message))), "; ")
-    };
-    let is_ready = member.state == MemberState::Ready;
-    let is_late = |lag: Option<f64>| lag.is_none_or(|lag| lag > LAG_MAX_SECONDS);
-    let mut found = Vec::new();
-    if !is_ready {
-        let why = member.message.as_deref().unwrap_or("the first exchange has not finished");
-        found.push((Code::MemberNotReady, not_ready(peer) + why));
-    } else if let Some(fields) = member.unaccepted_offers() {
-        let message = format!("the SiteReplication at {peer} does not allow {fields}; make both resources agree");
-        found.push((Code::MemberNotReady, message));
-    } else if let Some(message) = missing_window(member) {
-        found.push((Code::MemberNotReady, message));
-    }
-    if !member.conflicts.is_empty() {
-        let buckets = count(member.conflicts.len(), "bucket");
-        found.push((Code::BucketConflict, format!("{buckets} in conflict with {peer} ({})", list(&member.conflicts))));
-    }
-    if !member.pending.is_empty() && (!is_ready || is_late(member.settings_lag_seconds)) {
-        let buckets = count(member.pending.len(), "bucket");
-        found.push((Code::BucketsPending, format!("{buckets}{}{})", pending_for(peer), list(&member.pending))));
-    }
-    if is_ready && member.agreed().accounts && (member.accounts_error.is_some() || is_late(member.accounts_lag_seconds))
-    {
-        let lag = || format!("the lag is {}", member.accounts_lag_seconds.map_or("unknown".into(), seconds));
-        let why = member.accounts_error.clone().unwrap_or_else(lag);
-        found.push((Code::AccountsLate, format!("the accounts may differ from those at {peer}: {why}")));
-    }
-    let resource = match member.classes.first().filter(|_| member.resources.is_empty()) {
-        Some(class) => format!("BucketClass/{class}"),
-        None => format!("SiteReplication/{}", member.resources.join(",")),
-    };
-    found.into_iter().map(|(code, message)| Condition::new(&resource, code, message)).collect()
-}
-
-/// Says what to do if this site has a recovery window, and a two-way peer does not follow its permanent deletes.
-pub fn missing_window(member: &MemberReport) -> Option<String> {
-    let (agreed, days, peer) = (member.agreed(), member.here.recovery_days?, &member.peer);
-    (agreed.sends && agreed.receives && !agreed.version_deletes).then(|| {
-        if agreed.is_external {
-            return format!("{peer} sends no permanent deletes; add --version-deletes to its `replicate --all`");
+    /// Returns the conditions that degrade the site because of a member, the worst first.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let peer = &self.peer;
+        let list = |notes: &[BucketNote]| {
+            some_of(&Vec::from_iter(notes.iter().map(|note| format!("{}: {}", note.bucket, note.message))), "; ")
+        };
+        let is_ready = self.state == MemberState::Ready;
+        let is_late = |lag: Option<f64>| lag.is_none_or(|lag| lag > LAG_MAX_SECONDS);
+        let mut found = Vec::new();
+        if !is_ready {
+            let why = self.message.as_deref().unwrap_or("the first exchange has not finished");
+            found.push((Code::MemberNotReady, not_ready(peer) + why));
+        } else if let Some(fields) = self.unaccepted_offers() {
+            let message = format!("the SiteReplication at {peer} does not allow {fields}; make both resources agree");
+            found.push((Code::MemberNotReady, message));
+        } else if let Some(message) = self.missing_window() {
+            found.push((Code::MemberNotReady, message));
         }
-        format!(
-            "{peer} has no recovery window, so it still serves what is permanently deleted here; upgrade it if it is \
-             older, and run at {peer}: isthmus replicate --all --recovery-window {days}d"
-        )
-    })
+        if !self.conflicts.is_empty() {
+            let buckets = count(self.conflicts.len(), "bucket");
+            found
+                .push((Code::BucketConflict, format!("{buckets} in conflict with {peer} ({})", list(&self.conflicts))));
+        }
+        if !self.pending.is_empty() && (!is_ready || is_late(self.settings_lag_seconds)) {
+            let buckets = count(self.pending.len(), "bucket");
+            found.push((Code::BucketsPending, format!("{buckets}{}{})", pending_for(peer), list(&self.pending))));
+        }
+        if is_ready && self.agreed().accounts && (self.accounts_error.is_some() || is_late(self.accounts_lag_seconds)) {
+            let lag = || format!("the lag is {}", self.accounts_lag_seconds.map_or("unknown".into(), seconds));
+            let why = self.accounts_error.clone().unwrap_or_else(lag);
+            found.push((Code::AccountsLate, format!("the accounts may differ from those at {peer}: {why}")));
+        }
+        let resource = match self.classes.first().filter(|_| self.resources.is_empty()) {
+            Some(class) => format!("BucketClass/{class}"),
+            None => format!("SiteReplication/{}", self.resources.join(",")),
+        };
+        found.into_iter().map(|(code, message)| Condition::new(&resource, code, message)).collect()
+    }
+
+    /// Says what to do if this site has a recovery window, and a two-way peer does not follow its permanent deletes.
+    pub fn missing_window(&self) -> Option<String> {
+        let (agreed, days, peer) = (self.agreed(), self.here.recovery_days?, &self.peer);
+        (agreed.sends && agreed.receives && !agreed.version_deletes).then(|| {
+            if agreed.is_external {
+                return format!("{peer} sends no permanent deletes; add --version-deletes to its `replicate --all`");
+            }
+            format!(
+                "{peer} has no recovery window, so it still serves what is permanently deleted here; upgrade it if it is \
+                 older, and run at {peer}: isthmus replicate --all --recovery-window {days}d"
+            )
+        })
+    }
 }

@@ -5,7 +5,6 @@ use super::protection::ProtectionReport;
 use super::received::ReceivedReport;
 use super::recoverable::RecoverableReport;
 use super::{Code, LinkReport, SiteReport};
-use crate::link::is_standby;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,7 +106,7 @@ word_enum! {
 
 impl FlowState {
     pub(crate) fn of(link: &LinkReport) -> FlowState {
-        let is_stopped = link.measured_at > 0 && !is_standby(link) && !link.is_running();
+        let is_stopped = link.measured_at > 0 && !link.is_standby() && !link.is_running();
         let is_copying = link.compares || link.existing_versions.is_some_and(|versions| versions > 0);
         match link.lag_seconds {
             _ if Code::PeerLostData.affects(link) && !is_stopped => FlowState::Behind,

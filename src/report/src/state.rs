@@ -4,7 +4,6 @@ use super::answer::VersionState;
 use super::site_replication::{MemberReport, MemberState};
 use super::sites::{FlowState, Health};
 use super::{Code, LinkReport, LinkState, PeerReport};
-use crate::site_replication::member_conditions;
 use serde::Serialize;
 use std::fmt;
 
@@ -142,7 +141,7 @@ impl State {
             MemberState::Unsupported => State::Unsupported,
             MemberState::Failing => State::Failing,
             MemberState::Ready => {
-                let states = member_conditions(member).into_iter().map(|condition| match condition.code() {
+                let states = member.conditions().into_iter().map(|condition| match condition.code() {
                     Code::BucketConflict => State::InConflict,
                     Code::MemberNotReady => State::AwaitingConsent,
                     _ => State::FarBehind,

@@ -1,7 +1,6 @@
 //! Summarises the links of a large site: totals, the causes that links share, and the order from worst to best.
 use super::state::State;
 use super::{Code, LinkReport, LinkState};
-use crate::link::is_standby;
 use isthmus_support::words::{bytes, seconds};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
@@ -34,7 +33,7 @@ fn problem(link: &LinkReport) -> (Urgency, &str) {
 
 /// Orders links from worst to best: by the attention that they need, then by lag, then by backlog.
 pub fn worst_first(a: &LinkReport, b: &LinkReport) -> Ordering {
-    let rank = |link: &LinkReport| (problem(link).0, !is_standby(link) || link.lag_seconds.is_some());
+    let rank = |link: &LinkReport| (problem(link).0, !link.is_standby() || link.lag_seconds.is_some());
     rank(b).cmp(&rank(a)).then_with(|| b.by_lag(a)).then(b.backlog_versions.cmp(&a.backlog_versions))
 }
 

@@ -2,10 +2,7 @@
 //!
 //! `health.rs` determines the reasons. The command line and the status page call these functions.
 use super::redundancy::Safety;
-use super::{LinkReport, SiteReport};
-use crate::answer::suspension_remedy;
-use crate::redundancy::site_safety;
-use crate::site::slow_drives;
+use super::{LinkReport, SiteReport, StoreReport};
 use isthmus_support::words::{bytes, count, seconds, utc};
 pub use storage_protocol::site_roles::{NEEDS_ACTION, Remedy};
 
@@ -62,11 +59,7 @@ pub fn why(link: &LinkReport) -> String {
 pub fn awaits_operator(link: &LinkReport) -> Option<String> {
     let LinkReport { rule, bucket, peer, .. } = link;
     let what = if let Some(suspended) = &link.suspended {
-        format!(
-            "is suspended; {}{}",
-            if suspended.since.is_some() { "run: " } else { "" },
-            suspension_remedy(suspended)
-        )
+        format!("is suspended; {}{}", if suspended.since.is_some() { "run: " } else { "" }, suspended.remedy())
     } else if link.braked_since.is_some() {
         format!("is braked; to replicate its deletes, run: isthmus rule release {rule}")
     } else if link.parked_versions > 0 {
@@ -101,9 +94,8 @@ pub fn word_and_summary(report: &SiteReport) -> (&'static str, String) {
 
 /// Returns what is worth knowing about the store, although it does not change the verdict.
 pub fn remarks(report: &SiteReport) -> Vec<String> {
-    let not_reported =
-        site_safety(report).filter(|safety| *safety == Safety::NotReported).map(|safety| safety.to_string());
-    not_reported.into_iter().chain(report.store.as_ref().and_then(slow_drives)).collect()
+    let not_reported = report.safety().filter(|safety| *safety == Safety::NotReported).map(|safety| safety.to_string());
+    not_reported.into_iter().chain(report.store.as_ref().and_then(StoreReport::slow_drives)).collect()
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ pub struct Sample {
 impl VerifyReport {
     /// Whether some link has no verdict yet.
     pub fn is_running(&self) -> bool {
-        self.links.iter().any(|link| link_outcome(link) == Outcome::Running)
+        self.links.iter().any(|link| link.outcome() == Outcome::Running)
     }
 }
 
@@ -146,7 +146,7 @@ impl LinkVerify {
             (Some(_), ..) => Outcome::Unknown,
             (None, 1.., ..) => Outcome::Different,
             (None, 0, 1.., _) => Outcome::Behind,
-            _ if sample_reasons(self, DifferenceKind::Withheld).next().is_some() => Outcome::Withheld,
+            _ if self.sample_reasons(DifferenceKind::Withheld).next().is_some() => Outcome::Withheld,
             (None, 0, 0, 1..) => Outcome::Repaired,
             (None, 0, 0, 0) => Outcome::Equal,
         };
@@ -166,16 +166,16 @@ impl LinkVerify {
             self.samples.push(Sample { kind: kind.into(), key: key.into(), version_id: id.to_string(), reason });
         }
     }
-}
 
-/// The verdict as a type.
-pub fn link_outcome(link: &LinkVerify) -> Outcome {
-    Outcome::of(&link.verdict)
-}
+    /// The verdict as a type.
+    pub fn outcome(&self) -> Outcome {
+        Outcome::of(&self.verdict)
+    }
 
-/// Lists the explanations of the samples of one kind.
-pub fn sample_reasons(link: &LinkVerify, kind: DifferenceKind) -> impl Iterator<Item = &str> {
-    link.samples.iter().filter(move |it| it.kind == kind.word()).filter_map(|it| it.reason.as_deref())
+    /// Lists the explanations of the samples of one kind.
+    pub fn sample_reasons(&self, kind: DifferenceKind) -> impl Iterator<Item = &str> {
+        self.samples.iter().filter(move |it| it.kind == kind.word()).filter_map(|it| it.reason.as_deref())
+    }
 }
 
 /// Records that the peer's release cannot compare the current objects.

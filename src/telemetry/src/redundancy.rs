@@ -2,7 +2,6 @@
 //! separate replicator exports the same names from its store's last report (`metrics.rs`).
 use super::samples::Samples;
 use isthmus_report::StoreReport;
-use isthmus_report::site::is_slow;
 
 /// Adds the gauges. An older store reports none of them.
 pub(super) fn add(all: &mut Samples, store: &StoreReport) {
@@ -16,7 +15,7 @@ pub(super) fn add(all: &mut Samples, store: &StoreReport) {
     all.set("store_lost_versions", &[], redundancy.lost_versions);
     all.set("store_damaged_versions", &[], redundancy.damaged_versions);
     for drive in &store.drives {
-        all.set("store_drive_slow", &[&drive.drive.to_string()], is_slow(drive));
+        all.set("store_drive_slow", &[&drive.drive.to_string()], drive.is_slow());
     }
 }
 

@@ -7,7 +7,7 @@ use crate::shared::socket::Error;
 use crate::shared::{output, target};
 use isthmus_admin::setup::site_replication::{SiteOutcome, SiteRequest, WindowNote};
 use isthmus_report::Code;
-use isthmus_report::site_replication::{MemberReport, MemberState, member_conditions, missing_window};
+use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_report::sites::{Flow, FlowState, SitesReport};
 use isthmus_report::verdict::awaits_operator;
 use isthmus_rule::resource::site_replication::SitePeer;
@@ -183,11 +183,11 @@ fn member_state(own: &str, member: &MemberReport, flows: &[Flow], waited: Durati
     if member.state == MemberState::AwaitingConsent || is_ready && !has_agreed(member) {
         return (State::Waiting, "this site has agreed, but the peer has not".into());
     }
-    if let Some(message) = missing_window(member).filter(|_| is_ready) {
+    if let Some(message) = member.missing_window().filter(|_| is_ready) {
         return (State::Waiting, message);
     }
     if !member.is_in_sync() {
-        let mut reasons = Vec::from_iter(member_conditions(member).into_iter().map(|condition| condition.message));
+        let mut reasons = Vec::from_iter(member.conditions().into_iter().map(|condition| condition.message));
         if reasons.is_empty() {
             reasons.push("buckets, settings or accounts still differ; see: isthmus status".into());
         }

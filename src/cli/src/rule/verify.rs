@@ -3,7 +3,7 @@
 use crate::shared::client::{api, call};
 use crate::shared::resource::{OneRule, for_rule};
 use crate::shared::{output, socket};
-use isthmus_report::verification::{DifferenceKind, Outcome, link_outcome, sample_reasons};
+use isthmus_report::verification::{DifferenceKind, Outcome};
 use isthmus_report::{LinkVerify, VerifyReport};
 use isthmus_support::exit;
 use std::path::Path;
@@ -52,9 +52,9 @@ pub async fn run(args: &Args) -> u8 {
 
 /// Returns the exit code for the results that only `--strict` treats as failures.
 fn strict_code(report: &VerifyReport) -> u8 {
-    let of_link = |link: &LinkVerify| match link_outcome(link) {
+    let of_link = |link: &LinkVerify| match link.outcome() {
         Outcome::Withheld => exit::DEGRADED,
-        Outcome::Equal | Outcome::Repaired if sample_reasons(link, DifferenceKind::Unchecked).next().is_some() => {
+        Outcome::Equal | Outcome::Repaired if link.sample_reasons(DifferenceKind::Unchecked).next().is_some() => {
             exit::UNKNOWN
         }
         _ => exit::OK,
@@ -84,7 +84,7 @@ async fn compare(socket: &Path, rule: &str, args: &Comparison) -> Result<VerifyR
     }
     let mut progress = output::Progress::start();
     while report.is_running() {
-        let running = report.links.iter().filter(|link| link_outcome(link) == Outcome::Running);
+        let running = report.links.iter().filter(|link| link.outcome() == Outcome::Running);
         let parts = running.map(|link| {
             format!("{}: {} versions compared, {} differences so far", link.peer, link.versions, link.differences())
         });
@@ -97,7 +97,7 @@ async fn compare(socket: &Path, rule: &str, args: &Comparison) -> Result<VerifyR
 
 /// Returns the exit code for a finished comparison.
 pub fn code(report: &VerifyReport) -> u8 {
-    let has = |outcome| report.links.iter().any(|link| link_outcome(link) == outcome);
+    let has = |outcome| report.links.iter().any(|link| link.outcome() == outcome);
     if has(Outcome::Unknown) {
         exit::UNKNOWN
     } else if has(Outcome::Different) || has(Outcome::Behind) {
@@ -127,7 +127,7 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
         let (requests, size) = (output::count(link.questions, "request"), output::bytes(link.wire_bytes));
         format!("{sent} Comparing took {requests} and {time}, and transferred {size}.")
     };
-    let has_compared_objects = !link.is_import && sample_reasons(link, DifferenceKind::Unchecked).next().is_none();
+    let has_compared_objects = !link.is_import && link.sample_reasons(DifferenceKind::Unchecked).next().is_none();
     let equal = if has_compared_objects {
         "clients read the same objects at both sites, whoever wrote them"
     } else {
@@ -135,11 +135,11 @@ fn format_link(report: &VerifyReport, link: &LinkVerify) -> String {
     };
     let verdict = link.verdict.to_uppercase();
     let versions = |number: u64| output::count(number, "version");
-    let mut out = match (&link.error, link_outcome(link)) {
+    let mut out = match (&link.error, link.outcome()) {
         (Some(error), _) => format!("{verdict}  {place}: {error}\n{cost}\n"),
         (None, Outcome::Equal) => format!("{verdict}  {place}: {equal}\n{cost}\n"),
         (None, Outcome::Withheld) => {
-            let reasons = Vec::from_iter(sample_reasons(link, DifferenceKind::Withheld)).join("; ");
+            let reasons = Vec::from_iter(link.sample_reasons(DifferenceKind::Withheld)).join("; ");
             format!("{verdict}  {place}: {reasons}\n{cost}\n")
         }
         (None, Outcome::Behind) => format!("{verdict}  {place}: {} replicating.\n{cost}\n", versions(link.pending)),

@@ -5,7 +5,7 @@ use super::{long_list, output};
 use crate::RequestArgs;
 use isthmus_admin::setup::failover::readiness::{self, Gap, GapKind, Readiness};
 use isthmus_admin::setup::replication::verdict::Difference;
-use isthmus_report::site_replication::{MemberReport, MemberState, all_conflicts, member_conditions};
+use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_support::exit;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -141,14 +141,14 @@ fn judge(peer: &str, readiness: Readiness, member: Option<&MemberReport>, accoun
     match member {
         None => {}
         Some(member) if member.state == MemberState::Ready => {
-            let notes = all_conflicts(member).chain(&member.pending);
+            let notes = member.all_conflicts().chain(&member.pending);
             found.unapplied.extend(notes.map(|note| format!("bucket {}: {}", note.bucket, note.message)));
             found.unapplied.extend(member.accounts_error.clone());
             if found.unapplied.is_empty() && !member.is_in_sync() {
                 found.unknown.push(format!("{peer} has not confirmed the latest changes; see isthmus status"));
             }
         }
-        Some(member) => found.unknown.extend(member_conditions(member).into_iter().map(|it| it.message)),
+        Some(member) => found.unknown.extend(member.conditions().into_iter().map(|it| it.message)),
     }
     found
 }

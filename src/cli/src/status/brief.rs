@@ -8,7 +8,6 @@ use crate::shared::output::{self, Format, count};
 use crate::shared::{client, long_list};
 use isthmus_report::failover::GroupReport;
 use isthmus_report::locations::{shared_disks, zones};
-use isthmus_report::redundancy::site_safety;
 use isthmus_report::sites::{Flow, SitesReport};
 use isthmus_report::space::BucketSpace;
 use isthmus_report::teams::TeamsReport;
@@ -25,7 +24,7 @@ pub(super) async fn text(site: &Path, status: &Status<'_>, view: &SitesReport, t
     let is_healthy = report.is_healthy();
     let capacity = report.store.as_ref().and_then(|store| store.forecast);
     let free = capacity.map(|it| format!("{} free", output::bytes(it.free_bytes)));
-    let safety = site_safety(report).map(|safety| safety.to_string());
+    let safety = report.safety().map(|safety| safety.to_string());
     let mut text = line("DATA", [safety, shared_disks(&status.locations), zones(&status.locations), free]);
     text.extend(report.peers.iter().map(|peer| peer_line(peer, report, view, is_healthy)));
     if is_healthy {

@@ -1,7 +1,6 @@
 //! The beginning of a degraded site's status: one short line, and then each cause with what to do next.
 use isthmus_report::diagnosis::first_line;
 use isthmus_report::finding::Finding;
-use isthmus_report::site::is_rebuilding;
 use isthmus_report::verdict::why;
 use isthmus_report::view::scans;
 use isthmus_report::{Code, SiteReport};
@@ -62,7 +61,7 @@ fn details(report: &SiteReport, code: Code) -> Vec<String> {
             unreachable.filter_map(|it| Some(format!("{}: {}", it.peer, it.last_error.as_ref()?))).collect()
         }
         Code::DriveOffline => {
-            let drives = report.store.iter().flat_map(|store| &store.drives).filter(|drive| !is_rebuilding(drive));
+            let drives = report.store.iter().flat_map(|store| &store.drives).filter(|drive| !drive.is_rebuilding());
             drives.filter_map(|it| Some(format!("drive {}: {}", it.drive, it.offline.as_ref()?))).collect()
         }
         Code::ScanFailing | Code::ScanOverdue | Code::EventsFailing | Code::CatalogRebuilt => {

@@ -8,7 +8,6 @@ use crate::shared::socket::Error;
 use crate::shared::unchecked::UncheckedSections;
 use isthmus_report::health::node_findings;
 use isthmus_report::redundancy::Safety;
-use isthmus_report::site::{healing_of, slow_drives};
 use isthmus_report::view::store::{DriveRow, lacks_primary};
 use isthmus_report::{Code, DriveReport, StoreReport, locations};
 use isthmus_support::exit;
@@ -66,9 +65,9 @@ fn verdict(store: &StoreReport) -> (u8, String) {
         return (exit::DEGRADED, format!("DEGRADED  {problem}"));
     }
     let all = store.drives.len();
-    let healing = store.drives.iter().filter(|d| healing_of(store, d).is_some()).count();
-    let in_sync = store.drives.iter().filter(|d| d.offline.is_none() && healing_of(store, d).is_none()).count();
-    let slow = slow_drives(store).map_or(String::new(), |slow| format!("; {slow}"));
+    let healing = store.drives.iter().filter(|d| store.healing_of(d).is_some()).count();
+    let in_sync = store.drives.iter().filter(|d| d.offline.is_none() && store.healing_of(d).is_none()).count();
+    let slow = store.slow_drives().map_or(String::new(), |slow| format!("; {slow}"));
     let details = store.redundancy_details() + &slow;
     let offline = match all - in_sync - healing {
         0 => String::new(),

@@ -1,7 +1,7 @@
 //! Computes the status of a ReplicationJob resource, without I/O.
 use super::kstatus::complete_task;
 use super::replication::{conditions, time, verdict};
-use isthmus_report::verification::{DifferenceKind, Outcome, link_outcome};
+use isthmus_report::verification::{DifferenceKind, Outcome};
 use isthmus_report::{LinkVerify, Sample, VerifyReport};
 use isthmus_rule::request::Obstacle;
 use isthmus_rule::resource::job::{JobType, ReplicationJobSpec, ReplicationJobStatus};
@@ -120,7 +120,7 @@ fn result(spec: &ReplicationJobSpec, report: &VerifyReport) -> &'static str {
     match (&spec.type_, differs) {
         (_, true) => "Divergent",
         (JobType::Backfill, false) => "Backfilled",
-        (_, false) if report.links.iter().any(|l| link_outcome(l) == Outcome::Withheld) => "Withheld",
+        (_, false) if report.links.iter().any(|l| l.outcome() == Outcome::Withheld) => "Withheld",
         (_, false) if report.links.iter().any(|l| l.repaired > 0) => "Repaired",
         (_, false) => "Consistent",
     }

@@ -7,8 +7,6 @@ use super::stalled::stalled;
 use super::{kstatus, reason};
 use isthmus_report::cause::PeerCause;
 use isthmus_report::consistency::{self, Consistency, PeerWindow, ReplicaState, WindowState};
-use isthmus_report::link::is_standby;
-use isthmus_report::redundancy::site_safety;
 use isthmus_report::{Code, LinkReport, LinkState, PeerReport, ReasonCode, SiteReport, Validity};
 use isthmus_rule::resource::peer::PeerStatus;
 use isthmus_rule::resource::replication_rule::{DestinationStatus, Progress, ReplicationRuleStatus};
@@ -159,7 +157,7 @@ impl View<'_> {
         let suspended = doc.is_some_and(|s| s.suspend);
         all.push(ready(&all, suspended, "Ready"));
         all.push(self.certificates());
-        let (redundant, tolerated_drive_failures) = redundancy(site_safety(self.report));
+        let (redundant, tolerated_drive_failures) = redundancy(self.report.safety());
         let findings = self.report.findings();
         all.extend([redundant, drives_online(self.report, &findings), healthy(&findings)]);
         all.extend(buckets_scanned(self.report));
@@ -356,7 +354,7 @@ impl View<'_> {
 
 /// Number of parked versions. For a link that another process pushes it is known once the journal was read.
 fn parked(link: &LinkReport) -> Option<u64> {
-    (!is_standby(link) || link.backlog_versions.is_some()).then_some(link.parked_versions)
+    (!link.is_standby() || link.backlog_versions.is_some()).then_some(link.parked_versions)
 }
 
 /// Bytes with a unit, rounded up, so that a small change of a large backlog does not change the status.

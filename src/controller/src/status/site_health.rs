@@ -3,7 +3,6 @@
 use super::replication::{ConditionDraft, verdict};
 use isthmus_report::finding::Finding;
 use isthmus_report::redundancy::Safety;
-use isthmus_report::site::{is_rebuilding, slow_drives};
 use isthmus_report::{Code, DriveReport, SiteReport};
 
 /// The reasons that say only that something has not been measured.
@@ -49,15 +48,15 @@ pub(super) fn drives_online(report: &SiteReport, findings: &[Finding]) -> Condit
         return verdict(kind, "False", Code::PoolMissing.word(), problem.clone());
     }
     let describe = |drive: &DriveReport| match &drive.healing {
-        Some(healing) if is_rebuilding(drive) => {
+        Some(healing) if drive.is_rebuilding() => {
             Some(format!("drive {} is being rebuilt ({:.0}%)", drive.drive, healing.percent))
         }
         _ => Some(format!("drive {} is offline: {}", drive.drive, drive.offline.as_ref()?)),
     };
-    let messages: Vec<String> = store.drives.iter().filter_map(describe).chain(slow_drives(store)).collect();
+    let messages: Vec<String> = store.drives.iter().filter_map(describe).chain(store.slow_drives()).collect();
     let (status, reason) = if findings.iter().any(|finding| finding.code == Code::DriveOffline) {
         ("False", Code::DriveOffline.word())
-    } else if store.drives.iter().any(is_rebuilding) {
+    } else if store.drives.iter().any(DriveReport::is_rebuilding) {
         ("False", "DriveRebuilding")
     } else {
         ("True", if messages.is_empty() { "Online" } else { "DriveSlow" })

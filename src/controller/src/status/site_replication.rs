@@ -3,7 +3,7 @@ use super::replication::{ConditionDraft, View, conditions, consistent, first_fai
 use super::stalled::stalled;
 use super::team::bounded;
 use isthmus_report::consistency::summary;
-use isthmus_report::site_replication::{MemberReport, SiteReplicationReport, member_conditions};
+use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
 use isthmus_rule::site_replication::{SiteGroup, is_generated};
 use isthmus_rule::watch_kube::Object;
@@ -56,7 +56,7 @@ fn peer_ready_condition(view: &View<'_>, member: Option<&MemberReport>) -> Condi
     let Some(member) = member else {
         return verdict("Ready", "Unknown", "NotActive", "the peer is not an active member");
     };
-    if let Some(problem) = member_conditions(member).first() {
+    if let Some(problem) = member.conditions().first() {
         return verdict("Ready", "False", problem.code().word(), &problem.message);
     }
     let links =

@@ -1,6 +1,5 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::replication::{ConditionDraft, verdict};
-use isthmus_report::link::is_standby;
 use isthmus_report::{Code, LinkReport, LinkState, ReasonCode, SiteReport};
 use isthmus_rule::site_replication::is_generated;
 
@@ -24,7 +23,7 @@ fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport) -> Option<(&'a str,
     };
     // The state of a link that another replicator owns is unknown here, but this process connects to the same peers.
     let is_down = |name: &str| site.peers.iter().any(|p| p.peer == name && !p.is_up && p.last_error.is_some());
-    let is_down_elsewhere = |l: &LinkReport| is_standby(l) && !Code::Suspended.affects(l) && is_down(&l.peer);
+    let is_down_elsewhere = |l: &LinkReport| l.is_standby() && !Code::Suspended.affects(l) && is_down(&l.peer);
     Some(if let Some(why) = &site.store_error {
         (Code::StoreUnreachable.word(), why.clone())
     } else if let Some(failure) = &site.journal_failure {

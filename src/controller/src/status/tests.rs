@@ -2,7 +2,6 @@
 use super::replication::View;
 use super::*;
 use isthmus_report::cause::{Failure, JournalCause, PeerCause};
-use isthmus_report::link::with_unknown_lag;
 use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};
 use isthmus_rule::Resources;
 use isthmus_rule::watch_kube::Judge;
@@ -113,7 +112,7 @@ fn ready_takes_the_reason_of_what_fails_first() {
         (rule(), Some(LinkReport { clock_ahead_versions: 1, ..link("a") }), "False ClockAhead"),
         (rule(), Some(LinkReport { retry_versions: 1, ..link("a") }), "True Replicating"),
         (rule(), Some(LinkReport { retry_versions: 1, lag_seconds: Some(61.0), ..link("a") }), "False VersionsFailing"),
-        (rule(), Some(with_unknown_lag(link("a"))), "Unknown LagUnknown"),
+        (rule(), Some(link("a").with_unknown_lag()), "Unknown LagUnknown"),
         (rule(), Some(LinkReport { feed_stalls: true, ..link("a") }), "False FeedUnavailable"),
         (specs::rule("logs", "gone"), None, "False PeerNotFound"),
         (with("siteRef", json!({"name": "elsewhere"})), None, "False SiteNotFound"),

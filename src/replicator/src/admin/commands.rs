@@ -13,7 +13,6 @@ use isthmus_journal::{Conflict, Journal};
 use isthmus_link::{ROWS_MAX, RetryRequest, Row, RowState, is_delete};
 use isthmus_report::LinkReport;
 use isthmus_report::answer::{ConflictReport, DeleteReport, RowReport, VersionMark};
-use isthmus_report::link::is_standby;
 use isthmus_routes::error::AdminError;
 use isthmus_rule::plan::LinkName;
 use isthmus_rule::{Destination, Resources, Rule};
@@ -158,7 +157,7 @@ impl Commands {
     pub async fn rows(&self, limit: usize) -> Vec<RowReport> {
         let mut all = Vec::new();
         let Ok(mut named) = self.named(None, None) else { return all };
-        let without_rows = self.links_where(|link| is_drained(link) || is_standby(link));
+        let without_rows = self.links_where(|link| is_drained(link) || link.is_standby());
         named.retain(|link| !without_rows.contains(&link.key()));
         for link in named {
             let rows = self.status.links.ask(&link.name, |tell| LinkQuestion::Rows(limit.min(ROWS_MAX), tell)).await;

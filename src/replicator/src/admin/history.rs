@@ -5,7 +5,7 @@ use axum::extract::Query;
 use axum::{Json, Router};
 use isthmus_report::LinkReport;
 use isthmus_report::labels::{LinkLabels, OTHERS};
-use isthmus_report::link::{complete_all, is_standby};
+use isthmus_report::link::complete_all;
 use isthmus_report::resources::{LagHistory, worst_lags};
 use isthmus_routes::{self as api, Serve};
 use isthmus_telemetry::link_records::LagSample;
@@ -108,7 +108,7 @@ impl History {
             return;
         }
         let mut links = replicator.status.reports();
-        let standby: Vec<&LinkReport> = links.iter().filter(|link| is_standby(link)).collect();
+        let standby: Vec<&LinkReport> = links.iter().filter(|link| link.is_standby()).collect();
         let is_due = standby.iter().any(|link| is_point_due || self.is_new(link));
         if is_due && standby.len() <= OTHERS_MAX {
             let others = tokio::time::timeout(OTHERS_TIMEOUT, replicator.others()).await.unwrap_or_default();

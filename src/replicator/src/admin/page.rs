@@ -19,7 +19,6 @@ use axum::http::header::{
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use isthmus_drill::report::{Report, trend};
-use isthmus_report::redundancy::site_safety;
 use isthmus_report::view::EMPTY;
 use isthmus_report::view::links::{CauseRow, LinkRow};
 use isthmus_report::view::peers::{CertificateRow, PeerRow};
@@ -226,7 +225,7 @@ fn scans(scans: &[ScanReport], reader: Reader) -> String {
 
 /// Renders the drives of the local store.
 fn store(report: &SiteReport) -> String {
-    if let Some((url, safety)) = report.external_store.as_ref().zip(site_safety(report)) {
+    if let Some((url, safety)) = report.external_store.as_ref().zip(report.safety()) {
         return format!("<p>External, at {}.</p><p>Data safety: {safety}.</p>", code(url));
     }
     let Some(store) = &report.store else { return "<p>The store's state is unknown.</p>".into() };
@@ -246,7 +245,7 @@ fn store(report: &SiteReport) -> String {
              drives catch up automatically.</p>"
         ),
     };
-    let redundancy = site_safety(report).map(|safety| format!("<p>Data safety: {}.</p>", escaped(&safety.to_string())));
+    let redundancy = report.safety().map(|safety| format!("<p>Data safety: {}.</p>", escaped(&safety.to_string())));
     redundancy.unwrap_or_default() + &table.with(store.drives.iter().map(cells)) + &below
 }
 

@@ -10,7 +10,7 @@ use futures::future::{OptionFuture, join_all};
 use isthmus_drill::is_canary;
 use isthmus_peer::channel::{CallError, Caller};
 use isthmus_report::link::complete_all;
-use isthmus_report::site_replication::{MemberState, SiteReplicationReport, with_classes};
+use isthmus_report::site_replication::{MemberState, SiteReplicationReport};
 use isthmus_report::sites::{Flow, FlowState, Health, SiteView, SitesReport};
 use isthmus_report::{LinkReport, PeerReport, SiteReport};
 use isthmus_routes::error::RouteGroup;
@@ -222,7 +222,7 @@ fn flows(report: &SiteReport, set: &Resources, members: &SiteReplicationReport) 
         let links = report.links.iter().filter(|link| link.peer == *peer && !is_canary(&link.bucket));
         let (imported, sent): (Vec<&LinkReport>, Vec<&LinkReport>) = links.partition(|link| link.is_import);
         let mut flow = Flow::of(&report.site, site, &sent);
-        let member = members.member(peer).filter(|member| with_classes(member.here).sends);
+        let member = members.member(peer).filter(|member| member.here.with_classes().sends);
         if let Some(member) = member {
             let allowed = if member.there.is_some() { member.agreed() } else { member.here };
             (flow.has_settings, flow.settings_lag_seconds) = (allowed.settings, member.settings_lag_seconds);

@@ -7,7 +7,7 @@ use crate::outbound::send::link_watch::LinkWatch;
 use anyhow::Context;
 use isthmus_peer::frame::drill::DrillState;
 use isthmus_report::lateness::Judged;
-use isthmus_report::verification::{Outcome, link_outcome};
+use isthmus_report::verification::Outcome;
 use isthmus_report::{LinkReport, LinkState};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -52,7 +52,7 @@ pub(super) async fn state(site: &DrillSite, id: &str) -> DrillState {
             Outcome::Repaired | Outcome::Unknown => 3,
             Outcome::Running => 4,
         };
-        if state.verdict.as_deref().is_none_or(|so_far| severity(link_outcome(&link)) > severity(Outcome::of(so_far))) {
+        if state.verdict.as_deref().is_none_or(|so_far| severity(link.outcome()) > severity(Outcome::of(so_far))) {
             state.verdict = Some(link.verdict);
         }
     }

@@ -9,7 +9,6 @@ use isthmus_drill::{Direction, Plan, Type};
 use isthmus_peer::client::{Drilling, Error};
 use isthmus_peer::frame::drill::Act;
 use isthmus_report::failover::DEFAULT_GROUP;
-use isthmus_report::link::is_standby;
 use isthmus_rule::FarDoc;
 use std::time::Duration;
 
@@ -75,7 +74,7 @@ fn check_lags(site: &DrillSite, peer: &str) -> anyhow::Result<()> {
         let why = down.last_error.as_deref().unwrap_or("it has not responded yet");
         bail!("peer {peer} is down: {why}");
     }
-    for link in site.status.reports().iter().filter(|l| l.peer == peer && !is_standby(l)) {
+    for link in site.status.reports().iter().filter(|l| l.peer == peer && !l.is_standby()) {
         let (Some(rpo), rule) = (link.rpo_seconds, &link.rule) else { continue };
         let lag = link.lag_seconds.with_context(|| format!("the lag of rule {rule} is currently unknown"))?;
         if lag > rpo {

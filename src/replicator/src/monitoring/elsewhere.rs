@@ -13,7 +13,6 @@ use isthmus_drill::is_canary;
 use isthmus_journal::LinkId;
 use isthmus_link::{Checkpoint, RowState};
 use isthmus_report::LinkReport;
-use isthmus_report::link::is_standby;
 use isthmus_rule::plan::{LinkName, LinkView};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -61,7 +60,7 @@ impl Elsewhere {
         let Ok(checkpoints) = shared.journal.links(None).await else { return Vec::new() };
         let (checkpoints, views) = (Checkpoints::from_iter(checkpoints), status.links.views());
         self.idle.lock().retain(|name, _| is_confirmed && views.contains_key(name));
-        let standby = status.reports().into_iter().filter(is_standby);
+        let standby = status.reports().into_iter().filter(LinkReport::is_standby);
         let mut standby: BTreeMap<_, _> = standby.map(|link| ((link.rule.clone(), link.peer.clone()), link)).collect();
         let (mut all, mut due) = (Vec::new(), Vec::new());
         for (name, view) in &views {

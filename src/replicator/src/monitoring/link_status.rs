@@ -11,7 +11,6 @@ use isthmus_drill::is_canary;
 use isthmus_report::LinkReport;
 use isthmus_report::consistency::{Consistency, ReplicaState};
 use isthmus_report::labels::LinkLabels;
-use isthmus_report::link::{aged_to, for_generation, starting_report};
 use isthmus_rule::Resources;
 use isthmus_rule::plan::LinkName;
 use std::collections::BTreeMap;
@@ -93,7 +92,7 @@ impl LinkStatus {
 
     fn measured(&self) -> Vec<LinkReport> {
         let now = self.clock.now_millis();
-        let started = self.links.reports().into_iter().map(|report| aged_to(report, now));
+        let started = self.links.reports().into_iter().map(|report| report.aged_to(now));
         let mut reports: BTreeMap<_, _> = started.map(|l| ((l.rule.clone(), l.peer.clone()), l)).collect();
         let suspensions = self.suspensions.current();
         let set = &self.rules.borrow();
@@ -101,14 +100,14 @@ impl LinkStatus {
             let name = (rule.name.clone(), destination.peer.clone());
             let report = reports.remove(&name).unwrap_or_else(|| {
                 let (rule, bucket, peer) = (rule.name.clone(), rule.bucket.clone(), destination.peer.clone());
-                starting_report(LinkLabels { rule, bucket, peer })
+                LinkReport::starting(LinkLabels { rule, bucket, peer })
             });
             let suspended = suspensions.why(set, rule, destination);
             let rpo_seconds = rule.rpo_millis.map(|ms| ms as f64 / 1000.0);
             let runs_at_owner = self.observations.runs_at_owner(&report, now);
             reports.insert(
                 name,
-                LinkReport { suspended, rpo_seconds, runs_at_owner, ..for_generation(report, rule.generation) },
+                LinkReport { suspended, rpo_seconds, runs_at_owner, ..report.for_generation(rule.generation) },
             );
         }
         reports.into_values().collect()

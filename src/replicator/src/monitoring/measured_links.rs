@@ -6,7 +6,7 @@ use super::elsewhere::Elsewhere;
 use super::link_status::LinkStatus;
 use isthmus_link::planted::{self, Planted};
 use isthmus_report::LinkReport;
-use isthmus_report::link::{complete_all, is_standby, measured_since};
+use isthmus_report::link::complete_all;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -23,10 +23,10 @@ pub(crate) async fn reports(status: &LinkStatus, elsewhere: &Elsewhere) -> Vec<L
     let (_, others) =
         tokio::join!(timeout(TIMEOUT, status.links.measure(since)), timeout(TIMEOUT, elsewhere.reports()));
     let others = others.unwrap_or_default();
-    let mut links: Vec<_> = status.reports().into_iter().map(|link| measured_since(link, since)).collect();
+    let mut links: Vec<_> = status.reports().into_iter().map(|link| link.measured_since(since)).collect();
     complete_all(&mut links, &others);
     if planted::has(Planted::StandbyLinksIgnored) {
-        links.retain(|link| !is_standby(link));
+        links.retain(|link| !link.is_standby());
     }
     links
 }

@@ -3,7 +3,6 @@ use crate::outbound::links::Links;
 use isthmus_backend::external::{BucketState, ExternalStore, Problem};
 use isthmus_backend::{Error, Store};
 use isthmus_drill::is_canary;
-use isthmus_report::scan::qualify_link;
 use isthmus_report::{ConditionReport, LinkReport, ScanReport};
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -65,7 +64,7 @@ pub(crate) fn qualify(store: &dyn Store, links: &Links, measured: Vec<LinkReport
         let external = name.0.map_or(store.external(), |peer| sources.get(peer).map(|source| &**source));
         link.conditions.extend(external.and_then(|external| unreadable_keys(external, name.1)));
         let scan = scans.get(&name).copied();
-        qualify_link(scan.unwrap_or(&ScanReport::default()), link)
+        scan.unwrap_or(&ScanReport::default()).qualify(link)
     };
     measured.into_iter().map(qualify).collect()
 }

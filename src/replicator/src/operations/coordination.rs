@@ -17,7 +17,7 @@ use crate::outbound::send::push::link_name;
 use crate::state::destinations;
 use isthmus_backend::Store;
 use isthmus_peer::client::Connection;
-use isthmus_report::guarantee::{GuaranteeReport, OptionState, not_in_effect, without_peers};
+use isthmus_report::guarantee::{GuaranteeReport, OptionState, without_peers};
 use isthmus_rule::plan::{self, LinkName, LinkView};
 use isthmus_rule::requested::Requested;
 use isthmus_rule::{Resources, Rule};
@@ -142,10 +142,10 @@ impl Coordination {
                 ..GuaranteeReport::default()
             });
             if unmet.is_conditional {
-                report.conditional_writes = Some(not_in_effect("conditional writes get 503"));
+                report.conditional_writes = Some(OptionState::not_in_effect("conditional writes get 503"));
             }
             if let Some(settings) = unmet.synchronous {
-                report.synchronous = Some(not_in_effect(without_peers(settings.continues)));
+                report.synchronous = Some(OptionState::not_in_effect(without_peers(settings.continues)));
             }
         }
         reports.into_values().collect()

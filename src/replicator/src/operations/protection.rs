@@ -21,7 +21,7 @@ use isthmus_backend::recovery_window::{Recoverable, RecoverableData};
 use isthmus_backend::{ProvisionAnswer, ProvisionRequest};
 use isthmus_drill::is_canary;
 use isthmus_report::protection::{DependentCopy, ProtectionReport, Unprotected};
-use isthmus_report::verification::{Outcome, link_outcome};
+use isthmus_report::verification::Outcome;
 use isthmus_report::{Condition, LinkReport, VerifyReport};
 use isthmus_rule::index::Index;
 use isthmus_rule::plan::LinkName;
@@ -213,9 +213,7 @@ impl Protection {
     /// Adds the versions of third sites that the peers lack to the report of a verification.
     pub fn complete(&self, mut report: VerifyReport) -> VerifyReport {
         let Some(searched) = self.verified.lock().get(&report.rule).cloned() else { return report };
-        for link in
-            report.links.iter_mut().filter(|it| !matches!(link_outcome(it), Outcome::Running | Outcome::Unknown))
-        {
+        for link in report.links.iter_mut().filter(|it| !matches!(it.outcome(), Outcome::Running | Outcome::Unknown)) {
             match searched.as_ref().map(|by_peer| by_peer.get(&link.peer)) {
                 None => link.verdict = Outcome::Running.into(),
                 Some(None) => {}

@@ -26,7 +26,6 @@ use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::{self, Source};
 use isthmus_report::cause::{Failure, JournalCause, PeerCause};
 use isthmus_report::labels::LinkLabels;
-use isthmus_report::link::{is_standby, starting_report};
 use isthmus_report::{ConditionReport, LinkReport, PeerReport, ProofReport, ReasonCode};
 use isthmus_rule::plan::{self, Change, LinkName, LinkView};
 use isthmus_rule::refs::Refs;
@@ -258,7 +257,7 @@ impl Links {
 
     /// Whether any link waits because another process may own it.
     pub fn has_standby(&self) -> bool {
-        self.state.lock().links.values().any(|link| is_standby(&link.watch.report.borrow()))
+        self.state.lock().links.values().any(|link| link.watch.report.borrow().is_standby())
     }
 
     /// Returns the report of one link, or `None` if it has not been started.
@@ -417,7 +416,7 @@ impl Links {
             refill: self.refill.clone(),
         };
         let (commands, inbox) = mpsc::channel(COMMANDS);
-        let (show, report) = watch::channel(starting_report(owner::labels(&view)));
+        let (show, report) = watch::channel(LinkReport::starting(owner::labels(&view)));
         let (tell_journal_failure, journal_failure) = watch::channel(None);
         let (tell_route, route) = watch::channel(None);
         let mut state = self.state.lock();

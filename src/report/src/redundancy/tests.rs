@@ -82,7 +82,7 @@ fn a_store_that_has_not_answered_is_not_healthy() {
     assert_eq!(reasons(&silent), "RedundancyUnknown");
     let unreachable = SiteReport { store_error: Some("connection refused".into()), ..site(store("....", Some(2))) };
     assert_eq!(reasons(&unreachable), "StoreUnreachable");
-    assert_eq!(site_safety(&unreachable), Some(Safety::Unknown { why: "connection refused" }));
+    assert_eq!(unreachable.safety(), Some(Safety::Unknown { why: "connection refused" }));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 use super::links::worst_state;
 use super::{Note, lag_or_unknown};
 use crate::SiteReport;
-use crate::site_replication::{Allowed, BucketNote, MemberReport, MemberState, all_conflicts};
+use crate::site_replication::{Allowed, BucketNote, MemberReport, MemberState};
 use crate::state::{Badge, State};
 use serde::Serialize;
 
@@ -53,7 +53,7 @@ impl<'a> MemberRow<'a> {
             state: State::of_member(member).badge(),
             offered: direction(member.here),
             direction: direction(allowed),
-            conflicts: all_conflicts(member).collect(),
+            conflicts: member.all_conflicts().collect(),
             settings_lag: lag_if(allowed.settings || allowed.classes, member.settings_lag_seconds),
             accounts_lag: lag_if(allowed.accounts, member.accounts_lag_seconds),
         }

@@ -1,7 +1,6 @@
 //! The rows for the drives, pools and nodes of a store.
 use super::{EMPTY, or_empty};
 use crate::pools::{drain_progress, layout};
-use crate::site::{healing_of, is_rebuilding};
 use crate::state::{Badge, Tone};
 use crate::{DriveReport, PoolReport, StoreReport};
 use isthmus_support::words::{bytes, seconds};
@@ -35,7 +34,7 @@ pub struct Healing<'a> {
 
 impl<'a> DriveRow<'a> {
     pub fn of(store: &StoreReport, drive: &'a DriveReport) -> Self {
-        let healing = healing_of(store, drive).map(|healing| {
+        let healing = store.healing_of(drive).map(|healing| {
             // Only a primary heals, and only from a set that it can read.
             let lacks_sources = store.sets().iter().any(|set| !set.is_readable() && set.drives.contains(&drive));
             let is_waiting = lacks_primary(store) || lacks_sources;
@@ -82,7 +81,7 @@ pub fn lacks_primary(store: &StoreReport) -> bool {
 /// Whether so few nodes or drives are available that the store accepts no write at all. With several erasure sets, one of them
 /// may still accept some.
 pub fn refuses_all_writes(store: &StoreReport) -> bool {
-    let writable = store.drives.iter().filter(|drive| drive.offline.is_none() || is_rebuilding(drive)).count();
+    let writable = store.drives.iter().filter(|drive| drive.offline.is_none() || drive.is_rebuilding()).count();
     let lacks_quorum = !store.has_several_sets() && writable < store.write_quorum as usize;
     lacks_primary(store) || lacks_quorum
 }

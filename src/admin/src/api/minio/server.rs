@@ -2,7 +2,7 @@
 //! appears under its position among those that hold data, not under its ID.
 use super::request::{Answer, Request, plain};
 use super::unsupported;
-use isthmus_report::site::{DriveReport, StoreReport, healing_of, is_rebuilding};
+use isthmus_report::site::{DriveReport, StoreReport};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use storage_object::cluster::{NodeReport, NodeRole};
@@ -163,13 +163,13 @@ fn drives<T>(store: &StoreReport, node: &NodeReport, show: impl Fn(&DriveReport)
 fn describe(store: &StoreReport, node: &NodeReport, drive: &DriveReport) -> Value {
     let is_online = is_online(node, drive);
     let Position { pool, set, slot } = position(store, drive);
-    let is_catching_up = is_online && healing_of(store, drive).is_some();
+    let is_catching_up = is_online && store.healing_of(drive).is_some();
     json!({
         // `mc` takes the node's name from the host of this URL.
         "endpoint": format!("isthmus://{}/drive-{}", node.name, drive.drive),
         "path": format!("drive-{}", drive.drive),
         "state": if is_online { "ok" } else { "offline" },
-        "healing": is_catching_up || (is_up(node) && is_rebuilding(drive)),
+        "healing": is_catching_up || (is_up(node) && drive.is_rebuilding()),
         "totalspace": drive.total_bytes,
         "usedspace": drive.total_bytes.saturating_sub(drive.free_bytes),
         "availspace": drive.free_bytes,

@@ -4,7 +4,6 @@ use super::{Reply, Visit, chart, refresh_seconds, section, sites};
 use crate::api::operations as api;
 use crate::console::error::Result;
 use isthmus_report::labels::OTHERS;
-use isthmus_report::received::bucket_lines;
 use isthmus_report::state::State;
 use isthmus_report::view::links::{CauseRow, LinkRow};
 use isthmus_report::{LinkReport, LinkState, PeerReport, SiteReport, summary};
@@ -52,7 +51,7 @@ pub async fn links(visit: &Visit<'_>) -> Result<Reply> {
     let values = json!({
         "links": links.len(), "rows": Vec::from_iter(shown.iter().map(row)), "pager": pager, "causes": causes,
         "chart": chart::draw(history.step_seconds, &[history.lag_seconds]),
-        "received": Vec::from_iter(senders.flat_map(|peer| bucket_lines(peer, visit.now_millis()))),
+        "received": Vec::from_iter(senders.flat_map(|peer| peer.bucket_lines(visit.now_millis()))),
         "has_peers": !report.peers.is_empty(), "unreachable": unreachable_peers(&report.peers),
         "refresh_seconds": refresh_seconds(links.len()),
     });

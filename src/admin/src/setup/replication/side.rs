@@ -2,7 +2,6 @@
 use super::terms::ReplicationTerms;
 use isthmus_report::LinkReport;
 use isthmus_report::LinkState::{Blocked, Braked, Live, PeerDown, Suspended};
-use isthmus_report::link::is_standby;
 use isthmus_report::state::State;
 use isthmus_report::verdict::{Remedy, awaits_operator};
 use isthmus_report::{ConditionReport, ReasonCode};
@@ -184,7 +183,7 @@ fn link_state(link: &LinkReport) -> LinkState {
         LinkState::Parked
     } else if let Some(condition) = link.conditions.iter().find(is_blocking) {
         LinkState::Blocked(condition.message.clone())
-    } else if is_standby(link) {
+    } else if link.is_standby() {
         LinkState::Blocked("another replicator process owns the link; run `isthmus status` against that process".into())
     } else if let Some(why) = awaits_operator(link) {
         LinkState::Blocked(Remedy::ManualAction.mark(&why))

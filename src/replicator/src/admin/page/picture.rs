@@ -2,7 +2,6 @@
 //! colour conveys is also written as text.
 use super::markup::{class, escaped};
 use crate::admin::history::{Lags, POINTS};
-use isthmus_report::link::is_standby;
 use isthmus_report::state::{State, Tone};
 use isthmus_report::view::links::worst_state;
 use isthmus_report::{SiteReport, verdict};
@@ -28,7 +27,7 @@ pub(super) fn mesh(report: &SiteReport) -> String {
     for (number, peer) in peers.iter().enumerate() {
         let angle = TAU * number as f64 / peers.len() as f64;
         let at = (middle.0 + 160.0 * angle.cos(), middle.1 + 70.0 * angle.sin());
-        let links = || report.links.iter().filter(|l| l.peer == peer.peer && !is_standby(l));
+        let links = || report.links.iter().filter(|l| l.peer == peer.peer && !l.is_standby());
         let lag = links().max_by(|a, b| a.by_lag(b)).map_or("no link".into(), verdict::lag);
         let (tone, texts) = if peer.is_up {
             (worst_state(links()).map_or(Tone::Idle, State::tone), vec![lag])

@@ -7,7 +7,6 @@ use crate::Replicator;
 use isthmus_journal::{CONFLICTS_MAX, Conflict};
 use isthmus_report::SiteReport;
 use isthmus_report::answer::{ConflictReport, RowReport};
-use isthmus_report::link::is_standby;
 use isthmus_support::words;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -148,7 +147,7 @@ fn conflict_row(pair: &Conflict, reader: Reader) -> Vec<String> {
 
 /// Names the links whose parked versions only another process knows.
 fn elsewhere(report: &SiteReport) -> String {
-    let standby = || report.links.iter().filter(|l| is_standby(l));
+    let standby = || report.links.iter().filter(|l| l.is_standby());
     let owners: BTreeSet<&str> = standby().filter_map(|l| l.owner.as_deref()).collect();
     let owners: Vec<_> = owners.into_iter().take(ROWS_MAX / 10).map(|owner| cut(owner, CHARS_MAX)).collect();
     let who = if owners.is_empty() { String::new() } else { format!(" ({})", owners.join(", ")) };

@@ -11,7 +11,7 @@ use isthmus_drill::is_canary;
 use isthmus_peer::channel::Caller;
 use isthmus_peer::frame::store::{StoreMark, StoreNews};
 use isthmus_report::link::complete_all;
-use isthmus_report::site_replication::{MemberReport, MemberState, with_classes};
+use isthmus_report::site_replication::{MemberReport, MemberState};
 use isthmus_rule::site_replication::Member;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -175,5 +175,5 @@ fn sends_any_name(member: &Member) -> bool {
 
 fn may_send(member: &MemberReport) -> bool {
     let is_declined = matches!(member.state, MemberState::AwaitingConsent | MemberState::Unsupported);
-    with_classes(member.here).sends && member.there.is_none_or(|there| with_classes(there).receives) && !is_declined
+    member.here.with_classes().sends && member.there.is_none_or(|there| there.with_classes().receives) && !is_declined
 }

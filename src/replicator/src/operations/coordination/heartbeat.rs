@@ -2,7 +2,6 @@
 use super::{Coordination, Known, OptionLink};
 use isthmus_backend::Error;
 use isthmus_report::LinkReport;
-use isthmus_report::link::{aged_to, for_generation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage_core::worker::{self, Worker};
@@ -71,7 +70,7 @@ impl Coordination {
         let watch = self.links.watch(&link.name)?;
         let route = watch.route.borrow().clone().filter(|route| route.claim.is_held())?;
         let report = self.links.report(&link.name).filter(LinkReport::is_pushed_here)?;
-        let report = for_generation(aged_to(report, self.clock.now_millis()), link.view.rule.generation);
+        let report = report.aged_to(self.clock.now_millis()).for_generation(link.view.rule.generation);
         // An older peer does not accept the removal of a delete marker, and the link skips it.
         let is_supported = self.connection(link).is_none_or(|connection| connection.undeletes());
         let is_connected = watch.far_end.borrow().is_some() && is_supported;

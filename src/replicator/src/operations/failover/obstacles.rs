@@ -7,7 +7,7 @@ use crate::sharing::members::Sharing;
 use isthmus_backend::external::Unenforceable;
 use isthmus_drill::is_canary;
 use isthmus_report::failover::{DEFAULT_GROUP, GroupMember, GroupState, Line};
-use isthmus_report::site_replication::{BucketNote, MemberReport, MemberState, all_conflicts};
+use isthmus_report::site_replication::{BucketNote, MemberReport, MemberState};
 use isthmus_report::verdict::awaits_operator;
 use isthmus_report::{Code, LinkReport};
 use isthmus_rule::site_replication::is_generated;
@@ -338,7 +338,7 @@ pub(super) fn settings(member: &MemberReport, buckets: &Patterns) -> Option<Obst
     let differs = |BucketNote { bucket, message, .. }: &BucketNote| {
         Obstacle::new(format!("bucket {bucket} differs at {peer}: {message}")).or_skip(bucket)
     };
-    if let Some(conflict) = all_conflicts(member).find(is_selected) {
+    if let Some(conflict) = member.all_conflicts().find(is_selected) {
         return Some(differs(conflict).lasting());
     }
     if let Some(pending) = member.pending.iter().find(is_selected) {

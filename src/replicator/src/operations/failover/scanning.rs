@@ -27,7 +27,6 @@ pub(super) fn discount(link: &mut LinkReport, scan: &ScanReport, began: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_report::scan::qualify_link;
 
     const BEGAN: u64 = 100_000;
 
@@ -35,15 +34,12 @@ mod tests {
     fn judge(backlog: u64, change: fn(&mut ScanReport)) -> (bool, Option<f64>, usize) {
         let mut scan = ScanReport { scanned_at: Some(BEGAN + 1_000), ..ScanReport::default() };
         change(&mut scan);
-        let mut link = qualify_link(
-            &scan,
-            LinkReport {
-                measured_at: BEGAN + 60_000,
-                lag_seconds: Some(0.0),
-                backlog_versions: Some(backlog),
-                ..LinkReport::default()
-            },
-        );
+        let mut link = scan.qualify(LinkReport {
+            measured_at: BEGAN + 60_000,
+            lag_seconds: Some(0.0),
+            backlog_versions: Some(backlog),
+            ..LinkReport::default()
+        });
         discount(&mut link, &scan, BEGAN);
         (is_outdated(&scan, BEGAN), link.lag_seconds, link.conditions.len())
     }

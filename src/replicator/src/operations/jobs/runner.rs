@@ -10,7 +10,7 @@ use crate::outbound::send::limits::JobLimit;
 use crate::state::tasks::Tasks;
 use isthmus_journal as journal;
 use isthmus_report::job::JobRequest;
-use isthmus_report::verification::{Outcome, link_outcome};
+use isthmus_report::verification::Outcome;
 use isthmus_report::{LinkVerify, VerifyReport};
 use isthmus_rule::plan::{LinkName, LinkView};
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl LinkPart {
     fn due_report(&self) -> Option<LinkVerify> {
         let now = self.progress.borrow().links.first().cloned()?;
         let Some((at, last)) = &self.reported else { return Some(now) };
-        let is_over = link_outcome(&now) != Outcome::Running;
+        let is_over = now.outcome() != Outcome::Running;
         let is_due = at.elapsed() >= if now == *last { REPORT_MAX } else { REPORT_MIN };
         (if is_over { now != *last } else { is_due }).then_some(now)
     }
@@ -96,7 +96,7 @@ impl JobRunner {
                         .send_if_modified(|is| std::mem::replace(is, request.is_suspended) != request.is_suspended);
                     continue;
                 }
-                let is_finished = |progress: LinkProgress| link_outcome(&progress.link) != Outcome::Running;
+                let is_finished = |progress: LinkProgress| progress.link.outcome() != Outcome::Running;
                 if request.is_suspended
                     || self.jobs.entries.borrow().progress(uid, &key.1.peer).is_some_and(is_finished)
                 {

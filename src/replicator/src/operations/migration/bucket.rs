@@ -8,7 +8,6 @@ use super::setup::Setup;
 use super::state::BucketId;
 use super::{Migrations, store_problem};
 use crate::outbound::import::Import;
-use isthmus_report::link::is_standby;
 use isthmus_report::migration::{BucketMigration, CutoverReport, Phase, Problem};
 use isthmus_report::{LinkReport, ReasonCode};
 use isthmus_rule::Resources;
@@ -117,7 +116,7 @@ impl BucketTask {
         self.report.problem = refusal.or(problem);
         self.report.step = None;
         self.report.warnings.clone_from(&self.setup.warnings);
-        match self.link(doc).filter(is_standby) {
+        match self.link(doc).filter(LinkReport::is_standby) {
             Some(link) => {
                 self.saved = None;
                 let theirs = saved.filter(|_| link.owner.is_some());
@@ -188,7 +187,7 @@ impl BucketTask {
                 }
             }
             // Only the owner of the link can make sure that nothing is imported afterwards.
-            (Step::Abandon, _) if self.link(doc).is_some_and(|link| is_standby(&link)) => {}
+            (Step::Abandon, _) if self.link(doc).is_some_and(|link| link.is_standby()) => {}
             (Step::Abandon, _) => {
                 self.stop_copying(doc).await;
                 self.change(MigrationRequest::Abandon { revision }).await?;
@@ -221,7 +220,7 @@ impl BucketTask {
             return Err(problem);
         }
         let link = self.link(doc);
-        if link.as_ref().is_some_and(is_standby) {
+        if link.as_ref().is_some_and(LinkReport::is_standby) {
             return Ok(());
         }
         if record.phase != MigrationPhase::Forwarding && link.as_ref().is_some_and(LinkReport::is_pushed_here) {

@@ -11,10 +11,10 @@ use crate::state::outages::Outages;
 use isthmus_backend::StoreHealth;
 use isthmus_peer::channel::{CallError, SiteChannel};
 use isthmus_report::LinkReport;
-use isthmus_report::link::{complete_all, is_standby};
+use isthmus_report::link::complete_all;
 use isthmus_report::received::Received;
 use isthmus_report::restore::{RestoreReport, RestoreRequest};
-use isthmus_report::site_replication::{MemberState, all_conflicts};
+use isthmus_report::site_replication::MemberState;
 use isthmus_report::verdict::awaits_operator;
 use isthmus_routes::error::AdminError;
 use isthmus_support::words::bytes;
@@ -152,7 +152,7 @@ impl Site {
         // Only the replicator that runs a link knows how far it is.
         let mut links = self.status.reports();
         links.retain(|link| link.bucket == bucket && !link.is_import);
-        if links.iter().any(is_standby) {
+        if links.iter().any(LinkReport::is_standby) {
             complete_all(&mut links, &self.elsewhere.reports().await);
         }
 
@@ -185,7 +185,7 @@ impl Site {
             if !receivers.contains(peer) && !report.unheard.contains(peer) {
                 continue;
             }
-            if let Some(conflict) = all_conflicts(&member).find(|note| note.bucket == bucket) {
+            if let Some(conflict) = member.all_conflicts().find(|note| note.bucket == bucket) {
                 found.push(format!("{bucket} is in conflict with {peer}: {}", conflict.message));
             } else if member.state == MemberState::Suspended {
                 found.push(format!("replication with {peer} is suspended; to see why, run: isthmus status"));

@@ -5,7 +5,7 @@
 //! highest epoch wins. A replicator never reports progress for a link that another process owns.
 use isthmus_report::job::JobRequest;
 use isthmus_report::restore::{RestoreReport, RestoreState};
-use isthmus_report::verification::{Outcome, link_outcome};
+use isthmus_report::verification::Outcome;
 use isthmus_report::{LinkVerify, VerifyReport};
 use isthmus_rule::plan::{LinkName, LinkView};
 use serde::{Deserialize, Serialize};
@@ -117,7 +117,7 @@ impl JobEntries {
                 verdict: Outcome::Running.word().into(),
                 ..LinkVerify::default()
             });
-            if link_outcome(&link) == Outcome::Running && is_quiet && !request.is_suspended {
+            if link.outcome() == Outcome::Running && is_quiet && !request.is_suspended {
                 link.verdict = Outcome::Unknown.word().into();
                 let seconds = QUIET_MAX_MS / 1000;
                 link.error = Some(format!(

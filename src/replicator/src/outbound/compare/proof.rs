@@ -16,7 +16,6 @@ use isthmus_journal::Journal;
 use isthmus_link::reconcile::{Difference, Item};
 use isthmus_report::ProofReport;
 use isthmus_report::labels::LinkLabels;
-use isthmus_report::link::is_standby;
 use isthmus_telemetry::metrics::Metrics;
 use progress::Progress;
 use serde::{Deserialize, Serialize};
@@ -167,10 +166,10 @@ impl Proof {
             // A link that has moved to another process is no longer listed here.
             if !is_live(&report.borrow()) {
                 worker.wait(UNTIL_CAUGHT_UP);
-                if report.wait_for(|now| is_live(now) || (is_standby(now) && listed.is_some())).await.is_err() {
+                if report.wait_for(|now| is_live(now) || (now.is_standby() && listed.is_some())).await.is_err() {
                     return;
                 }
-                listed.take_if(|_| is_standby(&report.borrow()));
+                listed.take_if(|_| report.borrow().is_standby());
             }
 
             let _turn = turns.take(&self.labels.peer, has_begun, self.pace.rest_after(PAGE_OVERHEAD)).await;

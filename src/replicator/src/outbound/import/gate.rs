@@ -7,7 +7,6 @@ use isthmus_backend::external::ExternalStore;
 use isthmus_backend::source::Source;
 use isthmus_backend::{self as store, s3};
 use isthmus_report::cause::{Failure, PeerCause};
-use isthmus_report::link::with_unknown_lag;
 use isthmus_report::{ConditionReport, LinkReport, LinkState, ReasonCode};
 use isthmus_rule::plan::LinkView;
 use isthmus_rule::{Direction, FarDoc};
@@ -192,5 +191,5 @@ pub(crate) fn report(importer: &Importer, report: LinkReport, unfit: &[Condition
     // The catalog says nothing about the changes at a source that cannot be listed.
     let is_known = state.is_some_and(|state| state.scanned_millis.is_some() && state.error.is_none());
     let is_lag_known = is_known && unfit.is_empty() && report.state() != LinkState::PeerDown;
-    if is_lag_known { report } else { with_unknown_lag(report) }
+    if is_lag_known { report } else { report.with_unknown_lag() }
 }

@@ -2,7 +2,7 @@
 use crate::sharing::members::{Contact, Members, StoreError, allowed};
 use isthmus_peer::channel::{CallError, Caller, SiteChannel};
 use isthmus_report::capability::Capability;
-use isthmus_report::site_replication::{Allowed, MemberState, with_classes};
+use isthmus_report::site_replication::{Allowed, MemberState};
 use isthmus_rule::derived::Acceptance;
 use isthmus_rule::site_replication::Member;
 use serde::{Deserialize, Serialize};
@@ -228,7 +228,8 @@ impl Exchange {
         outdated.iter().for_each(|exchanges| exchanges.wake());
         self.members.progress.send_replace(());
         let senders = self.members.select(|other, known| {
-            let sends_here = other.receives_any() && known.contact.there.is_some_and(|there| with_classes(there).sends);
+            let sends_here =
+                other.receives_any() && known.contact.there.is_some_and(|there| there.with_classes().sends);
             (sends_here && known.contact.state == MemberState::Ready).then(|| other.site_id.clone())
         });
         let is_connected = self.channel.is_connected(&peer);
@@ -253,7 +254,7 @@ fn as_configured(mut there: Allowed) -> Allowed {
 
 /// Returns the state of a member that has answered.
 fn member_state(peer: &str, here: Allowed, there: Allowed, is_connected: bool) -> (MemberState, Option<String>) {
-    let (here, there) = (with_classes(here), with_classes(there));
+    let (here, there) = (here.with_classes(), there.with_classes());
     let (sends, receives) = (here.sends && there.receives, here.receives && there.sends);
     if !sends && !receives {
         let verb = if here.sends { "send" } else { "receive" };
