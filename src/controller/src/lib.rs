@@ -106,8 +106,7 @@ impl Controller {
         let report = self.report(term).await;
         let site = self.services.site.site_name();
         let (leader, leader_epoch) = (&leader.holder, leader.transitions);
-        let view =
-            View { site, rules: &rules, problems: &rules.problems, report: &report, leader, leader_epoch, now };
+        let view = View { site, rules: &rules, problems: &rules.problems, report: &report, leader, leader_epoch, now };
         self.writer.observe(objects);
         let snapshots = &self.rules;
         let writer = &mut self.writer;

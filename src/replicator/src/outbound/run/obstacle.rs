@@ -32,7 +32,7 @@ pub(super) enum Blockage {
 }
 
 impl Blockage {
-    /// Reads the error of a retry row or of a peer, whose released formats are text. A temporary failure gives `None`.
+    /// Reads the error of a retry row or of a peer, both of which hold only text. A temporary failure gives `None`.
     pub(super) fn of_error(error: &str) -> Option<Blockage> {
         match DestinationCause::of_message(error) {
             Some(DestinationCause::Full) => Some(Blockage::PeerFull),
