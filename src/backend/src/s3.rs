@@ -35,7 +35,7 @@ pub(crate) mod xml;
 pub use cloud::cloud_name;
 pub use connect::{Endpoint, Keys};
 pub use dialect::Dialect;
-pub use error::{Error};
+pub use error::Error;
 pub use identity::Identity;
 
 use aws_sdk_s3::Client;

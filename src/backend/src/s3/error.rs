@@ -72,11 +72,6 @@ impl Error {
     pub(crate) fn is_refused_with(&self, status: u16) -> bool {
         matches!(self, Error::Refused(response) if response.starts_with(&format!("HTTP {status}")))
     }
-
-    /// Whether the credentials are missing, invalid or expired.
-    pub fn is_about_credentials(&self) -> bool {
-        UnfitCause::of(self).is_some_and(UnfitCause::is_about_credentials)
-    }
 }
 
 /// Converts an error of the SDK.
