@@ -2,7 +2,7 @@
 use super::Services;
 use crate::background::erase::Eraser;
 use crate::background::recovery_window::{Request, Response};
-use crate::metadata::audit::deletes::DeleteAuthor;
+use crate::metadata::audit::deletes::{DeleteAuthor, with_author};
 use crate::{Error, Objects};
 use futures::future::BoxFuture;
 use storage_core::with_clones;
@@ -40,7 +40,7 @@ pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture
                 Response::FreeOld(Box::pin(objects.lifecycles.free_old(writer, request)).await?)
             }
             Request::FreeWritten(request) => {
-                Response::FreeWritten(DeleteAuthor::Free.scope(Box::pin(windows.free_written(request))).await?)
+                Response::FreeWritten(with_author(DeleteAuthor::Free, Box::pin(windows.free_written(request))).await?)
             }
             Request::Deletes(query) => Response::Deletes(writer.deletes.search(&query).await?),
             Request::Removal { bucket, key, id } => {
@@ -50,7 +50,7 @@ pub fn execute_recovery_window(objects: &Objects, request: Request) -> BoxFuture
                 let publisher = &objects.publisher;
                 let eraser =
                     with_clones!(Eraser { sets, system, cluster, buckets, tiers, writer, operations, publisher });
-                Response::Erase(DeleteAuthor::Erase.scope(Box::pin(eraser.erase(request))).await?)
+                Response::Erase(with_author(DeleteAuthor::Erase, Box::pin(eraser.erase(request))).await?)
             }
         })
     })

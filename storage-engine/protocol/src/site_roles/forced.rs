@@ -59,7 +59,7 @@ impl Group {
     }
 
     /// Records where the feed ends once this site has collected, because only the writes after that are late.
-    pub(super) fn note_collected(&mut self, feed_end: &str) {
+    pub fn note_collected(&mut self, feed_end: &str) {
         for outage in self.outages.values_mut().filter(|outage| outage.forced_at == self.term.at) {
             // Only the site that forced the failover has a position.
             if let Some(end) = &mut outage.feed_end {

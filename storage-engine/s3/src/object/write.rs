@@ -223,7 +223,7 @@ pub async fn delete(handler: &S3Handler, request: S3Request<DeleteObjectInput>) 
     let bypass = sender(&extensions)?.bypasses(input.bypass_governance_retention, &input.bucket, &input.key);
     let how = DeleteOptions { conditions, bypass, traceparent: traced.traceparent() };
     let deleting = absent_is_deleted(handler.objects.operations.delete_for(&input.bucket, &input.key, id, how));
-    let deleting = delete_author(&extensions).scope(Box::pin(deleting));
+    let deleting = with_author(delete_author(&extensions), Box::pin(deleting));
     let deleted = traced.follow(deleting, |deleted| deleted.version_id.or(id)).await.map_err(|e| handler.fail(e))?;
     Ok(DeleteObjectOutput {
         delete_marker: deleted.delete_marker.then_some(true),
@@ -265,7 +265,7 @@ pub async fn delete_many(handler: &S3Handler, request: S3Request<DeleteObjectsIn
         match sender.may_delete(bucket, &named.key, named.version_id.as_deref()) {
             Ok(reason) => {
                 let deleting = Box::pin(delete_named(handler, bucket, &named, bypass, cause, has_timed_out));
-                let deleted = author.clone().scope(deleting).await;
+                let deleted = with_author(author.clone(), deleting).await;
                 (deleted, reason, named)
             }
             Err(denied) => {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use storage_core::percent::decode_query;
 use storage_core::worker::{self, Worker};
 use storage_model::version::VersionId;
+use storage_protocol::deletes::Matches;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -44,11 +45,9 @@ tokio::task_local! {
     static AUTHOR: DeleteAuthor;
 }
 
-impl DeleteAuthor {
-    /// Runs `work`, and records what it deletes under this author. Other deletes, such as replicas, are not recorded.
-    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        AUTHOR.scope(self, work)
-    }
+/// Runs `work`, and records what it deletes under this author. Other deletes, such as replicas, are not recorded.
+pub fn with_author<F: Future>(author: DeleteAuthor, work: F) -> impl Future<Output = F::Output> {
+    AUTHOR.scope(author, work)
 }
 
 /// Records and finds the deletes that were made at this store.
@@ -84,7 +83,7 @@ impl DeleteLog {
         self.enqueue(bucket, &DeleteRecord { time_millis, key: key.into(), version_id, effect, by });
     }
 
-    /// Records a committed delete under the author of the present [`DeleteAuthor::scope`], if there is one.
+    /// Records a committed delete under the author of the present [`with_author`], if there is one.
     pub(crate) fn record_in_scope(&self, bucket: &str, key: &str, id: VersionId, effect: DeleteEffect) {
         if let Ok(by) = AUTHOR.try_with(DeleteAuthor::clone) {
             self.record(bucket, key, Some(id.to_string()), effect, by);
@@ -142,7 +141,7 @@ impl DeleteLog {
         let mut all = Vec::new();
         for name in ring_names(&query.bucket) {
             // A line leaves the queue after it is written, so in this order none is missed.
-            let mut matches = record::Matches::new(query);
+            let mut matches = Matches::new(query);
             let queued = self.queue.lock().lines.get(&name).cloned().unwrap_or_default();
             matches.add(&queued);
             Ring::new(&self.system, &name).search(&mut matches).await?;

@@ -1,7 +1,7 @@
 //! Returns one key to an earlier state, by adding a version or a delete marker. Unlike CopyObject, it keeps the ETag, the
 //! parts and the ACL, needs no customer-provided key, and has no size limit.
 use super::{Copies, References, sent_bytes};
-use crate::metadata::audit::deletes::{DeleteAuthor, DeleteEffect};
+use crate::metadata::audit::deletes::{DeleteAuthor, DeleteEffect, with_author};
 use crate::metadata::bucket::past::source_id;
 use crate::metadata::quotas::QuotaWrite;
 use crate::metadata::site_roles::FailoverRoles;
@@ -165,7 +165,7 @@ impl Copies {
         let author = if *is_cover { DeleteAuthor::Failover } else { DeleteAuthor::Restore };
         if is_purge {
             let delete = Box::pin(operations.delete(&bucket.name, key, None, conditions, false));
-            return author.scope(delete).await.map(drop);
+            return with_author(author, delete).await.map(drop);
         }
 
         let make = |hlc, version_id, base| {

@@ -44,8 +44,8 @@ async fn only_a_delete_with_an_author_and_an_effect_is_recorded() {
     }
     let delete =
         |key: &'static str| Box::pin(objects.operations.delete("box", key, None, Conditions::default(), false));
-    ann().scope(delete("a\"\n")).await.unwrap();
-    DeleteAuthor::Erase.scope(delete("a\"\n")).await.unwrap();
+    with_author(ann(), delete("a\"\n")).await.unwrap();
+    with_author(DeleteAuthor::Erase, delete("a\"\n")).await.unwrap();
     delete("b").await.unwrap();
 
     for (prefix, exact, count) in [("", false, 1), ("a\"", false, 1), ("a\"\n", true, 1), ("a", true, 0)] {
