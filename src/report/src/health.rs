@@ -1,16 +1,12 @@
-//! Derives the findings of a snapshot. A site without findings is healthy.
+//! Derives the findings of a site's report. A site without findings is healthy.
 //!
 //! The verdict and exit code of `isthmus status`, the console, the status page, the view of all sites, the condition
 //! Healthy and the metric `site_degraded` all use this list, so they cannot disagree.
-use super::cause::ConditionCause;
+use super::answer::Suspended;
 use super::finding::{Code, Condition, Finding};
 use super::guarantee::{GuaranteeReport, OptionState};
 use super::redundancy::Safety;
-use super::{HealingReport, LinkReport, LinkState, ScanReport, SiteReport, SiteSnapshot, StoreReport};
-use crate::answer::suspension_remedy;
-use crate::link::is_standby;
-use crate::redundancy::site_safety;
-use crate::site::{healing_of, is_rebuilding};
+use super::{HealingReport, LinkReport, LinkState, ReasonCode, ScanReport, SiteReport, StoreReport};
 use isthmus_support::words::{count, some_of, utc};
 use std::collections::BTreeSet;
 use storage_core::clock::SKEW_MAX_MILLIS;
@@ -86,22 +82,29 @@ pub fn node_findings(cluster: &ClusterReport) -> Vec<Finding> {
     all.worst_first()
 }
 
-impl SiteSnapshot {
+impl SiteReport {
     /// Returns all reasons why the site is not healthy, the worst first.
     pub fn findings(&self) -> Vec<Finding> {
-        let (report, mut all) = (&self.report, Findings::default());
-        report.store.iter().for_each(|store| add_store(&mut all, store));
+        let mut all = Findings::default();
+        self.store.iter().for_each(|store| add_store(&mut all, store));
         for add in [add_safety, add_scans, add_peers, add_links, add_guarantees] {
-            add(&mut all, report);
+            add(&mut all, self);
         }
-        for code in BTreeSet::from_iter(self.conditions.iter().map(Condition::code)) {
-            all.list(code, self.conditions.iter().filter(|it| it.code() == code).map(|it| &it.message));
+
+        let conditions = &self.problems.conditions;
+        for code in BTreeSet::from_iter(conditions.iter().map(Condition::code)) {
+            all.list(code, conditions.iter().filter(|it| it.code() == code).map(|it| &it.message));
         }
-        let problems = report.migrations.iter().filter_map(|migration| migration.problems().next());
+        let problems = self.migrations.iter().filter_map(|migration| migration.problems().next());
         all.list(Code::MigrationProblem, problems.map(|problem| problem.to_string()));
-        let rejected = report.rejected_documents();
+        let rejected = self.problems.rejected_resources();
         all.add(Code::DocumentRejected, rejected, format!("{} rejected", count(rejected, "resource")));
         all.worst_first()
+    }
+
+    /// Whether the site has no findings.
+    pub fn is_healthy(&self) -> bool {
+        self.findings().is_empty()
     }
 }
 
@@ -129,7 +132,7 @@ fn add_safety(all: &mut Findings, report: &SiteReport) {
         all.add(Code::DataLost, 1, message);
     }
     all.list(Code::StoreUnreachable, &report.store_error);
-    let Some(safety) = site_safety(report).filter(|_| report.store_error.is_none()) else { return };
+    let Some(safety) = report.safety().filter(|_| report.store_error.is_none()) else { return };
     let text = safety.to_string();
     match safety {
         Safety::Full { .. } | Safety::NotReported | Safety::External => {}
@@ -147,9 +150,9 @@ fn add_store(all: &mut Findings, store: &StoreReport) {
 
     let mut drives =
         |code, count, text| all.add(code, count, format!("{count} of {} drives {text}", store.drives.len()));
-    let offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !is_rebuilding(drive));
+    let offline = store.drives.iter().filter(|drive| drive.offline.is_some() && !drive.is_rebuilding());
     drives(Code::DriveOffline, offline.count(), "offline: see the STORE section");
-    let healing = store.drives.iter().filter(|drive| healing_of(store, drive).is_some_and(HealingReport::lacks_data));
+    let healing = store.drives.iter().filter(|drive| store.healing_of(drive).is_some_and(HealingReport::lacks_data));
     drives(Code::DriveHealing, healing.count(), "are rebuilding or catching up: isthmus storage status");
     // A drive's reserve keeps some bytes free, but one without inodes reports none.
     let may_lack_inodes = store.drives.iter().any(|drive| drive.free_bytes == 0 && drive.total_bytes > 0);
@@ -216,15 +219,15 @@ impl Code {
             Code::MassDelete => link.braked_since.is_some(),
             Code::Suspended => link.suspended.is_some(),
             Code::PeerLostData => link.refills_peer(),
-            Code::ConditionFailed => link.conditions.iter().any(|it| {
-                !matches!(ConditionCause::of(it), Some(ConditionCause::PeerLostData | ConditionCause::NotRelayed))
-            }),
+            Code::ConditionFailed => {
+                link.conditions.iter().any(|it| !matches!(it.reason, ReasonCode::PeerLostData | ReasonCode::NotRelayed))
+            }
             Code::TargetFull => link.waits_for_room(),
             Code::PeerCannotEncrypt => link.waits_for_encryption(),
             Code::ClockAhead => link.clock_ahead_versions > 0,
             Code::Late => link.is_late(),
             // Another process owns the link, and an attempt to measure it from the journal has failed.
-            Code::LagUnknown if is_standby(link) => {
+            Code::LagUnknown if link.is_standby() => {
                 !link.is_held() && link.backlog_versions.is_none() && link.last_error.is_some()
             }
             // Links that are held back or whose peer is down already have a finding.
@@ -241,7 +244,7 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
         let count = select(code).count();
         all.add(code, count, format!("{before}{count} of {of} links {after}"));
     };
-    let remedy = links.iter().find_map(|l| l.suspended.as_ref()).map(suspension_remedy).unwrap_or_default();
+    let remedy = links.iter().find_map(|l| l.suspended.as_ref()).map(Suspended::remedy).unwrap_or_default();
     add(Code::Suspended, "", &format!("suspended: {remedy}"));
     add(Code::PeerLostData, "", "are resyncing a peer that lost data: see the WHY column");
     add(Code::ConditionFailed, "", "need manual action: see the WHY column");
@@ -272,9 +275,9 @@ fn add_links(all: &mut Findings, report: &SiteReport) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::answer::Suspended;
-    use crate::compat::verdict;
     use crate::fixture as redundancy;
+    use crate::problems::Problems;
+    use crate::verdict::headline;
     use crate::{ConditionReport, DriveReport, PeerReport, ProblemReport, RefillReport};
 
     fn link(change: impl FnOnce(&mut LinkReport)) -> SiteReport {
@@ -300,6 +303,10 @@ mod tests {
         SiteReport { store: Some(store), ..SiteReport::default() }
     }
 
+    fn rejecting(rejected: Vec<ProblemReport>) -> SiteReport {
+        SiteReport { problems: Problems { rejected, conditions: Vec::new() }, ..SiteReport::default() }
+    }
+
     fn nodes(change: impl FnOnce(&mut ClusterReport)) -> SiteReport {
         let nodes = [NodeRole::Primary, NodeRole::Follower].map(|role| NodeReport { role, ..NodeReport::default() });
         let mut cluster = ClusterReport { primary: Some("a".into()), nodes: nodes.into(), ..ClusterReport::default() };
@@ -321,8 +328,7 @@ mod tests {
         let inventory = StoreReport { inventory_troubles: vec!["no bucket".into()], ..StoreReport::default() };
         let refuses = StoreReport { event_troubles: vec!["pipeline refuses".into()], ..StoreReport::default() };
         let condition = ConditionReport { reason: "BucketNotFound".into(), message: "x".into(), holds: true };
-        let resyncs =
-            ConditionReport { reason: ConditionCause::PeerLostData.into(), message: "x".into(), holds: false };
+        let resyncs = ConditionReport { reason: ReasonCode::PeerLostData, message: "x".into(), holds: false };
         let scanned = |scan| SiteReport { scans: vec![scan], ..SiteReport::default() };
         let option = |rule| SiteReport { guarantees: vec![rule], ..SiteReport::default() };
         let (unknown, broken) = (Some(OptionState::unknown("no answer")), Some(OptionState::store_too_old()));
@@ -382,29 +388,31 @@ mod tests {
             ),
             ("Late", link(|l| l.lag_seconds = Some(61.0))),
             ("LagUnknown", link(|l| l.lag_seconds = None)),
-            ("DocumentRejected", SiteReport { problems: vec![ProblemReport::default()], ..SiteReport::default() }),
+            ("DocumentRejected", rejecting(vec![ProblemReport::default()])),
         ]
     }
 
     #[test]
     fn each_situation_has_its_reason_and_word_and_exit_code_agree() {
         for (expected, report) in situations() {
-            let words: Vec<_> = report.reasons().iter().map(|reason| reason.word).collect();
+            let words: Vec<_> = report.findings().iter().map(|finding| finding.code.word()).collect();
             assert_eq!(words.join(" "), expected, "{report:?}");
-            let said = verdict(&report);
-            assert!(said.starts_with("DEGRADED") && said.contains(&report.reasons()[0].message), "{expected}: {said}");
+            let said = headline(&report);
+            assert!(said.starts_with("DEGRADED") && said.contains(&report.findings()[0].message), "{expected}: {said}");
             assert!(!report.is_healthy(), "{expected}");
         }
     }
 
     #[test]
     fn a_failing_journal_degrades_the_site_for_every_reader() {
-        use crate::cause::{Causes, Failure, JournalCause};
-        let causes = Causes { journal: Some(Failure::new(JournalCause::Full, "no room")), ..Causes::default() };
-        let report = SiteSnapshot::default().with_causes("fra", causes.clone()).into_released();
+        use crate::cause::{Failure, JournalCause};
+        let mut report = SiteReport::default();
+        report.problems.conditions.push(Failure::new(JournalCause::Full, "no room").condition("fra"));
         let expected = [Finding { code: Code::JournalUnavailable, count: 1, message: "no room".into() }];
-        assert_eq!(SiteSnapshot::of(&report).findings(), expected);
-        assert_eq!(SiteSnapshot::of(&report).with_causes("fra", causes).findings(), expected);
+        assert_eq!(report.findings(), expected);
+
+        let read: SiteReport = serde_json::from_value(serde_json::json!(report)).unwrap();
+        assert_eq!(read.findings(), expected);
     }
 
     #[test]
@@ -416,7 +424,7 @@ mod tests {
             ("spec.suspend of Peer ams", None, "change spec.suspend of Peer ams"),
         ] {
             let report = link(|l| l.suspended = Some(Suspended { by: by.into(), since }));
-            assert_eq!(report.reasons()[0].message, format!("1 of 1 links suspended: {remedy}"));
+            assert_eq!(report.findings()[0].message, format!("1 of 1 links suspended: {remedy}"));
         }
     }
 
@@ -424,8 +432,8 @@ mod tests {
     fn a_document_with_three_mistakes_is_one_that_is_not_in_force() {
         let problem = |document: &str| ProblemReport { document: document.into(), ..ProblemReport::default() };
         let problems = vec![problem("Peer/ams"), problem("Peer/ams"), problem("Peer/ams"), problem("Peer/osl")];
-        let report = SiteReport { problems, ..SiteReport::default() };
-        assert!(verdict(&report).contains("2 resources rejected"), "{}", verdict(&report));
+        let report = rejecting(problems);
+        assert!(headline(&report).contains("2 resources rejected"), "{}", headline(&report));
     }
 
     #[test]
@@ -433,7 +441,7 @@ mod tests {
         let standby = |l: &mut LinkReport| (l.state, l.lag_seconds) = ("standby".into(), None);
         for report in [SiteReport::default(), link(|_| ()), link(standby), nodes(|_| ()), store(&[(None, 1 << 30); 4])]
         {
-            assert!(report.is_healthy() && verdict(&report).starts_with("HEALTHY"), "{:?}", report.reasons());
+            assert!(report.is_healthy() && headline(&report).starts_with("HEALTHY"), "{:?}", report.findings());
         }
     }
 }

@@ -1,8 +1,9 @@
 //! The status report of one link: its lag, its backlog, and the conditions that need manual action.
 use super::answer::Suspended;
-use super::cause::{ConditionCause, DestinationCause};
+use super::cause::DestinationCause;
 use super::labels::LinkLabels;
 use super::lateness::{IN_TIME_MS, Judged};
+use super::reason_code::ReasonCode;
 use super::traffic::Traffic;
 use isthmus_link::planted::{self, Planted};
 use isthmus_link::{LinkFigures, LinkState};
@@ -10,12 +11,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use storage_core::feed::Backlog;
-
-/// Reason code for a link whose bucket was deleted and recreated.
-pub const BUCKET_RECREATED: &str = ConditionCause::BucketRecreated.word();
-
-/// Reason code for a link whose peer lost data and is being resynced.
-pub const PEER_LOST_DATA: &str = ConditionCause::PeerLostData.word();
 
 /// How long a link's lag and backlog stay valid, in milliseconds. A link measures them at least once a second, unless it
 /// is waiting for a store that does not respond.
@@ -96,7 +91,7 @@ pub struct LinkReport {
     pub feed_stalls: bool,
     /// The reason code for why the link cannot start; absent if it can.
     #[serde(default)]
-    pub blocked_reason: Option<String>,
+    pub blocked_reason: Option<ReasonCode>,
     /// Problems that need manual action.
     #[serde(default)]
     pub conditions: Vec<ConditionReport>,
@@ -118,6 +113,10 @@ pub struct LinkReport {
     /// Whether the link is running at its `owner`; absent unless that process has reported on its links recently.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs_at_owner: Option<bool>,
+    /// Whether the bucket that a condition BucketNotFound names is the peer's, and not this site's. Only the process that
+    /// made the report knows it.
+    #[serde(skip)]
+    pub is_bucket_missing_at_peer: bool,
 }
 
 /// A link of a peer that is blocked by its destination bucket at this site.
@@ -134,11 +133,37 @@ pub struct BlockedIncoming {
 pub struct ConditionReport {
     /// The reason code: BucketNotFound, VersioningDisabled, ObjectLockMismatch, RefusedByPeer, DocumentsRefused,
     /// BucketRecreated or PeerLostData. External S3 targets also use the codes in `store/s3/error.rs`.
-    pub reason: String,
+    pub reason: ReasonCode,
     /// A message that describes the problem and how to fix it.
     pub message: String,
     /// Whether the problem blocks the link. Its changes then stay in the change feed.
     pub holds: bool,
+}
+
+impl ConditionReport {
+    /// Reads a message of the form `ReasonCode: remedy`, as a store's errors and the journal's retry rows hold it.
+    pub fn of_message(message: &str, holds: bool) -> Option<ConditionReport> {
+        let (word, message) = message.split_once(": ")?;
+        let is_code = word.starts_with(char::is_uppercase) && word.chars().all(char::is_alphanumeric);
+        is_code.then(|| ReasonCode::from(word).condition(message.into(), holds))
+    }
+}
+
+impl ReasonCode {
+    /// Returns a condition with this code. `holds` says whether it blocks the link.
+    pub fn condition(self, message: String, holds: bool) -> ConditionReport {
+        ConditionReport { reason: self, message, holds }
+    }
+
+    /// Returns the first of these conditions that has this code.
+    pub fn find(self, conditions: &[ConditionReport]) -> Option<&ConditionReport> {
+        conditions.iter().find(|condition| condition.reason == self)
+    }
+
+    /// Whether one of these conditions has this code.
+    pub fn is_among(self, conditions: &[ConditionReport]) -> bool {
+        self.find(conditions).is_some()
+    }
 }
 
 /// Progress of the continuous comparison of a link with its peer.
@@ -204,13 +229,23 @@ impl LinkReport {
     pub fn is_late(&self) -> bool {
         self.lag_seconds.is_some_and(|lag| lag > self.objective_seconds())
     }
+
+    /// Returns why the destination rejected the versions that wait on the link, if an operator must act there.
+    pub fn destination_cause(&self) -> Option<DestinationCause> {
+        let has_failed_versions = self.retry_versions > 0 || self.parked_versions > 0;
+        if !has_failed_versions {
+            return None;
+        }
+        DestinationCause::of_message(self.last_error.as_deref()?)
+    }
+
     /// Whether versions are waiting because the destination has no free space.
     pub fn waits_for_room(&self) -> bool {
-        DestinationCause::of_link(self) == Some(DestinationCause::Full)
+        self.destination_cause() == Some(DestinationCause::Full)
     }
     /// Whether versions are waiting because the destination cannot encrypt them.
     pub fn waits_for_encryption(&self) -> bool {
-        DestinationCause::of_link(self) == Some(DestinationCause::CannotEncrypt)
+        self.destination_cause() == Some(DestinationCause::CannotEncrypt)
     }
     /// Orders links by lag. An unknown lag sorts as the largest.
     pub fn by_lag(&self, other: &LinkReport) -> std::cmp::Ordering {
@@ -251,23 +286,23 @@ impl LinkReport {
             copies_since: shown.copies_since,
             compares: shown.compares,
             last_error: shown.last_error,
-            ..starting_report(labels.clone())
+            ..LinkReport::starting(labels.clone())
         }
     }
 
     /// Whether the bucket was recreated, so that the link skips the objects that it found there.
     pub fn is_of_remade_bucket(&self) -> bool {
-        ConditionCause::BucketRecreated.is_among(&self.conditions)
+        ReasonCode::BucketRecreated.is_among(&self.conditions)
     }
 
     /// Returns the condition that says which versions of other sites the link's off-site copy lacks.
     pub fn not_relayed(&self) -> Option<&ConditionReport> {
-        self.conditions.iter().find(|c| c.reason == super::Code::NotRelayed.word())
+        ReasonCode::NotRelayed.find(&self.conditions)
     }
 
     /// Whether the link is resyncing a peer that lost data.
     pub fn refills_peer(&self) -> bool {
-        ConditionCause::PeerLostData.is_among(&self.conditions)
+        ReasonCode::PeerLostData.is_among(&self.conditions)
     }
 
     /// Whether the link should be replicating and have a known lag: this process owns it, the peer is up, and it is not
@@ -295,22 +330,27 @@ impl LinkReport {
             self.last_error = Some(holding.message.clone());
         }
         // Whatever the link has sent was deleted with the destination bucket.
-        let is_missing = ConditionCause::BucketNotFound.is_among(conditions)
-            || ConditionCause::TargetBucketNotFound.is_among(conditions);
-        if is_missing { with_unknown_lag(self) } else { self }
+        let is_missing =
+            ReasonCode::BucketNotFound.is_among(conditions) || ReasonCode::TargetBucketNotFound.is_among(conditions);
+        if is_missing { self.with_unknown_lag() } else { self }
     }
 
     /// Completes the report of a link that another process owns with its entry in `others`, which were measured from the
     /// journal. The lag stays unknown if there is no entry for the rule's current generation.
     pub fn complete_from(&mut self, others: &[LinkReport]) {
-        if !is_standby(self) {
+        if !self.is_standby() {
             return;
         }
         let is_same = |other: &&LinkReport| {
             (&other.rule, &other.peer, other.rule_generation) == (&self.rule, &self.peer, self.rule_generation)
         };
         if let Some(other) = others.iter().find(is_same) {
-            *self = LinkReport { rpo_seconds: self.rpo_seconds, suspended: self.suspended.take(), ..other.clone() };
+            *self = LinkReport {
+                rpo_seconds: self.rpo_seconds,
+                suspended: self.suspended.take(),
+                is_bucket_missing_at_peer: self.is_bucket_missing_at_peer,
+                ..other.clone()
+            };
         } else if self.backlog_versions.is_none() {
             self.last_error = Some("another replicator owns the link, and its backlog cannot be measured now".into());
         }
@@ -323,63 +363,69 @@ impl LinkReport {
     }
 
     /// Returns the report of a link that could not start, with the reason.
-    pub fn blocked(labels: &LinkLabels, now: u64, reason: String, word: Option<&str>) -> Self {
-        let condition = word.map(|word| ConditionReport { reason: word.into(), message: reason.clone(), holds: true });
+    pub fn blocked(labels: &LinkLabels, now: u64, message: String, reason: Option<ReasonCode>) -> Self {
+        let condition = reason.clone().map(|reason| reason.condition(message.clone(), true));
         LinkReport {
             conditions: condition.into_iter().collect(),
             state: LinkState::Blocked.into(),
             measured_at: now,
-            last_error: Some(reason),
-            blocked_reason: word.map(Into::into),
-            ..starting_report(labels.clone())
+            last_error: Some(message),
+            blocked_reason: reason,
+            ..LinkReport::starting(labels.clone())
         }
     }
-}
 
-/// Whether another process owns the link.
-pub fn is_standby(link: &LinkReport) -> bool {
-    link.state() == LinkState::Standby
-}
-
-/// Marks a link's lag and backlog as unknown, because they no longer describe what the peer lacks.
-pub fn with_unknown_lag(link: LinkReport) -> LinkReport {
-    LinkReport {
-        lag_seconds: None,
-        backlog_versions: None,
-        backlog_bytes: None,
-        existing_versions: None,
-        existing_bytes: None,
-        existing_unread: None,
-        ..link
+    /// Whether another process owns the link.
+    pub fn is_standby(&self) -> bool {
+        self.state() == LinkState::Standby
     }
-}
 
-/// Marks a link's lag and backlog as unknown if they were measured before `time`, in Unix milliseconds.
-pub fn measured_since(link: LinkReport, time: u64) -> LinkReport {
-    if !link.is_pushed_here() || link.measured_at >= time {
-        return link;
+    /// Marks a link's lag and backlog as unknown, because they no longer describe what the peer lacks.
+    pub fn with_unknown_lag(self) -> LinkReport {
+        LinkReport {
+            lag_seconds: None,
+            backlog_versions: None,
+            backlog_bytes: None,
+            existing_versions: None,
+            existing_bytes: None,
+            existing_unread: None,
+            ..self
+        }
     }
-    let last_error = Some("cannot measure the backlog in time; check that the local store responds".into());
-    LinkReport { last_error, ..with_unknown_lag(link) }
-}
 
-/// Marks a link's lag and backlog as unknown if they are too old at the time `now`. Also drops the age of a backlog that was
-/// measured before the clock was set back.
-pub fn aged_to(mut link: LinkReport, now: u64) -> LinkReport {
-    if planted::has(Planted::StaleMeasurementTrusted) {
-        return link;
+    /// Marks a link's lag and backlog as unknown if they were measured before `time`, in Unix milliseconds.
+    pub fn measured_since(self, time: u64) -> LinkReport {
+        if !self.is_pushed_here() || self.measured_at >= time {
+            return self;
+        }
+        let last_error = Some("cannot measure the backlog in time; check that the local store responds".into());
+        LinkReport { last_error, ..self.with_unknown_lag() }
     }
-    if link.oldest_pending.is_some() && link.measured_at > now + STEP_MILLIS_MAX {
-        link.lag_seconds = None;
-    }
-    measured_since(link, now.saturating_sub(MEASUREMENT_VALID_MS))
-}
 
-/// Relates the report to the rule's current generation. A measurement of another generation is withdrawn, because the
-/// rule may now cover more versions.
-pub fn for_generation(link: LinkReport, generation: u64) -> LinkReport {
-    let report = if link.rule_generation == Some(generation) { link } else { with_unknown_lag(link) };
-    LinkReport { rule_generation: Some(generation), ..report }
+    /// Marks a link's lag and backlog as unknown if they are too old at the time `now`. Also drops the age of a backlog that was
+    /// measured before the clock was set back.
+    pub fn aged_to(mut self, now: u64) -> LinkReport {
+        if planted::has(Planted::StaleMeasurementTrusted) {
+            return self;
+        }
+        if self.oldest_pending.is_some() && self.measured_at > now + STEP_MILLIS_MAX {
+            self.lag_seconds = None;
+        }
+        self.measured_since(now.saturating_sub(MEASUREMENT_VALID_MS))
+    }
+
+    /// Relates the report to the rule's current generation. A measurement of another generation is withdrawn, because the
+    /// rule may now cover more versions.
+    pub fn for_generation(self, generation: u64) -> LinkReport {
+        let report = if self.rule_generation == Some(generation) { self } else { self.with_unknown_lag() };
+        LinkReport { rule_generation: Some(generation), ..report }
+    }
+
+    /// Returns the report of a link that has not been measured yet.
+    pub fn starting(labels: LinkLabels) -> LinkReport {
+        let LinkLabels { rule, bucket, peer } = labels;
+        LinkReport { rule, bucket, peer, ..LinkReport::default() }
+    }
 }
 
 /// Applies [`LinkReport::complete_from`] to all `links`, without searching `others` for each.
@@ -389,12 +435,6 @@ pub fn complete_all(links: &mut [LinkReport], others: &[LinkReport]) {
         let other = others.get(&(&*link.rule, &*link.peer)).copied();
         link.complete_from(other.map(std::slice::from_ref).unwrap_or_default());
     }
-}
-
-/// Returns the report of a link that has not been measured yet.
-pub fn starting_report(labels: LinkLabels) -> LinkReport {
-    let LinkLabels { rule, bucket, peer } = labels;
-    LinkReport { rule, bucket, peer, ..LinkReport::default() }
 }
 
 #[cfg(test)]
@@ -419,9 +459,9 @@ mod tests {
 
     #[test]
     fn a_measurement_is_withdrawn_when_it_is_old_or_the_rule_or_the_peers_bucket_changed() {
-        assert_eq!(for_generation(aged_to(drained(), 1_000 + MEASUREMENT_VALID_MS), 1).under(&[]), drained());
-        assert!(is_unknown(&aged_to(drained(), 1_001 + MEASUREMENT_VALID_MS)));
-        assert!(is_unknown(&for_generation(drained(), 2)));
+        assert_eq!(drained().aged_to(1_000 + MEASUREMENT_VALID_MS).for_generation(1).under(&[]), drained());
+        assert!(is_unknown(&drained().aged_to(1_001 + MEASUREMENT_VALID_MS)));
+        assert!(is_unknown(&drained().for_generation(2)));
         let missing = ConditionReport { reason: "BucketNotFound".into(), message: String::new(), holds: true };
         assert!(is_unknown(&drained().under(&[missing])));
     }
@@ -429,14 +469,14 @@ mod tests {
     #[test]
     fn a_backlog_that_was_measured_before_the_clock_went_back_has_an_unknown_lag() {
         let link = LinkReport { measured_at: 9_000, oldest_pending: Some(9_000), ..drained() };
-        assert_eq!([9_000, 2_000].map(|now| aged_to(link.clone(), now).lag_seconds), [Some(0.0), None]);
+        assert_eq!([9_000, 2_000].map(|now| link.clone().aged_to(now).lag_seconds), [Some(0.0), None]);
     }
 
     #[test]
     fn a_standby_link_takes_only_a_measurement_of_the_current_generation() {
         let others = [LinkReport { state: "standby".into(), ..drained() }];
         for (generation, backlog) in [(1, Some(0)), (2, None)] {
-            let mut link = for_generation(LinkReport { state: "standby".into(), ..LinkReport::default() }, generation);
+            let mut link = LinkReport { state: "standby".into(), ..LinkReport::default() }.for_generation(generation);
             link.complete_from(&others);
             assert_eq!((link.backlog_versions, crate::Code::LagUnknown.affects(&link)), (backlog, backlog.is_none()));
         }

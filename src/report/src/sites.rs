@@ -4,8 +4,7 @@ use super::failover::GroupReport;
 use super::protection::ProtectionReport;
 use super::received::ReceivedReport;
 use super::recoverable::RecoverableReport;
-use super::{Code, LinkReport, SiteSnapshot};
-use crate::link::is_standby;
+use super::{Code, LinkReport, SiteReport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,7 +106,7 @@ word_enum! {
 
 impl FlowState {
     pub(crate) fn of(link: &LinkReport) -> FlowState {
-        let is_stopped = link.measured_at > 0 && !is_standby(link) && !link.is_running();
+        let is_stopped = link.measured_at > 0 && !link.is_standby() && !link.is_running();
         let is_copying = link.compares || link.existing_versions.is_some_and(|versions| versions > 0);
         match link.lag_seconds {
             _ if Code::PeerLostData.affects(link) && !is_stopped => FlowState::Behind,
@@ -145,11 +144,11 @@ impl Flow {
 }
 
 impl SiteView {
-    pub fn of(snapshot: &SiteSnapshot, groups: &[GroupReport]) -> SiteView {
-        let reasons = Vec::from_iter(snapshot.findings().iter().map(|finding| finding.code.word().to_owned()));
+    pub fn of(report: &SiteReport, groups: &[GroupReport]) -> SiteView {
+        let reasons = Vec::from_iter(report.findings().iter().map(|finding| finding.code.word().to_owned()));
         let health = if reasons.is_empty() { Health::Healthy } else { Health::Degraded };
         let roles = groups.iter().map(|it| (it.group.clone(), it.role.name().to_owned())).collect();
-        SiteView { site: snapshot.report.site.clone(), health, reasons, roles, ..SiteView::default() }
+        SiteView { site: report.site.clone(), health, reasons, roles, ..SiteView::default() }
     }
 
     /// Describes the site's roles, with the names of the groups if there are several.

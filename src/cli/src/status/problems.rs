@@ -1,7 +1,6 @@
 //! The beginning of a degraded site's status: one short line, and then each cause with what to do next.
 use isthmus_report::diagnosis::first_line;
 use isthmus_report::finding::Finding;
-use isthmus_report::site::is_rebuilding;
 use isthmus_report::verdict::why;
 use isthmus_report::view::scans;
 use isthmus_report::{Code, SiteReport};
@@ -62,14 +61,14 @@ fn details(report: &SiteReport, code: Code) -> Vec<String> {
             unreachable.filter_map(|it| Some(format!("{}: {}", it.peer, it.last_error.as_ref()?))).collect()
         }
         Code::DriveOffline => {
-            let drives = report.store.iter().flat_map(|store| &store.drives).filter(|drive| !is_rebuilding(drive));
+            let drives = report.store.iter().flat_map(|store| &store.drives).filter(|drive| !drive.is_rebuilding());
             drives.filter_map(|it| Some(format!("drive {}: {}", it.drive, it.offline.as_ref()?))).collect()
         }
         Code::ScanFailing | Code::ScanOverdue | Code::EventsFailing | Code::CatalogRebuilt => {
             scans::problems(&report.scans).collect()
         }
         Code::DocumentRejected => {
-            report.problems.iter().map(|it| format!("{} {}: {}", it.document, it.place, it.message)).collect()
+            report.problems.rejected.iter().map(|it| format!("{} {}: {}", it.document, it.place, it.message)).collect()
         }
         // The remedy names the command or the field that has suspended the links.
         Code::Suspended => Vec::new(),
@@ -84,11 +83,11 @@ fn details(report: &SiteReport, code: Code) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use isthmus_report::{ConditionReport, LinkReport, PeerReport, SiteSnapshot};
+    use isthmus_report::{ConditionReport, LinkReport, PeerReport};
 
     fn shown(report: SiteReport, tables: Tables) -> String {
-        let snapshot = SiteSnapshot::of(&SiteReport { site: "fra".into(), ..report });
-        text(&snapshot.report, &snapshot.causes(), &[], tables)
+        let report = SiteReport { site: "fra".into(), ..report };
+        text(&report, &report.causes(), &[], tables)
     }
 
     #[test]

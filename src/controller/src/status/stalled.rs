@@ -1,23 +1,21 @@
 //! Computes why the links of a rule make no progress, without I/O.
 use super::replication::{ConditionDraft, verdict};
-use isthmus_report::cause::Causes;
-use isthmus_report::link::is_standby;
-use isthmus_report::{Code, LinkReport, LinkState, SiteReport};
+use isthmus_report::{Code, LinkReport, LinkState, ReasonCode, SiteReport};
 use isthmus_rule::site_replication::is_generated;
 
 /// The lag above which a link with failed versions counts as stalled. Single failures pass well before that.
 const FAILING_AFTER_SECONDS: f64 = 60.0;
 
 /// Returns the condition Stalled, which is True if a link makes no progress.
-pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport, causes: &Causes) -> ConditionDraft {
-    match obstacle(links, site, causes) {
+pub(super) fn stalled(links: &[&LinkReport], site: &SiteReport) -> ConditionDraft {
+    match obstacle(links, site) {
         Some((reason, message)) => verdict("Stalled", "True", reason, message),
         None => verdict("Stalled", "False", "Progressing", ""),
     }
 }
 
-/// Returns the reason and the message. BrakeEngaged and PeerUnreachable are this condition's released names for two codes.
-fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport, causes: &Causes) -> Option<(&'a str, String)> {
+/// Returns the reason and the message. BrakeEngaged and PeerUnreachable are this condition's documented names for two codes.
+fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport) -> Option<(&'a str, String)> {
     let named = |of: &dyn Fn(&LinkReport) -> bool| -> Option<String> {
         let mut names: Vec<&str> = links.iter().filter(|l| of(l)).map(|l| l.peer.as_str()).collect();
         names.dedup();
@@ -25,10 +23,10 @@ fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport, causes: &Causes) ->
     };
     // The state of a link that another replicator owns is unknown here, but this process connects to the same peers.
     let is_down = |name: &str| site.peers.iter().any(|p| p.peer == name && !p.is_up && p.last_error.is_some());
-    let is_down_elsewhere = |l: &LinkReport| is_standby(l) && !Code::Suspended.affects(l) && is_down(&l.peer);
+    let is_down_elsewhere = |l: &LinkReport| l.is_standby() && !Code::Suspended.affects(l) && is_down(&l.peer);
     Some(if let Some(why) = &site.store_error {
         (Code::StoreUnreachable.word(), why.clone())
-    } else if let Some(failure) = &causes.journal {
+    } else if let Some(failure) = &site.journal_failure {
         (Code::JournalUnavailable.word(), failure.message.clone())
     } else if let Some(peers) = named(&|l| Code::MassDelete.affects(l)) {
         let remedy = match links.iter().find(|l| Code::MassDelete.affects(l) && is_generated(&l.rule)) {
@@ -59,7 +57,7 @@ fn obstacle<'a>(links: &[&'a LinkReport], site: &SiteReport, causes: &Causes) ->
 /// Returns the reason code of a link that cannot start, or whose versions keep failing.
 fn failure(link: &LinkReport) -> Option<&str> {
     if link.state() == LinkState::Blocked {
-        return Some(link.blocked_reason.as_deref().unwrap_or("LinkBlocked"));
+        return Some(link.blocked_reason.as_ref().map_or("LinkBlocked", ReasonCode::word));
     }
     let found = [Code::PeerCannotEncrypt, Code::ClockAhead].into_iter().find(|code| code.affects(link));
     let has_failed_long = link.retry_versions > 0 && link.lag_seconds > Some(FAILING_AFTER_SECONDS);

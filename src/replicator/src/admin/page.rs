@@ -18,17 +18,13 @@ use axum::http::header::{
 };
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use isthmus_drill::report::Report;
-use isthmus_drill::trend;
-use isthmus_report::redundancy::site_safety;
+use isthmus_drill::report::{Report, trend};
 use isthmus_report::view::EMPTY;
 use isthmus_report::view::links::{CauseRow, LinkRow};
 use isthmus_report::view::peers::{CertificateRow, PeerRow};
 use isthmus_report::view::scans::{ScanRow, worst_first};
 use isthmus_report::view::store::DriveRow;
-use isthmus_report::{
-    Code, DriveReport, LinkReport, PeerReport, ScanReport, SiteReport, SiteSnapshot, summary, verdict,
-};
+use isthmus_report::{Code, DriveReport, LinkReport, PeerReport, ScanReport, SiteReport, summary, verdict};
 use isthmus_support::words;
 use markup::{Table, code, coloured, cut, escaped, section};
 use reader::Reader;
@@ -75,10 +71,10 @@ async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Respons
         Ok(reader) => reader,
         Err(answer) => return answer,
     };
-    let snapshot = sources.replicator.snapshot();
+    let report = sources.replicator.report();
     let (drills, waiting) =
-        tokio::join!(sources.replicator.drill_runner.reports(), Waiting::look(&sources.replicator, &snapshot.report));
-    let text = html(&snapshot, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
+        tokio::join!(sources.replicator.drill_runner.reports(), Waiting::look(&sources.replicator, &report));
+    let text = html(&report, &waiting, reader, &drills, &sources.history, sources.replicator.now_millis());
     let head = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -91,16 +87,15 @@ async fn page(State(sources): State<PageSources>, headers: HeaderMap) -> Respons
 
 /// The page as of `now`, Unix milliseconds.
 fn html(
-    snapshot: &SiteSnapshot,
+    report: &SiteReport,
     waiting: &Waiting,
     reader: Reader,
     drills: &[Report],
     history: &History,
     now: u64,
 ) -> String {
-    let report = &snapshot.report;
-    let (word, why) = verdict::word_and_summary(snapshot);
-    let (site, class) = (escaped(&report.site), if snapshot.findings().is_empty() { "ok" } else { "bad" });
+    let (word, why) = verdict::word_and_summary(report);
+    let (site, class) = (escaped(&report.site), if report.is_healthy() { "ok" } else { "bad" });
     let mut out = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"><meta http-equiv=\"refresh\" content=\"10\">\
@@ -110,7 +105,7 @@ fn html(
         escaped(&why),
         words::utc(now)
     );
-    section(&mut out, "Needs attention", &needs_attention(snapshot, waiting, now));
+    section(&mut out, "Needs attention", &needs_attention(report, waiting, now));
     section(&mut out, "Mesh", &picture::mesh(report));
     section(&mut out, "Links", &links(report, reader, history));
     section(&mut out, "Parked", &waiting.parked(report, reader));
@@ -220,7 +215,7 @@ fn scans(scans: &[ScanReport], reader: Reader) -> String {
     sorted.sort_by(|a, b| worst_first(a, b));
 
     let cells = |row: ScanRow| {
-        let why = row.problem.map(|it| if reader == Reader::Trusted { it.message } else { it.reason });
+        let why = row.problem.map(|it| if reader == Reader::Trusted { it.message } else { it.reason.to_string() });
         vec![escaped(&row.name), row.scanned_at, escaped(&row.events), cut(why.as_deref().unwrap_or(EMPTY), CHARS_MAX)]
     };
     let head = ["Bucket", "Last scan", "Events", "Why"];
@@ -230,7 +225,7 @@ fn scans(scans: &[ScanReport], reader: Reader) -> String {
 
 /// Renders the drives of the local store.
 fn store(report: &SiteReport) -> String {
-    if let Some((url, safety)) = report.external_store.as_ref().zip(site_safety(report)) {
+    if let Some((url, safety)) = report.external_store.as_ref().zip(report.safety()) {
         return format!("<p>External, at {}.</p><p>Data safety: {safety}.</p>", code(url));
     }
     let Some(store) = &report.store else { return "<p>The store's state is unknown.</p>".into() };
@@ -250,24 +245,24 @@ fn store(report: &SiteReport) -> String {
              drives catch up automatically.</p>"
         ),
     };
-    let redundancy = site_safety(report).map(|safety| format!("<p>Data safety: {}.</p>", escaped(&safety.to_string())));
+    let redundancy = report.safety().map(|safety| format!("<p>Data safety: {}.</p>", escaped(&safety.to_string())));
     redundancy.unwrap_or_default() + &table.with(store.drives.iter().map(cells)) + &below
 }
 
 /// Lists the problems that need manual action, each with the command that shows more.
-fn needs_attention(snapshot: &SiteSnapshot, waiting: &Waiting, now: u64) -> String {
-    let down = snapshot.report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
+fn needs_attention(report: &SiteReport, waiting: &Waiting, now: u64) -> String {
+    let down = report.peers.iter().filter(|p| !p.is_up).take(DOWN_MAX).map(|p| {
         let since =
             p.last_seen.map_or("since before this process started".into(), |at| format!("since {}", words::utc(at)));
         let command = code(&format!("isthmus peer explain {}", p.peer));
         format!("<li>peer {} has been unreachable {since} ({command})</li>", escaped(&p.peer))
     });
     // Each unreachable peer already has its own item, with the time since when it is down.
-    let others = snapshot.findings().into_iter().filter(|finding| finding.code != Code::PeerDown);
+    let others = report.findings().into_iter().filter(|finding| finding.code != Code::PeerDown);
     let tasks = others.map(|r| format!("<li>{}: {} (<code>{}</code>)</li>", r.code.what(), r.count, r.code.command()));
     let items: String = down.chain(tasks).chain(waiting.conflict_tasks(now)).collect();
-    let rejected = snapshot.report.problems.iter().map(|it| (&it.document, it.reason.as_str()));
-    let all = rejected.chain(snapshot.conditions.iter().map(|it| (&it.resource, it.code().word())));
+    let rejected = report.problems.rejected.iter().map(|it| (&it.document, it.reason.as_str()));
+    let all = rejected.chain(report.problems.conditions.iter().map(|it| (&it.resource, it.code().word())));
     let documents = all.take(PROBLEMS_MAX).map(|(name, why)| format!("<li>{}: {}</li>", escaped(name), escaped(why)));
     match items.is_empty() {
         true => "<p>Nothing.</p>".into(),
