@@ -19,32 +19,43 @@ pub(super) struct Finalizers {
     deleting: BTreeMap<String, Instant>,
 }
 
+/// An object that must gain or lose its finalizer.
+struct Waiting {
+    object: Arc<Object>,
+    /// The index of the reconciler of its kind.
+    reconciler: usize,
+    /// When its deletion was first seen, or `None` if it must gain the finalizer.
+    deleted_at: Option<Instant>,
+}
+
 impl Finalizers {
     /// Updates the finalizers of all objects. Returns whether any object was waiting to gain or lose one.
     pub async fn update(&mut self, objects: &Objects, reconcilers: &[Box<dyn Reconciler>], writer: &Writer) -> bool {
         let deleting: BTreeSet<&String> = objects.values().filter(|o| o.is_deleting).map(|o| &o.uid).collect();
         self.deleting.retain(|uid, _| deleting.contains(uid));
-        // Each object, with the index of its reconciler and the time of its deletion if it has been deleted.
+
         let mut waiting = Vec::new();
         for object in objects.values() {
-            let Some(index) = reconcilers.iter().position(|it| it.kind().word() == object.kind) else { continue };
-            match (object.finalizers.iter().any(|f| f == FINALIZER), object.is_deleting) {
-                (false, false) if reconcilers[index].needs_finalizer(object) => {
-                    waiting.push((object.clone(), index, None))
-                }
-                (true, true) => {
-                    let since = *self.deleting.entry(object.uid.clone()).or_insert_with(Instant::now);
-                    waiting.push((object.clone(), index, Some(since)));
-                }
-                _ => {}
-            }
+            let Some(reconciler) = reconcilers.iter().position(|it| it.kind().word() == object.kind) else { continue };
+            let has_finalizer = object.finalizers.iter().any(|name| name == FINALIZER);
+            let deleted_at = match (has_finalizer, object.is_deleting) {
+                (false, false) if reconcilers[reconciler].needs_finalizer(object) => None,
+                (true, true) => Some(*self.deleting.entry(object.uid.clone()).or_insert_with(Instant::now)),
+                _ => continue,
+            };
+            waiting.push(Waiting { object: object.clone(), reconciler, deleted_at });
         }
         let has_work = !waiting.is_empty();
-        let update = |(object, index, deleted): (Arc<Object>, usize, Option<Instant>)| async move {
-            if deleted.is_none_or(|since| since.elapsed() >= RELEASE_AFTER)
-                || reconcilers[index].has_ended(&object).await
-            {
-                writer.set_finalizer(&object, deleted.is_none()).await;
+
+        // An object whose request fails or does not fit into the round is found again by the next pass.
+        let update = |Waiting { object, reconciler, deleted_at }: Waiting| async move {
+            let Some(deleted_at) = deleted_at else {
+                writer.set_finalizer(&object, true).await;
+                return;
+            };
+            let is_overdue = deleted_at.elapsed() >= RELEASE_AFTER;
+            if is_overdue || reconcilers[reconciler].has_ended(&object).await {
+                writer.set_finalizer(&object, false).await;
             }
         };
         in_time(Instant::now(), waiting).map(update).buffer_unordered(WRITES_AT_ONCE).collect::<()>().await;

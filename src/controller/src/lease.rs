@@ -90,6 +90,7 @@ impl Election {
         clock: Arc<dyn Clock>,
         leadership: watch::Sender<Leadership>,
     ) -> Election {
+        assert!(timing.renew_deadline < timing.duration, "a leader must step down before its Lease expires");
         let api = Api::namespaced(cluster.client.clone(), &cluster.namespace);
         Election { api, name: name.into(), me, timing, clock, leadership, seen: None, renewed: None, journal: None }
     }
@@ -121,6 +122,7 @@ impl Election {
                 break;
             }
         }
+
         if self.leadership.borrow().is_ours {
             let released = timeout(self.timing.retry, self.release()).await;
             if !matches!(released, Ok(Ok(()))) {
@@ -141,7 +143,10 @@ impl Election {
 
     fn renewal_failed(&mut self, why: &str) {
         worker::fail("Cannot read or write the leader Lease; will retry.", why);
-        if self.leadership.borrow().is_ours && self.cap_to_leadership(Duration::MAX).is_zero() {
+
+        let is_leader = self.leadership.borrow().is_ours;
+        let has_missed_deadline = is_leader && self.cap_to_leadership(Duration::MAX).is_zero();
+        if has_missed_deadline {
             tracing::warn!(
                 error = why,
                 "Cannot renew the leader Lease; this process stops writing status and starting jobs. Replication \
@@ -160,11 +165,14 @@ impl Election {
             let made = self.api.create(&PostParams::default(), &lease).await;
             return self.apply_result(made, asked);
         };
+
+        // The Lease ages by this process's clock, from the moment at which its current version was first seen.
         let version = lease.metadata.resource_version.clone().unwrap_or_default();
         let since = match &self.seen {
             Some((last, since)) if *last == version => *since,
             _ => self.seen.insert((version, Instant::now())).1,
         };
+
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.clone().unwrap_or_default();
         let lasts = spec.lease_duration_seconds.and_then(|s| u64::try_from(s).ok()).map(Duration::from_secs);
@@ -238,6 +246,7 @@ impl Election {
         if spec.holder_identity.as_ref() != Some(&self.me) {
             return Ok(());
         }
+
         spec.holder_identity = Some(String::new());
         spec.lease_duration_seconds = Some(1);
         self.api.replace(&self.name, &PostParams::default(), &lease).await.map(drop)

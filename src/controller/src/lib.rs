@@ -19,12 +19,12 @@ pub use services::Services;
 pub use teams::TeamController;
 
 use finalizers::Finalizers;
+use isthmus_replicator::Replicator;
 use isthmus_report::{Leadership, LinkReport, SiteReport};
 use isthmus_rule::Resources;
 use isthmus_rule::watch_kube::Objects;
 use reconciler::{Pass, Reconciler};
-use status::Writer;
-use status::replication::View;
+use status::{View, Writer};
 use std::sync::Arc;
 use std::time::Duration;
 use storage_core::worker::Worker;
@@ -54,81 +54,109 @@ pub struct Controller {
 
 /// The state that the controller keeps between passes, until it loses leadership.
 #[derive(Default)]
-struct Term {
+struct LeaderState {
     reconcilers: Vec<Box<dyn Reconciler>>,
     finalizers: Finalizers,
-    /// Reports on links that another replicator pushes, and when they were made.
-    others: (Option<Instant>, Vec<LinkReport>),
-    /// Whether the backlog of such a link was unknown in the last pass.
-    lacks_others: bool,
+    other_links: OtherLinks,
     /// The number of ticks to skip, unless the resources change.
     idle_ticks: usize,
+}
+
+/// What is known of the links that other replicators push.
+#[derive(Default)]
+struct OtherLinks {
+    reports: Vec<LinkReport>,
+    measured_at: Option<Instant>,
+    /// Whether the backlog of such a link was unknown in the last pass.
+    has_unknown_backlog: bool,
 }
 
 impl Controller {
     /// Runs the controller until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         let worker = Worker::start("controller");
-        let mut term = self.new_term();
+        let mut state = self.new_state();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let (leader, objects) = (self.leadership.borrow().clone(), self.objects.borrow().clone());
-            match objects.filter(|_| leader.is_ours) {
-                Some(_) if term.idle_ticks > 0 && !self.rules.has_changed().unwrap_or(false) => term.idle_ticks -= 1,
-                Some(objects) => {
-                    let pass = self.pass(&objects, &leader, &mut term);
-                    stop.run_until_cancelled(worker.pass(pass)).await;
-                }
-                None => {
-                    term = self.new_term();
-                    self.writer.forget();
-                    worker.wait(if leader.is_ours {
-                        "until the resources are listed"
-                    } else {
-                        "until this process is the leader"
-                    });
-                }
+            let leader = self.leadership.borrow().clone();
+            let objects = self.objects.borrow().clone();
+            let (true, Some(objects)) = (leader.is_ours, objects) else {
+                // Dropping the reconcilers aborts their drills. What another leader writes meanwhile is not known here.
+                state = self.new_state();
+                self.writer.forget();
+                worker.wait(if leader.is_ours {
+                    "until the resources are listed"
+                } else {
+                    "until this process is the leader"
+                });
+                continue;
+            };
+
+            // An operator who has changed a resource is waiting for its status.
+            let have_resources_changed = self.rules.has_changed().unwrap_or(false);
+            if state.idle_ticks > 0 && !have_resources_changed {
+                state.idle_ticks -= 1;
+                continue;
             }
+
+            stop.run_until_cancelled(worker.pass(self.pass(&objects, &leader, &mut state))).await;
         }
     }
 
-    fn new_term(&self) -> Term {
-        Term { reconcilers: reconciler::all(&self.services), ..Term::default() }
+    fn new_state(&self) -> LeaderState {
+        LeaderState { reconcilers: reconciler::all(&self.services), ..LeaderState::default() }
     }
 
-    async fn pass(&mut self, objects: &Objects, leader: &Leadership, term: &mut Term) {
-        let now = self.services.site.now_millis();
-        let (rules, has_changed) = {
-            let snapshot = self.rules.borrow_and_update();
-            (snapshot.clone(), snapshot.has_changed())
+    /// Reconciles every resource once.
+    async fn pass(&mut self, objects: &Objects, leader: &Leadership, state: &mut LeaderState) {
+        debug_assert!(leader.is_ours, "only the leader writes");
+        let site = &self.services.site;
+        let now = site.now_millis();
+
+        // The pass works on a copy, because a borrow would block the watcher while the API server is asked.
+        let (resources, have_resources_changed) = {
+            let current = self.rules.borrow_and_update();
+            (current.clone(), current.has_changed())
         };
-        let report = self.report(term).await;
-        let site = self.services.site.site_name();
-        let (leader, leader_epoch) = (&leader.holder, leader.transitions);
-        let view = View { site, rules: &rules, problems: &rules.problems, report: &report, leader, leader_epoch, now };
+        let report = state.other_links.complete_report(site).await;
+        let view = View {
+            site: site.site_name(),
+            resources: &resources,
+            report: &report,
+            leader: &leader.holder,
+            leader_epoch: leader.transitions,
+            now,
+        };
+
+        // All statuses are computed before any is written, so that the most urgent ones can go first.
         self.writer.observe(objects);
-        let snapshots = &self.rules;
-        let writer = &mut self.writer;
-        let mut pass = Pass { view, snapshots, objects, writer, due: Vec::new(), is_busy: has_changed };
-        for reconciler in &mut term.reconcilers {
+        let mut pass = Pass { view, objects, writer: &mut self.writer, due: Vec::new(), is_busy: false };
+        for reconciler in &mut state.reconcilers {
             reconciler.reconcile(&mut pass).await;
         }
         let Pass { due, is_busy, .. } = pass;
         self.writer.write_due(due).await;
-        let is_busy = term.finalizers.update(objects, &term.reconcilers, &self.writer).await || is_busy;
-        term.idle_ticks = if is_busy { 0 } else { (report.links.len() / LINKS_PER_TICK).min(SKIPPED_TICKS_MAX) };
-    }
 
-    /// The report of the site, completed with what is known of links that others push.
-    async fn report(&self, term: &mut Term) -> SiteReport {
-        let interval = if term.lacks_others { UNKNOWN_OTHERS_EVERY } else { OTHERS_EVERY };
-        if term.others.0.is_none_or(|at| at.elapsed() >= interval) {
-            term.others = (Some(Instant::now()), self.services.site.others().await);
+        let has_waiting_finalizers = state.finalizers.update(objects, &state.reconcilers, &self.writer).await;
+        let is_idle = !(have_resources_changed || is_busy || has_waiting_finalizers);
+        state.idle_ticks = if is_idle { (report.links.len() / LINKS_PER_TICK).min(SKIPPED_TICKS_MAX) } else { 0 };
+    }
+}
+
+impl OtherLinks {
+    /// Returns the report of the site, completed with these links. They are measured again if that is due.
+    async fn complete_report(&mut self, site: &Replicator) -> SiteReport {
+        let interval = if self.has_unknown_backlog { UNKNOWN_OTHERS_EVERY } else { OTHERS_EVERY };
+        if self.measured_at.is_none_or(|at| at.elapsed() >= interval) {
+            self.measured_at = Some(Instant::now());
+            self.reports = site.others().await;
         }
-        let mut report = self.services.site.report();
-        report.complete_links(&term.others.1);
-        term.lacks_others = report.links.iter().any(|l| l.is_standby() && l.backlog_versions.is_none());
+
+        let mut report = site.report();
+        report.complete_links(&self.reports);
+        self.has_unknown_backlog = report.links.iter().any(|link| link.is_standby() && link.backlog_versions.is_none());
         report
     }
 }

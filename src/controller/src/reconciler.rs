@@ -4,16 +4,13 @@ mod job;
 mod rule;
 
 use super::Services;
-use super::status::replication::View;
-use super::status::{self, DueStatus, FINALIZER, WantedStatus, Writer};
+use super::status::{self, DueStatus, FINALIZER, View, WantedStatus, Writer};
 use async_trait::async_trait;
 use isthmus_report::Kind;
-use isthmus_rule::Resources;
 use isthmus_rule::accept::parse_duration;
 use isthmus_rule::resource::shared::Duration as Ttl;
 use isthmus_rule::watch_kube::{Object, Objects};
 use serde::Serialize;
-use tokio::sync::watch;
 
 /// Acts on the resources of one kind, and computes their status.
 #[async_trait]
@@ -40,36 +37,38 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
     let site = services.site.clone();
     let failover = site.failover.clone();
     let team_watches = services.team_watches.subscribe();
+
     vec![
-        status_only(Kind::Peer, |pass, peer| Some(pass.view.peer(peer))),
-        status_only(Kind::Site, |pass, site| (site.name == pass.view.site).then(|| pass.view.site(site))),
+        status_only(Kind::Peer, |pass, peer| Some(status::peer::status(&pass.view, peer))),
+        status_only(Kind::Site, |pass, site| {
+            (site.name == pass.view.site).then(|| status::site::status(&pass.view, site))
+        }),
         status_only(Kind::User, move |pass, user| {
             Some(status::user::status(&pass.view, user, &users.as_ref()?.borrow()))
         }),
         Box::new(job::JobReconciler { jobs: site.jobs.clone() }),
         Box::new(drill::DrillReconciler::new(site.drill_runner.clone())),
         status_only(Kind::Migration, |pass, migration| {
-            let is_ours = pass.writer.may_write(Kind::Migration) && pass.view.is_ours(migration);
-            is_ours.then(|| status::migration::status(&pass.view, migration))
+            pass.is_responsible(Kind::Migration, migration).then(|| status::migration::status(&pass.view, migration))
         }),
         status_only(Kind::SiteReplication, move |pass, group| {
-            let is_ours = pass.writer.may_write(Kind::SiteReplication) && pass.view.is_ours(group);
-            is_ours.then(|| {
-                let groups = pass.snapshots.borrow().site_groups(pass.view.site);
+            pass.is_responsible(Kind::SiteReplication, group).then(|| {
+                let groups = pass.view.resources.site_groups(pass.view.site);
                 status::site_replication::status(&pass.view, group, &groups, &site.members.report())
             })
         }),
         status_only(Kind::FailoverGroup, move |pass, group| {
-            let is_ours = pass.writer.may_write(Kind::FailoverGroup) && pass.view.is_ours(group);
-            is_ours.then(|| {
-                let groups = pass.snapshots.borrow().failover_groups(pass.view.site);
+            pass.is_responsible(Kind::FailoverGroup, group).then(|| {
+                let groups = pass.view.resources.failover_groups(pass.view.site);
                 status::failover_group::status(&pass.view, group, &groups, &failover.reports())
             })
         }),
         status_only(Kind::BucketClass, move |pass, class| {
-            let is_ours = pass.writer.may_write(Kind::BucketClass) && pass.view.is_ours(class);
-            let classes = pass.snapshots.borrow().classes(pass.view.site);
-            status::team::class(&pass.view, class, &team_watches.borrow(), &classes).filter(|_| is_ours)
+            if !pass.is_responsible(Kind::BucketClass, class) {
+                return None;
+            }
+            let classes = pass.view.resources.classes(pass.view.site);
+            status::team::class(&pass.view, class, &team_watches.borrow(), &classes)
         }),
         Box::new(rule::RuleReconciler::new(services.site.clone())),
     ]
@@ -78,7 +77,6 @@ pub(super) fn all(services: &Services) -> Vec<Box<dyn Reconciler>> {
 /// The inputs and results of one pass over all resources.
 pub(super) struct Pass<'a> {
     pub view: View<'a>,
-    pub snapshots: &'a watch::Receiver<Resources>,
     pub objects: &'a Objects,
     pub writer: &'a mut Writer,
     pub due: Vec<DueStatus>,
@@ -90,6 +88,11 @@ impl<'a> Pass<'a> {
     /// The resources of a kind that are not being deleted.
     fn resources(&self, kind: Kind) -> Vec<&'a Object> {
         self.objects.values().filter(|o| o.kind == kind.word() && !o.is_deleting).map(|o| &**o).collect()
+    }
+
+    /// Whether this process writes the status of a resource whose kind is optional, so that it may lack the permission.
+    fn is_responsible(&self, kind: Kind, object: &Object) -> bool {
+        self.writer.may_write(kind) && self.view.is_ours(object)
     }
 
     /// Sets the status of a resource. It stays in memory only if it is due to be written.
@@ -106,7 +109,10 @@ impl<'a> Pass<'a> {
             last["observedGeneration"] = object.generation.into();
             self.set_status(object, last);
         }
-        if status::job::delete_at(object, ttl.and_then(parse_duration)).is_some_and(|at| at <= self.view.now) {
+
+        let has_expired =
+            status::job::delete_at(object, ttl.and_then(parse_duration)).is_some_and(|at| at <= self.view.now);
+        if has_expired {
             self.writer.delete(object).await;
         } else if object.finalizers.iter().any(|f| f == FINALIZER) {
             self.writer.set_finalizer(object, false).await;

@@ -1,23 +1,29 @@
 //! Writes resource status and Kubernetes Events to the API server while this process is the leader.
 //!
-//! Pure functions in `replication`, `job` and `drill` compute each status, and this file decides when to write it:
+//! A submodule for each kind computes its status with pure functions, and this file decides when to write it:
 //! immediately if a condition changed, and at most every ten seconds if only numbers changed. Writes use forced
 //! server-side apply, so omitted fields are removed and manual edits cause no conflict. The spec is never modified.
 //!
 //! A status that somebody else has changed, such as an operator or a former leader, is written again.
-pub mod drill;
-pub mod events;
+mod condition;
+pub(super) mod drill;
+pub(super) mod events;
 pub(super) mod failover_group;
-pub mod job;
+pub(super) mod job;
 mod kstatus;
 pub(super) mod migration;
+pub(super) mod peer;
 mod reason;
-pub mod replication;
+pub mod rule;
+pub(super) mod site;
 mod site_health;
 pub(super) mod site_replication;
 mod stalled;
 pub(super) mod team;
 pub(super) mod user;
+mod view;
+
+pub use view::View;
 
 use events::NewEvent;
 use futures::{Stream, StreamExt};

@@ -106,11 +106,13 @@ impl TeamController {
                 let all = classes.all().zip(buckets.all()).zip(accesses.all());
                 let assigned =
                     all.map(|((classes, buckets), accesses)| Assigned::to(&site, &classes, buckets, accesses));
+
                 if assigned.is_none() && !has_class() {
                     worker.wait("until there is a BucketClass");
                 } else if worker.pass(self.pass(&site, &watches, assigned, &mut state)).await {
                     changed.notify_one();
                 }
+
                 tokio::select! {
                     () = changed.notified() => {}
                     Ok(()) = outcomes.changed() => {}
@@ -119,6 +121,7 @@ impl TeamController {
                 sleep(DEBOUNCE_INTERVAL).await;
             }
         };
+
         let client = &self.cluster.client;
         tokio::select! {
             () = serve => {}
@@ -135,6 +138,7 @@ impl TeamController {
             Watches::Starting => worker::postpone("until the teams' resources are listed"),
             Watches::Failing(error) | Watches::NotEnabled(error) => worker::fail_quietly(error),
         }
+
         let Some(Assigned { buckets, accesses }) = assigned else { return false };
         let claims = Claims {
             buckets: buckets.iter().map(|(_, it)| (it.id.clone(), it.value.clone())).collect(),
@@ -147,6 +151,7 @@ impl TeamController {
             self.site.teams.claims.send_replace(Some(Arc::new(claims)));
         }
 
+        // The service answers later, so only a report about the current revision of a resource counts.
         let outcome = self.site.teams.outcome.borrow().clone();
         let reports = BTreeMap::from_iter(outcome.report.accesses.iter().map(|it| (revision(&it.claim), it)));
         let mut reported = Vec::new();
@@ -159,6 +164,7 @@ impl TeamController {
         }
         let is_busy = state.secrets.write(&self.cluster.client, secrets).await;
 
+        // A BucketAccess gets its status only once the write of its Secret has been tried.
         let mut round = state.writer.round(site, self.site.now_millis(), refresh_interval(buckets.len()));
         for (duty, access, report, credentials) in reported {
             if let Some(written) = credentials.map_or(Some(Ok(())), |_| state.secrets.result(&access.object.uid)) {

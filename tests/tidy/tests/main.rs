@@ -38,7 +38,7 @@ fn no_file_exceeds_the_line_limit() {
 
 #[test]
 fn the_crates_around_resources_have_no_import_cycle_except_a_parent_with_its_descendants() {
-    for directory in ["src/rule/src", "src/config/src", "src/admin/src"] {
+    for directory in ["src/rule/src", "src/config/src", "src/controller/src", "src/admin/src"] {
         let cycle = imports::in_forbidden_cycle(&imports::imports(&imports::sources(directory)));
         assert!(cycle.is_empty(), "{directory}: {cycle:?}");
     }

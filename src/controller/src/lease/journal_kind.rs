@@ -9,8 +9,7 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource};
 use tokio::time::{Instant, sleep};
 
-/// The annotation's value is `KIND HOLDER`. An older release that takes over the Lease keeps the annotation, which then
-/// no longer names the holder.
+/// The annotation's value is `KIND HOLDER`. It counts only while it names the Lease's holder.
 const ANNOTATION: &str = "replication.isthmus.dev/journal";
 
 /// Records on a Lease that `holder` uses this kind of journal.

@@ -43,10 +43,13 @@ impl Reconciler for DrillReconciler {
                 pass.release(object, spec.ttl_after_finished.as_ref()).await;
                 continue;
             }
-            let stage = self.stage(object, &spec, pass.view.rules).await;
+
+            let stage = self.stage(object, &spec, pass.view.resources).await;
             pass.set_status(object, drill::status(object, &stage, pass.view.now));
             pass.is_busy = true;
         }
+
+        // Dropping the claim of a deleted drill aborts it.
         self.claims.retain(|uid, _| objects.iter().any(|o| o.uid == *uid));
     }
 
@@ -64,22 +67,28 @@ impl DrillReconciler {
         DrillReconciler { runner, claims: BTreeMap::new() }
     }
 
+    /// Takes a drill one step further: claims it, starts it, or returns its report.
     async fn stage(&mut self, object: &Object, spec: &FailoverDrillSpec, rules: &Resources) -> Stage {
         let plan = match request::plan(object, spec) {
             Ok(plan) => plan,
             Err(obstacle) => return obstacle.into(),
         };
+
         if let Some(report) = self.runner.report(Some(&plan.id)).await {
             let shown = Stage::Shown(Box::new(report));
             if spec.abort {
+                // Replacing the claim drops its guard, which aborts the drill.
                 self.claims.insert(object.uid.clone(), Claim::Begun { first: shown.clone(), _stop: None });
             }
             return shown;
         }
+
         match (drill::is_claimed(object), self.claims.get(&object.uid)) {
             (_, Some(Claim::Begun { first, .. })) => first.clone(),
+            // An earlier leader has claimed the drill, and may have started it. It must not run twice.
             (true, None) => Stage::Lost,
             _ if spec.abort => Stage::Aborted,
+            // The watch shows the claim, so every later leader sees it too.
             (true, Some(Claim::Written)) => {
                 let id = plan.id.clone();
                 let first = match self.runner.start(plan).await {

@@ -33,11 +33,14 @@ impl Reconciler for JobReconciler {
                 pass.release(object, spec.ttl_after_finished.as_ref()).await;
                 continue;
             }
-            let stage = self.stage(object, &spec, pass.view.rules).await;
+
+            let stage = self.stage(object, &spec, pass.view.resources).await;
             let began = self.jobs.request(&object.uid).map(|request| request.began_at);
             pass.set_status(object, job::status(object, &spec, &stage, began, pass.view.now));
             pass.is_busy = true;
         }
+
+        // A job leaves the journal only once the watch shows its final status, so that its result cannot be lost.
         let is_unfinished = |uid: &str| objects.iter().any(|o| o.uid == uid && !job::is_over(o));
         if let Err(e) = self.jobs.end(is_unfinished).await {
             worker::fail("Cannot remove finished jobs from the journal; will retry.", e);
@@ -50,6 +53,7 @@ impl Reconciler for JobReconciler {
 }
 
 impl JobReconciler {
+    /// Submits a job if it can run, and returns how far it has come.
     async fn stage(&self, object: &Object, spec: &ReplicationJobSpec, rules: &Resources) -> Stage {
         let is_known = self.jobs.request(&object.uid).is_some();
         if spec.suspend && !is_known {
@@ -58,10 +62,14 @@ impl JobReconciler {
         if let Some(obstacle) = request::find_obstacle(spec, rules) {
             return obstacle.into();
         }
+
+        // Only new jobs queue. One that has begun keeps its place.
         let running_jobs = self.jobs.count_others(&object.uid);
         if !is_known && running_jobs >= JOBS_AT_ONCE {
             return Stage::Pending("Queued", format!("waiting for one of {running_jobs} running jobs to finish"));
         }
+
+        // Each pass submits the job again, which applies an edit of its limit or of `suspend`.
         let limit = accept::parse_rate("spec.bandwidthLimit", &spec.bandwidth_limit).ok().flatten();
         let request =
             JobRequest { bytes_per_second: limit, is_suspended: spec.suspend, ..request::build_request(spec) };
@@ -72,6 +80,7 @@ impl JobReconciler {
             worker::fail("Cannot save a job in the journal; will retry.", &e);
             return Stage::Pending("JournalUnavailable", e.to_string());
         }
+
         match self.jobs.report(&object.uid) {
             _ if spec.suspend => Stage::Suspended,
             Some(Ok(report)) if report.is_running() => Stage::Running(report),

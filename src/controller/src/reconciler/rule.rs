@@ -2,6 +2,7 @@
 mod unsettled;
 
 use super::{Pass, Reconciler};
+use crate::status::rule::status_with_links;
 use async_trait::async_trait;
 use isthmus_replicator::Replicator;
 use isthmus_report::Kind;
@@ -29,7 +30,7 @@ impl Reconciler for RuleReconciler {
     async fn reconcile(&mut self, pass: &mut Pass<'_>) {
         let selected = self.unsettled.select(&pass.view, pass.objects, |id| pass.writer.is_written(id));
         for (object, links, replicas) in selected {
-            pass.set_status(object, pass.view.status_with_links(object, links, &replicas));
+            pass.set_status(object, status_with_links(&pass.view, object, links, &replicas));
         }
         pass.is_busy |= self.unsettled.has_more;
     }

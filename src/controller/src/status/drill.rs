@@ -1,6 +1,6 @@
 //! Converts a drill report into the status of a FailoverDrill resource, without I/O.
-use super::kstatus::complete_task;
-use super::replication::{ConditionDraft, conditions, time, verdict};
+use super::condition::{ConditionDraft, time, verdict};
+use super::kstatus::{complete_task, conditions};
 use isthmus_drill::machine::{Step, StepRun};
 use isthmus_drill::report::{Report, Verdict};
 use isthmus_rule::request::Obstacle;

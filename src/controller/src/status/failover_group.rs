@@ -1,5 +1,7 @@
 //! Computes the status of a FailoverGroup resource, without I/O. No decision reads it back.
-use super::replication::{View, conditions, first_failing, verdict};
+use super::condition::{first_failing, verdict};
+use super::kstatus::conditions;
+use super::view::View;
 use isthmus_report::Code;
 use isthmus_report::failover::{GroupReport, Role};
 use isthmus_rule::failover_group::DeclaredGroup;
@@ -17,9 +19,9 @@ pub(crate) fn status(
     let declared = declared.iter().find(|declared| declared.name == object.name);
     let active_site = report.map(|report| report.active_site.clone().unwrap_or_else(|| "*".into()));
     let asked = declared.and_then(|declared| declared.spec.switch.as_ref());
-    let mut all = view.documents(object);
+    let mut all = Vec::from(view.validity(object));
     all.push(first_failing(&all).unwrap_or_else(|| match report {
-        None if declared.is_some_and(|declared| declared.consent(view.rules).peers.is_empty()) => {
+        None if declared.is_some_and(|declared| declared.consent(view.resources).peers.is_empty()) => {
             verdict("Ready", "False", "PeerNotFound", "all other members have been removed")
         }
         None => verdict("Ready", "Unknown", "Applying", "the group is being sent to the store"),

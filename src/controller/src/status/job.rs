@@ -1,6 +1,6 @@
 //! Computes the status of a ReplicationJob resource, without I/O.
-use super::kstatus::complete_task;
-use super::replication::{conditions, time, verdict};
+use super::condition::{time, verdict};
+use super::kstatus::{complete_task, conditions};
 use isthmus_report::verification::{DifferenceKind, Outcome};
 use isthmus_report::{LinkVerify, Sample, VerifyReport};
 use isthmus_rule::request::Obstacle;

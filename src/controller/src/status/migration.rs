@@ -1,5 +1,7 @@
 //! Computes the status of a Migration resource, without I/O.
-use super::replication::{View, conditions, first_failing, verdict};
+use super::condition::{first_failing, verdict};
+use super::kstatus::conditions;
+use super::view::View;
 use isthmus_report::ReasonCode;
 use isthmus_report::migration::{BucketMigration, MigrationReport, Phase};
 use isthmus_rule::resource::migration::{MigratedBucketStatus, MigrationStatus};
@@ -11,10 +13,10 @@ const WARNINGS_MAX: usize = 20;
 /// Returns the status of a Migration. It is Ready once every bucket has reached its desired phase without a problem.
 pub(crate) fn status(view: &View<'_>, object: &Object) -> MigrationStatus {
     let unknown = MigrationReport::default();
-    let doc = view.rules.migrations.get(&object.name);
+    let doc = view.resources.migrations.get(&object.name);
     let report = view.report.migrations.iter().find(|report| report.name == object.name).unwrap_or(&unknown);
     let phase = report.phase();
-    let mut all = view.documents(object);
+    let mut all = Vec::from(view.validity(object));
     // Only the controller knows whether the Secrets are still needed.
     if let Some(problem) = report.problems().find(|problem| problem.reason == ReasonCode::SecretNotFound) {
         all.retain(|condition| condition.kind != "ResolvedRefs");

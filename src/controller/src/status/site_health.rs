@@ -1,6 +1,6 @@
 //! Computes the conditions of a Site that show what `isthmus status` reports, without I/O. They are not part of Ready,
 //! because a degraded site still serves and replicates.
-use super::replication::{ConditionDraft, verdict};
+use super::condition::{ConditionDraft, verdict};
 use isthmus_report::finding::Finding;
 use isthmus_report::redundancy::Safety;
 use isthmus_report::{Code, DriveReport, SiteReport};

@@ -1,7 +1,10 @@
 //! Computes the status of a SiteReplication resource, without I/O.
-use super::replication::{ConditionDraft, View, conditions, consistent, first_failing, replicating, verdict};
+use super::condition::{ConditionDraft, consistent, first_failing, verdict};
+use super::kstatus::conditions;
+use super::rule::replicating;
 use super::stalled::stalled;
 use super::team::bounded;
+use super::view::View;
 use isthmus_report::consistency::summary;
 use isthmus_report::site_replication::{MemberReport, SiteReplicationReport};
 use isthmus_rule::resource::site_replication::{SitePeerStatus, SiteReplicationStatus};
@@ -25,7 +28,7 @@ pub(crate) fn status(
     let recovers = spec.is_some_and(|spec| spec.recovery_window.is_some());
     let orders = spec.is_some_and(|spec| spec.template.ordering.is_some());
     let other = view.report.problems.conditions.iter().find(|condition| condition.resource == resource);
-    let mut all = view.documents(object);
+    let mut all = Vec::from(view.validity(object));
     all.push(first_failing(&all).or_else(|| first_failing(&states)).unwrap_or_else(|| match other {
         Some(problem) => verdict("Ready", "False", problem.code().word(), &problem.message),
         None if names.is_empty() && recovers => verdict("Ready", "True", "RecoveryWindow", ""),

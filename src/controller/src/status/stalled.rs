@@ -1,5 +1,5 @@
 //! Computes why the links of a rule make no progress, without I/O.
-use super::replication::{ConditionDraft, verdict};
+use super::condition::{ConditionDraft, verdict};
 use isthmus_report::{Code, LinkReport, LinkState, ReasonCode, SiteReport};
 use isthmus_rule::site_replication::is_generated;
 

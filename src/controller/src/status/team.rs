@@ -1,5 +1,7 @@
 //! Computes the statuses of BucketClass, Bucket and BucketAccess resources, without I/O.
-use super::replication::{ConditionDraft, View, conditions, consistent, first_failing, verdict};
+use super::condition::{ConditionDraft, consistent, first_failing, verdict};
+use super::kstatus::conditions;
+use super::view::View;
 use isthmus_report::history::exact_time;
 use isthmus_report::teams::{ClaimReport, ClaimState, TeamAccess, TeamBucket};
 use isthmus_rule::bucket_class::Class;
@@ -52,7 +54,7 @@ impl Draft {
 
 /// Returns the status of a BucketClass, or `None` while that is unknown. An unreachable peer does not affect it.
 pub(crate) fn class(view: &View<'_>, object: &Object, watches: &Watches, classes: &[Class]) -> Option<Json> {
-    let mut all = view.documents(object);
+    let mut all = Vec::from(view.validity(object));
     all.push(match (first_failing(&all), watches) {
         (Some(failing), _) => failing,
         (None, Watches::Starting) => return None,

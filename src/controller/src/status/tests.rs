@@ -1,5 +1,4 @@
 //! Tests the content and timing of status updates against a mock API server.
-use super::replication::View;
 use super::*;
 use isthmus_report::cause::{Failure, JournalCause, PeerCause};
 use isthmus_report::{ConditionReport, LinkReport, OtherCertificate, PeerReport, SiteReport, Validity};
@@ -53,7 +52,7 @@ fn link(rule: &str) -> LinkReport {
 
 /// The view of the leader of `fra`.
 fn view<'a>(rules: &'a Resources, report: &'a SiteReport) -> View<'a> {
-    View { site: "fra", rules, problems: &rules.problems, report, leader: "me", leader_epoch: 1, now: NOW }
+    View { site: "fra", resources: rules, report, leader: "me", leader_epoch: 1, now: NOW }
 }
 
 /// The status of rule `a` for this report of its link, and its conditions as `type: status reason`.
@@ -62,7 +61,7 @@ fn shown(spec: Json, link: Option<LinkReport>) -> (Json, BTreeMap<String, String
     let rules = Judge::default().snapshot(&objects, "default");
     let report = SiteReport { links: link.into_iter().collect(), ..SiteReport::default() };
     let view = view(&rules, &report);
-    let status = serde_json::to_value(view.rule(&objects[&("ReplicationRule", "a".to_string())])).unwrap();
+    let status = serde_json::to_value(rule::status(&view, &objects[&("ReplicationRule", "a".to_string())])).unwrap();
     (status.clone(), conditions_of(&status))
 }
 
@@ -135,7 +134,7 @@ fn an_option_that_does_not_work_has_its_own_condition_and_makes_the_rule_unready
     let rule = GuaranteeReport { rule: "a".into(), conditional_writes: Some(too_old), ..Default::default() };
     let report = SiteReport { links: vec![link("a")], guarantees: vec![rule], ..SiteReport::default() };
     let rules = Judge::default().snapshot(&objects, "default");
-    let status = view(&rules, &report).rule(&objects[&("ReplicationRule", "a".to_string())]);
+    let status = rule::status(&view(&rules, &report), &objects[&("ReplicationRule", "a".to_string())]);
     let conditions = conditions_of(&serde_json::to_value(status).unwrap());
     assert_eq!([&conditions["ConditionalWrites"], &conditions["Ready"]], ["False PeerTooOld"; 2]);
     assert!(!conditions.contains_key("Synchronous"));
@@ -174,7 +173,7 @@ fn peer_conditions(peer: PeerReport) -> BTreeMap<String, String> {
     let objects = objects(&[]);
     let rules = Judge::default().snapshot(&objects, "default");
     let report = SiteReport { peers: vec![PeerReport { peer: "ams".into(), ..peer }], ..SiteReport::default() };
-    let status = view(&rules, &report).peer(&objects[&("Peer", "ams".to_string())]);
+    let status = peer::status(&view(&rules, &report), &objects[&("Peer", "ams".to_string())]);
     conditions_of(&serde_json::to_value(status).unwrap())
 }
 
@@ -201,7 +200,7 @@ fn a_site_says_what_ails_its_certificate_its_store_and_its_journal() {
     let objects = objects(&[]);
     let rules = Judge::default().snapshot(&objects, "default");
     let conditions = |report: SiteReport| {
-        let status = view(&rules, &report).site(&objects[&("Site", "fra".to_string())]);
+        let status = site::status(&view(&rules, &report), &objects[&("Site", "fra".to_string())]);
         conditions_of(&serde_json::to_value(status).unwrap())
     };
     let over = Some(Validity { issued_at: NOW - 1_000, expires_at: NOW });
@@ -233,7 +232,7 @@ fn a_site_says_how_many_drives_may_fail_and_stays_ready() {
     use isthmus_report::fixture::{site, store, with_lost_versions};
     let objects = objects(&[]);
     let rules = Judge::default().snapshot(&objects, "default");
-    let status = |store| json!(view(&rules, &site(store)).site(&objects[&("Site", "fra".to_string())]));
+    let status = |store| json!(site::status(&view(&rules, &site(store)), &objects[&("Site", "fra".to_string())]));
     for (store, condition, tolerated) in [
         (store("....", Some(2)), "True FullRedundancy", json!(2)),
         (store("x...", Some(1)), "False RedundancyReduced", json!(1)),
@@ -264,7 +263,7 @@ fn the_leader_takes_reasons_from_causes_and_not_from_messages() {
         store_error: refused,
         ..SiteReport::default()
     };
-    let site = view(&rules, &report).site(&objects[&("Site", "fra".to_string())]);
+    let site = site::status(&view(&rules, &report), &objects[&("Site", "fra".to_string())]);
     let site = conditions_of(&json!(site));
     assert_eq!([&site["StoreReachable"], &site["JournalReady"]], ["False Unreachable", "True Ready"]);
     for (cause, connected) in [(PeerCause::Unreachable, "False DialFailed"), (PeerCause::Tls, "False TLSFailed")] {
@@ -404,9 +403,9 @@ fn wanted(objects: &Objects, is_up: bool) -> Vec<WantedStatus> {
     let view = view(&rules, &report);
     let one = |object: &Arc<Object>| {
         let status = match object.kind {
-            "Site" => serde_json::to_value(view.site(object)),
-            "Peer" => serde_json::to_value(view.peer(object)),
-            _ => serde_json::to_value(view.rule(object)),
+            "Site" => serde_json::to_value(site::status(&view, object)),
+            "Peer" => serde_json::to_value(peer::status(&view, object)),
+            _ => serde_json::to_value(rule::status(&view, object)),
         };
         WantedStatus { id: (object.kind, object.name.clone()), uid: object.uid.clone(), status: status.unwrap() }
     };
@@ -540,7 +539,7 @@ fn a_certificate_that_nobody_renews_is_told_before_it_expires() {
     let status = |expires_at| {
         let certificate = Some(Validity { issued_at: NOW - 1_000, expires_at });
         let report = SiteReport { certificate, ..SiteReport::default() };
-        serde_json::to_value(view(&Resources::default(), &report).site(&object)).unwrap()
+        serde_json::to_value(site::status(&view(&Resources::default(), &report), &object)).unwrap()
     };
     let condition = |status: &Json| {
         let all = status["conditions"].as_array().unwrap();
@@ -566,7 +565,7 @@ fn a_certificate_for_another_site_is_told_with_its_secret() {
     let own = isthmus_support::certificate::spiffe_id(&site.trust_domain, &site.site_id);
     let conditions = |uri: &str| {
         let report = SiteReport { certificate_uri: Some(uri.into()), ..SiteReport::default() };
-        let status = view(&rules, &report).site(&objects[&("Site", site.name.clone())]);
+        let status = site::status(&view(&rules, &report), &objects[&("Site", site.name.clone())]);
         let of = |kind: &str| status.conditions.iter().find(|c| c.type_ == kind).unwrap().clone();
         (of("ResolvedRefs"), of("Ready"))
     };
@@ -587,7 +586,7 @@ fn a_certificate_of_any_listener_is_told_by_name() {
         let other = |whose: &str, left| OtherCertificate { whose: whose.into(), holds: holds(left) };
         let other_certificates = vec![other("the S3 listener's", s3), other("the private API's", api)];
         let report = SiteReport { certificate: own.map(holds), other_certificates, ..SiteReport::default() };
-        let status = view(&Resources::default(), &report).site(&object);
+        let status = site::status(&view(&Resources::default(), &report), &object);
         let condition = status.conditions.into_iter().find(|c| c.type_ == "CertificateValid").unwrap();
         (format!("{} {}", condition.status, condition.reason), condition.message)
     };
@@ -658,7 +657,7 @@ fn a_rule_is_not_ready_while_its_store_its_journal_or_the_peer_of_a_standby_link
         (SiteReport { peers: vec![down], ..site }, None, "False PeerUnreachable", "0/1"),
     ] {
         let report = SiteReport { journal_failure, ..report };
-        let status = json!(view(&rules, &report).rule(&objects[&("ReplicationRule", "a".to_string())]));
+        let status = json!(rule::status(&view(&rules, &report), &objects[&("ReplicationRule", "a".to_string())]));
         assert_eq!([&conditions_of(&status)["Ready"], &conditions_of(&status["destinations"][0])["Ready"]], [ready; 2]);
         assert_eq!(status["peersReady"], peers_ready);
     }
@@ -669,7 +668,7 @@ fn an_offline_drive_shows_in_the_conditions_and_events_of_its_site() {
     use isthmus_report::fixture::{site, store};
     let objects = objects(&[]);
     let rules = Judge::default().snapshot(&objects, "default");
-    let status = |store| json!(view(&rules, &site(store)).site(&objects[&("Site", "fra".to_string())]));
+    let status = |store| json!(site::status(&view(&rules, &site(store)), &objects[&("Site", "fra".to_string())]));
     let [good, bad, unknown] = [store("....", Some(2)), store("..x.", Some(1)), store("....", None)].map(status);
     let shown = |status| ["DrivesOnline", "Healthy"].map(|kind| conditions_of(status)[kind].clone());
     assert_eq!(shown(&good), ["True Online", "True Healthy"]);

@@ -69,6 +69,7 @@ impl Assigned {
             Some(server) => (server == site).then_some(Duty::Serve),
             None => nearest.or(offers.first().copied()).is_none_or(|it| it.site == site).then_some(Duty::Explain),
         };
+
         let mut assigned = Assigned::default();
         let mut servers = BTreeMap::new();
         for bucket in &buckets {
@@ -78,6 +79,7 @@ impl Assigned {
             servers.extend(server.map(|server| (&bucket.id, server)));
             assigned.buckets.extend(duty(server, named.next()).map(|duty| (duty, bucket.clone())));
         }
+
         for access in &accesses {
             let server = access.object.spec["buckets"].as_array().into_iter().flatten().find_map(|entry| {
                 let id = ClaimId { namespace: access.id.namespace.clone(), name: entry["name"].as_str()?.into() };

@@ -62,13 +62,17 @@ impl Secrets {
                 writes.push(Box::pin(attempt(client.clone(), access, credentials, None)));
                 continue;
             };
+
             let is_temporary = matches!(last.result, Err(SecretError::Unavailable(_)));
-            if last.at.elapsed() >= if is_temporary { RETRY } else { interval } {
+            let pause = if is_temporary { RETRY } else { interval };
+            if last.at.elapsed() >= pause {
                 let written = last.result.as_ref().ok().cloned();
                 repeats.push(Box::pin(attempt(client.clone(), access, credentials, written)));
             }
             self.0.insert(uid, last);
         }
+
+        // Deployments wait for new Secrets, so these go before the checks and retries.
         writes.append(&mut repeats);
         let due = writes.len();
         let made: Vec<_> = in_time(Instant::now(), writes).buffer_unordered(WRITES_AT_ONCE).collect().await;
@@ -120,6 +124,7 @@ async fn put(api: &Api<Secret>, name: &str, secret: &Secret, written: Option<Wri
             _ => {}
         }
     }
+
     let stored = match send(api.replace(name, &how(false), secret)).await {
         Err(Failure { code: Some(404), .. }) => send(api.create(&how(false), secret)).await,
         replaced => replaced,

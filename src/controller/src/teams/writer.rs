@@ -72,11 +72,13 @@ impl Round<'_> {
         let Resource { id, object, resource_version, .. } = resource;
         let record = self.before.remove(&object.uid).unwrap_or_default();
         let record = self.writer.0.entry(object.uid.clone()).or_insert(record);
+
         // The last write has failed, or has not come back through the watch yet.
         let is_waiting = record.written.as_ref().is_some_and(|(on, at)| on == resource_version && at.elapsed() < RETRY);
         if is_waiting || self.urgent.len() >= ROUND_WRITES_MAX {
             return;
         }
+
         let write = |status| Write {
             kind: object.kind,
             id: id.clone(),
@@ -89,11 +91,12 @@ impl Round<'_> {
         if record.settled.as_ref() == Some(&compared) {
             return;
         }
+
         let wanted = compared.2.status(object, (duty == Duty::Serve).then_some(self.site), self.now_millis);
         let current = object.status.json();
-        if verdicts(&wanted) != verdicts(&current)
-            || ["site", "accessKeyID", "keys"].iter().any(|it| wanted[*it] != current[*it])
-        {
+        let has_new_verdict = verdicts(&wanted) != verdicts(&current);
+        let has_new_site_or_key = ["site", "accessKeyID", "keys"].iter().any(|it| wanted[*it] != current[*it]);
+        if has_new_verdict || has_new_site_or_key {
             let is_new = wanted["observedGeneration"] != current["observedGeneration"];
             let queue = if is_new { &mut self.urgent } else { &mut self.changed };
             queue.push(write(wanted));

@@ -1,6 +1,6 @@
 //! Selects the rules whose status must be computed, so that an idle rule costs the controller only a hash of its inputs.
 //! This module uses no I/O.
-use crate::status::replication::View;
+use crate::status::View;
 use isthmus_report::consistency::{Consistency, summary, worst_window};
 use isthmus_report::{Kind, LinkReport};
 use isthmus_rule::watch_kube::{Object, ObjectId, Objects};
@@ -46,24 +46,31 @@ impl Unsettled {
         self.pass += 1;
         let mut by_rule = inputs_by_rule(view);
         view.report.consistency.iter().for_each(|it| by_rule.entry(it.rule.as_str()).or_default().replicas.push(it));
+
+        // The records of rules that are gone stay behind in `before`.
         let mut due = Vec::new();
         let mut before = std::mem::take(&mut self.computed);
         self.computed.reserve(before.len());
-        for (id, object) in
-            objects.iter().filter(|(id, o)| id.0 == Kind::Rule.word() && !o.is_deleting && view.is_ours(o))
-        {
+        let is_own_rule =
+            |object: &Object| object.kind == Kind::Rule.word() && !object.is_deleting && view.is_ours(object);
+        for (id, object) in objects.iter().filter(|(_, object)| is_own_rule(object)) {
             let Inputs { links, replicas, mut hasher } = by_rule.remove(object.name.as_str()).unwrap_or_default();
             (summary(replicas.iter().copied()), worst_window(replicas.iter().copied())).hash(&mut hasher);
-            let active = view.rules.rules.get(&object.name).map(|rule| (rule.generation, rule.destinations.len()));
+            let active = view.resources.rules.get(&object.name).map(|rule| (rule.generation, rule.destinations.len()));
             (active, &view.report.store_error, view.report.journal_failure.as_ref().map(|it| &it.message))
                 .hash(&mut hasher);
             let now = Computed { inputs: hasher.finish(), generation: object.generation, pass: self.pass };
+
+            // An edited rule counts as a new one, so that it does not wait for its turn.
             let last = before.remove_entry(&object.uid).filter(|(_, last)| last.generation == now.generation);
-            if last.as_ref().is_none_or(|(_, last)| last.inputs != now.inputs) || !is_written(id) {
+            let has_new_inputs = last.as_ref().is_none_or(|(_, last)| last.inputs != now.inputs);
+            if has_new_inputs || !is_written(id) {
                 due.push((last.as_ref().map(|(_, last)| last.pass), now, &**object, links, replicas));
             }
             self.computed.extend(last);
         }
+
+        // Only the selected rules are recorded, so those that the batch leaves out are due again in the next pass.
         self.has_more = due.len() > BATCH;
         due.sort_by_key(|(last_pass, ..)| *last_pass);
         let mut selected = Vec::new();
@@ -77,7 +84,7 @@ impl Unsettled {
 
 fn inputs_by_rule<'a>(view: &View<'a>) -> HashMap<&'a str, Inputs<'a>> {
     let report = view.report;
-    let mut by_rule: HashMap<&str, Inputs<'_>> = HashMap::with_capacity(view.rules.rules.len());
+    let mut by_rule: HashMap<&str, Inputs<'_>> = HashMap::with_capacity(view.resources.rules.len());
     for link in &report.links {
         let inputs = by_rule.entry(link.rule.as_str()).or_default();
         inputs.links.push(link);
@@ -85,10 +92,12 @@ fn inputs_by_rule<'a>(view: &View<'a>) -> HashMap<&'a str, Inputs<'a>> {
         let peer = report.peers.iter().find(|peer| peer.peer == link.peer);
         peer.map(|peer| (peer.is_up, peer.last_error.is_some())).hash(&mut inputs.hasher);
     }
-    for problem in view.problems {
+
+    for problem in &view.resources.problems {
         let inputs = by_rule.entry(problem.document.rsplit('/').next().unwrap_or_default()).or_default();
         (&problem.document, &problem.place, problem.cause, &problem.message).hash(&mut inputs.hasher);
     }
+
     for guarantee in &report.guarantees {
         let inputs = by_rule.entry(guarantee.rule.as_str()).or_default();
         for (kind, state) in guarantee.options() {

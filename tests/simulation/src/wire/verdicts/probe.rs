@@ -5,7 +5,7 @@ use crate::wire::rng::Rng;
 use crate::wire::site::{KEYS, Site};
 use crate::wire::store::BUCKET;
 use isthmus_cli::rule::{lag, verify};
-use isthmus_controller::status::replication::View;
+use isthmus_controller::status::{View, rule};
 use isthmus_replicator::Replicator;
 use isthmus_report::link::MEASUREMENT_VALID_MS;
 use isthmus_rule::watch_kube::Object;
@@ -166,9 +166,9 @@ async fn probe_ready(oracle: &Oracle, replicator: &Replicator, _: &mut Rng) {
     for link in &mut report.links {
         link.complete_from(&others);
     }
-    let (site, rules, problems) = (oracle.site.name, &snapshot, &snapshot.problems);
-    let view = View { site, rules, problems, report: &report, leader: site, leader_epoch: 1, now };
-    let status = view.rule(&Object { kind: "ReplicationRule", name: BUCKET.into(), ..Object::default() });
+    let site = oracle.site.name;
+    let view = View { site, resources: &snapshot, report: &report, leader: site, leader_epoch: 1, now };
+    let status = rule::status(&view, &Object { kind: "ReplicationRule", name: BUCKET.into(), ..Object::default() });
     if !status.conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True") {
         return oracle.count("Ready negative");
     }
